@@ -7,6 +7,9 @@ use solder_base::types::{NodeId, scaled_timeout};
 use super::Engine;
 use crate::peer::{PeerMetrics, PeerReachability, Peers};
 
+/// A connection is stable once it has been up for this long. This is etcd's health interval.
+const STABLE_AFTER: Duration = Duration::from_secs(5);
+
 #[derive(Debug, thiserror::Error)]
 #[error("this member has no peers, or is stopping")]
 pub struct NoPeers;
@@ -14,22 +17,23 @@ pub struct NoPeers;
 impl Engine {
     /// Calls `action` with the peer connections.
     pub(crate) fn with_peers<T>(&self, action: impl FnOnce(&Peers) -> T) -> Result<T, NoPeers> {
-        self.peers.borrow().as_ref().map(action).ok_or(NoPeers)
+        match &*self.peers.borrow() {
+            Some(peers) => Ok(action(peers)),
+            None => Err(NoPeers),
+        }
     }
 
-    /// Has every other voter been connected for a while?
+    /// Returns whether this member has a stable connection to every other voter.
     pub(crate) fn is_healthy(&self) -> bool {
         self.voters().into_iter().all(|id| id == self.id() || self.is_stably_connected(id))
     }
 
-    /// Returns whether the connection to `id` has been up for etcd's health interval. A newer
-    /// connection may drop again.
+    /// Returns whether the connection to `id` has been up for `STABLE_AFTER`. A newer connection
+    /// may drop again.
     pub(crate) fn is_stably_connected(&self, id: NodeId) -> bool {
-        const STEADY: Duration = Duration::from_secs(5);
-        let is_steady = |time: Duration| time >= scaled_timeout(STEADY);
-        self.peer_metrics()
-            .iter()
-            .any(|peer| peer.id == id && peer.active_for.is_some_and(is_steady))
+        let is_stable = |active_for: Duration| active_for >= scaled_timeout(STABLE_AFTER);
+        let peers = self.peer_metrics();
+        peers.iter().any(|peer| peer.id == id && peer.active_for.is_some_and(is_stable))
     }
 
     /// Like `is_stably_connected`, but also counts a connection that was only just established.
@@ -43,11 +47,11 @@ impl Engine {
     }
 
     pub(crate) fn peer_metrics(&self) -> Vec<PeerMetrics> {
-        self.peers.borrow().as_ref().map_or_else(Vec::new, Peers::metrics)
+        self.with_peers(Peers::metrics).unwrap_or_default()
     }
 
     pub(crate) fn peer_links(&self) -> Vec<PeerReachability> {
-        self.peers.borrow().as_ref().map_or_else(Vec::new, Peers::reachability)
+        self.with_peers(Peers::reachability).unwrap_or_default()
     }
 
     /// Describes an unreachable peer: the address tried, the error and the duration.

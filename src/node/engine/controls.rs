@@ -18,7 +18,9 @@ impl Engine {
     ) -> Result<(), OpenError> {
         let mut identity = self.saved_identity.borrow_mut();
         change(&mut identity);
-        self.dir.save_identity(identity.clone()).map(drop)
+
+        self.dir.save_identity(identity.clone())?;
+        Ok(())
     }
 
     /// Changes this member's name and schedules its publication.
@@ -58,7 +60,8 @@ impl Engine {
 
     /// Records that a member was found at a URL other than the one in its row.
     pub(crate) fn add_url_hint(&self, id: NodeId, url: PeerUrl) {
-        if self.with_core(|core| core.add_url_hint(id, url.clone())) {
+        let is_new = self.with_core(|core| core.add_url_hint(id, url.clone()));
+        if is_new {
             log::info!("member {id} was found at {url}");
             self.schedule_turn();
         }
@@ -66,9 +69,10 @@ impl Engine {
 
     /// Connects a board that knows no members yet to those in a list that it received from `url`.
     pub(crate) fn set_initial_members(&self, list: MemberList, url: PeerUrl) {
-        let by = list.member;
-        if self.with_core(|core| core.set_initial_members(list, url.clone())) {
-            log::info!("found member {by} at {url}. Connecting to the members that it listed");
+        let sender = list.member;
+        let has_changed = self.with_core(|core| core.set_initial_members(list, url.clone()));
+        if has_changed {
+            log::info!("found member {sender} at {url}. Connecting to the members that it listed");
             self.schedule_turn();
         }
     }

@@ -14,6 +14,7 @@
 
 use std::future::poll_fn;
 use std::mem;
+use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
@@ -78,9 +79,7 @@ impl Engine {
         self.dispatch_output(&mut core);
 
         let wake_at = timers.next_wake(&core, now);
-        let is_parked = self.wakeups.park_until.get().is_some();
-        self.wakeups.park_until.set(is_parked.then_some(wake_at));
-        timers.set_timer((!is_parked).then_some(wake_at), context);
+        self.schedule_wake(wake_at, timers, context);
         drop(core);
 
         if ticked || has_input {
@@ -91,6 +90,22 @@ impl Engine {
             self.wakeups.on_tick.wake_all();
         }
         Ok(())
+    }
+
+    /// Arranges a turn at `wake_at`. An idle main thread times its own sleep (see `block_on`), and
+    /// a busy one needs a timer.
+    fn schedule_wake(
+        &self,
+        wake_at: Instant,
+        timers: &mut EngineTimers,
+        context: &mut Context<'_>,
+    ) {
+        if self.wakeups.park_until.get().is_some() {
+            self.wakeups.park_until.set(Some(wake_at));
+            timers.set_timer(None, context);
+        } else {
+            timers.set_timer(Some(wake_at), context);
+        }
     }
 
     /// Shows the core the state of the peer connections, if it is time to check them.
@@ -106,7 +121,8 @@ impl Engine {
     fn dispatch_output(&self, core: &mut Core) {
         self.send_to_peers(core);
 
-        if mem::take(&mut core.storage.rollback_repaired) {
+        if core.storage.rollback_repaired {
+            core.storage.rollback_repaired = false;
             self.dir.reset_starts(&mut self.saved_identity.borrow_mut());
         }
         if let Some(revision) = core.alarms.checksum_revision.take() {
@@ -122,6 +138,7 @@ impl Engine {
     fn receive_from_peers(&self, core: &mut Core, waker: &Waker) {
         if let Some(peers) = &*self.peers.borrow() {
             peers.take_events(&mut core.inbox.peer_events, waker);
+
             let mut rpcs = self.rpcs.borrow_mut();
             core.inbox.peer_events.retain_mut(|event| !rpcs.try_consume(event));
         }
@@ -161,6 +178,7 @@ struct EngineTimers {
     /// notification.
     deadline: Option<Instant>,
     timer: Timer,
+    /// When `timer` fires, or `None` if it never does.
     timer_at: Option<Instant>,
 }
 
@@ -179,27 +197,42 @@ impl EngineTimers {
     fn record_input(&mut self, core: &Core, ticked: bool) {
         let is_raft =
             |event: &PeerEvent| matches!(event, PeerEvent::Received(PeerMessage::Raft(_)));
-
-        self.needs_tick &= !ticked;
-        self.needs_tick |=
+        let has_other_input =
             !core.inbox.reports.is_empty() || !core.inbox.peer_events.iter().all(is_raft);
+
+        if has_other_input {
+            self.needs_tick = true;
+        } else if ticked {
+            self.needs_tick = false;
+        }
     }
 
     /// Returns when the next turn is due, after a turn that began at `now`.
     fn next_wake(&mut self, core: &Core, now: Instant) -> Instant {
-        let idle_ticks =
-            if core.is_idle() && !self.needs_tick { core.replica.idle_ticks() } else { 0 };
-        let tick = self.clock.plan_sleep(idle_ticks, core.options.timing.heartbeat);
+        let may_skip_ticks = core.is_idle() && !self.needs_tick;
+        let idle_ticks = if may_skip_ticks { core.replica.idle_ticks() } else { 0 };
+        let next_tick = self.clock.plan_sleep(idle_ticks, core.options.timing.heartbeat);
+
+        let previous_deadline = mem::replace(&mut self.deadline, core.deadline());
+        let Some(deadline) = self.deadline else { return next_tick };
+
         // A deadline that has outlasted its turn must not make the loop spin.
-        let handled = mem::replace(&mut self.deadline, core.deadline()).filter(|at| *at <= now);
-        self.deadline.filter(|at| Some(*at) != handled).map_or(tick, |at| at.min(tick))
+        let was_handled = previous_deadline == Some(deadline) && deadline <= now;
+        if was_handled { next_tick } else { deadline.min(next_tick) }
     }
 
     fn set_timer(&mut self, at: Option<Instant>, context: &mut Context<'_>) {
-        if mem::replace(&mut self.timer_at, at) != at {
-            self.timer = at.map_or_else(Timer::never, Timer::at);
+        if self.timer_at != at {
+            self.timer_at = at;
+            self.timer = match at {
+                Some(at) => Timer::at(at),
+                None => Timer::never(),
+            };
         }
-        if std::pin::Pin::new(&mut self.timer).poll(context).is_ready() {
+
+        // Polling registers the waker with the timer.
+        let has_fired = Pin::new(&mut self.timer).poll(context).is_ready();
+        if has_fired {
             context.waker().wake_by_ref();
         }
     }

@@ -1,12 +1,15 @@
 //! Drives the lessor from the event loop: supplies the time, and promotes or demotes it when
 //! leadership changes.
+//!
+//! The *lessor* tracks the leases' deadlines. Only a *promoted* lessor renews or expires leases. A
+//! new leader promotes its lessor after a *barrier*: a linearizable read, which proves that all
+//! entries from earlier terms are applied.
 
-use std::mem;
 use std::time::{Duration, Instant};
 
 use solder_base::types::{Command, LeaseId, Term};
 use solder_core::lease::{self, LeaseChange, Lessor, Options};
-use solder_core::store::{self, StoreError};
+use solder_core::store::{Lease, Store, StoreError};
 
 /// The retry delay for a command that was rejected before it reached the Raft log.
 const SHORT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -25,7 +28,7 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
-    pub(crate) fn new(options: Options, store: &store::Store) -> Result<Leases, StoreError> {
+    pub(crate) fn new(options: Options, store: &Store) -> Result<Leases, StoreError> {
         let mut leases =
             Leases { lessor: Lessor::new(options), epoch: Instant::now(), barrier_term: None };
         leases.restore(store.leases()?);
@@ -33,9 +36,9 @@ impl Leases {
     }
 
     /// Replaces all leases.
-    pub(crate) fn restore(&mut self, leases: Vec<(LeaseId, store::Lease)>) {
-        let leases = leases.into_iter();
-        self.lessor.restore(leases.map(|(id, lease)| (id, lease.ttl_s, lease.remaining_s)));
+    pub(crate) fn restore(&mut self, leases: Vec<(LeaseId, Lease)>) {
+        let leases = leases.into_iter().map(|(id, lease)| (id, lease.ttl_s, lease.remaining_s));
+        self.lessor.restore(leases);
     }
 
     /// The election timeout determines the shortest TTL.
@@ -43,6 +46,7 @@ impl Leases {
         self.lessor.set_ttl_min(lease::ttl_min_s(election));
     }
 
+    /// The time on the lessor's clock, which counts from startup.
     pub(crate) fn now(&self) -> Duration {
         self.epoch.elapsed()
     }
@@ -53,7 +57,9 @@ impl Leases {
 
     pub(crate) fn on_applied(&mut self, changes: &[LeaseChange]) {
         let now = self.now();
-        changes.iter().for_each(|change| self.lessor.apply(change, now));
+        for change in changes {
+            self.lessor.apply(change, now);
+        }
     }
 
     /// Updates the leadership state. `term` is `Some` if this member is the Raft leader. Returns
@@ -64,17 +70,21 @@ impl Leases {
             return false;
         }
         self.lessor.demote();
-        term.is_some() && mem::replace(&mut self.barrier_term, term) != term
+
+        let needs_barrier = term.is_some() && self.barrier_term != term;
+        if needs_barrier {
+            self.barrier_term = term;
+        }
+        needs_barrier
     }
 
     /// Handles the result of the read that `set_leader_term` asked for. `term` is `Some` if this
     /// member is still the leader.
     pub(crate) fn on_barrier_done(&mut self, succeeded: bool, term: Option<Term>) {
         let barrier_term = self.barrier_term.take();
-        if succeeded
-            && barrier_term == term
-            && let Some(term) = term
-        {
+        let Some(term) = term else { return };
+
+        if succeeded && barrier_term == Some(term) {
             self.lessor.promote(term, self.now());
         }
     }
@@ -86,7 +96,8 @@ impl Leases {
     /// Tells the lessor that one of its commands was rejected and will not take effect, and when to
     /// retry it.
     pub(crate) fn on_rejected(&mut self, command: &Command, was_in_log: bool) {
-        let retry_at = self.now() + if was_in_log { LONG_RETRY_DELAY } else { SHORT_RETRY_DELAY };
+        let delay = if was_in_log { LONG_RETRY_DELAY } else { SHORT_RETRY_DELAY };
+        let retry_at = self.now() + delay;
         self.lessor.on_rejected(command, retry_at);
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use solder_base::signal::within;
+use solder_core::store::Store;
 
 use super::core::begin_first_election;
 use super::opened::OpenedMember;
@@ -38,18 +39,7 @@ impl Engine {
 
         let mut core =
             Core::new(replica, &store, opened.member_table, opened.leases, &identity, &options);
-        match token_feed::read(&store) {
-            Ok(rows) => core.update_access_rows(rows),
-            // The store thread will hit the same error on its first entry and terminate the
-            // process.
-            Err(error) => log::error!("cannot read the access tokens: {error}"),
-        }
-        core.member_table_changed()
-            .expect("the feature level was checked when the store was opened");
-        // There were no alarms before, so a stored CORRUPT alarm about this member takes effect
-        // like a new one.
-        core.apply_corrupt_alarm(&[]);
-        core.adopt_alarm();
+        load_stored_state(&mut core, &store);
 
         let store_options = store_thread::Options {
             origin: identity.member,
@@ -61,6 +51,7 @@ impl Engine {
         let inbox = Arc::new(ReportInbox::default());
         let liveness = ProgressClocks::new();
         let threads = Threads::start(store_options, store, backend, wal, &inbox, &liveness);
+
         for effect in effects {
             core.execute(effect);
         }
@@ -91,24 +82,14 @@ impl Engine {
     /// changes to the database. Each step has a timeout.
     pub(crate) async fn stop(&self) {
         if self.is_stopping() {
-            return self.wait_until(|| self.stage.get() == Lifecycle::Stopped).await;
+            self.wait_until(|| self.stage.get() == Lifecycle::Stopped).await;
+            return;
         }
 
         self.resign_leadership().await;
         self.stage.set(Lifecycle::Stopping);
         self.wait_with_timeout(self.request_timeout(), || self.core().is_idle()).await;
-
-        // The flush may time out, so send the final jobs to the WAL first.
-        self.workers.threads.wal.send_all(&mut self.with_core(Core::final_wal_jobs));
-
-        // Wait only for entries applied so far, so that later writes by other members cannot delay
-        // shutdown.
-        let applied = self.applied_index();
-        self.flush();
-        let is_flushed = || self.core().storage.progress.flushed >= applied;
-        if !self.wait_with_timeout(FINAL_FLUSH_TIMEOUT, is_flushed).await {
-            log::warn!("stopping without a final flush. The unflushed writes are safe in the WAL");
-        }
+        self.final_flush().await;
 
         let peers = self.peers.borrow_mut().take();
         if let Some(peers) = peers {
@@ -119,6 +100,23 @@ impl Engine {
         self.wakeups.on_input.wake_all();
         // Any request wakes the event loop, which then sees `Stopped` and completes.
         self.submit(EngineRequest::Store(StoreJob::Ping));
+    }
+
+    async fn final_flush(&self) {
+        // The flush may time out, so send the final jobs to the WAL first.
+        let mut wal_jobs = self.with_core(Core::final_wal_jobs);
+        self.workers.threads.wal.send_all(&mut wal_jobs);
+
+        // Wait only for entries applied so far, so that later writes by other members cannot delay
+        // shutdown.
+        let applied = self.applied_index();
+        self.flush();
+
+        let is_flushed = || self.core().storage.progress.flushed >= applied;
+        let has_finished = self.wait_with_timeout(FINAL_FLUSH_TIMEOUT, is_flushed).await;
+        if !has_finished {
+            log::warn!("stopping without a final flush. The unflushed writes are safe in the WAL");
+        }
     }
 
     /// Transfers leadership before shutdown, so that the other members need not wait for an
@@ -133,8 +131,27 @@ impl Engine {
                 self.wait_until(|| !self.is_leader() && self.has_leader()).await;
             }
         };
-        if within(2 * self.election_timeout(), handed_over).await.is_none() {
+
+        let timed_out = within(2 * self.election_timeout(), handed_over).await.is_none();
+        if timed_out {
             log::warn!("no other member took over leadership in time");
         }
     }
+}
+
+/// Puts the stored access tokens, member table and alarms into effect, as if they had just been
+/// applied.
+fn load_stored_state(core: &mut Core, store: &Store) {
+    match token_feed::read(store) {
+        Ok(rows) => core.update_access_rows(rows),
+        // The store thread will hit the same error on its first entry and terminate the process.
+        Err(error) => log::error!("cannot read the access tokens: {error}"),
+    }
+
+    core.member_table_changed().expect("the feature level was checked when the store was opened");
+
+    // There were no alarms before, so a stored CORRUPT alarm about this member takes effect like a
+    // new one.
+    core.apply_corrupt_alarm(&[]);
+    core.adopt_alarm();
 }

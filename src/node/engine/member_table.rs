@@ -1,11 +1,11 @@
 //! The member table: an in-memory copy of the store's rows for members, cluster settings and users.
 //! Combined with Raft's membership, it determines which peers to connect to.
 //!
-//! A *row* is an encoded record, keyed by member id. Two ids are special: `NodeId(0)` holds the
+//! A *row* is an encoded record, keyed by member id. Two ids are special: `SETTINGS_ROW` holds the
 //! cluster's settings, and `USERS_ROW` the users and roles. A member's `incarnation` is a random id
 //! of its data directory, and its `key` is the hash of its TLS key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::rc::Rc;
 
@@ -15,6 +15,8 @@ use solder_base::types::{
 };
 
 use crate::peer::{ListedMember, MemberAddress, MemberList, PeerTable, PeerUrl};
+
+const SETTINGS_ROW: NodeId = NodeId(0);
 
 /// A member as shown by `member list`.
 #[derive(Clone, Debug, Default)]
@@ -50,40 +52,45 @@ impl MemberTable {
         let mut table = MemberTable::default();
         for (id, row) in rows {
             match *id {
-                NodeId(0) => table.cluster = ClusterRow::decode(row).unwrap_or_default(),
-                USERS_ROW => {
-                    table.users = Rc::new(AuthState::decode(row).unwrap_or_else(|error| {
-                        log::error!(
-                            "cannot read the users and roles, so all clients are rejected: {error}"
-                        );
-                        AuthState { is_enabled: true, ..AuthState::default() }
-                    }))
+                SETTINGS_ROW => table.cluster = ClusterRow::decode(row).unwrap_or_default(),
+                USERS_ROW => table.users = Rc::new(decode_users(row)),
+                id => {
+                    if let Ok(row) = MemberRow::decode(row) {
+                        table.rows.insert(id, row);
+                    }
                 }
-                id => table.rows.extend(MemberRow::decode(row).map(|row| (id, row))),
             }
         }
         table
     }
 
-    /// Replaces all rows.
+    /// Replaces all rows, and keeps what this board has learned from other sources.
     pub(crate) fn update(&mut self, rows: &[(NodeId, Bytes)]) {
         let before = mem::replace(self, MemberTable::new(rows));
+
         self.pending.clone_from(&before.pending);
         self.pending.retain(|id, _| !self.rows.contains_key(id));
+
         // Drop the discovered URL of a member that has published a new URL.
-        let urls = |table: &MemberTable, id| table.latest_row(id).map(|row| row.peer_urls.clone());
-        let mut hints = before.hints.clone();
-        hints.retain(|id, _| urls(&before, *id) == urls(self, *id));
-        (self.hints, self.initial_voters, self.configured_names) =
-            (hints, before.initial_voters, before.configured_names);
+        for (&id, hint) in &before.hints {
+            let old_urls = before.latest_row(id).map(|row| &row.peer_urls);
+            let new_urls = self.latest_row(id).map(|row| &row.peer_urls);
+            if old_urls == new_urls {
+                self.hints.insert(id, hint.clone());
+            }
+        }
+
+        self.initial_voters = before.initial_voters;
+        self.configured_names = before.configured_names;
     }
 
     /// If the entry adds a member, remembers that member's row until the entry is applied.
     pub(crate) fn on_appended(&mut self, entry: &Entry) {
         if let Payload::Membership { change, info, .. } = &entry.payload
             && let MembershipChange::AddVoter(id) | MembershipChange::AddLearner(id) = change
+            && let Ok(row) = MemberRow::decode(info)
         {
-            self.pending.extend(MemberRow::decode(info).map(|row| (*id, row)));
+            self.pending.insert(*id, row);
         }
     }
 
@@ -93,17 +100,28 @@ impl MemberTable {
     /// This uses `latest_row` because, after a power cut, a member may exist only in log entries
     /// that no leader has confirmed as committed yet.
     pub(crate) fn add_url_hint(&mut self, id: NodeId, url: PeerUrl) -> bool {
-        self.latest_row(id).is_some() && self.hints.insert(id, url.clone()) != Some(url)
+        if self.latest_row(id).is_none() {
+            return false;
+        }
+
+        let previous = self.hints.insert(id, url.clone());
+        previous != Some(url)
     }
 
     /// Records the voters in a member list received from `url`. Returns false if nothing changed.
     pub(crate) fn set_initial_members(&mut self, reported: MemberList, url: PeerUrl) -> bool {
-        let voters = reported.members.into_iter().filter(|entry| !entry.is_learner);
-        let rows = voters.filter_map(|entry| Some((entry.id, MemberRow::decode(&entry.row).ok()?)));
-        let mut rows: BTreeMap<NodeId, MemberRow> = rows.collect();
+        let mut rows = BTreeMap::new();
+        for voter in reported.members.iter().filter(|member| !member.is_learner) {
+            if let Ok(row) = MemberRow::decode(&voter.row) {
+                rows.insert(voter.id, row);
+            }
+        }
+
+        // The sender has just responded at `url`, so try that URL first.
         if let Some(row) = rows.get_mut(&reported.member) {
             row.peer_urls.insert(0, url.to_string());
         }
+
         let changed = self.initial_voters != rows;
         self.initial_voters = rows;
         changed
@@ -113,7 +131,7 @@ impl MemberTable {
         self.rows.get(&id)
     }
 
-    /// Is there a row of another member?
+    /// Returns whether any member other than `me` has a row.
     pub(super) fn has_other_rows(&self, me: NodeId) -> bool {
         self.rows.keys().any(|id| *id != me)
     }
@@ -130,37 +148,38 @@ impl MemberTable {
 
     /// All members, in the order of their ids.
     pub(crate) fn infos(&self, membership: &Membership) -> Vec<MemberInfo> {
-        let info = |id| {
-            let MemberRow { name, peer_urls, client_urls, .. } =
-                self.latest_row(id).cloned().unwrap_or_default();
-            MemberInfo {
-                id,
-                name,
-                peer_urls,
-                client_urls,
-                is_learner: membership.learners.contains(&id),
-            }
-        };
-        membership.members().map(info).collect()
+        membership.members().map(|id| self.info(id, membership)).collect()
     }
 
-    /// Do the members identify each other by keys?
+    fn info(&self, id: NodeId, membership: &Membership) -> MemberInfo {
+        let row = self.latest_row(id).cloned().unwrap_or_default();
+        MemberInfo {
+            id,
+            name: row.name,
+            peer_urls: row.peer_urls,
+            client_urls: row.client_urls,
+            is_learner: membership.learners.contains(&id),
+        }
+    }
+
+    /// Returns whether the members identify each other by their TLS keys.
     pub(crate) fn uses_board_keys(&self) -> bool {
         self.rows.values().any(|row| !row.key.is_empty())
     }
 
     /// Each member's id in hexadecimal, and its name.
     pub(crate) fn names(&self) -> impl Iterator<Item = (String, String)> + '_ {
-        let ids =
-            self.rows.keys().chain(self.pending.keys().filter(|id| !self.rows.contains_key(id)));
+        let pending_ids = self.pending.keys().filter(|id| !self.rows.contains_key(id));
+        let ids = self.rows.keys().chain(pending_ids);
         ids.map(|id| (id.to_string(), self.name(*id).to_owned()))
     }
 
     /// The member's name, or an empty string if it is unknown.
     pub(crate) fn name(&self, id: NodeId) -> &str {
-        let reported =
-            self.latest_row(id).map(|row| row.name.as_str()).filter(|name| !name.is_empty());
-        reported.or_else(|| self.configured_names.get(&id).map(String::as_str)).unwrap_or_default()
+        match self.latest_row(id) {
+            Some(row) if !row.name.is_empty() => &row.name,
+            _ => self.configured_names.get(&id).map_or("", String::as_str),
+        }
     }
 
     pub(crate) fn set_configured_names(
@@ -200,57 +219,89 @@ impl MemberTable {
     }
 
     /// The members that the `peer` module connects to. The leader has the most recent list.
-    ///
-    /// A member that is being removed stays in the table until the removal is applied here. A
-    /// leader that removes itself needs the other members' final acknowledgements to learn that the
-    /// removal is committed.
-    ///
-    /// A newly admitted board has no membership yet, and uses `initial_voters` instead.
-    /// `keep_alive` keeps a connection open even when idle, which voters do among themselves.
-    /// *Guests* are members of this cluster that the table does not list yet. Only a leader rejects
-    /// them, because only its list is sure to be current.
     pub(super) fn peer_table(
         &self,
         membership: &Membership,
         me: NodeId,
         leader: Option<NodeId>,
     ) -> PeerTable {
-        let is_voter = |id| membership.voters.contains(&id);
-        // A member that replaced one with a lost disk may have its predecessor's URL. This board's
-        // own URLs never lead to another member, so skip them.
-        let own_urls = self.peer_urls(me);
-        let peer_urls = |id: NodeId| {
-            let published = self.latest_row(id).map_or_else(Vec::new, urls);
-            let all = published.into_iter().chain(self.hints.get(&id).cloned());
-            all.filter(|url| !own_urls.contains(&url.to_string()))
-        };
-        let address = |id| MemberAddress {
-            id,
-            incarnation: self.rows.get(&id).map_or(0, |row| row.incarnation),
-            urls: peer_urls(id).collect(),
-            // A member without a leader may have a new address that the voters do not know. It
-            // therefore connects to the voters itself, once discovery has found them.
-            keep_alive: is_voter(id)
-                && (is_voter(me) || (leader.is_none() && self.hints.contains_key(&id))),
-            key: self.latest_row(id).map_or_else(Bytes::new, |row| row.key.clone()),
-            is_voter: is_voter(id),
-            keep_bulk_alive: false,
-        };
-        let is_leaving = |id: &NodeId| self.rows.contains_key(id);
-        let leaving = membership.removed.iter().copied().filter(is_leaving);
-        let members = membership.members().chain(leaving).filter(|id| *id != me).map(address);
-        let reported =
-            self.initial_voters.iter().filter(|(id, _)| membership.is_unknown() && **id != me);
+        // A member that is being removed stays in the table until the removal is applied here. A
+        // leader that removes itself needs the other members' final acknowledgements to learn that
+        // the removal is committed.
+        let (leaving, removed): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
+            membership.removed.iter().partition(|id| self.rows.contains_key(id));
+
+        let peers = membership.members().chain(leaving).filter(|id| *id != me);
+        let mut members: Vec<MemberAddress> =
+            peers.map(|id| self.address(id, membership, me, leader)).collect();
+
+        // A newly admitted board has no membership yet.
+        if membership.is_unknown() {
+            for (&id, row) in &self.initial_voters {
+                if id != me {
+                    members.push(initial_voter_address(id, row));
+                }
+            }
+        }
+
         PeerTable {
-            members: members
-                .chain(reported.map(|(id, row)| initial_voter_address(*id, row)))
-                .collect(),
-            removed: membership.removed.iter().copied().filter(|id| !is_leaving(id)).collect(),
+            members,
+            removed,
             member_list: self.entries(membership),
+            // Guests are members of this cluster that the table does not list yet. Only a leader
+            // rejects them, because only its list is sure to be current.
             accepts_guests: leader != Some(me),
             has_leader: leader.is_some(),
         }
     }
+
+    /// How member `me` connects to member `id`.
+    fn address(
+        &self,
+        id: NodeId,
+        membership: &Membership,
+        me: NodeId,
+        leader: Option<NodeId>,
+    ) -> MemberAddress {
+        // Voters keep the connections among themselves open even when idle. A member without a
+        // leader may have a new address that the voters do not know. It therefore connects to the
+        // voters itself, once discovery has found them.
+        let is_voter = membership.voters.contains(&id);
+        let is_seeking_leader = leader.is_none() && self.hints.contains_key(&id);
+        let keep_alive = is_voter && (membership.voters.contains(&me) || is_seeking_leader);
+
+        MemberAddress {
+            id,
+            incarnation: self.rows.get(&id).map_or(0, |row| row.incarnation),
+            urls: self.urls_to_dial(id, me),
+            keep_alive,
+            key: self.latest_row(id).map(|row| row.key.clone()).unwrap_or_default(),
+            is_voter,
+            keep_bulk_alive: false,
+        }
+    }
+
+    /// The published URLs of member `id`, followed by the URL at which discovery has found it.
+    fn urls_to_dial(&self, id: NodeId, me: NodeId) -> Vec<PeerUrl> {
+        let mut urls = self.latest_row(id).map(parse_peer_urls).unwrap_or_default();
+        if let Some(hint) = self.hints.get(&id) {
+            urls.push(hint.clone());
+        }
+
+        // A member that replaced one with a lost disk may have its predecessor's URL. This board's
+        // own URLs never lead to another member, so skip them.
+        let own_urls = self.peer_urls(me);
+        urls.retain(|url| !own_urls.contains(&url.to_string()));
+        urls
+    }
+}
+
+/// Decodes the users and roles. An unreadable row enables authentication without any users.
+fn decode_users(row: &Bytes) -> AuthState {
+    AuthState::decode(row).unwrap_or_else(|error| {
+        log::error!("cannot read the users and roles, so all clients are rejected: {error}");
+        AuthState { is_enabled: true, ..AuthState::default() }
+    })
 }
 
 /// A voter that a newly admitted board connects to, so that the leader notices the board and sends
@@ -262,7 +313,7 @@ fn initial_voter_address(id: NodeId, row: &MemberRow) -> MemberAddress {
     MemberAddress {
         id,
         incarnation: row.incarnation,
-        urls: urls(row),
+        urls: parse_peer_urls(row),
         keep_alive: true,
         key: row.key.clone(),
         is_voter: false,
@@ -270,132 +321,139 @@ fn initial_voter_address(id: NodeId, row: &MemberRow) -> MemberAddress {
     }
 }
 
-fn urls(row: &MemberRow) -> Vec<PeerUrl> {
+fn parse_peer_urls(row: &MemberRow) -> Vec<PeerUrl> {
     row.peer_urls.iter().filter_map(|url| PeerUrl::parse(url).ok()).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use solder_base::types::{EntryId, ProposalId};
+    use solder_base::types::{ClusterId, EntryId, ProposalId};
 
     use super::*;
 
-    #[test]
-    fn who_has_no_leader_calls_whom_it_found() {
-        let rows = [1, 2, 3].map(|id| (NodeId(id), MemberRow::default().encode()));
-        let members = Membership::from_voters([NodeId(1), NodeId(2)]);
-        let members =
-            members.with_change(MembershipChange::AddLearner(NodeId(3))).expect("a new one");
-        let mut member_table = MemberTable::new(&rows);
-        let kept = |member_table: &MemberTable, leader| {
-            let peer_table =
-                member_table.peer_table(&members, NodeId(3), leader).members.into_iter();
-            peer_table
-                .filter(|member| member.keep_alive)
-                .map(|member| member.id.0)
-                .collect::<Vec<_>>()
-        };
-        assert_eq!(
-            kept(&member_table, None),
-            [0; 0],
-            "an election is no reason for a hundred learners to call everybody"
-        );
-        assert!(
-            member_table
-                .add_url_hint(NodeId(2), PeerUrl::parse("https://10.0.0.2:2380").expect("a URL"))
-        );
-        assert_eq!(
-            (kept(&member_table, None), kept(&member_table, Some(NodeId(1)))),
-            (vec![2], vec![])
-        );
+    fn url(host: &str) -> PeerUrl {
+        PeerUrl::parse(&format!("https://{host}:1")).expect("a URL")
     }
 
-    #[test]
-    fn who_was_let_in_and_never_called_calls_those_it_was_told_of() {
-        let url = |host: &str| PeerUrl::parse(&format!("https://{host}:1")).expect("a URL");
-        let entry = |id, is_learner| {
-            let row = MemberRow { peer_urls: vec![url("was").to_string()], ..MemberRow::default() };
-            ListedMember { id: NodeId(id), is_learner, row: row.encode() }
-        };
-        let call = |members: &[(u64, bool)]| MemberList {
-            cluster: solder_base::types::ClusterId(9),
-            member: NodeId(2),
-            members: members.iter().map(|(id, is_learner)| entry(*id, *is_learner)).collect(),
-            removed: Default::default(),
-        };
-        let (mut member_table, me) = (MemberTable::default(), NodeId(7));
-        assert!(
-            member_table.set_initial_members(
-                call(&[(1, false), (2, false), (3, true), (7, true)]),
-                url("is")
-            )
-        );
-        assert!(
-            !member_table.set_initial_members(call(&[(1, false), (2, false)]), url("is")),
-            "learners do not count"
-        );
-        let blank = member_table.peer_table(&Membership::default(), me, None);
-        let called = blank.members.iter().map(|member| {
-            (member.id.0, member.urls.clone(), member.keep_alive && member.keep_bulk_alive)
+    fn row_at(host: &str) -> Bytes {
+        MemberRow { peer_urls: vec![url(host).to_string()], ..MemberRow::default() }.encode()
+    }
+
+    fn empty_rows(ids: &[u64]) -> Vec<(NodeId, Bytes)> {
+        ids.iter().map(|id| (NodeId(*id), MemberRow::default().encode())).collect()
+    }
+
+    /// A list from member 2, in which all members have the host "old".
+    fn member_list(voters: &[u64], learners: &[u64]) -> MemberList {
+        let members = voters.iter().chain(learners).map(|id| ListedMember {
+            id: NodeId(*id),
+            is_learner: learners.contains(id),
+            row: row_at("old"),
         });
-        assert_eq!(
-            called.collect::<Vec<_>>(),
-            [(1, vec![url("was")], true), (2, vec![url("is"), url("was")], true)]
-        );
-        let known = member_table.peer_table(&Membership::from_voters([NodeId(1)]), me, None);
-        assert_eq!(known.members.len(), 1, "the list of members is there");
+        MemberList {
+            cluster: ClusterId(9),
+            member: NodeId(2),
+            members: members.collect(),
+            removed: Default::default(),
+        }
+    }
+
+    fn ids(peers: &PeerTable) -> Vec<u64> {
+        peers.members.iter().map(|peer| peer.id.0).collect()
+    }
+
+    fn kept_alive(peers: &PeerTable) -> Vec<u64> {
+        peers.members.iter().filter(|peer| peer.keep_alive).map(|peer| peer.id.0).collect()
     }
 
     #[test]
-    fn who_is_about_to_be_a_member_is_called_where_it_was_found() {
-        let url = |host: &str| PeerUrl::parse(&format!("https://{host}:1")).expect("a URL");
-        let at = |host: &str| {
-            MemberRow { peer_urls: vec![url(host).to_string()], ..MemberRow::default() }.encode()
-        };
-        let mut member_table = MemberTable::new(&[(NodeId(1), at("me"))]);
-        assert!(!member_table.add_url_hint(NodeId(2), url("is")), "the member is unknown");
-        let change = MembershipChange::AddLearner(NodeId(2));
-        let payload = Payload::Membership { id: ProposalId::default(), change, info: at("was") };
-        member_table.on_appended(&Entry { id: EntryId::default(), payload });
-        let two = Membership::from_voters([1, 2].map(NodeId));
-        let called = |member_table: &MemberTable| {
-            member_table.peer_table(&two, NodeId(1), None).members.remove(0).urls
-        };
-        assert!(member_table.add_url_hint(NodeId(2), url("is")));
-        assert_eq!(called(&member_table), [url("was"), url("is")]);
-        // Applying the addition keeps the discovered URL. Publishing a new URL replaces it.
-        member_table.update(&[(NodeId(1), at("me")), (NodeId(2), at("was"))]);
-        assert_eq!(called(&member_table), [url("was"), url("is")]);
-        member_table.update(&[(NodeId(1), at("me")), (NodeId(2), at("now"))]);
-        assert_eq!(called(&member_table), [url("now")]);
+    fn a_learner_without_a_leader_connects_to_discovered_voters() {
+        let me = NodeId(3);
+        let voters = Membership::from_voters([NodeId(1), NodeId(2)]);
+        let membership = voters.with_change(MembershipChange::AddLearner(me)).expect("a new id");
+        let mut table = MemberTable::new(&empty_rows(&[1, 2, 3]));
+
+        // An election alone must not make a hundred learners connect to every voter.
+        assert!(kept_alive(&table.peer_table(&membership, me, None)).is_empty());
+
+        assert!(table.add_url_hint(NodeId(2), url("10.0.0.2")));
+        assert_eq!(kept_alive(&table.peer_table(&membership, me, None)), [2]);
+        assert!(kept_alive(&table.peer_table(&membership, me, Some(NodeId(1)))).is_empty());
     }
 
     #[test]
-    fn a_board_does_not_call_itself_by_another_name() {
-        let row = |url: &str| MemberRow { peer_urls: vec![url.into()], ..MemberRow::default() };
-        let rows = [(1, "https://a:1"), (2, "https://b:1"), (3, "https://b:1")];
-        let member_table = MemberTable::new(&rows.map(|(id, url)| (NodeId(id), row(url).encode())));
-        let members = Membership::from_voters([1, 2, 3].map(NodeId));
-        let peer_table = member_table.peer_table(&members, NodeId(3), None).members.into_iter();
-        assert_eq!(peer_table.map(|member| member.urls.len()).collect::<Vec<_>>(), [1, 0]);
+    fn a_board_without_a_membership_connects_to_the_listed_voters() {
+        let me = NodeId(7);
+        let mut table = MemberTable::default();
+        assert!(table.set_initial_members(member_list(&[1, 2], &[3, 7]), url("found")));
+
+        let has_changed = table.set_initial_members(member_list(&[1, 2], &[]), url("found"));
+        assert!(!has_changed, "learners do not count");
+
+        let peers = table.peer_table(&Membership::default(), me, None);
+        assert_eq!(ids(&peers), [1, 2]);
+        assert_eq!(peers.members[0].urls, [url("old")]);
+        assert_eq!(peers.members[1].urls, [url("found"), url("old")]);
+        assert!(peers.members.iter().all(|peer| peer.keep_alive && peer.keep_bulk_alive));
+
+        let peers = table.peer_table(&Membership::from_voters([NodeId(1)]), me, None);
+        assert_eq!(ids(&peers), [1], "the membership replaces the list");
     }
 
     #[test]
-    fn who_is_removed_goes_once_that_is_applied() {
-        let rows = |ids: &[u64]| -> Vec<(NodeId, Bytes)> {
-            ids.iter().map(|id| (NodeId(*id), MemberRow::default().encode())).collect()
-        };
-        let three = Membership::from_voters([1, 2, 3].map(NodeId));
-        let two = three.with_change(MembershipChange::Remove(NodeId(3))).expect("a member");
-        let known = |peer_table: &PeerTable| {
-            peer_table.members.iter().map(|member| member.id.0).collect::<Vec<_>>()
-        };
-        let mut member_table = MemberTable::new(&rows(&[1, 2, 3]));
-        let peer_table = member_table.peer_table(&two, NodeId(1), None);
-        assert_eq!((known(&peer_table), peer_table.removed.len()), (vec![2, 3], 0));
-        assert!(!peer_table.members[1].keep_alive, "it does not vote any more");
-        member_table.update(&rows(&[1, 2]));
-        let peer_table = member_table.peer_table(&two, NodeId(1), None);
-        assert_eq!((known(&peer_table), peer_table.removed), (vec![2], two.removed));
+    fn a_pending_member_is_dialed_at_its_discovered_url() {
+        let me = NodeId(1);
+        let peer = NodeId(2);
+        let membership = Membership::from_voters([me, peer]);
+        let dialed =
+            |table: &MemberTable| table.peer_table(&membership, me, None).members.remove(0).urls;
+
+        let mut table = MemberTable::new(&[(me, row_at("me"))]);
+        assert!(!table.add_url_hint(peer, url("found")), "the member is unknown");
+
+        let change = MembershipChange::AddLearner(peer);
+        let payload =
+            Payload::Membership { id: ProposalId::default(), change, info: row_at("old") };
+        table.on_appended(&Entry { id: EntryId::default(), payload });
+        assert!(table.add_url_hint(peer, url("found")));
+        assert_eq!(dialed(&table), [url("old"), url("found")]);
+
+        // Applying the addition keeps the discovered URL.
+        table.update(&[(me, row_at("me")), (peer, row_at("old"))]);
+        assert_eq!(dialed(&table), [url("old"), url("found")]);
+
+        // Publishing a new URL replaces it.
+        table.update(&[(me, row_at("me")), (peer, row_at("new"))]);
+        assert_eq!(dialed(&table), [url("new")]);
+    }
+
+    #[test]
+    fn a_board_does_not_dial_its_own_url() {
+        let me = NodeId(3);
+        let rows = [(NodeId(1), row_at("a")), (NodeId(2), row_at("b")), (me, row_at("b"))];
+        let membership = Membership::from_voters([1, 2, 3].map(NodeId));
+
+        let peers = MemberTable::new(&rows).peer_table(&membership, me, None);
+
+        assert_eq!(ids(&peers), [1, 2]);
+        assert_eq!(peers.members[0].urls, [url("a")]);
+        assert!(peers.members[1].urls.is_empty());
+    }
+
+    #[test]
+    fn a_removed_member_stays_a_peer_until_the_removal_is_applied() {
+        let before = Membership::from_voters([1, 2, 3].map(NodeId));
+        let after = before.with_change(MembershipChange::Remove(NodeId(3))).expect("a member");
+        let mut table = MemberTable::new(&empty_rows(&[1, 2, 3]));
+
+        let peers = table.peer_table(&after, NodeId(1), None);
+        assert_eq!(ids(&peers), [2, 3]);
+        assert!(peers.removed.is_empty());
+        assert!(!peers.members[1].keep_alive, "it does not vote any more");
+
+        table.update(&empty_rows(&[1, 2]));
+        let peers = table.peer_table(&after, NodeId(1), None);
+        assert_eq!(ids(&peers), [2]);
+        assert_eq!(peers.removed, after.removed);
     }
 }

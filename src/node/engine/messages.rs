@@ -1,4 +1,6 @@
 //! The engine's input and output: requests from other tasks, their results, and events.
+//!
+//! The engine handles requests in batches. One iteration of its event loop is called a *turn*.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -16,6 +18,7 @@ use crate::threads::token_feed::TokenRow;
 
 /// A request to the engine from another task on the main thread.
 pub(crate) enum EngineRequest {
+    /// Proposes an encoded command.
     Propose(Bytes, Proposer),
     /// A linearizable query. It runs after Raft has confirmed the read.
     Read(Box<dyn Query>),

@@ -3,14 +3,12 @@
 //!
 //! The engine's state is private. The modules above it use these groups of `Engine` methods:
 //!
-//! | file          | methods                                                     |
-//! |---------------|-------------------------------------------------------------|
-//! | `requests`    | propose, read and watch; use leases; call other members     |
-//! | `view`        | read the member's current state                             |
-//! | `controls`    | change the member's local state                             |
-//! | `connections` | inspect the connections to peers                            |
-//! | `waiting`     | wait until a condition holds                                |
-//! | `lifecycle`   | start and stop                                              |
+//! - `requests`: propose, read and watch; use leases; call other members
+//! - `view`: read the member's current state
+//! - `controls`: change the member's local state
+//! - `connections`: inspect the connections to peers
+//! - `waiting`: wait until a condition holds
+//! - `lifecycle`: start and stop
 //!
 //! In the other direction, the engine reports `EngineEvent`s without knowing who receives them.
 //!
@@ -21,6 +19,7 @@
 //! - The main thread does not wait for the disk.
 //! - `Options` bounds memory use, regardless of what clients do.
 
+mod block_on;
 mod checksums;
 mod clock;
 mod connections;
@@ -87,6 +86,11 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// at a time suffice.
 const EVENTS_BYTES_MAX: usize = 8 << 20;
 
+/// The limit on concurrent measurements, so that hundreds of watchers cannot fill the store's
+/// queue.
+#[cfg(feature = "grpc")]
+const MEASUREMENTS_MAX: usize = 2;
+
 /// The state that the event loop shares with the other tasks on the main thread.
 pub(crate) struct Engine {
     options: Options,
@@ -95,6 +99,7 @@ pub(crate) struct Engine {
     /// The current contents of `member.toml`.
     saved_identity: RefCell<Identity>,
     core: RefCell<Core>,
+    /// The requests for the next turn, which is one iteration of the event loop.
     queue: RefCell<Vec<EngineRequest>>,
     /// Set while the handler of a traced call is being polled.
     polled_trace: RefCell<Option<SharedTimeline>>,
@@ -136,7 +141,7 @@ impl Budgets {
         Budgets {
             queries: Budget::new(options.limits.queries_max),
             #[cfg(feature = "grpc")]
-            measurements: Budget::new(2),
+            measurements: Budget::new(MEASUREMENTS_MAX),
             responses: Budget::new(RESPONSE_BYTES_MAX),
             events: Budget::new(EVENTS_BYTES_MAX),
         }
@@ -146,12 +151,15 @@ impl Budgets {
 impl Engine {
     /// Queues a request for the next turn.
     fn submit(&self, request: EngineRequest) {
-        let mut requests = self.queue.borrow_mut();
-        requests.push(match &*self.polled_trace.borrow() {
+        let request = match &*self.polled_trace.borrow() {
             Some(timeline) => EngineRequest::Traced(timeline.clone(), Box::new(request)),
             None => request,
-        });
-        if requests.len() == 1 {
+        };
+
+        let mut queue = self.queue.borrow_mut();
+        let was_empty = queue.is_empty();
+        queue.push(request);
+        if was_empty {
             self.schedule_turn();
         }
     }

@@ -15,7 +15,7 @@ use solder_base::signal::{Signal, returning, within};
 use solder_base::types::NodeId;
 use solder_core::replica::{PeerMessage, PeerRequest, PeerResponse, REQUEST_NUMBER_MIN};
 
-use super::{Engine, EngineRequest};
+use super::{Engine, EngineRequest, OnDrop};
 use crate::peer::PeerEvent;
 use crate::threads::oneshot::Slot;
 
@@ -28,6 +28,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1000);
 
 struct IncomingRequest {
     from: NodeId,
+    /// The request id.
     number: u64,
     request: PeerRequest,
 }
@@ -61,6 +62,7 @@ impl PeerRpcs {
                 }
             }
             PeerEvent::Received(PeerMessage::Response { number, response, .. }) => {
+                // Take the response without a copy. The caller discards the event.
                 let response = mem::replace(response, PeerResponse::NotLeading);
                 if let Some(slot) = self.outgoing.remove(number) {
                     slot.put(response);
@@ -77,6 +79,7 @@ impl PeerRpcs {
         // arrive.
         let request_id = *self.next_id.get_or_insert_with(|| fastrand::u64(REQUEST_NUMBER_MIN..));
         self.next_id = Some(request_id.wrapping_add(1));
+
         self.outgoing.insert(request_id, slot);
         request_id
     }
@@ -88,7 +91,9 @@ impl Engine {
     pub(crate) async fn call_peer(&self, to: NodeId, request: PeerRequest) -> Option<PeerResponse> {
         let slot = Slot::new();
         let request_id = self.rpcs.borrow_mut().register_request(slot.clone());
-        let _guard = super::OnDrop(|| drop(self.rpcs.borrow_mut().outgoing.remove(&request_id)));
+        let _guard = OnDrop(|| {
+            self.rpcs.borrow_mut().outgoing.remove(&request_id);
+        });
 
         let from = self.identity.member;
         let message = PeerMessage::Request { from, to, number: request_id, request };
@@ -98,6 +103,7 @@ impl Engine {
         let leader = self.leader();
         let leader_changed = returning(self.wait_until(|| self.leader() != leader), None);
         let response = within(RESPONSE_TIMEOUT, or(response, leader_changed)).await?;
+
         response.filter(|response| *response != PeerResponse::NotLeading)
     }
 
@@ -146,25 +152,30 @@ impl Engine {
 mod tests {
     use super::*;
 
+    fn receive_response(rpcs: &mut PeerRpcs, request_id: u64) {
+        let message = PeerMessage::Response {
+            from: NodeId(1),
+            to: NodeId(2),
+            number: request_id,
+            response: PeerResponse::KeptAlive(None),
+        };
+        assert!(rpcs.try_consume(&mut PeerEvent::Received(message)));
+    }
+
     #[test]
-    fn a_reply_from_before_a_restart_is_for_nobody() {
-        let (mut before, mut after) = (PeerRpcs::default(), PeerRpcs::default());
+    fn ignores_a_response_to_a_request_from_before_a_restart() {
+        let mut before = PeerRpcs::default();
+        let mut after = PeerRpcs::default();
+
         for _ in 0..100 {
-            let late = before.register_request(Slot::new());
-            let request_id = after.register_request(Slot::new());
-            let mut reply = |request_id| {
-                let (from, to) = (NodeId(1), NodeId(2));
-                let message = PeerMessage::Response {
-                    from,
-                    to,
-                    number: request_id,
-                    response: PeerResponse::KeptAlive(None),
-                };
-                assert!(after.try_consume(&mut PeerEvent::Received(message)));
-                after.outgoing.len()
-            };
-            assert_eq!(reply(late), 1, "{late} was asked before");
-            assert_eq!(reply(request_id), 0);
+            let old_id = before.register_request(Slot::new());
+            let new_id = after.register_request(Slot::new());
+
+            receive_response(&mut after, old_id);
+            assert_eq!(after.outgoing.len(), 1, "request {old_id} is from before the restart");
+
+            receive_response(&mut after, new_id);
+            assert!(after.outgoing.is_empty());
         }
     }
 }

@@ -5,12 +5,11 @@
 //! revisions that this member received late, after a lost connection or a pause.
 
 use std::collections::VecDeque;
-use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use solder_base::types::Revision;
 
-/// Revisions within this time share one entry. Times are shown to the minute.
+/// Revisions within this time share one `Span`. Times are shown to the minute.
 const PRECISION: Duration = Duration::from_secs(10);
 
 /// About 20 kB. Even with continuous writes, this covers more than the hour of history that boards
@@ -28,45 +27,71 @@ pub(super) enum Freshness {
     Behind,
 }
 
+/// Consecutive revisions that were created at about the same time.
+struct Span {
+    first: Revision,
+    last: Revision,
+    created_at: Instant,
+}
+
+/// The store's revision at a tick of the engine.
+struct Sample {
+    revision: Revision,
+    at: Instant,
+}
+
 #[derive(Default)]
 pub(crate) struct RevisionTimes {
-    spans: VecDeque<(RangeInclusive<Revision>, Instant)>,
+    spans: VecDeque<Span>,
     /// The last tick, unless the member was behind then.
-    last: Option<(Revision, Instant)>,
-    /// When the member last stopped being behind.
-    since: Option<Instant>,
+    last_sample: Option<Sample>,
+    /// When the member last stopped being behind or paused.
+    resumed_at: Option<Instant>,
 }
 
 impl RevisionTimes {
+    /// Gives the revisions since the previous tick the time `now`, unless they may be older.
     pub(super) fn tick(&mut self, now: Instant, revision: Revision, freshness: Freshness) {
-        let last = self.last.replace((revision, now)).filter(|(_, at)| now - *at < PRECISION);
-        if last.is_none() {
-            self.since = Some(now);
-        }
         let is_caught_up = match freshness {
             Freshness::Leader => true,
-            Freshness::Follower => self.since.is_some_and(|since| now - since >= CATCH_UP_TIME),
-            Freshness::Behind => return self.last = None,
+            Freshness::Follower => self.resumed_at.is_some_and(|at| now - at >= CATCH_UP_TIME),
+            Freshness::Behind => {
+                self.last_sample = None;
+                return;
+            }
         };
-        let Some((before, _)) = last.filter(|(before, _)| is_caught_up && *before < revision)
-        else {
+
+        // Without a recent tick, the member has just started, or was behind or paused.
+        let previous = self.last_sample.replace(Sample { revision, at: now });
+        let Some(previous) = previous.filter(|sample| now - sample.at < PRECISION) else {
+            self.resumed_at = Some(now);
             return;
         };
-        match self.spans.back_mut() {
-            Some((span, at)) if *span.end() == before && now - *at < PRECISION => {
-                *span = *span.start()..=revision;
-            }
-            _ => {
-                if self.spans.len() == SPANS_MAX {
-                    self.spans.pop_front();
-                }
-                self.spans.push_back((Revision(before.0 + 1)..=revision, now));
-            }
+
+        if is_caught_up && previous.revision < revision {
+            self.add(Span { first: previous.revision.next(), last: revision, created_at: now });
         }
     }
 
+    /// Merges `span` into the newest span if possible, or else appends it.
+    fn add(&mut self, span: Span) {
+        if let Some(newest) = self.spans.back_mut()
+            && newest.last.next() == span.first
+            && span.created_at - newest.created_at < PRECISION
+        {
+            newest.last = span.last;
+            return;
+        }
+
+        if self.spans.len() == SPANS_MAX {
+            self.spans.pop_front();
+        }
+        self.spans.push_back(span);
+    }
+
     pub(crate) fn time_of(&self, revision: Revision) -> Option<Instant> {
-        self.spans.iter().rev().find(|(span, _)| span.contains(&revision)).map(|(_, at)| *at)
+        let span = self.spans.iter().rfind(|span| (span.first..=span.last).contains(&revision))?;
+        Some(span.created_at)
     }
 }
 
@@ -78,12 +103,16 @@ mod tests {
     /// Runs ticks of (second, revision, freshness), and returns the recorded second for each of the
     /// revisions 1 to 6.
     fn seconds(ticks: &[(u64, i64, Freshness)]) -> [Option<u64>; 6] {
-        let (start, mut times) = (Instant::now(), RevisionTimes::default());
+        let start = Instant::now();
+        let mut times = RevisionTimes::default();
         for (second, revision, freshness) in ticks {
             times.tick(start + Duration::from_secs(*second), Revision(*revision), *freshness);
         }
-        [1, 2, 3, 4, 5, 6]
-            .map(|revision| Some((times.time_of(Revision(revision))? - start).as_secs()))
+
+        [1, 2, 3, 4, 5, 6].map(|revision| {
+            let created_at = times.time_of(Revision(revision))?;
+            Some((created_at - start).as_secs())
+        })
     }
 
     #[test]
@@ -93,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn revisions_that_arrive_late_have_none() {
+    fn revisions_that_arrive_late_have_no_time() {
         let cut_off = [
             (0, 1, Follower),
             (6, 2, Follower),
@@ -103,6 +132,7 @@ mod tests {
             (14, 6, Follower),
         ];
         assert_eq!(seconds(&cut_off), [None, Some(6), None, None, None, Some(14)]);
+
         let paused = [(0, 1, Follower), (6, 2, Follower), (600, 3, Follower), (601, 6, Follower)];
         assert_eq!(seconds(&paused), [None, Some(6), None, None, None, None]);
     }

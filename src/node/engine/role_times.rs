@@ -17,9 +17,8 @@ use crate::threads::token_feed::TokenRow;
 
 /// The name prefix of corrections to the times of role changes. Older versions skip these rows.
 ///
-/// ```text
-///   /_solder/access/~since.1798300000      1798559200, the time that the rows with 1798300000 mean
-/// ```
+/// For example, if `/_solder/access/~since.1798300000` has the value 1798559200, then the members
+/// whose rows have the time 1798300000 really got their roles at 1798559200.
 pub(crate) const ROLE_TIME_PREFIX: &str = "~since.";
 
 /// Enough for a hundred boards that each join and are promoted.
@@ -55,14 +54,16 @@ pub(crate) fn stamps() -> MutexGuard<'static, Vec<RoleStamp>> {
 
 /// Returns once this board has a timestamp. Most boards never issue any.
 pub(crate) async fn wait_for_stamps() {
+    let (_, receiver) = &*ISSUED;
     while stamps().is_empty() {
-        ISSUED.1.recv().await.expect("a static channel stays open");
+        receiver.recv().await.expect("a static channel stays open");
     }
 }
 
 /// Returns the Unix time for a role that begins now.
 pub(crate) fn issue_stamp() -> u64 {
     let now_s = clock::unix_time().as_secs();
+
     let mut stamps = stamps();
     stamps.retain(|stamp| stamp.issued_s != now_s);
     if stamps.len() >= STAMPS_MAX {
@@ -75,7 +76,8 @@ pub(crate) fn issue_stamp() -> u64 {
     });
 
     // If the channel is full, a wake-up is already pending.
-    let _ = ISSUED.0.try_send(());
+    let (sender, _) = &*ISSUED;
+    let _ = sender.try_send(());
     now_s
 }
 

@@ -260,7 +260,7 @@ impl Engine {
     }
 
     pub(crate) fn transfer_conditions(&self) -> Vec<Condition> {
-        self.core().transfer_conditions().collect()
+        self.core().transfer_conditions()
     }
 
     pub(crate) fn profile_timeouts_condition(&self) -> Option<Condition> {

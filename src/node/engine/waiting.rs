@@ -36,12 +36,15 @@ impl Waiters {
     async fn wait_for<T>(&self, mut find: impl FnMut() -> Option<T>) -> T {
         let id = self.next_id.get();
         self.next_id.set(id + 1);
-        let _guard = OnDrop(|| drop(self.wakers.borrow_mut().remove(&id)));
+        let _guard = OnDrop(|| {
+            self.wakers.borrow_mut().remove(&id);
+        });
 
         poll_fn(|context| {
             if let Some(found) = find() {
                 return Poll::Ready(found);
             }
+
             self.wakers.borrow_mut().insert(id, context.waker().clone());
             Poll::Pending
         })
@@ -131,6 +134,7 @@ mod tests {
     fn a_wait_holds_one_waker_until_it_is_dropped() {
         let waiters = Waiters::default();
         let mut wait = Box::pin(waiters.wait_until(|| false));
+
         for _ in 0..3 {
             assert_eq!(block_on(poll_once(&mut wait)), None);
         }

@@ -1,5 +1,9 @@
 //! Drives the watch hub from the event loop, and wakes the tasks that are waiting for watch
 //! messages.
+//!
+//! The *hub* holds all watches of this member and queues their events. A *stream* is the set of
+//! watches of one connection. The store thread reports new events with each applied batch. For a
+//! watcher that is behind, the hub requests a *scan*, which reads a slice of history.
 
 use std::cell::OnceCell;
 use std::rc::Rc;
@@ -15,7 +19,7 @@ use solder_core::watch::{
 
 use crate::threads::watch_feed::{EventBatch, RawEvent, ScanResult};
 
-/// One change.
+/// A change to one key.
 pub struct WatchEvent {
     pub record: RevRecord,
     /// The previous value, if a watcher of this event asked for it and there was one.
@@ -99,7 +103,7 @@ impl Watches {
         revision: Revision,
         compacted: Revision,
     ) {
-        self.hub.publish(shared(batch.events), batch.complete_to, revision);
+        self.hub.publish(into_shared(batch.events), batch.complete_to, revision);
         if compacted > self.hub.compacted() {
             self.hub.compact(compacted);
         }
@@ -109,38 +113,47 @@ impl Watches {
         // The engine may have slept during the scan. With a stale clock, the slice would expire
         // before it is read.
         self.hub.advance(now);
-        self.hub.on_scan_result(
-            scanned.map(|(events, next)| ScanSlice { events: shared(events), next }),
-        );
+
+        let slice = scanned.map(|(events, next)| ScanSlice { events: into_shared(events), next });
+        self.hub.on_scan_result(slice);
     }
 
     /// Called at the end of a turn: wakes the streams that have a message, and returns the next
     /// scan for the store.
     pub(crate) fn turn(&mut self, now: Duration) -> Option<Scan> {
         self.hub.advance(now);
+
         for stream in self.hub.woken() {
             let waker = self.wakers.get_mut(stream.0 as usize).and_then(Option::take);
-            waker.into_iter().for_each(Waker::wake);
+            if let Some(waker) = waker {
+                waker.wake();
+            }
         }
+
         self.hub.scan()
     }
 
     /// Wakes all tasks, so that they can check whether they should stop waiting.
     pub(crate) fn wake_all(&mut self) {
-        self.wakers.iter_mut().filter_map(Option::take).for_each(Waker::wake);
+        for waker in self.wakers.iter_mut().filter_map(Option::take) {
+            waker.wake();
+        }
     }
 
+    /// Returns `Ready` if the stream may have a message. Otherwise registers the task's waker.
     pub(crate) fn poll(&mut self, stream: StreamId, context: &mut Context<'_>) -> Poll<()> {
         if self.hub.is_ready(stream) {
             return Poll::Ready(());
         }
+
         let index = stream.0 as usize;
         if self.wakers.len() <= index {
             self.wakers.resize(index + 1, None);
         }
+
         match &mut self.wakers[index] {
             Some(waker) => waker.clone_from(context.waker()),
-            none => *none = Some(context.waker().clone()),
+            None => self.wakers[index] = Some(context.waker().clone()),
         }
         Poll::Pending
     }
@@ -154,7 +167,7 @@ impl Watches {
     }
 }
 
-fn shared(events: Vec<RawEvent>) -> Vec<SharedEvent> {
+fn into_shared(events: Vec<RawEvent>) -> Vec<SharedEvent> {
     events
         .into_iter()
         .map(|event| SharedEvent::from(WatchEvent::new(event.record, event.prev)))

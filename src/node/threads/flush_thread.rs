@@ -45,33 +45,23 @@ const THROTTLE_MAX: Duration = Duration::from_millis(100);
 
 /// Work for the flush thread.
 pub(crate) enum FlushTask {
-    /// Flushes pending changes. The flag is set while the flush is urgent because requests are
-    /// waiting for it.
-    Pending(Box<FlushJob>, Arc<AtomicBool>),
+    Pending {
+        job: Box<FlushJob>,
+        /// Set while requests are waiting for the flush.
+        is_urgent: Arc<AtomicBool>,
+    },
     Defragment(DefragmentJob),
 }
 
 /// The body of the thread. It ends when its mailbox is closed.
 pub(crate) fn run(backend: &dyn Backend, mailbox: &Mailbox<FlushTask>, store: &Mailbox<StoreJob>) {
     system::lower_priority();
-    let mut jobs = Vec::new();
-    while mailbox.receive(&mut jobs, None) {
-        for job in jobs.drain(..) {
-            let started = Instant::now();
-            let done = match job {
-                FlushTask::Pending(job, is_urgent) => {
-                    let mut work_started = started;
-                    let result = job.run_with_pauses(backend, &mut || {
-                        yield_disk(work_started, || is_urgent.load(Ordering::Relaxed));
-                        work_started = Instant::now();
-                    });
-                    if job.ends_within_command() {
-                        pause_point("within a command");
-                    }
-                    // The store shares this layer and must be the last to drop it.
-                    drop(job);
-                    StoreJob::FlushDone { result, took: started.elapsed() }
-                }
+
+    let mut tasks = Vec::new();
+    while mailbox.receive(&mut tasks, None) {
+        for task in tasks.drain(..) {
+            let done = match task {
+                FlushTask::Pending { job, is_urgent } => run_flush(*job, backend, &is_urgent),
                 FlushTask::Defragment(job) => StoreJob::DefragmentDone(job.run(backend)),
             };
             store.send(done);
@@ -79,15 +69,35 @@ pub(crate) fn run(backend: &dyn Backend, mailbox: &Mailbox<FlushTask>, store: &M
     }
 }
 
+/// Writes pending changes to the database, and returns the result for the store thread.
+fn run_flush(job: FlushJob, backend: &dyn Backend, is_urgent: &AtomicBool) -> StoreJob {
+    let started = Instant::now();
+    let mut work_started = started;
+    let mut pause = || {
+        yield_disk(work_started, || is_urgent.load(Ordering::Relaxed));
+        work_started = Instant::now();
+    };
+
+    let result = job.run_with_pauses(backend, &mut pause);
+    if job.ends_within_command() {
+        pause_point("within a command");
+    }
+
+    // The job shares its layer of changes with the store, which must be the last to drop it.
+    drop(job);
+    StoreJob::FlushDone { result, took: started.elapsed() }
+}
+
 /// Pauses for as long as the work since `work_started` has taken, or until `is_urgent` returns
 /// true. This leaves the disk free for the WAL half of the time.
 pub(super) fn yield_disk(work_started: Instant, is_urgent: impl Fn() -> bool) {
     let until = Instant::now() + work_started.elapsed().min(PAUSE_MAX);
-    while !is_urgent()
-        && let left = until.saturating_duration_since(Instant::now())
-        && !left.is_zero()
-    {
-        thread::sleep(left.min(POLL_INTERVAL));
+    while !is_urgent() {
+        let remaining = until.saturating_duration_since(Instant::now());
+        if remaining.is_zero() {
+            break;
+        }
+        thread::sleep(remaining.min(POLL_INTERVAL));
     }
 }
 
@@ -105,7 +115,9 @@ pub(super) struct FlushScheduler {
     /// The end of the pause after a flush, which frees the disk for other writers. Ignored if many
     /// changes are pending.
     paused_until: Option<Instant>,
+    /// The retry delay if the next flush fails on a full disk.
     back_off: Duration,
+    /// Whether to keep flushing until no changes are pending.
     flush_all: bool,
     /// How long the last flush has taken.
     last_duration: Duration,
@@ -147,7 +159,12 @@ impl FlushScheduler {
     /// Makes all pending changes due immediately.
     pub(super) fn flush_all(&mut self) {
         self.flush_all = true;
-        (self.not_before, self.paused_until) = (None, None);
+        self.clear_delays();
+    }
+
+    fn clear_delays(&mut self) {
+        self.not_before = None;
+        self.paused_until = None;
     }
 
     /// Stops the flush thread. A running flush finishes without pauses, because shutdown waits for
@@ -161,22 +178,30 @@ impl FlushScheduler {
     ///
     /// `durable` is the last index that the WAL has synced. Later entries must not be flushed.
     pub(super) fn start(&mut self, store: &mut Store, durable: Index, now: Instant) {
-        self.pending_since = has_pending(store).then(|| self.pending_since.unwrap_or(now));
+        if !has_pending(store) {
+            self.pending_since = None;
+        } else if self.pending_since.is_none() {
+            self.pending_since = Some(now);
+        }
         self.is_urgent.store(self.is_urgent(store), Ordering::Relaxed);
-        if self.is_running()
-            || self.starts_at(store).is_some_and(|at| now < at)
-            || !self.is_due(store, now)
-        {
+
+        if self.is_running() {
             return;
         }
-        (self.not_before, self.paused_until) = (None, None);
-        match store.start_flush(durable) {
-            Some(job) => {
-                self.running_since = Some(now);
-                self.mailbox.send(FlushTask::Pending(Box::new(job), self.is_urgent.clone()));
-            }
-            None => self.not_before = Some(now + UNSYNCED_RETRY_DELAY),
+        let is_delayed = self.earliest_start(store).is_some_and(|earliest| now < earliest);
+        if is_delayed || !self.is_due(store, now) {
+            return;
         }
+
+        self.clear_delays();
+        let Some(job) = store.start_flush(durable) else {
+            self.not_before = Some(now + UNSYNCED_RETRY_DELAY);
+            return;
+        };
+
+        self.running_since = Some(now);
+        let task = FlushTask::Pending { job: Box::new(job), is_urgent: self.is_urgent.clone() };
+        self.mailbox.send(task);
     }
 
     /// Starts a defragmentation. Returns false if another job is running or the store is
@@ -185,10 +210,11 @@ impl FlushScheduler {
         if self.is_running() {
             return false;
         }
-        let job = store.start_defragment();
-        self.running_since = job.is_some().then(Instant::now);
-        job.into_iter().for_each(|job| self.mailbox.send(FlushTask::Defragment(job)));
-        self.is_running()
+        let Some(job) = store.start_defragment() else { return false };
+
+        self.running_since = Some(Instant::now());
+        self.mailbox.send(FlushTask::Defragment(job));
+        true
     }
 
     pub(super) fn defragment_done(
@@ -201,17 +227,15 @@ impl FlushScheduler {
     }
 
     /// The earliest time at which a flush may start. `None` means immediately.
-    fn starts_at(&self, store: &Store) -> Option<Instant> {
-        let paused =
-            self.paused_until.filter(|_| store.pending_bytes() < self.pending_bytes_max / 2);
-        self.not_before.max(paused)
+    fn earliest_start(&self, store: &Store) -> Option<Instant> {
+        let can_afford_pause = store.pending_bytes() < self.pending_bytes_max / 2;
+        if can_afford_pause { self.not_before.max(self.paused_until) } else { self.not_before }
     }
 
     /// Returns whether requests are blocked on the flush, or soon will be.
     fn is_urgent(&self, store: &Store) -> bool {
-        self.flush_all
-            || store.partly_applied().is_some()
-            || store.pending_bytes() >= self.pending_bytes_max / 8 * 7
+        let is_nearly_full = store.pending_bytes() >= self.pending_bytes_max / 8 * 7;
+        self.flush_all || store.partly_applied().is_some() || is_nearly_full
     }
 
     /// How long to pause before applying more changes. `bytes_before` is the pending size before
@@ -222,17 +246,20 @@ impl FlushScheduler {
         bytes_before: u64,
         now: Instant,
     ) -> Option<Duration> {
-        let pending = store.pending_bytes();
-        let added = pending.saturating_sub(bytes_before);
+        let running_since = self.running_since?;
+
         // Use the running flush's duration if it is longer. The first flush has no predecessor, and
         // larger values take longer.
-        let flush = self.last_duration.max(now.saturating_duration_since(self.running_since?));
-        throttle_delay(flush, self.pending_bytes_max, pending, added)
+        let flush_duration = self.last_duration.max(now.saturating_duration_since(running_since));
+
+        let pending_bytes = store.pending_bytes();
+        let added_bytes = pending_bytes.saturating_sub(bytes_before);
+        throttle_delay(flush_duration, self.pending_bytes_max, pending_bytes, added_bytes)
     }
 
     fn is_due(&self, store: &Store, now: Instant) -> bool {
-        let waited = self.pending_since.is_some_and(|since| now >= since + self.interval);
-        store.flush_due() || waited || (self.flush_all && has_pending(store))
+        let interval_elapsed = self.pending_since.is_some_and(|since| now >= since + self.interval);
+        store.flush_due() || interval_elapsed || (self.flush_all && has_pending(store))
     }
 
     /// When the next flush may be due, if nothing else happens until then.
@@ -240,9 +267,13 @@ impl FlushScheduler {
         if self.is_running() {
             return None;
         }
-        let by_time = self.pending_since.map(|since| since + self.interval);
-        let at = if self.is_due(store, now) { Some(now) } else { by_time };
-        at.map(|at| self.starts_at(store).map_or(at, |starts_at| at.max(starts_at)))
+
+        let due_at =
+            if self.is_due(store, now) { now } else { self.pending_since? + self.interval };
+        match self.earliest_start(store) {
+            Some(earliest) => Some(due_at.max(earliest)),
+            None => Some(due_at),
+        }
     }
 
     /// Handles the result of a flush. Returns true on success, or false if the disk was full and
@@ -255,13 +286,10 @@ impl FlushScheduler {
         now: Instant,
     ) -> Result<bool, StoreError> {
         self.running_since = None;
+
         match store.finish_flush(result) {
             Ok(()) => {
-                self.last_duration = took;
-                self.back_off = BACK_OFF_MIN;
-                self.flush_all &= has_pending(store);
-                self.pending_since = has_pending(store).then_some(now);
-                self.paused_until = (!self.is_urgent(store)).then(|| now + took.min(PAUSE_MAX));
+                self.schedule_next(store, took, now);
                 Ok(true)
             }
             Err(StoreError::Full { what }) => {
@@ -270,12 +298,32 @@ impl FlushScheduler {
                         "{what}. Reads continue, and writes continue while there is enough memory"
                     );
                 }
-                self.not_before = Some(now + self.back_off);
-                self.back_off = (self.back_off * 2).min(BACK_OFF_MAX);
+                self.schedule_retry(now);
                 Ok(false)
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Schedules the flush that follows a successful flush.
+    fn schedule_next(&mut self, store: &Store, took: Duration, now: Instant) {
+        self.last_duration = took;
+        self.back_off = BACK_OFF_MIN;
+
+        if has_pending(store) {
+            self.pending_since = Some(now);
+        } else {
+            self.pending_since = None;
+            self.flush_all = false;
+        }
+
+        let pause = took.min(PAUSE_MAX);
+        self.paused_until = if self.is_urgent(store) { None } else { Some(now + pause) };
+    }
+
+    fn schedule_retry(&mut self, now: Instant) {
+        self.not_before = Some(now + self.back_off);
+        self.back_off = (self.back_off * 2).min(BACK_OFF_MAX);
     }
 }
 
@@ -283,7 +331,7 @@ impl FlushScheduler {
 /// the limit gets closer. The last quarter then lasts about as long as a flush takes, so no change
 /// has to wait for a whole flush.
 fn throttle_delay(
-    flush: Duration,
+    flush_duration: Duration,
     max_bytes: u64,
     pending_bytes: u64,
     added_bytes: u64,
@@ -291,8 +339,10 @@ fn throttle_delay(
     let last_quarter_bytes = (max_bytes / 4).max(1);
     let used_bytes = pending_bytes.checked_sub(max_bytes - last_quarter_bytes)?;
     let fraction = |bytes: u64| bytes.min(last_quarter_bytes) as f64 / last_quarter_bytes as f64;
+
     // The factor 2 compensates for `fraction(used_bytes)`, which averages one half.
-    Some(flush.mul_f64(2.0 * fraction(used_bytes) * fraction(added_bytes)).min(THROTTLE_MAX))
+    let share_of_flush = 2.0 * fraction(used_bytes) * fraction(added_bytes);
+    Some(flush_duration.mul_f64(share_of_flush).min(THROTTLE_MAX))
 }
 
 /// Returns whether there is anything to flush. There is not while the store receives a copy from
@@ -315,13 +365,15 @@ mod tests {
     #[test]
     fn a_pause_ends_when_requests_wait() {
         let work_started =
-            Instant::now().checked_sub(PAUSE_MAX).expect("the machine runs for longer");
-        let looks = Cell::new(0);
+            Instant::now().checked_sub(PAUSE_MAX).expect("the uptime exceeds one pause");
+        let checks = Cell::new(0);
+
         yield_disk(work_started, || {
-            looks.set(looks.get() + 1);
-            looks.get() == 3
+            checks.set(checks.get() + 1);
+            checks.get() == 3
         });
-        assert_eq!(looks.get(), 3);
+
+        assert_eq!(checks.get(), 3);
     }
 
     /// There is no earlier flush to estimate the duration from.
@@ -331,35 +383,41 @@ mod tests {
         let options = Options { pending_bytes_max: MAX, ..Options::default() };
         let mut store =
             Store::open(Arc::new(SimBackend::new()), options).expect("a fresh database");
-        store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("room");
+        store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("free space");
+
         let value = vec![0; MAX as usize / 16 * 15].into();
         let put = Command::Put(PutRequest { key: "k".into(), value, ..PutRequest::default() });
         let payload = Payload::Command { id: ProposalId::default(), data: put.encode() };
         store.apply_fully(&Entry { id: EntryId::new(1, 1), payload }).expect("applied");
 
-        let mut plan = FlushScheduler::new(Arc::new(Mailbox::new()), Duration::from_secs(1), MAX);
-        let work_started = Instant::now();
-        assert_eq!(plan.throttle_delay(&store, 0, work_started), None, "there is no flush");
-        plan.start(&mut store, Index(1), work_started);
-        assert_eq!(plan.throttle_delay(&store, 0, work_started), Some(Duration::ZERO));
-        assert!(
-            plan.throttle_delay(&store, 0, work_started + Duration::from_secs(1))
-                > Some(Duration::ZERO)
-        );
+        let interval = Duration::from_secs(1);
+        let mut scheduler = FlushScheduler::new(Arc::new(Mailbox::new()), interval, MAX);
+        let started = Instant::now();
+        assert_eq!(scheduler.throttle_delay(&store, 0, started), None, "there is no flush");
+
+        scheduler.start(&mut store, Index(1), started);
+        assert_eq!(scheduler.throttle_delay(&store, 0, started), Some(Duration::ZERO));
+
+        let later = started + Duration::from_secs(1);
+        assert!(scheduler.throttle_delay(&store, 0, later) > Some(Duration::ZERO));
     }
 
     #[test]
-    fn the_last_quarter_of_room_lasts_as_long_as_a_flush() {
+    fn the_last_quarter_of_the_limit_lasts_as_long_as_a_flush() {
         const MAX: u64 = 8 << 20;
+        const THRESHOLD: u64 = MAX / 4 * 3;
         const BATCH: u64 = 8 << 10;
         let flush = Duration::from_secs(2);
-        let at = |pending| throttle_delay(flush, MAX, pending, BATCH);
-        assert_eq!(at(MAX / 4 * 3 - 1), None);
-        let waits: Vec<Duration> =
-            (MAX / 4 * 3..MAX).step_by(BATCH as usize).filter_map(at).collect();
-        assert!(waits.is_sorted(), "{waits:?}");
-        let sum: Duration = waits.iter().sum();
-        assert!((1900..=2100).contains(&sum.as_millis()), "{sum:?}");
+        let delay_at = |pending| throttle_delay(flush, MAX, pending, BATCH);
+
+        let delays: Vec<Duration> =
+            (THRESHOLD..MAX).step_by(BATCH as usize).filter_map(delay_at).collect();
+        let total: Duration = delays.iter().sum();
+
+        assert_eq!(delay_at(THRESHOLD - 1), None);
+        assert!(delays.is_sorted(), "{delays:?}");
+        assert!((1900..=2100).contains(&total.as_millis()), "{total:?}");
+
         // One large change does not wait for long either.
         assert_eq!(throttle_delay(flush, MAX, MAX, MAX), Some(THROTTLE_MAX));
     }

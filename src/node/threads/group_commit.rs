@@ -35,7 +35,7 @@ impl GroupCommit {
         self.average_sync = self.average_sync - self.average_sync / WEIGHT + took / WEIGHT;
     }
 
-    /// Are more entries likely to come than are waiting?
+    /// Returns whether the batch is likely to grow beyond the `waiting` entries.
     pub(super) fn expects_more(&self, waiting: usize) -> bool {
         waiting < self.expected
     }
@@ -54,6 +54,7 @@ mod tests {
     fn one_client_never_waits() {
         let mut group = GroupCommit::default();
         assert!(!group.expects_more(1));
+
         for _ in 0..10 {
             group.on_synced(1, 0, Duration::from_millis(10));
             assert!(!group.expects_more(1));
@@ -61,23 +62,27 @@ mod tests {
     }
 
     #[test]
-    fn those_who_were_answered_are_waited_for_once() {
+    fn waits_only_once_for_recent_clients() {
         let mut group = GroupCommit::default();
         group.on_synced(3, 5, Duration::from_millis(4));
-        assert!(group.expects_more(7) && !group.expects_more(8));
+        assert!(group.expects_more(7));
+        assert!(!group.expects_more(8));
+
         // The expected clients did not write again.
         group.on_synced(5, 0, Duration::from_millis(4));
         assert!(!group.expects_more(5));
     }
 
     #[test]
-    fn patience_follows_the_disk_and_has_an_end() {
+    fn timeout_follows_the_sync_time_up_to_a_limit() {
         let mut group = GroupCommit::default();
         assert_eq!(group.timeout(), Duration::ZERO);
+
         for _ in 0..100 {
             group.on_synced(1, 1, Duration::from_micros(400));
         }
         assert!((390..=400).contains(&group.timeout().as_micros()), "{group:?}");
+
         for _ in 0..100 {
             group.on_synced(1, 1, Duration::from_secs(1));
         }

@@ -1,4 +1,5 @@
-//! Liveness of the threads, for the watchdog: when did each of them last complete a turn?
+//! Records when each thread last completed a *turn* (one iteration of its main loop), so that the
+//! watchdog can detect a hung thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,9 +22,9 @@ impl ProgressClock {
     }
 
     fn age(&self) -> Duration {
-        Duration::from_millis(
-            self.now_ms().saturating_sub(self.progress_at_ms.load(Ordering::Relaxed)),
-        )
+        let now_ms = self.now_ms();
+        let progress_at_ms = self.progress_at_ms.load(Ordering::Relaxed);
+        Duration::from_millis(now_ms.saturating_sub(progress_at_ms))
     }
 
     fn now_ms(&self) -> u64 {
@@ -36,6 +37,7 @@ impl ProgressClock {
 #[derive(Clone, Copy, Debug)]
 pub struct Liveness {
     pub engine: Duration,
+    /// The WAL thread.
     pub log: Duration,
     pub store: Duration,
 }

@@ -10,7 +10,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Tracks the partly applied command, if there is one.
 #[derive(Default)]
-pub(crate) struct LongCommandLog(Option<RunningCommand>);
+pub(crate) struct LongCommandLog {
+    running: Option<RunningCommand>,
+}
 
 struct RunningCommand {
     started_at: Instant,
@@ -19,13 +21,14 @@ struct RunningCommand {
 }
 
 impl LongCommandLog {
-    /// When that command began.
+    /// When the partly applied command began.
     pub(crate) fn started_at(&self) -> Option<Instant> {
-        self.0.as_ref().map(|running| running.started_at)
+        self.running.as_ref().map(|running| running.started_at)
     }
 
+    /// Called after each part of a command except the last.
     pub(super) fn on_paused(&mut self, store: &Store, now: Instant) {
-        let running = self.0.get_or_insert_with(|| RunningCommand {
+        let running = self.running.get_or_insert_with(|| RunningCommand {
             started_at: now,
             messages: RateLimit::every(LOG_INTERVAL).not_before(now + LOG_INTERVAL),
             was_logged: false,
@@ -37,16 +40,19 @@ impl LongCommandLog {
         running.was_logged = true;
         if let Some((entry, changes)) = store.partly_applied() {
             log::info!(
-                "entry {entry} changes many keys: {changes} done after {} s. Until it finishes, reads return \
-                 the previous data and other writes wait",
+                "entry {entry} changes many keys: {changes} done after {} s. Until it finishes, \
+                 reads return the previous data and other writes wait",
                 now.saturating_duration_since(running.started_at).as_secs()
             );
         }
     }
 
+    /// Called when a command is fully applied. Logs its end only if its progress was logged.
     pub(crate) fn on_done(&mut self, store: &Store, now: Instant) {
-        if let Some(RunningCommand { started_at, was_logged: true, .. }) = self.0.take() {
-            let took = now.saturating_duration_since(started_at);
+        let Some(running) = self.running.take() else { return };
+
+        if running.was_logged {
+            let took = now.saturating_duration_since(running.started_at);
             log::info!("entry {} finished after {} s", store.applied(), took.as_secs());
         }
     }

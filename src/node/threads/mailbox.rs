@@ -6,7 +6,10 @@
 
 use std::mem;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// The largest capacity, in jobs, that the queue keeps. The memory of a larger burst is freed.
+const KEPT_CAPACITY: usize = 1024;
 
 pub(crate) struct Mailbox<T> {
     state: Mutex<MailboxState<T>>,
@@ -37,6 +40,7 @@ impl<T> Mailbox<T> {
         if items.is_empty() {
             return;
         }
+
         let mut state = self.lock();
         state.jobs.append(items);
         self.wake(state);
@@ -58,24 +62,19 @@ impl<T> Mailbox<T> {
     pub(crate) fn receive(&self, into: &mut Vec<T>, deadline: Option<Instant>) -> bool {
         let mut state = self.lock();
         while state.jobs.is_empty() && !state.closed {
+            let timeout = deadline.map(|at| at.saturating_duration_since(Instant::now()));
+            if timeout == Some(Duration::ZERO) {
+                return true;
+            }
+
             state.is_sleeping = true;
-            state = match deadline {
-                None => self.arrived.wait(state).unwrap_or_else(PoisonError::into_inner),
-                Some(deadline) => {
-                    let remaining = deadline.saturating_duration_since(Instant::now());
-                    if remaining.is_zero() {
-                        state.is_sleeping = false;
-                        return true;
-                    }
-                    let waited = self.arrived.wait_timeout(state, remaining);
-                    waited.unwrap_or_else(PoisonError::into_inner).0
-                }
-            };
+            state = self.wait(state, timeout);
             state.is_sleeping = false;
         }
-        let open = !state.closed || !state.jobs.is_empty();
+
+        let is_finished = state.closed && state.jobs.is_empty();
         take_all(&mut state.jobs, into);
-        open
+        !is_finished
     }
 
     /// Takes the queued jobs without waiting.
@@ -83,8 +82,24 @@ impl<T> Mailbox<T> {
         take_all(&mut self.lock().jobs, into);
     }
 
+    /// Releases the lock until the thread is woken or the timeout expires.
+    fn wait<'a>(
+        &self,
+        state: MutexGuard<'a, MailboxState<T>>,
+        timeout: Option<Duration>,
+    ) -> MutexGuard<'a, MailboxState<T>> {
+        let Some(timeout) = timeout else {
+            return self.arrived.wait(state).unwrap_or_else(PoisonError::into_inner);
+        };
+
+        let (state, _timed_out) =
+            self.arrived.wait_timeout(state, timeout).unwrap_or_else(PoisonError::into_inner);
+        state
+    }
+
     fn wake(&self, mut state: MutexGuard<'_, MailboxState<T>>) {
-        if mem::take(&mut state.is_sleeping) {
+        if state.is_sleeping {
+            state.is_sleeping = false;
             drop(state);
             self.arrived.notify_one();
         }
@@ -96,15 +111,14 @@ impl<T> Mailbox<T> {
     }
 }
 
-/// The capacity that is kept after a burst.
-const KEPT_CAPACITY: usize = 1024;
-
+/// Moves all jobs to `into`. Swaps the buffers if possible, so that both allocations are reused.
 fn take_all<T>(jobs: &mut Vec<T>, into: &mut Vec<T>) {
     if into.is_empty() {
         mem::swap(jobs, into);
     } else {
         into.append(jobs);
     }
+
     if jobs.capacity() > KEPT_CAPACITY {
         *jobs = Vec::new();
     }

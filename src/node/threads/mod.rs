@@ -1,5 +1,13 @@
 //! Starts a member's WAL, store and flush threads and owns their mailboxes. Dropping `Threads`
 //! stops and joins them.
+//!
+//! The engine runs on the main thread and must not block, so these threads do its disk I/O:
+//!
+//! - `wal_thread` appends entries to the write-ahead log (WAL) and syncs them.
+//! - `store_thread` applies committed entries in memory and runs queries.
+//! - `flush_thread` writes the applied changes to the database.
+//!
+//! Each thread takes jobs from its own `Mailbox`. Results reach the engine in the `ReportInbox`.
 
 pub(crate) mod defragment;
 pub(crate) mod flush_thread;
@@ -49,26 +57,36 @@ impl Threads {
         inbox: &Arc<ReportInbox>,
         clocks: &ProgressClocks,
     ) -> Threads {
-        let wal = Arc::new(Mailbox::new());
-        let store_jobs = Arc::new(Mailbox::new());
-        let flush = Arc::new(Mailbox::new());
-        let clock = clocks.store.clone();
+        let wal_mailbox = Arc::new(Mailbox::new());
+        let store_mailbox = Arc::new(Mailbox::new());
+        let flush_mailbox = Arc::new(Mailbox::new());
+
         let store_thread = StoreThread::new(
             store,
             options,
-            store_jobs.clone(),
-            flush.clone(),
+            store_mailbox.clone(),
+            flush_mailbox.clone(),
             inbox.clone(),
-            clock,
+            clocks.store.clone(),
         );
-        let (wal_jobs, wal_inbox, wal_clock) = (wal.clone(), inbox.clone(), clocks.wal.clone());
-        let (flush_jobs, flush_store) = (flush.clone(), store_jobs.clone());
+        let wal_main = {
+            let mailbox = wal_mailbox.clone();
+            let inbox = inbox.clone();
+            let clock = clocks.wal.clone();
+            move || run_wal(mailbox, inbox, clock)
+        };
+        let flush_main = {
+            let mailbox = flush_mailbox.clone();
+            let store_mailbox = store_mailbox.clone();
+            move || flush_thread::run(&*backend, &mailbox, &store_mailbox)
+        };
+
         let handles = vec![
-            spawn("wal", inbox, move || run_wal(wal_jobs, wal_inbox, wal_clock)),
+            spawn("wal", inbox, wal_main),
             spawn("store", inbox, move || store_thread.run()),
-            spawn("flush", inbox, move || flush_thread::run(&*backend, &flush_jobs, &flush_store)),
+            spawn("flush", inbox, flush_main),
         ];
-        Threads { wal, store: store_jobs, flush, handles }
+        Threads { wal: wal_mailbox, store: store_mailbox, flush: flush_mailbox, handles }
     }
 }
 
@@ -77,6 +95,7 @@ impl Drop for Threads {
         self.wal.close();
         self.store.close();
         self.flush.close();
+
         for handle in self.handles.drain(..) {
             // A thread that has panicked has reported it already.
             let _ = handle.join();

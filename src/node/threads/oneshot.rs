@@ -39,7 +39,10 @@ impl<T> OneshotState<T> {
     const EMPTY: OneshotState<T> = OneshotState { value: None, waker: None };
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<T> {
-        self.value.take().map_or_else(|| self.wait(context), Poll::Ready)
+        match self.value.take() {
+            Some(value) => Poll::Ready(value),
+            None => self.wait(context),
+        }
     }
 
     fn wait(&mut self, context: &mut Context<'_>) -> Poll<T> {
@@ -89,8 +92,11 @@ impl<T> StoreReply<T> {
 impl<T: Send> Deliver for StoreReply<T> {
     fn deliver(&self) {
         self.is_delivered.store(true, Ordering::Relaxed);
+
         let waker = self.lock().waker.take();
-        waker.into_iter().for_each(Waker::wake);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     }
 }
 
@@ -106,7 +112,8 @@ where
     F: FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
 {
     let reply = StoreReply::new();
-    (Box::new(ClosureQuery { work, reply: reply.clone() }), reply)
+    let query = Box::new(ClosureQuery { work, reply: reply.clone() });
+    (query, reply)
 }
 
 impl<T, F> Query for ClosureQuery<T, F>
@@ -116,22 +123,25 @@ where
 {
     fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<Arc<dyn Deliver>> {
         let ClosureQuery { work, reply } = *self;
-        if Arc::strong_count(&reply) == 1 {
+        let is_abandoned = Arc::strong_count(&reply) == 1;
+        if is_abandoned {
             return None;
         }
-        let value = if store_thread.store().receive_mark().is_some() {
-            Err(Error::NotReady)
-        } else {
-            match work(store_thread) {
-                Ok(value) => Ok(value),
-                Err(ReadError::Refused(error)) => Err(error),
-                Err(ReadError::Store(error)) => {
-                    store_thread.fail(error);
-                    return None;
-                }
+
+        // A transfer is replacing the store, so nothing can be read.
+        if store_thread.store().receive_mark().is_some() {
+            reply.put(Err(Error::NotReady));
+            return Some(reply);
+        }
+
+        match work(store_thread) {
+            Ok(value) => reply.put(Ok(value)),
+            Err(ReadError::Refused(error)) => reply.put(Err(error)),
+            Err(ReadError::Store(error)) => {
+                store_thread.fail(error);
+                return None;
             }
-        };
-        reply.put(value);
+        }
         Some(reply)
     }
 
@@ -157,7 +167,10 @@ impl<T> Slot<T> {
             state.value = Some(value);
             state.waker.take()
         };
-        waker.into_iter().for_each(Waker::wake);
+
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     }
 
     pub(crate) async fn get(&self) -> T {

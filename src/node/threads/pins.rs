@@ -45,17 +45,23 @@ impl Pins {
 
     /// Marks the pin as recently used. Returns false if it has expired.
     pub(crate) fn touch(&mut self, id: PinId, now: Instant) -> bool {
-        self.used_at.get_mut(&id).map(|used_at| *used_at = now).is_some()
+        let Some(used_at) = self.used_at.get_mut(&id) else { return false };
+        *used_at = now;
+        true
     }
 
     /// Removes expired pins, and returns the time of the next check. Checks are frequent because
     /// dropping a `HistoryPin` does not wake the store thread.
     pub(super) fn expire(&mut self, store: &mut Store, now: Instant) -> Option<Instant> {
-        let idle = |used_at: &Instant| now.saturating_duration_since(*used_at) >= PIN_IDLE_MAX;
-        let stale: Vec<PinId> =
-            self.used_at.iter().filter(|(_, used_at)| idle(used_at)).map(|(id, _)| *id).collect();
-        stale.into_iter().for_each(|id| self.unpin(store, id));
-        (!self.used_at.is_empty()).then_some(now + CHECK_INTERVAL)
+        self.used_at.retain(|&id, used_at| {
+            let is_expired = now.saturating_duration_since(*used_at) >= PIN_IDLE_MAX;
+            if is_expired {
+                store.unpin(id);
+            }
+            !is_expired
+        });
+
+        if self.used_at.is_empty() { None } else { Some(now + CHECK_INTERVAL) }
     }
 }
 

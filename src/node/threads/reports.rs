@@ -74,8 +74,11 @@ pub(crate) struct Compaction {
     pub(crate) revision: Revision,
 }
 
+/// The effects of a batch of applied entries, and the state of the store after it.
 pub(crate) struct AppliedReport {
+    /// The index of the last applied entry.
     pub(crate) index: Index,
+    /// The outcomes of this member's own proposals.
     pub(crate) outcomes: Vec<(ProposalId, Outcome)>,
     /// Keeps the history that the outcomes refer to readable, if there is any.
     pub(crate) pin: Option<HistoryPin>,
@@ -116,10 +119,10 @@ struct InboxState {
 impl ReportInbox {
     pub(crate) fn send(&self, report: ThreadReport) {
         let mut state = self.lock();
+        let was_empty = state.reports.is_empty();
         state.reports.push(report);
-        if state.reports.len() == 1
-            && let Some(waker) = state.waker.clone()
-        {
+
+        if was_empty && let Some(waker) = state.waker.clone() {
             drop(state);
             waker.wake();
         }
@@ -129,11 +132,13 @@ impl ReportInbox {
     /// there are more.
     pub(crate) fn take(&self, into: &mut Vec<ThreadReport>, waker: &Waker) {
         debug_assert!(into.is_empty(), "earlier reports were not handled");
+
         let mut state = self.lock();
         mem::swap(&mut state.reports, into);
-        match &state.waker {
-            Some(current) if current.will_wake(waker) => {}
-            _ => state.waker = Some(waker.clone()),
+
+        let is_registered = state.waker.as_ref().is_some_and(|current| current.will_wake(waker));
+        if !is_registered {
+            state.waker = Some(waker.clone());
         }
     }
 

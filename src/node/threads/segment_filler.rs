@@ -30,21 +30,20 @@ struct FillerFlags {
 }
 
 impl SegmentFiller {
-    pub(super) fn start(slot: PendingSegment, wal: Arc<Mailbox<WalJob>>) -> SegmentFiller {
+    /// Starts the thread. `wal` receives `WalJob::Filled` when it ends, or if it cannot start.
+    pub(super) fn start(segment: PendingSegment, wal: Arc<Mailbox<WalJob>>) -> SegmentFiller {
         let flags = Arc::new(FillerFlags::default());
-        let (thread_flags, fallback) = (flags.clone(), wal.clone());
-        let work = move || {
-            system::lower_priority();
-            let result = slot.create(&mut pause_after(Instant::now(), &thread_flags));
-            thread_flags.is_done.store(true, Ordering::Release);
-            wal.send(WalJob::Filled);
-            result.is_ok()
+        let work = {
+            let flags = flags.clone();
+            let wal = wal.clone();
+            move || fill(segment, &flags, &wal)
         };
+
         let thread = thread::Builder::new().name("fill".into()).spawn(work).ok();
         if thread.is_none() {
-            flags.is_done.store(true, Ordering::Release);
-            fallback.send(WalJob::Filled);
+            report_done(&flags, &wal);
         }
+
         SegmentFiller { flags, thread }
     }
 
@@ -59,19 +58,10 @@ impl SegmentFiller {
     }
 
     fn join(&mut self) -> bool {
-        // If the thread panicked, the segment is missing, and the WAL creates another one.
-        self.thread.take().is_some_and(|thread| thread.join().unwrap_or(false))
-    }
-}
+        let Some(thread) = self.thread.take() else { return false };
 
-/// Returns a callback that pauses after each chunk. The callback returns false once the WAL has
-/// shut down.
-fn pause_after(mut work_started: Instant, flags: &FillerFlags) -> impl FnMut() -> bool {
-    let is_cancelled = || flags.is_cancelled.load(Ordering::Relaxed);
-    move || {
-        yield_disk(work_started, || is_cancelled() || flags.is_urgent.load(Ordering::Relaxed));
-        work_started = Instant::now();
-        !is_cancelled()
+        // If the thread panicked, the segment is missing, and the WAL creates another one.
+        thread.join().unwrap_or(false)
     }
 }
 
@@ -80,4 +70,27 @@ impl Drop for SegmentFiller {
         self.flags.is_cancelled.store(true, Ordering::Relaxed);
         self.join();
     }
+}
+
+/// The body of the thread. Returns whether the segment was created.
+fn fill(segment: PendingSegment, flags: &FillerFlags, wal: &Mailbox<WalJob>) -> bool {
+    system::lower_priority();
+
+    // Pause after each chunk, and continue unless the WAL has shut down.
+    let is_cancelled = || flags.is_cancelled.load(Ordering::Relaxed);
+    let mut work_started = Instant::now();
+    let mut after_chunk = || {
+        yield_disk(work_started, || is_cancelled() || flags.is_urgent.load(Ordering::Relaxed));
+        work_started = Instant::now();
+        !is_cancelled()
+    };
+
+    let result = segment.create(&mut after_chunk);
+    report_done(flags, wal);
+    result.is_ok()
+}
+
+fn report_done(flags: &FillerFlags, wal: &Mailbox<WalJob>) {
+    flags.is_done.store(true, Ordering::Release);
+    wal.send(WalJob::Filled);
 }

@@ -14,6 +14,7 @@ use solder_core::store::{RangeCursor, ReadError, SliceLimits, Store, StoreError}
 /// The key prefix of access tokens. The token's name follows it.
 pub(crate) const ACCESS_PREFIX: &str = "/_solder/access/";
 
+/// How much is read from the store at a time.
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
 /// An access token's row, before it is decoded.
@@ -53,6 +54,7 @@ impl TokenFeed {
         }
     }
 
+    /// Reads all access tokens, and remembers their leases.
     pub(super) fn read(&mut self, store: &Store) -> Result<Vec<TokenRow>, StoreError> {
         let rows = read(store)?;
         self.leases = rows.iter().map(|row| row.lease).filter(|lease| !lease.is_none()).collect();
@@ -60,12 +62,14 @@ impl TokenFeed {
     }
 }
 
+/// Reads all access tokens at the current revision.
 pub(crate) fn read(store: &Store) -> Result<Vec<TokenRow>, StoreError> {
     let request = RangeRequest {
         range: KeyRange::prefix(ACCESS_PREFIX.as_bytes()),
         ..RangeRequest::default()
     };
     let mut cursor = RangeCursor::new(RangeAt { request, at: KeyRev::end_of(store.revision()) });
+
     let mut rows = Vec::new();
     loop {
         let slice = match store.range(&mut cursor, SLICE_LIMITS) {
@@ -75,13 +79,20 @@ pub(crate) fn read(store: &Store) -> Result<Vec<TokenRow>, StoreError> {
             // afterwards.
             Err(ReadError::Refused(_)) => return Ok(rows),
         };
-        rows.extend(slice.rows.iter().filter_map(|row| {
-            let name =
-                str::from_utf8(row.key.strip_prefix(ACCESS_PREFIX.as_bytes())?).ok()?.to_owned();
-            Some(TokenRow { name, value: row.value.into(), lease: row.lease })
-        }));
+
+        for row in slice.rows.iter() {
+            if let Some(name) = token_name(row.key) {
+                rows.push(TokenRow { name, value: row.value.into(), lease: row.lease });
+            }
+        }
+
         if slice.end.is_some() {
             return Ok(rows);
         }
     }
+}
+
+fn token_name(key: &[u8]) -> Option<String> {
+    let name = key.strip_prefix(ACCESS_PREFIX.as_bytes())?;
+    str::from_utf8(name).ok().map(str::to_owned)
 }

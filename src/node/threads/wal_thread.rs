@@ -8,7 +8,6 @@
 //! segment, so that appends need not wait for it. Each append has a *ticket*. Reporting a ticket as
 //! persisted covers all earlier appends.
 
-use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -89,44 +88,58 @@ impl<D: Disk> WalThread<D> {
             // Wait for jobs unless appends are ready to be written. On a full disk, wait until the
             // next retry at most.
             if self.appends.is_empty() || !self.has_space {
-                let deadline = (!self.has_space).then(|| Instant::now() + RETRY_DELAY);
-                if !self.mailbox.receive(&mut jobs, deadline) {
+                let deadline =
+                    if self.has_space { None } else { Some(Instant::now() + RETRY_DELAY) };
+                let is_open = self.mailbox.receive(&mut jobs, deadline);
+                if !is_open {
                     return;
                 }
             }
+
             self.progress.record_progress();
-            jobs.drain(..).for_each(|job| self.dispatch(job));
+            self.dispatch_all(&mut jobs);
             if self.has_space {
-                self.group_commit(&mut jobs);
+                self.wait_for_more_entries(&mut jobs);
             }
-            self.turn(&mut jobs);
+
+            match self.turn(&mut jobs) {
+                Ok(()) => self.on_space_available(),
+                Err(error @ WalError::Full { .. }) => self.on_disk_full(error),
+                Err(error) => self.fail(error),
+            }
         }
     }
 
     /// Waits a little for more entries that are likely to arrive. A vote is never delayed.
-    fn group_commit(&mut self, jobs: &mut Vec<WalJob>) {
-        let until = Instant::now() + self.group_commit.timeout();
-        while self.holds_entries_only() && self.group_commit.expects_more(self.entries()) {
-            let is_open = self.mailbox.receive(jobs, Some(until));
+    fn wait_for_more_entries(&mut self, jobs: &mut Vec<WalJob>) {
+        let deadline = Instant::now() + self.group_commit.timeout();
+        while self.holds_entries_only() && self.group_commit.expects_more(self.queued_entries()) {
+            let is_open = self.mailbox.receive(jobs, Some(deadline));
             if !is_open || jobs.is_empty() {
                 return;
             }
-            jobs.drain(..).for_each(|job| self.dispatch(job));
+            self.dispatch_all(jobs);
         }
     }
 
     fn holds_entries_only(&self) -> bool {
-        let is_entries =
+        let has_entries_only =
             |append: &Append| append.hard_state.is_none() && append.log_start.is_none();
-        !self.appends.is_empty() && self.appends.iter().all(is_entries)
+        !self.appends.is_empty() && self.appends.iter().all(has_entries_only)
     }
 
-    fn entries(&self) -> usize {
+    fn queued_entries(&self) -> usize {
         self.appends.iter().map(|append| append.entries.len()).sum()
     }
 
-    fn bytes(&self) -> u64 {
+    fn queued_bytes(&self) -> u64 {
         self.appends.iter().flat_map(|append| &append.entries).map(Entry::weight_bytes).sum()
+    }
+
+    fn dispatch_all(&mut self, jobs: &mut Vec<WalJob>) {
+        for job in jobs.drain(..) {
+            self.dispatch(job);
+        }
     }
 
     fn dispatch(&mut self, job: WalJob) {
@@ -143,29 +156,29 @@ impl<D: Disk> WalThread<D> {
         }
     }
 
-    /// Writes the queued appends, reports them as persisted, and then makes sure that there is a
-    /// spare segment.
-    fn turn(&mut self, jobs: &mut Vec<WalJob>) {
-        if let Some(ticket) = self.appends.last().map(|append| append.ticket) {
-            let started = Instant::now();
-            match self.write() {
-                Ok(has_synced) => {
-                    let took = started.elapsed();
-                    self.inbox
-                        .send(ThreadReport::Persisted { ticket, took: has_synced.then_some(took) });
-                    let entries = self.entries();
-                    self.appends = Vec::new();
-                    self.mailbox.try_receive(jobs);
-                    jobs.drain(..).for_each(|job| self.dispatch(job));
-                    self.group_commit.on_synced(entries, self.entries(), took);
-                }
-                Err(error) => return self.handle_error(error),
-            }
-        }
-        match self.reserve_space() {
-            Ok(()) => self.set_space(None),
-            Err(error) => self.handle_error(error),
-        }
+    fn turn(&mut self, jobs: &mut Vec<WalJob>) -> Result<(), WalError> {
+        self.persist_appends(jobs)?;
+        self.reserve_space()
+    }
+
+    /// Writes the queued appends and reports them as persisted. They stay queued after an error.
+    fn persist_appends(&mut self, jobs: &mut Vec<WalJob>) -> Result<(), WalError> {
+        let Some(last) = self.appends.last() else { return Ok(()) };
+        let ticket = last.ticket;
+
+        let started = Instant::now();
+        let has_synced = self.write()?;
+        let took = started.elapsed();
+        self.inbox.send(ThreadReport::Persisted { ticket, took: has_synced.then_some(took) });
+
+        let written_entries = self.queued_entries();
+        self.appends = Vec::new();
+
+        // Group commit needs to know how many entries arrived during the sync.
+        self.mailbox.try_receive(jobs);
+        self.dispatch_all(jobs);
+        self.group_commit.on_synced(written_entries, self.queued_entries(), took);
+        Ok(())
     }
 
     /// Waits for the segment that is being filled, if there is one.
@@ -180,71 +193,85 @@ impl<D: Disk> WalThread<D> {
     /// Ensures that the WAL has spare space. Normally a background thread fills spare segments. If
     /// that thread failed or the disk was full, this thread tries itself, to get the error.
     fn reserve_space(&mut self) -> Result<(), WalError> {
-        if !self.has_space || mem::take(&mut self.filler_failed) {
+        if !self.has_space {
             return self.wal.ensure_spare();
         }
-        if let Some(slot) = self.wal.prepare_spare()? {
-            self.filler = Some(SegmentFiller::start(slot, self.mailbox.clone()));
+        if self.filler_failed {
+            self.filler_failed = false;
+            return self.wal.ensure_spare();
+        }
+
+        if let Some(segment) = self.wal.prepare_spare()? {
+            self.filler = Some(SegmentFiller::start(segment, self.mailbox.clone()));
         }
         Ok(())
     }
 
-    /// Writes and syncs the queued appends, followed by a record of the last entry that is known to
-    /// be committed. Returns false if there was nothing to write, as when the leader has repeated
-    /// entries.
+    /// Writes and syncs the queued appends. Returns false if there was nothing to write, as when
+    /// the leader has repeated entries.
     fn write(&mut self) -> Result<bool, WalError> {
-        let last_committed = self.appends.iter().rev().find_map(|append| append.committed);
-        let records: Vec<Record> = self
-            .appends
-            .iter()
-            .flat_map(to_records)
-            .chain(last_committed.map(Record::Committed))
-            .collect();
-        if !records.is_empty() {
-            if self.wal.available_bytes() < self.bytes() + MARGIN_BYTES {
-                // Otherwise `write` would fill a whole new segment on this thread.
-                self.finish_segment();
-            }
-            self.wal.write(&records, &self.members)?;
-            pause_point("WAL sync");
-            self.wal.sync()?;
+        let records = to_records(&self.appends);
+        if records.is_empty() {
+            return Ok(false);
         }
-        Ok(!records.is_empty())
+
+        if self.wal.available_bytes() < self.queued_bytes() + MARGIN_BYTES {
+            // Otherwise `write` would fill a whole new segment on this thread.
+            self.finish_segment();
+        }
+
+        self.wal.write(&records, &self.members)?;
+        pause_point("WAL sync");
+        self.wal.sync()?;
+        Ok(true)
     }
 
-    /// Handles a WAL error. On a full disk, the appends stay queued until there is free space.
-    fn handle_error(&mut self, error: WalError) {
-        match error {
-            WalError::Full { .. } => self.set_space(Some(error)),
-            error => {
-                self.has_failed = true;
-                self.inbox.send(ThreadReport::Failed(ThreadError::Wal(error)));
-            }
-        }
-    }
-
-    /// Records whether the disk is full (`Some`) or has space (`None`), and reports a change to the
-    /// engine.
-    fn set_space(&mut self, full_error: Option<WalError>) {
-        if full_error.is_none() == self.has_space {
+    fn on_disk_full(&mut self, error: WalError) {
+        if !self.has_space {
             return;
         }
-        self.has_space = full_error.is_none();
-        match full_error {
-            Some(error) => {
-                // Rate-limit the warning, because a nearly full disk can change state often.
-                if let Some(suppressed) = self.space_warnings.try_acquire(Instant::now()) {
-                    log::warn!("{error}. Writes then resume automatically{suppressed}");
-                }
-            }
-            None => log::debug!("the WAL has free space again"),
+        self.has_space = false;
+
+        // Rate-limit the warning, because a nearly full disk can change state often.
+        if let Some(suppressed) = self.space_warnings.try_acquire(Instant::now()) {
+            log::warn!("{error}. Writes then resume automatically{suppressed}");
         }
-        self.inbox.send(ThreadReport::WalSpace(self.has_space));
+        self.inbox.send(ThreadReport::WalSpace(false));
+    }
+
+    fn on_space_available(&mut self) {
+        if self.has_space {
+            return;
+        }
+        self.has_space = true;
+
+        log::debug!("the WAL has free space again");
+        self.inbox.send(ThreadReport::WalSpace(true));
+    }
+
+    /// Reports a fatal WAL error, which terminates the process.
+    fn fail(&mut self, error: WalError) {
+        self.has_failed = true;
+        self.inbox.send(ThreadReport::Failed(ThreadError::Wal(error)));
     }
 }
 
-fn to_records(append: &Append) -> impl Iterator<Item = Record> + '_ {
-    let head = append.hard_state.map(Record::HardState).into_iter();
-    let start = append.log_start.map(Record::LogStart);
-    head.chain(start).chain(append.entries.iter().cloned().map(Record::Entry))
+/// Returns the records of `appends`, followed by a record of the last entry that is known to be
+/// committed.
+fn to_records(appends: &[Append]) -> Vec<Record> {
+    let mut records = Vec::new();
+    for append in appends {
+        if let Some(hard_state) = append.hard_state {
+            records.push(Record::HardState(hard_state));
+        }
+        if let Some(log_start) = append.log_start {
+            records.push(Record::LogStart(log_start));
+        }
+        records.extend(append.entries.iter().cloned().map(Record::Entry));
+    }
+
+    if let Some(committed) = appends.iter().rev().find_map(|append| append.committed) {
+        records.push(Record::Committed(committed));
+    }
+    records
 }

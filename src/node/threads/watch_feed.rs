@@ -11,6 +11,7 @@
 //! revision (`main`) and a change within it (`sub`).
 
 use std::mem;
+use std::sync::Arc;
 
 use solder_base::types::{Error, KeyRev, Revision, is_private};
 use solder_core::store::{ReadError, RevRecord, SliceLimits, Store, StoreError};
@@ -56,10 +57,9 @@ pub(super) struct WatchFeed {
 
 impl WatchFeed {
     pub(super) fn new(store: &Store) -> WatchFeed {
-        let complete_to = store.revision();
         WatchFeed {
             interest: KeyInterest::default(),
-            complete_to,
+            complete_to: store.revision(),
             events: Vec::new(),
             bytes: 0,
             truncated_at: None,
@@ -71,11 +71,13 @@ impl WatchFeed {
     /// them.
     pub(crate) fn collect_events(&mut self, store: &Store) -> Result<(), StoreError> {
         let collected_to = mem::replace(&mut self.complete_to, store.revision());
+
         // Once the limit is hit, collect nothing more until the next report. The hub reads the rest
         // from history.
         if collected_to == self.complete_to || self.truncated_at.is_some() {
             return Ok(());
         }
+
         let limits =
             SliceLimits { bytes: REPORT_LIMITS.bytes.saturating_sub(self.bytes), ..REPORT_LIMITS };
         let reader = HistoryReader { store, interest: &self.interest, include_compacted: false };
@@ -86,13 +88,18 @@ impl WatchFeed {
             Err(ReadError::Refused(_)) => (Vec::new(), from),
             Err(ReadError::Store(error)) => return Err(error),
         };
+
         // Reading stopped at `next`, possibly within a revision, so only the revisions before it
         // are complete.
-        let upto = Revision(next.main.0 - 1);
-        events.truncate(events.partition_point(|event| event.record.rev.main <= upto));
+        let last_complete = Revision(next.main.0 - 1);
+        let complete_len = events.partition_point(|event| event.record.rev.main <= last_complete);
+        events.truncate(complete_len);
+        if last_complete < self.complete_to {
+            self.truncated_at = Some(last_complete);
+        }
+
         self.bytes += events.iter().map(RawEvent::weight_bytes).sum::<u64>();
         self.events.extend(events);
-        self.truncated_at = Some(upto).filter(|upto| *upto < self.complete_to);
         Ok(())
     }
 
@@ -128,22 +135,31 @@ impl HistoryReader<'_> {
     ) -> Result<(Vec<RawEvent>, KeyRev), ReadError> {
         let end = KeyRev { main: self.store.revision().next(), sub: 0 };
         let Some(range) = &self.interest.events else { return Ok((Vec::new(), end)) };
+
         let slice = if self.include_compacted {
             self.store.history_pinned(from, range, limits)?
         } else {
             self.store.history(from, range, limits)?
         };
-        let (mut events, mut bytes) = (Vec::with_capacity(slice.events.len()), 0);
-        // Private keys are hidden from clients, and only clients watch.
-        for record in slice.events.into_iter().filter(|record| !is_private(&record.key)) {
+
+        let mut events = Vec::with_capacity(slice.events.len());
+        let mut bytes = 0;
+        for record in slice.events {
+            // Private keys are hidden from clients, and only clients watch.
+            if is_private(&record.key) {
+                continue;
+            }
+            // Return at least one event, so that the caller makes progress.
             if bytes > 0 && bytes >= limits.bytes {
                 return Ok((events, record.rev));
             }
+
             let prev = self.prev(&record)?;
             let event = RawEvent { record, prev };
             bytes += event.weight_bytes();
             events.push(event);
         }
+
         // A watcher that starts at a future revision gets no events before it.
         Ok((events, slice.next.min(end)))
     }
@@ -154,12 +170,14 @@ impl HistoryReader<'_> {
         if is_new || !self.interest.wants_prev(&record.key) {
             return Ok(None);
         }
+
         let before = KeyRev::end_of(Revision(record.rev.main.0 - 1));
         let prev = if self.include_compacted {
             self.store.get_pinned(&record.key, before)
         } else {
             self.store.get(&record.key, before)
         };
+
         match prev {
             Ok(prev) => Ok(prev),
             Err(ReadError::Refused(Error::Compacted(_))) => Ok(None),
@@ -190,17 +208,21 @@ pub(crate) struct ScanQuery(pub(crate) Scan);
 pub(crate) type ScanResult = Result<(Vec<RawEvent>, KeyRev), Revision>;
 
 impl Query for ScanQuery {
-    fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<std::sync::Arc<dyn Deliver>> {
+    fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<Arc<dyn Deliver>> {
         if store_thread.store().receive_mark().is_some() {
             // A transfer is replacing the store, so nothing can be read.
             store_thread.defer_query(self);
             return None;
         }
-        let include_compacted = self.0.reads_pinned();
+
+        let ScanQuery(scan) = *self;
+        let include_compacted = scan.reads_pinned();
+
         // `read` selects the events of this scan. `interest` selects those of all later reports.
-        let Scan { from, read, interest, compacted, pinned_from } = self.0;
+        let Scan { from, read, interest, compacted, pinned_from } = scan;
         store_thread.watch_feed.interest = interest;
         store_thread.pin_needed_history(compacted, pinned_from, from.main);
+
         let reader =
             HistoryReader { store: store_thread.store(), interest: &read, include_compacted };
         match reader.read(from, SLICE_LIMITS) {

@@ -24,13 +24,20 @@ impl StoreThread {
     /// Pins all readable history. Called before a compaction, when it is not yet known what
     /// watchers need.
     pub(super) fn pin_all_history(&mut self) {
-        let readable = self.store().compacted();
-        let pinned = self.watch_feed.pinned.take();
-        let reusable =
-            pinned.filter(|pinned| pinned.from <= readable && self.touch(&pinned.pin).is_ok());
-        let pinned =
-            reusable.unwrap_or_else(|| WatchPin { from: readable, pin: self.pin(readable) });
-        self.watch_feed.pinned = Some(pinned);
+        let from = self.store().compacted();
+
+        // Reuse the current pin if it covers this history and has not expired.
+        if let Some(current) = self.watch_feed.pinned.take()
+            && current.from <= from
+        {
+            let is_live = self.touch(&current.pin).is_ok();
+            if is_live {
+                self.watch_feed.pinned = Some(current);
+                return;
+            }
+        }
+
+        self.watch_feed.pinned = Some(WatchPin { from, pin: self.pin(from) });
     }
 
     /// Narrows the pin to what the hub needs: changes from `needed_from` on must stay readable.
@@ -49,19 +56,24 @@ impl StoreThread {
         if known_compaction < self.store().compacted() {
             return;
         }
-        let pinned = self.watch_feed.pinned.take();
-        self.watch_feed.pinned = needed_from.map(|needed_from| {
-            // One revision more, for the previous values.
-            let from = Revision(needed_from.0 - 1);
-            match pinned {
-                Some(pinned) if pinned.from == from => {
+        let Some(needed_from) = needed_from else {
+            self.watch_feed.pinned = None;
+            return;
+        };
+
+        // One revision more, for the previous values.
+        let from = Revision(needed_from.0 - 1);
+        let pinned = match self.watch_feed.pinned.take() {
+            Some(current) if current.from == from => {
+                if reader <= needed_from {
                     // If the pin has expired, the next read gets an error.
-                    let _ = (reader <= needed_from).then(|| self.touch(&pinned.pin));
-                    pinned
+                    let _ = self.touch(&current.pin);
                 }
-                // The old pin is dropped only after the new one exists.
-                _ => WatchPin { from, pin: self.pin(from) },
+                current
             }
-        });
+            // The old pin is dropped only after the new one exists.
+            _ => WatchPin { from, pin: self.pin(from) },
+        };
+        self.watch_feed.pinned = Some(pinned);
     }
 }

@@ -18,11 +18,14 @@ impl Core {
     pub(super) fn reject_forwarded_change(&self, message: &PeerMessage) -> Option<PeerMessage> {
         let PeerMessage::Raft(envelope) = message else { return None };
         let Message::ChangeMembers { id, change, info } = &envelope.message else { return None };
+
         let node = self.replica.node();
         if envelope.to != node.id() || envelope.term != node.term() {
             return None;
         }
+
         let reason = self.rejection_reason(*change, info)?;
+
         // The rejection is certain. If an earlier copy of the request had been accepted, the new
         // member would be in the table, and the change would pass the checks.
         let refuse = Message::Refuse { id: *id, reason, is_certain: true };
@@ -34,14 +37,7 @@ impl Core {
     /// Returns the reason to reject the change. Returns `None` if it is acceptable, or if this
     /// member does not decide.
     ///
-    /// `info` is the new member's encoded row (its record in the member table). The checks, in
-    /// order:
-    ///
-    /// 1. A learner must not exceed the cluster's limit on learners, if there is one.
-    /// 2. Its TLS key, if it has one, must not belong to another member.
-    /// 3. A member without a name, as `solder member add` creates it, must not share a peer URL
-    ///    with another member.
-    /// 4. A member with a name must not share that name, except as `may_take_name` allows.
+    /// `info` is the new member's encoded row (its record in the member table).
     pub(super) fn rejection_reason(
         &self,
         change: MembershipChange,
@@ -50,39 +46,52 @@ impl Core {
         let (MembershipChange::AddVoter(id) | MembershipChange::AddLearner(id)) = change else {
             return None;
         };
-        let membership = self.membership();
+
         // Members at feature level 1 do not understand these rejections.
         let is_supported = self.member_table.cluster.level >= autopilot::LEVEL;
-        if !is_supported
-            || !self.is_leader()
-            || membership.contains(id)
-            || membership.removed.contains(&id)
-        {
+        let is_known_id = self.membership().contains(id) || self.membership().removed.contains(&id);
+        if !is_supported || !self.is_leader() || is_known_id {
             return None;
         }
-        let row = MemberRow::decode(info).unwrap_or_default();
-        let learners_max = self.member_table.cluster.learners_max as usize;
-        let is_learner = matches!(change, MembershipChange::AddLearner(_));
-        if is_learner && learners_max > 0 && membership.learners.len() >= learners_max {
+
+        if matches!(change, MembershipChange::AddLearner(_)) && self.is_at_learner_limit() {
             return Some(RejectReason::TooManyLearners);
         }
-        let others =
-            || membership.members().filter_map(|id| Some((id, self.member_table.latest_row(id)?)));
-        if !row.key.is_empty() && others().any(|(_, other)| other.key == row.key) {
+
+        self.find_conflict(&MemberRow::decode(info).unwrap_or_default())
+    }
+
+    fn is_at_learner_limit(&self) -> bool {
+        // 0 means no limit.
+        let learners_max = self.member_table.cluster.learners_max as usize;
+        learners_max > 0 && self.membership().learners.len() >= learners_max
+    }
+
+    /// Checks the new member's TLS key, peer URLs and name against those of the current members.
+    fn find_conflict(&self, new: &MemberRow) -> Option<RejectReason> {
+        if !new.key.is_empty() && self.member_rows().any(|(_, row)| row.key == new.key) {
             return Some(RejectReason::MemberExists);
         }
-        // A board that joins with a key and a name may reuse another member's URL.
-        if row.name.is_empty() {
-            let shares_url =
-                |other: &MemberRow| other.peer_urls.iter().any(|url| row.peer_urls.contains(url));
-            return others()
-                .any(|(_, other)| shares_url(other))
-                .then_some(RejectReason::PeerUrlExists);
+
+        for (id, row) in self.member_rows() {
+            // A member without a name, as `solder member add` creates it, needs its own peer URLs.
+            // A board that joins with a key and a name may reuse another member's URL.
+            if new.name.is_empty() {
+                if row.peer_urls.iter().any(|url| new.peer_urls.contains(url)) {
+                    return Some(RejectReason::PeerUrlExists);
+                }
+            } else if row.name == new.name && !self.may_take_name(id, row, new) {
+                return Some(RejectReason::NameTaken);
+            }
         }
-        let mut namesakes = others().filter(|(_, other)| other.name == row.name);
-        namesakes
-            .any(|(id, other)| !self.may_take_name(id, other, &row))
-            .then_some(RejectReason::NameTaken)
+        None
+    }
+
+    fn member_rows(&self) -> impl Iterator<Item = (NodeId, &MemberRow)> {
+        self.membership().members().filter_map(|id| {
+            let row = self.member_table.latest_row(id)?;
+            Some((id, row))
+        })
     }
 
     /// Returns whether the new member may take the name of member `id`. A board that returns
@@ -94,7 +103,7 @@ impl Core {
     fn may_take_name(&self, id: NodeId, old: &MemberRow, new: &MemberRow) -> bool {
         let node = self.replica.node();
         let is_same_board = !old.board.is_empty() && old.board == new.board;
-        let is_offline = || !node.is_responsive(id) || self.peers.exited.contains(&id);
-        is_same_board && old.has_served() && id != node.id() && is_offline()
+        let is_offline = !node.is_responsive(id) || self.peers.exited.contains(&id);
+        is_same_board && old.has_served() && id != node.id() && is_offline
     }
 }

@@ -1,17 +1,17 @@
 //! Raises and clears alarms, and explains them to operators.
 //!
-//! ```text
-//!   a needed member has no space to flush  --> Activate     by the leader or the member (`Node::needed_despite_full`)
-//!   it has free space again                --> Deactivate   by the member, since only it knows
-//!   it is no longer needed, or was removed --> Deactivate   by the leader
-//! ```
+//! - If a needed member has no space to flush, the leader or that member raises NOSPACE
+//!   (`Node::needed_despite_full`).
+//! - Once the member has free space again, it clears the alarm itself, since only it knows.
+//! - If the member is no longer needed, or was removed, the leader clears the alarm.
 //!
 //! An alarm takes effect only once it is in the Raft log, so all members reject the same writes.
 //!
 //! A member is *needed* if there is no quorum without it. A member with a full disk that is not
 //! needed is *paused* instead: the leader sends it no entries. NOSPACE is also raised when the
-//! store reaches its quota, and CORRUPT when the members' checksums differ. `NodeId(0)` in a
-//! CORRUPT alarm means that no majority agrees on the data.
+//! store reaches its quota, and CORRUPT when the members' checksums differ.
+
+use std::mem;
 
 use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId, Revision};
 use solder_client::rpc::Condition;
@@ -21,6 +21,9 @@ use super::Core;
 use crate::engine::checksums::Checksums;
 use crate::engine::quota::Reserve;
 use crate::threads::reports::AppliedReport;
+
+/// Takes the place of a member in a CORRUPT alarm if no majority agrees on the data.
+pub(super) const WHOLE_CLUSTER: NodeId = NodeId(0);
 
 /// The cluster's alarms, and the checks that make this member raise or clear one.
 #[derive(Default)]
@@ -50,39 +53,44 @@ impl Core {
         if self.alarms.is_proposed {
             return;
         }
+
         if let Some(change) = self.next_alarm_change() {
             self.alarms.is_proposed = true;
             self.propose_internal(&Command::Alarm(change));
         }
     }
 
-    /// Returns the first of these changes that applies:
-    ///
-    /// 1. Clear this member's NOSPACE alarm, if a full disk caused it and the disk has space again.
-    /// 2. Raise NOSPACE for a needed member with a full disk.
-    /// 3. On the leader: clear any alarm of a removed member, or the NOSPACE alarm of a paused
-    ///    member.
     fn next_alarm_change(&self) -> Option<AlarmRequest> {
-        let node = self.replica.node();
         let change = |action, member, kind| AlarmRequest { action, member, kind };
-        if self.alarms.is_for_full_disk
-            && self.storage.quota.has_disk_space()
-            && self.has_own_alarm()
-        {
+
+        // Clear this member's alarm if a full disk caused it, and the disk has space again.
+        let has_recovered = self.alarms.is_for_full_disk && self.storage.quota.has_disk_space();
+        if has_recovered && self.has_own_alarm() {
             return Some(change(AlarmAction::Deactivate, self.id(), AlarmKind::NoSpace));
         }
-        let is_raised = |id| self.alarms.active.contains(&(id, AlarmKind::NoSpace));
-        if let Some(id) = node.needed_despite_full().into_iter().find(|id| !is_raised(*id)) {
-            return Some(change(AlarmAction::Activate, id, AlarmKind::NoSpace));
+
+        for id in self.replica.node().needed_despite_full() {
+            if !self.has_no_space_alarm(id) {
+                return Some(change(AlarmAction::Activate, id, AlarmKind::NoSpace));
+            }
         }
+
+        if self.is_leader() {
+            for &(id, kind) in &self.alarms.active {
+                if self.is_alarm_obsolete(id, kind) {
+                    return Some(change(AlarmAction::Deactivate, id, kind));
+                }
+            }
+        }
+        None
+    }
+
+    /// Any alarm of a removed member is obsolete, and so is the NOSPACE alarm of a paused member.
+    fn is_alarm_obsolete(&self, id: NodeId, kind: AlarmKind) -> bool {
         // Until the removal is applied, its entry may still be replaced.
         let is_removed =
-            |id| node.membership().removed.contains(&id) && self.member_table.row(id).is_none();
-        let is_obsolete = |(id, kind): &&(NodeId, AlarmKind)| {
-            is_removed(*id) || (*kind == AlarmKind::NoSpace && node.is_peer_paused(*id))
-        };
-        let obsolete = self.alarms.active.iter().find(is_obsolete).filter(|_| self.is_leader());
-        obsolete.map(|(id, kind)| change(AlarmAction::Deactivate, *id, *kind))
+            self.membership().removed.contains(&id) && self.member_table.row(id).is_none();
+        is_removed || (kind == AlarmKind::NoSpace && self.replica.node().is_peer_paused(id))
     }
 
     /// Raises the NOSPACE alarm because the store has reached its quota, and logs the fix once.
@@ -90,109 +98,137 @@ impl Core {
         if self.alarms.is_proposed || self.has_own_alarm() {
             return;
         }
+
         log::error!(
-            "the store has reached its quota of {} bytes, so puts are rejected (NOSPACE). Run `solder \
-             compaction REVISION`, `solder defrag` and `solder alarm disarm`, or raise --quota-backend-bytes",
+            "the store has reached its quota of {} bytes, so puts are rejected (NOSPACE). Run \
+             `solder compaction REVISION`, `solder defrag` and `solder alarm disarm`, or raise \
+             --quota-backend-bytes",
             self.metrics.quota_bytes
         );
-        (self.alarms.is_proposed, self.alarms.is_for_full_disk) = (true, false);
+
+        self.alarms.is_proposed = true;
+        self.alarms.is_for_full_disk = false;
         self.raise_alarm(self.id(), AlarmKind::NoSpace);
     }
 
     pub(super) fn raise_alarm(&mut self, member: NodeId, kind: AlarmKind) {
-        self.propose_internal(&Command::Alarm(AlarmRequest {
-            action: AlarmAction::Activate,
-            member,
-            kind,
-        }));
+        let request = AlarmRequest { action: AlarmAction::Activate, member, kind };
+        self.propose_internal(&Command::Alarm(request));
     }
 
     /// Adopts an alarm that was raised before this member restarted. The cause (quota or full disk)
     /// is not stored. If the store is well below its quota, the cause was a full disk, and this
     /// member clears the alarm once it has free space.
     pub(crate) fn adopt_alarm(&mut self) {
-        self.alarms.is_for_full_disk |=
-            self.has_own_alarm() && !self.storage.quota.is_nearly_full();
+        if self.has_own_alarm() && !self.storage.quota.is_nearly_full() {
+            self.alarms.is_for_full_disk = true;
+        }
     }
 
-    /// Takes the new list of alarms out of `report`, if it has one, and reacts to the changes. An
-    /// alarm that arrives by log replay or with a copy of the store may predate this process, so it
-    /// is adopted.
+    /// Takes the new list of alarms out of `report`, if it has one, and reacts to the changes.
     pub(super) fn apply_alarms(&mut self, report: &mut AppliedReport) {
-        if let Some(alarms) = report.alarms.take() {
-            let before = std::mem::replace(&mut self.alarms.active, alarms);
-            self.apply_corrupt_alarm(&before);
-            self.log_alarm_changes(&before);
-            if self.alarms.active.is_empty() && self.storage.quota.allows(0) {
-                self.storage.quota.reserve = Reserve::default();
-            }
-            let is_replaying = self.storage.progress.applied < self.storage.progress.replay_until;
-            // `all_leases` is set if a transfer has replaced the store.
-            if is_replaying || report.all_leases.is_some() {
-                self.adopt_alarm();
-            }
-            self.alarms.is_proposed = false;
-            self.maybe_propose_alarm();
+        let Some(alarms) = report.alarms.take() else { return };
+
+        let before = mem::replace(&mut self.alarms.active, alarms);
+        self.apply_corrupt_alarm(&before);
+        self.log_alarm_changes(&before);
+
+        // Refill the reserve for device commands once the store accepts ordinary writes again.
+        if self.alarms.active.is_empty() && self.storage.quota.allows(0) {
+            self.storage.quota.reserve = Reserve::default();
         }
+
+        // An alarm that arrives by log replay or with a copy of the store may predate this process.
+        let is_replaying = self.storage.progress.applied < self.storage.progress.replay_until;
+        let is_store_replaced = report.all_leases.is_some();
+        if is_replaying || is_store_replaced {
+            self.adopt_alarm();
+        }
+
+        self.alarms.is_proposed = false;
+        self.maybe_propose_alarm();
     }
 
     fn log_alarm_changes(&self, before: &[(NodeId, AlarmKind)]) {
         for alarm in self.alarms.active.iter().filter(|alarm| !before.contains(alarm)) {
             log::warn!("{}", self.alarm_condition(*alarm));
         }
+
         for (member, kind) in before.iter().filter(|alarm| !self.alarms.active.contains(alarm)) {
-            log::info!("alarm {} on {} is cleared", name(*kind), self.describe_member(*member));
+            log::info!("{} is cleared", self.describe_alarm(*member, *kind));
         }
     }
 
     /// The active alarms, including those that the leader cannot commit because full disks block
     /// all writes.
     pub(crate) fn active_alarms(&self) -> Vec<(NodeId, AlarmKind)> {
+        let mut alarms = self.alarms.active.clone();
+
         let node = self.replica.node();
-        let blocking =
-            node.needed_despite_full().into_iter().filter(|_| node.is_blocked_by_full_disk());
-        let blocking = blocking
-            .map(|id| (id, AlarmKind::NoSpace))
-            .filter(|alarm| !self.alarms.active.contains(alarm));
-        self.alarms.active.iter().copied().chain(blocking).collect()
+        if node.is_blocked_by_full_disk() {
+            for id in node.needed_despite_full() {
+                if !self.has_no_space_alarm(id) {
+                    alarms.push((id, AlarmKind::NoSpace));
+                }
+            }
+        }
+        alarms
     }
 
+    /// Explains an alarm and its fix to operators.
     pub(crate) fn alarm_condition(&self, (member, kind): (NodeId, AlarmKind)) -> Condition {
-        let alarm = format!("alarm {} on {}", name(kind), self.describe_member(member));
-        let condition = match kind {
-            AlarmKind::NoSpace => {
-                let rejected =
-                    if self.replica.node().is_blocked_by_full_disk() { "all writes" } else { "puts" };
-                let remove = if self.has_others() {
-                    format!(
-                        ". If that board is lost for good, `solder member remove {member}` also clears the alarm"
-                    )
-                } else {
-                    String::new()
-                };
-                let fix = format!(
-                    "if the disk is full, free some space, and the alarm clears automatically. If the store \
-                     has reached its quota, delete keys, and then run `solder compaction REVISION`, \
-                     `solder defrag` and `solder alarm disarm`{remove}"
-                );
-                ALARM_NOSPACE.with(format!("{alarm}. All members reject {rejected}"), fix)
-            }
-            AlarmKind::Corrupt if member == NodeId(0) => {
-                let fix = "compare the members with `solder endpoint hashkv --cluster`, and decide whose \
-                    data to keep. Remove the other members, and join them again with empty data directories. \
-                    Then run `solder alarm disarm`";
-                return ALARM_CORRUPT.with(format!("{alarm}. Writes are rejected"), fix);
-            }
-            AlarmKind::Corrupt => ALARM_CORRUPT.with(
-                format!("{alarm}. Its data differs from the other members' data, so writes are rejected"),
-                format!(
-                    "run `solder member remove {member}` to clear the alarm. Then empty that board's \
-                    data directory, and {}",
-                    self.rejoin_advice()
-                ),
-            ),
-        };
-        self.attribute_to(member, condition)
+        match kind {
+            AlarmKind::NoSpace => self.no_space_condition(member),
+            AlarmKind::Corrupt if member == WHOLE_CLUSTER => self.no_majority_condition(),
+            AlarmKind::Corrupt => self.corrupt_member_condition(member),
+        }
+    }
+
+    fn no_space_condition(&self, member: NodeId) -> Condition {
+        let alarm = self.describe_alarm(member, AlarmKind::NoSpace);
+        let is_blocked = self.replica.node().is_blocked_by_full_disk();
+        let rejected = if is_blocked { "all writes" } else { "puts" };
+        let details = format!("{alarm}. All members reject {rejected}");
+
+        let mut fix = String::from(
+            "if the disk is full, free some space, and the alarm clears automatically. If the \
+             store has reached its quota, delete keys, and then run `solder compaction REVISION`, \
+             `solder defrag` and `solder alarm disarm`",
+        );
+        if self.has_others() {
+            fix += &format!(
+                ". If that board is lost for good, `solder member remove {member}` also clears the \
+                 alarm"
+            );
+        }
+
+        self.attribute_to(member, ALARM_NOSPACE.with(details, fix))
+    }
+
+    fn no_majority_condition(&self) -> Condition {
+        let alarm = self.describe_alarm(WHOLE_CLUSTER, AlarmKind::Corrupt);
+        let fix = "compare the members with `solder endpoint hashkv --cluster`, and decide whose \
+                   data to keep. Remove the other members, and join them again with empty data \
+                   directories. Then run `solder alarm disarm`";
+        ALARM_CORRUPT.with(format!("{alarm}. Writes are rejected"), fix)
+    }
+
+    fn corrupt_member_condition(&self, member: NodeId) -> Condition {
+        let alarm = self.describe_alarm(member, AlarmKind::Corrupt);
+        let details = format!(
+            "{alarm}. Its data differs from the other members' data, so writes are rejected"
+        );
+        let fix = format!(
+            "run `solder member remove {member}` to clear the alarm. Then empty that board's data \
+             directory, and {}",
+            self.rejoin_advice()
+        );
+
+        self.attribute_to(member, ALARM_CORRUPT.with(details, fix))
+    }
+
+    fn describe_alarm(&self, member: NodeId, kind: AlarmKind) -> String {
+        format!("alarm {} on {}", alarm_name(kind), self.describe_member(member))
     }
 
     pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
@@ -204,11 +240,15 @@ impl Core {
     }
 
     fn has_own_alarm(&self) -> bool {
-        self.alarms.active.contains(&(self.id(), AlarmKind::NoSpace))
+        self.has_no_space_alarm(self.id())
+    }
+
+    fn has_no_space_alarm(&self, member: NodeId) -> bool {
+        self.alarms.active.contains(&(member, AlarmKind::NoSpace))
     }
 }
 
-fn name(kind: AlarmKind) -> &'static str {
+fn alarm_name(kind: AlarmKind) -> &'static str {
     match kind {
         AlarmKind::NoSpace => "NOSPACE",
         AlarmKind::Corrupt => "CORRUPT",

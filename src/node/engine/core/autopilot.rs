@@ -1,9 +1,6 @@
 //! Runs autopilot: once a second, the leader checks the members and proposes at most one membership
 //! change.
 //!
-//! This module also tracks cluster formation. The cluster accepts no writes until all founding
-//! boards have joined.
-//!
 //! `Autopilot::advise` decides which members to promote, demote or remove. This file collects its
 //! input and acts on its advice. Besides the change, the advice lists the learners that must first
 //! get the CA key (which a voter needs to admit boards), the learners that must test their
@@ -12,18 +9,17 @@
 //! A *row* is a member's record in the member table. A member *has served* once it has run and
 //! published its name and the id of its data there. The cluster's row holds two settings that
 //! matter here: `voters_max` is 0 if autopilot is off, and `forming` has the number of founding
-//! boards until the cluster has formed.
+//! boards until the cluster has formed (see `formation`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use solder_base::types::notes::WAITING_FOR;
 use solder_base::types::{
     AutopilotChange, Bytes, Command, Error, Forming, MemberRow, MembershipChange, NodeId, Payload,
     RoleChange, Term, scaled_timeout,
 };
 use solder_core::autopilot::{
-    Advice, Autopilot, AutopilotSettings, Contact, MembershipStep, Observation, RoleReason,
+    Autopilot, AutopilotSettings, Contact, MembershipStep, Observation, RoleReason,
     STABILIZATION_TIME,
 };
 use solder_core::replica::{Event, RequestResult};
@@ -48,7 +44,7 @@ const CA_KEY_TIMEOUT: Duration = Duration::from_secs(60);
 /// This member's state for autopilot.
 #[derive(Debug, Default)]
 pub(super) struct AutopilotState {
-    autopilot: Autopilot,
+    advisor: Autopilot,
     /// The term in which this member leads.
     term: Option<Term>,
     term_since: Option<Instant>,
@@ -73,7 +69,7 @@ pub(super) struct AutopilotState {
     /// Why this board is being demoted.
     demotion_reason: String,
     /// This process has received the cluster's state from a leader.
-    has_cluster_state: bool,
+    pub(super) has_cluster_state: bool,
 }
 
 impl AutopilotState {
@@ -89,15 +85,18 @@ impl AutopilotState {
 
     /// Resets the leader's state whenever the term changes.
     fn set_leader_term(&mut self, term: Option<Term>, now: Instant) {
-        if self.term != term {
-            (self.term, self.term_since) = (term, Some(now));
-            self.autopilot.reset_leader_view();
-            self.checked_at = None;
-            self.role_reasons.clear();
-            self.awaiting_key.clear();
-            self.awaiting_key_since.clear();
-            self.hardware_clashes.clear();
+        if self.term == term {
+            return;
         }
+        self.term = term;
+        self.term_since = Some(now);
+
+        self.advisor.reset_leader_view();
+        self.checked_at = None;
+        self.role_reasons.clear();
+        self.awaiting_key.clear();
+        self.awaiting_key_since.clear();
+        self.hardware_clashes.clear();
     }
 }
 
@@ -105,11 +104,13 @@ impl Core {
     /// Called at each tick.
     pub(super) fn run_autopilot(&mut self, now: Instant) {
         self.log_demotion();
+
         let term = self.leader_term();
         if term != self.autopilot.term {
             self.clear_link_reports();
         }
         self.autopilot.set_leader_term(term, now);
+
         if !self.runs_autopilot() {
             self.autopilot.role_reasons.clear();
             self.set_awaiting_key(Vec::new(), now);
@@ -138,9 +139,10 @@ impl Core {
             |id| id == node.id() || node.leader() == Some(id) || connected.contains(&id);
         let members: Vec<_> =
             node.membership().members().map(|id| (id, is_reachable(id))).collect();
+
         self.autopilot.checked_at = Some(now);
         let uptime = now.saturating_duration_since(self.peers.started_at);
-        self.autopilot.autopilot.record_members(uptime, members);
+        self.autopilot.advisor.record_members(uptime, members);
     }
 
     /// Asks autopilot for advice and acts on it. While the cluster is being founded, members need
@@ -148,23 +150,27 @@ impl Core {
     /// formed, all members are caught up, and autopilot has nothing left to change.
     fn check_members(&mut self, now: Instant) {
         self.autopilot.checked_at = Some(now);
-        self.autopilot.is_founding |= self.member_table.cluster.forming != Forming::Done;
-        let (me, members, settings) =
-            (self.id(), self.observe_members(now), self.autopilot_settings());
+        let is_formed = self.member_table.cluster.forming == Forming::Done;
+        if !is_formed {
+            self.autopilot.is_founding = true;
+        }
+
+        let me = self.id();
+        let members: Vec<Observation> =
+            self.membership().members().map(|id| self.observe_member(id, now)).collect();
+        let settings = self.autopilot_settings();
         let uptime = now.saturating_duration_since(self.peers.started_at);
-        let Advice { step, reasons, need_ca_key, to_test, distinct } =
-            self.autopilot.autopilot.advise(uptime, &settings, me, &members);
-        self.autopilot.role_reasons = reasons;
-        self.set_awaiting_key(need_ca_key, now);
-        self.request_link_tests(&to_test, now);
-        self.set_hardware_clashes(distinct);
-        match step {
-            Some((step, why)) => self.propose_step(step, why),
-            None => {
-                let all_caught_up = members.iter().all(|member| member.is_caught_up);
-                let is_formed = self.member_table.cluster.forming == Forming::Done && all_caught_up;
-                self.autopilot.is_founding &= !is_formed;
-            }
+        let advice = self.autopilot.advisor.advise(uptime, &settings, me, &members);
+
+        self.autopilot.role_reasons = advice.reasons;
+        self.set_awaiting_key(advice.need_ca_key, now);
+        self.request_link_tests(&advice.to_test, now);
+        self.set_hardware_clashes(advice.distinct);
+
+        if let Some((step, why)) = advice.step {
+            self.propose_step(step, why);
+        } else if is_formed && members.iter().all(|member| member.is_caught_up) {
+            self.autopilot.is_founding = false;
         }
     }
 
@@ -173,10 +179,12 @@ impl Core {
         if without_key == autopilot.awaiting_key {
             return;
         }
-        without_key.iter().for_each(|id| {
-            autopilot.awaiting_key_since.entry(*id).or_insert(now);
-        });
+
+        for &id in &without_key {
+            autopilot.awaiting_key_since.entry(id).or_insert(now);
+        }
         autopilot.awaiting_key = without_key;
+
         // The `peer` module needs to know which members may receive the key.
         self.peers.table_dirty = true;
     }
@@ -189,18 +197,21 @@ impl Core {
     /// Records whether the member now has the CA key. If it does not, it moves to the end of the
     /// queue.
     pub(crate) fn record_key_result(&mut self, id: NodeId, has_key: bool) {
-        if has_key {
-            self.autopilot.key_holders.insert(id);
-            self.autopilot.awaiting_key.retain(|without_key| *without_key != id);
-            self.peers.table_dirty = true;
-            // Autopilot may have been waiting for the key, so check again at the next tick.
-            self.autopilot.checked_at = None;
-        } else if let Some(index) =
-            self.autopilot.awaiting_key.iter().position(|without_key| *without_key == id)
-        {
-            let id = self.autopilot.awaiting_key.remove(index);
-            self.autopilot.awaiting_key.push(id);
+        let queue = &mut self.autopilot.awaiting_key;
+        if !has_key {
+            if let Some(index) = queue.iter().position(|queued| *queued == id) {
+                queue.remove(index);
+                queue.push(id);
+            }
+            return;
         }
+
+        queue.retain(|queued| *queued != id);
+        self.autopilot.key_holders.insert(id);
+        self.peers.table_dirty = true;
+
+        // Autopilot may have been waiting for the key.
+        self.schedule_member_check();
     }
 
     /// Autopilot waits for learners to have the CA key only if this board can send it.
@@ -212,21 +223,25 @@ impl Core {
     /// longer.
     fn has_key(&self, id: NodeId, now: Instant) -> bool {
         let autopilot = &self.autopilot;
-        let is_late = |since: &Instant| now.saturating_duration_since(*since) >= CA_KEY_TIMEOUT;
-        !autopilot.can_send_key
-            || autopilot.key_holders.contains(&id)
-            || autopilot.awaiting_key_since.get(&id).is_some_and(is_late)
+        let has_timed_out = match autopilot.awaiting_key_since.get(&id) {
+            Some(&since) => now.saturating_duration_since(since) >= CA_KEY_TIMEOUT,
+            None => false,
+        };
+
+        !autopilot.can_send_key || autopilot.key_holders.contains(&id) || has_timed_out
     }
 
     fn set_hardware_clashes(&mut self, distinct: Vec<NodeId>) {
         if !distinct.is_empty() && distinct != self.autopilot.hardware_clashes {
             let ids: Vec<String> = distinct.iter().map(NodeId::to_string).collect();
             log::warn!(
-                "members {} are different boards with the same serial number or network address. If one of \
-                 these boards loses its data, remove its old member with `solder member remove`",
+                "members {} are different boards with the same serial number or network address. \
+                 If one of these boards loses its data, remove its old member with \
+                 `solder member remove`",
                 ids.join(" and ")
             );
         }
+
         self.autopilot.hardware_clashes = distinct;
     }
 
@@ -236,33 +251,28 @@ impl Core {
         self.autopilot.checked_at = None;
     }
 
-    /// Describes each member as the leader sees it. Another member is reachable if it responds and
-    /// its storage was not rolled back (has not lost acknowledged writes). It is caught up if it is
-    /// reachable, has served, and Raft considers its log up to date. The leader itself is always
-    /// both.
-    fn observe_members(&self, now: Instant) -> Vec<Observation> {
+    /// Describes a member as the leader sees it.
+    fn observe_member(&self, id: NodeId, now: Instant) -> Observation {
         let node = self.replica.node();
-        let membership = node.membership();
-        let observe = |id| {
-            let is_me = id == node.id();
-            let row = self.member_table.row(id);
-            let is_reachable = is_me || (node.is_responsive(id) && !node.is_peer_rolled_back(id));
-            Observation {
-                id,
-                is_voter: membership.voters.contains(&id),
-                is_replica: row.is_some_and(|row| row.is_replica),
-                hardware_id: row.map_or_else(Bytes::new, |row| row.board.clone()),
-                is_reachable,
-                is_caught_up: is_me
-                    || (is_reachable
-                        && row.is_some_and(MemberRow::has_served)
-                        && node.is_caught_up(id)),
-                has_ca_key: self.has_key(id, now),
-                is_tested: self.is_test_done(id, now),
-                unreachable_peers: self.disconnected_from(id),
-            }
-        };
-        membership.members().map(observe).collect()
+        let row = self.member_table.row(id);
+        let is_me = id == node.id();
+
+        // A member whose storage was rolled back has lost acknowledged writes.
+        let is_reachable = is_me || (node.is_responsive(id) && !node.is_peer_rolled_back(id));
+        let has_served = row.is_some_and(MemberRow::has_served);
+        let is_caught_up = is_me || (is_reachable && has_served && node.is_caught_up(id));
+
+        Observation {
+            id,
+            is_voter: self.is_voter(id),
+            is_replica: row.is_some_and(|row| row.is_replica),
+            hardware_id: row.map(|row| row.board.clone()).unwrap_or_default(),
+            is_reachable,
+            is_caught_up,
+            has_ca_key: self.has_key(id, now),
+            is_tested: self.is_test_done(id, now),
+            unreachable_peers: self.disconnected_from(id),
+        }
     }
 
     fn autopilot_settings(&self) -> AutopilotSettings {
@@ -270,6 +280,7 @@ impl Core {
         let replace_after_s =
             if row.replace_after_s == 0 { REPLACE_AFTER_S } else { row.replace_after_s };
         let stabilization = scaled_timeout(STABILIZATION_TIME);
+
         AutopilotSettings {
             voters_max: row.voters_max as usize,
             replace_after: Duration::from_secs(replace_after_s.into()),
@@ -292,20 +303,21 @@ impl Core {
         &mut self,
         step: MembershipStep,
         why: &str,
-        answer: &RequestResult,
+        result: &RequestResult,
     ) {
-        if matches!(
-            answer,
-            RequestResult::Applied(_) | RequestResult::Refused(Error::MembershipBusy)
-        ) {
+        let is_applied = matches!(result, RequestResult::Applied(_));
+        let is_busy = matches!(result, RequestResult::Refused(Error::MembershipBusy));
+        if is_applied || is_busy {
             // Check again at the next tick, so that an even number of voters does not last. A
             // learner that received its entries through a relay is ready after one round trip.
-            self.autopilot.checked_at = None;
+            self.schedule_member_check();
         }
-        if !matches!(answer, RequestResult::Applied(_)) {
-            log::debug!("autopilot: {step:?} failed: {answer:?}");
+
+        if !is_applied {
+            log::debug!("autopilot: {step:?} failed: {result:?}");
             return;
         }
+
         let id = step.change().node();
         match step {
             MembershipStep::Promote(_) => log::info!("member {id} is a voter now: {why}"),
@@ -318,23 +330,22 @@ impl Core {
     /// transfer from the leader, its reason is unknown.
     fn log_demotion(&mut self) {
         if self.autopilot.was_voter && self.is_learner(self.id()) {
-            let why = match &*self.autopilot.demotion_reason {
+            let why = match self.autopilot.demotion_reason.as_str() {
                 "" => "the cluster changed its role while it was offline",
                 why => why,
             };
             log::warn!("this board is a learner now: {why}");
         }
+
         self.autopilot.was_voter = self.is_voter(self.id());
     }
 
     /// If the appended entries demote this member, saves the reason for `log_demotion`.
     pub(super) fn record_demotion(&mut self, append: &Append) {
-        let me = self.id();
+        let own_demotion = MembershipChange::Demote(self.id());
         for entry in &append.entries {
-            if let Payload::Membership { change: MembershipChange::Demote(id), info, .. } =
-                &entry.payload
-                && *id == me
-            {
+            let Payload::Membership { change, info, .. } = &entry.payload else { continue };
+            if *change == own_demotion {
                 self.autopilot.demotion_reason =
                     RoleChange::decode(info).map(|role| role.why).unwrap_or_default();
             }
@@ -380,8 +391,7 @@ impl Core {
                 *reason = RoleReason::pending(reason.id, reason.is_voter);
             }
 
-            let formation_note = if reason.id == self.id() { self.formation_note() } else { None };
-            for note in formation_note.into_iter().chain(self.link_notes(reason.id)) {
+            for note in self.role_notes(reason.id) {
                 reason.text.push_str("; ");
                 reason.text.push_str(&note);
             }
@@ -389,25 +399,30 @@ impl Core {
         Some(reasons)
     }
 
-    /// Says whether a member responds to this leader.
-    fn describe_contact(&self, id: NodeId) -> RoleReason {
-        let responds = id == self.id() || self.replica.node().is_responsive(id);
-        RoleReason::without_autopilot(id, self.is_voter(id), responds)
+    fn role_notes(&self, id: NodeId) -> Vec<String> {
+        let mut notes = Vec::new();
+        if id == self.id()
+            && let Some(note) = self.formation_note()
+        {
+            notes.push(note);
+        }
+
+        notes.extend(self.link_notes(id));
+        notes
     }
 
-    /// A status message that says how many founding boards are still missing.
-    pub(super) fn formation_note(&self) -> Option<String> {
-        let awaited = self.missing_boards().filter(|(missing, size)| (1..=*size).contains(missing));
-        awaited.map(|(missing, size)| format!("{WAITING_FOR}{missing} more of {size} boards"))
+    /// The reason that is shown without autopilot: whether the member responds to this leader.
+    fn describe_contact(&self, id: NodeId) -> RoleReason {
+        RoleReason::without_autopilot(id, self.is_voter(id), self.is_online(id))
     }
 
     /// The autopilot settings of a board that founds a cluster alone. Returns `None` once the
     /// cluster has stored its own.
     pub(crate) fn pending_autopilot(&self) -> Option<AutopilotChange> {
-        self.options
-            .membership
-            .autopilot
-            .filter(|_| self.member_table.cluster.voters_max == 0 && self.is_alone())
+        let settings = self.options.membership.autopilot?;
+
+        let is_stored = self.member_table.cluster.voters_max > 0;
+        if is_stored || !self.is_alone() { None } else { Some(settings) }
     }
 
     /// The next update that the leader has to propose, once all members support autopilot. In order
@@ -420,65 +435,16 @@ impl Core {
         if self.member_table.cluster.level < LEVEL {
             return None;
         }
+
         if let Some(change) = self.pending_autopilot() {
             return Some(Command::Autopilot(change));
         }
+
         if !self.autopilot.hardware_clashes.is_empty() {
             let members = self.autopilot.hardware_clashes.clone();
             return Some(Command::Amend { members, since_s: None, board: Some(Bytes::default()) });
         }
 
-        let Forming::Boards(size) = self.member_table.cluster.forming else { return None };
-        let change = AutopilotChange { forming: Some(Forming::Done), ..AutopilotChange::default() };
-        (self.count_boards() >= size).then_some(Command::Autopilot(change))
-    }
-
-    /// Counts the boards that have served. Being admitted is not enough, because a board may never
-    /// start, or may return as a different member. Two members with the same hardware id count as
-    /// two boards only while both are connected.
-    fn count_boards(&self) -> u32 {
-        let (node, mut online_by_hardware_id) =
-            (self.replica.node(), BTreeMap::<Bytes, u32>::new());
-        let mut without_hardware_id = 0;
-        for id in node.membership().members() {
-            let Some(row) = self.member_table.row(id).filter(|row| row.has_served()) else {
-                continue;
-            };
-            let is_online = id == node.id() || node.is_responsive(id);
-            if row.board.is_empty() {
-                without_hardware_id += 1
-            } else {
-                *online_by_hardware_id.entry(row.board.clone()).or_default() += u32::from(is_online)
-            }
-        }
-        without_hardware_id
-            + online_by_hardware_id.into_values().map(|online| online.max(1)).sum::<u32>()
-    }
-
-    /// The number of missing founding boards, and their total number. Returns `None` once the
-    /// cluster has formed.
-    pub(crate) fn missing_boards(&self) -> Option<(u32, u32)> {
-        let forming = match self.pending_autopilot() {
-            Some(change) => change.forming.unwrap_or(Forming::Done),
-            None => self.member_table.cluster.forming,
-        };
-        let size = match forming {
-            Forming::Done => return None,
-            // The size is not stored yet, so no number of boards is enough.
-            Forming::NotReady => u32::MAX,
-            Forming::Boards(size) => size,
-        };
-        Some((size.saturating_sub(self.count_boards()), size))
-    }
-
-    /// Returns whether this member's copy of the cluster's row can be trusted to say if the cluster
-    /// is still forming. A board that has just joined has no such row yet, so its feature level
-    /// is 0.
-    pub(crate) fn has_cluster_state(&self) -> bool {
-        self.autopilot.has_cluster_state || self.member_table.cluster.level > 0
-    }
-
-    pub(crate) fn set_has_cluster_state(&mut self) {
-        self.autopilot.has_cluster_state = true;
+        self.next_formation_update()
     }
 }

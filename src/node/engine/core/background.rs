@@ -19,44 +19,42 @@ impl Core {
     /// Keeps the lessor promoted while this member is a serving leader, and proposes its due
     /// commands, such as revoking expired leases.
     pub(super) fn drive_leases(&mut self) {
-        let term = self.leader_term();
         // The lessor is promoted only after a linearizable read has confirmed this member's
         // leadership.
-        if self.leases.set_leader_term(term) {
+        let needs_barrier = self.leases.set_leader_term(self.leader_term());
+        if needs_barrier {
             self.submit_read(RequestWaiter::LeaseBarrier);
         }
+
         for command in self.leases.due_commands() {
             self.propose_lease(command, None);
         }
     }
 
     pub(super) fn propose_lease(&mut self, command: Command, slot: Option<ResultSlot<()>>) {
-        assert!(
-            self.is_supported_by_all(&command),
-            "proposed {command:?}, which a member does not support"
-        );
+        self.assert_supported(&command);
+
         let data = command.encode();
-        self.submit(RequestWaiter::Lease(command, slot), |request| Event::Propose {
-            request,
-            data,
-        });
+        let event = |request| Event::Propose { request, data };
+        self.submit(RequestWaiter::Lease(command, slot), event);
     }
 
     pub(super) fn handle_lease_result(
         &mut self,
         command: &Command,
         slot: Option<ResultSlot<()>>,
-        answer: RequestResult,
+        result: RequestResult,
     ) {
-        // The flag says whether the command reached the log. If it did, the lessor waits longer
-        // before it retries.
-        match &answer {
-            RequestResult::Refused(_) => self.leases.on_rejected(command, false),
-            RequestResult::Applied(Outcome::Rejected(_)) => self.leases.on_rejected(command, true),
-            _ => {}
+        let is_refused = matches!(result, RequestResult::Refused(_));
+        let is_rejected_in_log = matches!(result, RequestResult::Applied(Outcome::Rejected(_)));
+        if is_refused || is_rejected_in_log {
+            self.leases.on_rejected(command, is_rejected_in_log);
         }
-        let result = self.to_result(answer).map(drop);
-        slot.into_iter().for_each(|slot| slot.put(result.clone()));
+
+        let result = self.to_result(result);
+        if let Some(slot) = slot {
+            slot.put(result.map(|_applied| ()));
+        }
     }
 
     pub(super) fn drive_watches(&mut self) {
@@ -66,14 +64,19 @@ impl Core {
     }
 
     pub(super) fn record_revision_time(&mut self, now: Instant) {
+        let progress = &self.storage.progress;
+        let is_replaying = progress.applied.next() < progress.replay_until;
         let is_behind = self.leader().is_none()
             || self.replica.node().is_catching_up()
             || !self.storage.store_has_space
-            || self.storage.progress.applied.next() < self.storage.progress.replay_until;
-        let freshness = match () {
-            () if is_behind => Freshness::Behind,
-            () if self.is_leader() => Freshness::Leader,
-            () => Freshness::Follower,
+            || is_replaying;
+
+        let freshness = if is_behind {
+            Freshness::Behind
+        } else if self.is_leader() {
+            Freshness::Leader
+        } else {
+            Freshness::Follower
         };
         self.storage.revision_times.tick(now, self.metrics.revision, freshness);
     }
@@ -86,11 +89,16 @@ impl Core {
 
     /// Proposes a command for which no client waits.
     pub(super) fn propose_internal(&mut self, command: &Command) {
+        self.assert_supported(command);
+
+        let proposer = Proposer::new(command_name(command), Slot::new());
+        self.handle_request(EngineRequest::Propose(command.encode(), proposer));
+    }
+
+    fn assert_supported(&self, command: &Command) {
         assert!(
             self.is_supported_by_all(command),
             "proposed {command:?}, which a member does not support"
         );
-        let proposer = Proposer::new(command_name(command), Slot::new());
-        self.handle_request(EngineRequest::Propose(command.encode(), proposer));
     }
 }

@@ -17,6 +17,8 @@ pub(crate) mod autopilot;
 mod background;
 mod connectivity;
 mod corruption;
+mod formation;
+mod link_reports;
 pub(super) mod names;
 mod peers;
 mod progress;
@@ -32,7 +34,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::time::{Duration, Instant};
 
-use solder_base::types::{ClusterId, MemberRow, Membership, NodeId, Term};
+use solder_base::types::{ClusterId, Entry, MemberRow, Membership, NodeId, Term};
 use solder_core::raft::{Notice, Role};
 use solder_core::replica::{Append, Effect, Event, PeerMessage, Replica};
 use solder_core::store::Store;
@@ -98,16 +100,20 @@ pub const PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A cluster with one voter need not wait for an election timeout: no other member can be elected.
 pub(super) fn begin_first_election(replica: &mut Replica, options: &Options) -> Vec<Effect> {
-    let mut effects = Vec::new();
     let voters = &replica.node().membership().voters;
-    if voters.len() == 1 && voters.contains(&replica.node().id()) {
-        let ticks_max = 2 * options.ticks(options.timing.election);
-        for _ in 0..ticks_max {
-            if replica.node().role() != Role::Follower {
-                break;
-            }
-            effects.extend(replica.handle(Event::Tick));
+    let is_only_voter = voters.len() == 1 && voters.contains(&replica.node().id());
+    if !is_only_voter {
+        return Vec::new();
+    }
+
+    // Advance Raft's clock until the randomized election timeout has expired.
+    let ticks_max = 2 * options.ticks(options.timing.election);
+    let mut effects = Vec::new();
+    for _ in 0..ticks_max {
+        if replica.node().role() != Role::Follower {
+            break;
         }
+        effects.extend(replica.handle(Event::Tick));
     }
     effects
 }
@@ -157,6 +163,7 @@ impl Core {
         }
     }
 
+    /// Returns whether no requests are in progress.
     pub(super) fn is_idle(&self) -> bool {
         self.requests.waiting.is_empty() && self.requests.deferred.is_empty()
     }
@@ -179,7 +186,7 @@ impl Core {
         self.replica.node().membership()
     }
 
-    /// Is this the only member?
+    /// Returns whether this is the only member.
     pub(crate) fn is_alone(&self) -> bool {
         self.membership().members().eq([self.id()])
     }
@@ -208,6 +215,11 @@ impl Core {
         self.replica.node().role() == Role::Leader
     }
 
+    /// Returns whether `id` is this member, or responds to this member as the leader.
+    fn is_online(&self, id: NodeId) -> bool {
+        id == self.id() || self.replica.node().is_responsive(id)
+    }
+
     /// Handles everything that has arrived since the previous turn: the tick, peer events, thread
     /// reports and requests, in that order. The resulting jobs and messages are left in `outbox`.
     pub(crate) fn turn(
@@ -222,6 +234,7 @@ impl Core {
         self.handle_peer_events()?;
         self.exit_if_removed()?;
 
+        // The vector is put back so that its allocation is reused.
         let mut reports = mem::take(&mut self.inbox.reports);
         for report in reports.drain(..) {
             self.handle_report(report)?;
@@ -238,14 +251,16 @@ impl Core {
         Ok(())
     }
 
+    /// The current term, if this member is the leader.
     fn leader_term(&self) -> Option<Term> {
-        self.is_leader().then(|| self.replica.node().term())
+        if self.is_leader() { Some(self.replica.node().term()) } else { None }
     }
 
     /// When the next timer of leases or watches is due.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let (lease, watch) = (self.leases.lessor.deadline(), self.watches.hub.deadline());
-        lease.into_iter().chain(watch).min().map(|moment| self.leases.to_instant(moment))
+        let deadlines = [self.leases.lessor.deadline(), self.watches.hub.deadline()];
+        let earliest = deadlines.into_iter().flatten().min()?;
+        Some(self.leases.to_instant(earliest))
     }
 
     /// Advances Raft's clock, rejects deferred writes that have timed out, and runs the periodic
@@ -280,6 +295,7 @@ impl Core {
     pub(super) fn step(&mut self, event: Event) {
         let stage = Stage::ended_by(&event);
         self.requests.timings.ending = stage;
+
         let effects = self.replica.handle(event);
         for trace in &self.requests.traces {
             trace.borrow_mut().observe(self, &effects, stage);
@@ -288,61 +304,82 @@ impl Core {
             self.execute(effect);
         }
 
+        self.record_leader_change();
+    }
+
+    fn record_leader_change(&mut self) {
         let leader = self.leader();
-        if leader != self.peers.known_leader {
-            self.peers.known_leader = leader;
-            self.requests.timings.resumed = Some((Instant::now(), Stage::Election));
-            self.peers.table_dirty = true;
-            self.metrics.leader_changes += u64::from(leader.is_some());
+        if leader == self.peers.known_leader {
+            return;
+        }
+
+        self.peers.known_leader = leader;
+        self.peers.table_dirty = true;
+        self.requests.timings.record_resumed(Stage::Election);
+        if leader.is_some() {
+            self.metrics.leader_changes += 1;
         }
     }
 
     /// The final jobs for the WAL thread at shutdown.
     pub(super) fn final_wal_jobs(&mut self) -> Vec<WalJob> {
-        let commit_index_write = self.replica.shutdown();
-        commit_index_write.into_iter().for_each(|effect| self.execute(effect));
+        // The replica may have a commit index to record.
+        if let Some(effect) = self.replica.shutdown() {
+            self.execute(effect);
+        }
         mem::take(&mut self.outbox.to_wal)
     }
 
     pub(super) fn execute(&mut self, effect: Effect) {
         match effect {
             Effect::Send(message) => self.outbox.to_peers.push(message),
-            Effect::Append(append) => {
-                self.record_demotion(&append);
-                let members = self.replica.node().membership();
-                if *members != self.peers.members {
-                    self.peers.table_dirty = true;
-                    self.peers.members.clone_from(members);
-                    self.outbox.events.push_back(EngineEvent::MembersChanged);
-                    self.outbox.to_wal.push(WalJob::Members(members.clone()));
-                }
-                append.entries.iter().for_each(|entry| self.member_table.on_appended(entry));
-                self.outbox.to_wal.push(WalJob::Append(append));
-            }
-            Effect::Apply(entries) => {
-                self.requests.timings.commit = self.requests.timings.ending;
-                let durable = self.replica.node().durable();
-                self.storage.progress.durable_sent = durable;
-                self.outbox.to_store.push(StoreJob::Apply {
-                    entries,
-                    durable,
-                    queued_at: Instant::now(),
-                });
-            }
+            Effect::Append(append) => self.queue_append(append),
+            Effect::Apply(entries) => self.queue_apply(entries),
             Effect::Transfer(job) => {
                 self.storage.transfers.on_job(&job, self.metrics.revision);
                 self.outbox.to_store.push(StoreJob::Transfer(job));
             }
             Effect::Respond { request, answer } => self.complete_request(request, answer),
             Effect::Notify(notice) => {
-                self.storage.rollback_repaired |= matches!(notice, Notice::StorageIsWhole { .. });
+                if matches!(notice, Notice::StorageIsWhole { .. }) {
+                    self.storage.rollback_repaired = true;
+                }
                 self.outbox.events.push_back(EngineEvent::Notice(notice));
             }
         }
     }
 
+    /// Queues entries for the WAL. A membership change takes effect as soon as it is appended.
+    fn queue_append(&mut self, append: Append) {
+        self.record_demotion(&append);
+
+        let members = self.replica.node().membership();
+        if *members != self.peers.members {
+            self.peers.table_dirty = true;
+            self.peers.members.clone_from(members);
+            self.outbox.events.push_back(EngineEvent::MembersChanged);
+            self.outbox.to_wal.push(WalJob::Members(members.clone()));
+        }
+
+        for entry in &append.entries {
+            self.member_table.on_appended(entry);
+        }
+        self.outbox.to_wal.push(WalJob::Append(append));
+    }
+
+    /// Queues committed entries for the store.
+    fn queue_apply(&mut self, entries: Vec<Entry>) {
+        self.requests.timings.commit = self.requests.timings.ending;
+
+        let durable = self.replica.node().durable();
+        self.storage.progress.durable_sent = durable;
+        self.outbox.to_store.push(StoreJob::Apply { entries, durable, queued_at: Instant::now() });
+    }
+
     pub(crate) fn metrics(&self) -> MemberMetrics {
-        let (node, hub) = (self.replica.node(), &self.watches.hub);
+        let node = self.replica.node();
+        let hub = &self.watches.hub;
+
         MemberMetrics {
             watchers: hub.watchers() as u64,
             slow_watchers: hub.slow_watchers() as u64,

@@ -5,6 +5,7 @@ use solder_client::rpc::Condition;
 use solder_core::autopilot::span;
 
 use super::Core;
+use super::alarms::WHOLE_CLUSTER;
 use crate::peer::{PeerReachability, PeerUrl};
 
 impl Core {
@@ -14,28 +15,36 @@ impl Core {
             "" if id == self.id() => &self.options.name,
             name => name,
         };
-        let is_namesake = |other: NodeId| other != id && self.member_table.name(other) == name;
-        match name {
-            "" => format!("member {id}"),
-            _ if self.membership().members().any(is_namesake) => format!("{name} ({id})"),
-            _ => name.to_owned(),
+        if name.is_empty() {
+            return format!("member {id}");
         }
+
+        let has_same_name = |other: NodeId| other != id && self.member_table.name(other) == name;
+        let is_ambiguous = self.membership().members().any(has_same_name);
+        if is_ambiguous { format!("{name} ({id})") } else { name.to_owned() }
     }
 
     /// Describes a member as `member ID (NAME)`.
     pub(crate) fn describe_member(&self, member: NodeId) -> String {
-        let name = match self.member_table.row(member) {
-            // This member may not have published its name yet.
-            _ if member == self.id() => &self.options.name,
-            row => row.map_or("", |row| &row.name),
+        if member == WHOLE_CLUSTER {
+            return "the whole cluster".to_owned();
+        }
+
+        // This member may not have published its name yet.
+        let name = if member == self.id() {
+            &self.options.name
+        } else {
+            self.member_table.row(member).map_or("", |row| &row.name)
         };
-        match name {
-            _ if member == NodeId(0) => "the whole cluster".to_owned(),
-            "" => format!("member {member}"),
-            name => format!("member {member} ({name})"),
+
+        if name.is_empty() {
+            format!("member {member}")
+        } else {
+            format!("member {member} ({name})")
         }
     }
 
+    /// Marks a condition (a problem shown to operators) as being about member `id`.
     pub(crate) fn attribute_to(&self, id: NodeId, condition: Condition) -> Condition {
         condition.about_board(id, self.display_name(id))
     }
@@ -43,8 +52,11 @@ impl Core {
     /// Describes an unreachable peer: the address tried, the error and the duration.
     pub(crate) fn describe_unreachable(&self, link: &PeerReachability) -> String {
         let own_urls = self.member_table.peer_urls(self.id());
-        // A board does not connect to itself.
-        match self.member_table.peer_urls(link.id).iter().find(|url| own_urls.contains(url)) {
+        let peer_urls = self.member_table.peer_urls(link.id);
+        let shared_url = peer_urls.iter().find(|url| own_urls.contains(url));
+
+        // A board does not dial its own URL, so there may be no attempt to describe.
+        match shared_url {
             Some(url) if link.attempts.is_empty() => {
                 format!("it has the same peer URL ({url}) as {}", self.display_name(self.id()))
             }
@@ -53,19 +65,25 @@ impl Core {
     }
 }
 
-/// `10.0.0.2:2380, connection refused, for 40 s`.
+/// Describes the attempts to reach a peer, as in `10.0.0.2:2380, connection refused, for 40 s`.
 pub(crate) fn describe_unreachable(link: &PeerReachability) -> String {
     let mut parts = Vec::new();
-    for (PeerUrl { host, port, .. }, why) in &link.attempts {
-        parts.push(if host.contains(':') {
-            format!("[{host}]:{port}")
-        } else {
-            format!("{host}:{port}")
-        });
-        parts.extend(why.clone());
+    for (url, error) in &link.attempts {
+        parts.push(host_and_port(url));
+        if let Some(error) = error {
+            parts.push(error.clone());
+        }
     }
-    parts.push(format!("for {}", span(link.disconnected_for.unwrap_or_default())));
+
+    let disconnected_for = link.disconnected_for.unwrap_or_default();
+    parts.push(format!("for {}", span(disconnected_for)));
     parts.join(", ")
+}
+
+fn host_and_port(url: &PeerUrl) -> String {
+    let PeerUrl { host, port, .. } = url;
+    let is_ipv6 = host.contains(':');
+    if is_ipv6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 /// The name of a command in log messages.

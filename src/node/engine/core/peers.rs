@@ -11,7 +11,8 @@ use solder_base::types::{Membership, NodeId, Revision};
 use solder_core::replica::{Event, PeerMessage};
 
 use super::Core;
-use super::connectivity::{ConnectionTest, LinkReports};
+use super::connectivity::ConnectionTest;
+use super::link_reports::LinkReports;
 use super::publish::PublishState;
 use crate::engine::{Departure, EngineEvent, FatalError};
 use crate::peer::{MemberList, PeerEvent, PeerRejection, PeerTable, PeerUrl};
@@ -32,10 +33,16 @@ pub(super) struct PeerState {
     pub(super) published: PublishState,
     pub(super) connection_test: ConnectionTest,
     pub(super) link_reports: LinkReports,
-    /// Set if this member was removed: when it found out, and the error that it will exit with.
-    removal: Option<(Instant, FatalError)>,
+    /// Set if this member was removed from the cluster.
+    removal: Option<Removal>,
     /// The origin of the times at which autopilot observes the members.
     pub(super) started_at: Instant,
+}
+
+struct Removal {
+    noticed_at: Instant,
+    /// The error that this member will exit with.
+    error: FatalError,
 }
 
 impl PeerState {
@@ -56,73 +63,79 @@ impl PeerState {
 
 impl Core {
     pub(super) fn handle_peer_events(&mut self) -> Result<(), FatalError> {
+        // The vector is put back so that its allocation is reused.
         let mut events = mem::take(&mut self.inbox.peer_events);
         for event in events.drain(..) {
-            match event {
-                PeerEvent::Received(PeerMessage::Digest { from, of, hash, .. }) => {
-                    self.receive_checksum(of, from, hash);
-                }
-                PeerEvent::Received(PeerMessage::LinkReport { from, broken, .. }) => {
-                    self.receive_link_report(from, broken);
-                }
-                PeerEvent::Received(PeerMessage::LinkTest { from, peers, .. }) => {
-                    self.receive_link_test(from, peers);
-                }
-                PeerEvent::Received(message) => match self.reject_forwarded_change(&message) {
-                    Some(rejection) => self.outbox.to_peers.push(rejection),
-                    None => self.step(Event::Received(message)),
-                },
-                // What the peer remembers of this member. Raft uses it to detect that this board's
-                // storage has lost writes.
-                PeerEvent::MemoryReport { by, memory } => {
-                    self.step(Event::Handshake { by, memory })
-                }
-                PeerEvent::Connected(id) => {
-                    self.peers.exited.remove(&id);
-                    self.outbox.events.push_back(EngineEvent::PeerConnected(id));
-                    self.step(Event::PeerConnected(id));
-                }
-                PeerEvent::Disconnected(id) => {
-                    self.peers.exited.insert(id);
-                    self.step(Event::PeerLost(id));
-                }
-                PeerEvent::Rejected { by, reason: PeerRejection::Removed } => self.on_removed(by),
-                PeerEvent::Rejected { by, reason: PeerRejection::WipedDisk } => {
-                    return Err(self.lost_data_error(by));
-                }
-                // The other rejections are temporary.
-                PeerEvent::Rejected { .. } => {}
-                PeerEvent::IncarnationMismatch { by, has_leader } => {
-                    self.on_identity_dispute(by, has_leader)?
-                }
-                PeerEvent::LeftCluster(id) => {
-                    self.outbox
-                        .events
-                        .push_back(EngineEvent::PeerDeparted(id, Departure::Recovered));
-                }
-                PeerEvent::Restored(id) => {
-                    let departure = Departure::Restored { seen_at: Instant::now() };
-                    self.outbox.events.push_back(EngineEvent::PeerDeparted(id, departure));
-                }
-                PeerEvent::FormerPeer { address, has_leader } => {
-                    self.outbox.events.push_back(EngineEvent::FormerPeer { address, has_leader });
-                }
-            }
+            self.handle_peer_event(event)?;
         }
         self.inbox.peer_events = events;
         Ok(())
     }
 
+    fn handle_peer_event(&mut self, event: PeerEvent) -> Result<(), FatalError> {
+        match event {
+            PeerEvent::Received(message) => self.handle_peer_message(message),
+            // What the peer remembers of this member. Raft uses it to detect that this board's
+            // storage has lost writes.
+            PeerEvent::MemoryReport { by, memory } => self.step(Event::Handshake { by, memory }),
+            PeerEvent::Connected(id) => {
+                self.peers.exited.remove(&id);
+                self.outbox.events.push_back(EngineEvent::PeerConnected(id));
+                self.step(Event::PeerConnected(id));
+            }
+            PeerEvent::Disconnected(id) => {
+                self.peers.exited.insert(id);
+                self.step(Event::PeerLost(id));
+            }
+            PeerEvent::Rejected { by, reason: PeerRejection::Removed } => self.on_removed(by),
+            PeerEvent::Rejected { by, reason: PeerRejection::WipedDisk } => {
+                return Err(self.lost_data_error(by));
+            }
+            // The other rejections are temporary.
+            PeerEvent::Rejected { .. } => {}
+            PeerEvent::IncarnationMismatch { by, has_leader } => {
+                self.on_identity_dispute(by, has_leader)?
+            }
+            PeerEvent::LeftCluster(id) => {
+                self.outbox.events.push_back(EngineEvent::PeerDeparted(id, Departure::Recovered));
+            }
+            PeerEvent::Restored(id) => {
+                let departure = Departure::Restored { seen_at: Instant::now() };
+                self.outbox.events.push_back(EngineEvent::PeerDeparted(id, departure));
+            }
+            PeerEvent::FormerPeer { address, has_leader } => {
+                self.outbox.events.push_back(EngineEvent::FormerPeer { address, has_leader });
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_peer_message(&mut self, message: PeerMessage) {
+        match message {
+            PeerMessage::Digest { from, of, hash, .. } => self.receive_checksum(of, from, hash),
+            PeerMessage::LinkReport { from, broken, .. } => self.receive_link_report(from, broken),
+            PeerMessage::LinkTest { from, peers, .. } => self.receive_link_test(from, peers),
+            message => match self.reject_forwarded_change(&message) {
+                Some(rejection) => self.outbox.to_peers.push(rejection),
+                None => self.step(Event::Received(message)),
+            },
+        }
+    }
+
     /// Called when a member's table lists this one as removed.
     pub(crate) fn on_removed(&mut self, peer: NodeId) {
-        let me = self.id();
+        if self.peers.removal.is_some() {
+            return;
+        }
+
         // `solder join` (also in released versions) matches "was removed from the cluster".
-        let why = format!(
-            "member {me} was removed from the cluster, according to member {peer}. To bring this board back, \
-             empty its data directory (including tls/), and {}",
+        let me = self.id();
+        let error = FatalError::permanent(format!(
+            "member {me} was removed from the cluster, according to member {peer}. To bring this \
+             board back, empty its data directory (including tls/), and {}",
             self.rejoin_advice()
-        );
-        self.peers.removal.get_or_insert_with(|| (Instant::now(), FatalError::permanent(why)));
+        ));
+        self.peers.removal = Some(Removal { noticed_at: Instant::now(), error });
     }
 
     /// Handles a peer's claim that this board is not the member that it knows under this id.
@@ -149,9 +162,11 @@ impl Core {
         if !self.has_others() && (has_leader || is_empty) {
             return Err(self.lost_data_error(peer));
         }
+
         log::warn!(
-            "ignoring member {peer}, which knows this board's ID as a member with different data. Check its \
-             peer URL for member {}, and whether this board was meant to replace that member",
+            "ignoring member {peer}, which knows this board's ID as a member with different data. \
+             Check its peer URL for member {}, and whether this board was meant to replace that \
+             member",
             self.id()
         );
         Ok(())
@@ -159,12 +174,14 @@ impl Core {
 
     fn lost_data_error(&self, peer: NodeId) -> FatalError {
         let me = self.id();
+
         // `solder join` (also in released versions) matches "has already been bootstrapped" and
         // "--fresh".
         FatalError::permanent(format!(
-            "member {me} has already been bootstrapped with different data, according to member {peer}. This \
-             board has lost the record of its votes, so it must not rejoin under its old ID. Run `solder \
-             member remove {me}`. Then empty this board's data directory (including tls/), and {}",
+            "member {me} has already been bootstrapped with different data, according to member \
+             {peer}. This board has lost the record of its votes, so it must not rejoin under its \
+             old ID. Run `solder member remove {me}`. Then empty this board's data directory \
+             (including tls/), and {}",
             self.rejoin_advice()
         ))
     }
@@ -175,9 +192,10 @@ impl Core {
         // authenticate each other.
         let is_new =
             !self.member_table.has_other_rows(self.id()) && self.options.membership.uses_board_keys;
+
         if is_new || self.member_table.uses_board_keys() {
-            "start it with a URL from `solder invite` (if Solder runs as a service, `sudo solder join \
-             --fresh` does both)"
+            "start it with a URL from `solder invite` (if Solder runs as a service, \
+             `sudo solder join --fresh` does both)"
         } else {
             "add it with `solder member add` and start it with --initial-cluster-state existing"
         }
@@ -187,7 +205,9 @@ impl Core {
     /// its response.
     pub(super) fn exit_if_removed(&self) -> Result<(), FatalError> {
         match &self.peers.removal {
-            Some((since, why)) if since.elapsed() >= EXIT_DELAY => Err(why.clone()),
+            Some(removal) if removal.noticed_at.elapsed() >= EXIT_DELAY => {
+                Err(removal.error.clone())
+            }
             _ => Ok(()),
         }
     }
@@ -196,7 +216,9 @@ impl Core {
     /// nothing changed.
     pub(crate) fn add_url_hint(&mut self, id: NodeId, url: PeerUrl) -> bool {
         let changed = self.member_table.add_url_hint(id, url);
-        self.peers.table_dirty |= changed;
+        if changed {
+            self.peers.table_dirty = true;
+        }
         changed
     }
 
@@ -204,22 +226,30 @@ impl Core {
     /// changed.
     pub(crate) fn set_initial_members(&mut self, list: MemberList, url: PeerUrl) -> bool {
         let changed = self.member_table.set_initial_members(list, url);
-        self.peers.table_dirty |= changed;
+        if changed {
+            self.peers.table_dirty = true;
+        }
         changed
     }
 
     /// The table of members for peers, if it has changed since the last call.
     pub(crate) fn take_peer_table(&mut self) -> Option<PeerTable> {
-        mem::take(&mut self.peers.table_dirty).then(|| {
-            let mut table =
-                self.member_table.peer_table(self.membership(), self.id(), self.leader());
-            for member in &mut table.members {
-                // To the `peer` module, `is_voter` means that the member may fetch the CA key. A
-                // learner that is about to be promoted may do so too.
-                member.is_voter |= self.awaiting_key().contains(&member.id);
-                member.keep_alive |= self.is_under_test(member.id);
+        if !self.peers.table_dirty {
+            return None;
+        }
+        self.peers.table_dirty = false;
+
+        let mut table = self.member_table.peer_table(self.membership(), self.id(), self.leader());
+        for member in &mut table.members {
+            // To the `peer` module, `is_voter` means that the member may fetch the CA key. A
+            // learner that is about to be promoted may do so too.
+            if self.awaiting_key().contains(&member.id) {
+                member.is_voter = true;
             }
-            table
-        })
+            if self.is_under_test(member.id) {
+                member.keep_alive = true;
+            }
+        }
+        Some(table)
     }
 }

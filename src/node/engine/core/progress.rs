@@ -1,8 +1,7 @@
-//! Reports the progress of store transfers and cluster formation in the log and the status.
+//! Reports the progress of store transfers in the log and the status.
 //!
 //! A *store transfer* sends a copy of the store to a member that is too far behind for the log. The
-//! receiver is *catching up*. *Cluster formation* is the wait until all founding boards have
-//! joined.
+//! receiver is *catching up*.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -43,7 +42,7 @@ impl TransferProgress {
     }
 
     /// Returns whether it is time for the next log message, and if so restarts the interval.
-    fn is_due(&mut self, now: Instant) -> bool {
+    fn try_log(&mut self, now: Instant) -> bool {
         self.log_limit.try_acquire(now).is_some()
     }
 }
@@ -66,27 +65,15 @@ impl Transfers {
             TransferJob::Read { peer, after, .. } => {
                 let Some(progress) = self.outgoing.get_mut(peer) else { return };
                 progress.revision = after.main;
-                if progress.is_due(now) {
+                if progress.try_log(now) {
                     log::info!("{}", describe_sending(*peer, progress, newest));
                 }
             }
-            TransferJob::Close { peer } => {
-                let Some(TransferProgress { started_at, revision, .. }) =
-                    self.outgoing.remove(peer)
-                else {
-                    return;
-                };
-                if revision > Revision(0) {
-                    let took = started_at.elapsed();
-                    log::info!(
-                        "stopped sending the store to member {peer}, at revision {revision}, after {took:.1?}"
-                    );
-                }
-            }
+            TransferJob::Close { peer } => self.finish_sending(*peer),
             TransferJob::Begin { .. } => {
                 log::info!(
-                    "this member is too far behind to catch up from the WAL, so the leader is sending its \
-                     store"
+                    "this member is too far behind to catch up from the WAL, so the leader is \
+                     sending its store"
                 );
                 self.incoming = Some(TransferProgress::new(now));
             }
@@ -95,28 +82,43 @@ impl Transfers {
                 let progress = self.incoming.get_or_insert_with(|| TransferProgress::new(now));
                 progress.records += piece.slice.records.len() as u64;
                 progress.revision = piece.slice.next.main;
-                if progress.is_due(now) {
+                if progress.try_log(now) {
                     log::info!("{}", describe_receiving(progress));
                 }
             }
         }
     }
 
+    fn finish_sending(&mut self, peer: NodeId) {
+        let Some(progress) = self.outgoing.remove(&peer) else { return };
+
+        let revision = progress.revision;
+        if revision > Revision(0) {
+            let took = progress.started_at.elapsed();
+            log::info!(
+                "stopped sending the store to member {peer}, at revision {revision}, after \
+                 {took:.1?}"
+            );
+        }
+    }
+
     pub(super) fn on_disk_full(&mut self, what: String) {
         // Only the sender knows how much is still to come.
         let records = self.received().unwrap_or(0);
-        let blocked = conditions::DISK_FULL.with(
-            format!(
-                "this member has too little free space for the cluster's store, after receiving \
-                {records} records ({what})"
-            ),
-            "free some space, use a larger disk, or raise --db-map-bytes. The member needs somewhat more \
-             than the DB SIZE in `solder endpoint status --cluster`, and then continues automatically",
+        let details = format!(
+            "this member has too little free space for the cluster's store, after receiving \
+             {records} records ({what})"
         );
+        let fix = "free some space, use a larger disk, or raise --db-map-bytes. The member needs \
+                   somewhat more than the DB SIZE in `solder endpoint status --cluster`, and then \
+                   continues automatically";
+
+        let blocked = conditions::DISK_FULL.with(details, fix);
         log::error!("{blocked}");
         self.blocked = Some(blocked);
     }
 
+    /// Tracks a job that the store thread has completed.
     pub(super) fn on_done(&mut self, done: &TransferDone) {
         let is_incoming = matches!(
             done,
@@ -124,16 +126,22 @@ impl Transfers {
                 | TransferDone::Stored { .. }
                 | TransferDone::Finished { .. }
         );
-        if is_incoming && self.blocked.take().is_some() {
+        if is_incoming && self.blocked.is_some() {
+            self.blocked = None;
             log::info!("there is free space again, so catching up continues");
         }
-        if matches!(done, TransferDone::Finished { .. })
-            && let Some(TransferProgress { started_at, records, revision, .. }) =
-                self.incoming.take()
-        {
-            let took = started_at.elapsed();
-            log::info!("caught up: {records} records, up to revision {revision}, in {took:.1?}");
+
+        if matches!(done, TransferDone::Finished { .. }) {
+            self.finish_receiving();
         }
+    }
+
+    fn finish_receiving(&mut self) {
+        let Some(progress) = self.incoming.take() else { return };
+
+        let TransferProgress { started_at, records, revision, .. } = progress;
+        let took = started_at.elapsed();
+        log::info!("caught up: {records} records, up to revision {revision}, in {took:.1?}");
     }
 }
 
@@ -154,31 +162,22 @@ impl Core {
         self.storage.transfers.received()
     }
 
-    pub(crate) fn transfer_conditions(&self) -> impl Iterator<Item = Condition> {
-        let Transfers { outgoing, incoming, blocked } = &self.storage.transfers;
-        let incoming = incoming
-            .iter()
-            .map(|progress| conditions::CATCHING_UP.with(describe_receiving(progress), ""));
-        let outgoing = outgoing.iter().map(|(peer, progress)| {
-            conditions::SENDING_STORE
-                .with(describe_sending(*peer, progress, self.metrics.revision), "")
-        });
-        let all = blocked.iter().cloned().chain(incoming).chain(outgoing);
-        all.map(|condition| self.attribute_to(self.id(), condition))
-    }
+    /// Describes the running transfers for the status.
+    pub(crate) fn transfer_conditions(&self) -> Vec<Condition> {
+        let transfers = &self.storage.transfers;
+        let mut found = Vec::new();
 
-    /// While the cluster is forming, reports how many boards are missing and how to continue
-    /// without them.
-    pub(crate) fn formation_condition(&self) -> Option<Condition> {
-        let note = self.formation_note()?;
-        let (missing, size) = self.missing_boards()?;
-        let present = size.saturating_sub(missing).max(1);
-        Some(conditions::FORMING.with(
-            format!("{note}. Writes are blocked until then"),
-            format!(
-                "start the missing boards with this board's discovery URL. To continue without them, run \
-                `solder cluster set --size={present}`"
-            ),
-        ))
+        if let Some(blocked) = &transfers.blocked {
+            found.push(blocked.clone());
+        }
+        if let Some(progress) = &transfers.incoming {
+            found.push(conditions::CATCHING_UP.with(describe_receiving(progress), ""));
+        }
+        for (&peer, progress) in &transfers.outgoing {
+            let details = describe_sending(peer, progress, self.metrics.revision);
+            found.push(conditions::SENDING_STORE.with(details, ""));
+        }
+
+        found.into_iter().map(|condition| self.attribute_to(self.id(), condition)).collect()
     }
 }

@@ -1,15 +1,20 @@
 //! Passes requests to the replica, and delivers its results to the tasks that wait for them.
+//!
+//! The *replica* is the Raft state machine. It produces exactly one result for each request. A
+//! write is *deferred* while the store holds too many pending changes, which are applied in memory
+//! but not flushed to the database yet.
 
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 use std::time::Instant;
 
-use solder_base::types::{Command, Error, Outcome};
+use solder_base::types::{Bytes, Command, Error, MembershipChange, Outcome};
 use solder_core::autopilot::MembershipStep;
 use solder_core::replica::{Event, RequestId, RequestResult};
 
+use super::Core;
 use super::stages::RequestTimings;
-use super::{Core, trace};
+use super::trace::SharedTimeline;
 use crate::engine::{Applied, EngineRequest, Proposer};
 use crate::threads::oneshot::{Query, ResultSlot};
 use crate::threads::pins::HistoryPin;
@@ -25,6 +30,7 @@ pub(super) enum RequestWaiter {
     LeaseBarrier,
     /// A membership change that autopilot has proposed, and its reason.
     Autopilot(MembershipStep, String),
+    /// A task that only needs to know whether its request succeeded.
     Done(ResultSlot<()>),
 }
 
@@ -38,20 +44,21 @@ pub(super) struct Requests {
     /// Pins the history that the `AppliedReport` being processed refers to.
     pub(super) pin: Option<Rc<HistoryPin>>,
     pub(super) timings: RequestTimings,
-    pub(super) traces: Vec<trace::SharedTimeline>,
+    pub(super) traces: Vec<SharedTimeline>,
 }
 
 impl Core {
     pub(super) fn handle_request(&mut self, incoming: EngineRequest) {
-        let is_write =
-            matches!(incoming, EngineRequest::Propose(..) | EngineRequest::ChangeMembers(..));
+        let is_write = proposer_of(&incoming).is_some();
+        if is_write && !self.storage.store_has_space {
+            self.defer(incoming);
+            return;
+        }
+
         match incoming {
-            _ if is_write && !self.storage.store_has_space => self.defer(incoming),
             EngineRequest::Propose(data, proposer) => {
-                self.submit(RequestWaiter::Proposal(proposer), |request| Event::Propose {
-                    request,
-                    data,
-                });
+                let event = |request| Event::Propose { request, data };
+                self.submit(RequestWaiter::Proposal(proposer), event);
             }
             EngineRequest::Read(query) if !self.can_read_locally() => {
                 self.submit_read(RequestWaiter::Read(query, Instant::now()))
@@ -62,19 +69,11 @@ impl Core {
             EngineRequest::Barrier(slot) if self.can_read_locally() => slot.put(Ok(())),
             EngineRequest::Barrier(slot) => self.submit_read(RequestWaiter::Done(slot)),
             EngineRequest::ChangeMembers(change, info, proposer) => {
-                match self.rejection_reason(change, &info) {
-                    Some(reason) => proposer.slot.put(Err(reason.into())),
-                    None => {
-                        let event = |request| Event::ChangeMembers { request, change, info };
-                        self.submit(RequestWaiter::Proposal(proposer), event);
-                    }
-                }
+                self.change_members(change, info, proposer);
             }
             EngineRequest::TransferLeader(to, slot) => {
-                self.submit(RequestWaiter::Done(slot), |request| Event::TransferLeader {
-                    request,
-                    to,
-                });
+                let event = |request| Event::TransferLeader { request, to };
+                self.submit(RequestWaiter::Done(slot), event);
             }
             EngineRequest::Lease(command, slot) => self.propose_lease(command, Some(slot)),
             EngineRequest::Store(job) => self.outbox.to_store.push(job),
@@ -86,6 +85,16 @@ impl Core {
         }
     }
 
+    fn change_members(&mut self, change: MembershipChange, info: Bytes, proposer: Proposer) {
+        if let Some(reason) = self.rejection_reason(change, &info) {
+            proposer.slot.put(Err(reason.into()));
+            return;
+        }
+
+        let event = |request| Event::ChangeMembers { request, change, info };
+        self.submit(RequestWaiter::Proposal(proposer), event);
+    }
+
     /// Returns whether linearizable reads can skip Raft because this is the only member. Reads then
     /// need not wait for committed entries that cannot be applied while the disk is full.
     ///
@@ -94,31 +103,34 @@ impl Core {
     /// entries of earlier terms. A removed member may have acknowledged writes before its removal,
     /// so its row must be gone too, which happens when the removal is applied.
     pub(super) fn can_read_locally(&self) -> bool {
+        let is_sole_member = self.is_alone() && !self.member_table.has_other_rows(self.id());
+        if !is_sole_member || !self.is_leader() {
+            return false;
+        }
+
         let node = self.replica.node();
-        self.is_alone()
-            && !self.member_table.has_other_rows(self.id())
-            && self.is_leader()
-            && node.term_at(node.applied_index()) == Some(node.term())
+        node.term_at(node.applied_index()) == Some(node.term())
     }
 
     /// Queues a write until a flush has reduced the pending changes.
     fn defer(&mut self, incoming: EngineRequest) {
-        if self.requests.deferred.len() >= self.options.limits.requests_max {
-            reject_overloaded(incoming);
-        } else {
+        if self.requests.deferred.len() < self.options.limits.requests_max {
             self.requests.deferred.push_back(incoming);
+        } else if let Some(proposer) = proposer_of(&incoming) {
+            proposer.slot.put(Err(Error::TooManyRequests));
         }
     }
 
     /// Rejects the deferred writes that have timed out.
     pub(super) fn expire_deferred(&mut self, now: Instant) {
-        while let Some(
-            EngineRequest::Propose(.., proposer) | EngineRequest::ChangeMembers(.., proposer),
-        ) = self.requests.deferred.front()
-            && now.saturating_duration_since(proposer.submitted_at)
-                >= self.options.timing.request_timeout
-        {
-            reject_overloaded(self.requests.deferred.pop_front().expect("the queue is not empty"));
+        while let Some(oldest) = self.requests.deferred.front().and_then(proposer_of) {
+            let waited = now.saturating_duration_since(oldest.submitted_at);
+            if waited < self.options.timing.request_timeout {
+                break;
+            }
+
+            oldest.slot.put(Err(Error::TooManyRequests));
+            self.requests.deferred.pop_front();
         }
     }
 
@@ -126,6 +138,7 @@ impl Core {
     pub(super) fn submit(&mut self, waiter: RequestWaiter, event: impl FnOnce(RequestId) -> Event) {
         self.requests.last_id += 1;
         let request = RequestId(self.requests.last_id);
+
         self.requests.waiting.insert(request, waiter);
         self.step(event(request));
     }
@@ -135,59 +148,84 @@ impl Core {
         self.submit(waiter, |request| Event::Read { request });
     }
 
-    pub(super) fn complete_request(&mut self, request: RequestId, answer: RequestResult) {
-        let waiter = self.requests.waiting.remove(&request);
-        match waiter.unwrap_or_else(|| panic!("{request:?} got a second result: {answer:?}")) {
-            RequestWaiter::Proposal(proposer) => {
-                let is_applied = matches!(answer, RequestResult::Applied(_));
-                self.log_if_slow(proposer.command, proposer.submitted_at, is_applied);
-                let result = self.to_result(answer);
-                self.metrics.proposals_failed += u64::from(result.is_err());
-                proposer.slot.put(result);
-            }
+    pub(super) fn complete_request(&mut self, request: RequestId, result: RequestResult) {
+        let Some(waiter) = self.requests.waiting.remove(&request) else {
+            panic!("{request:?} got a second result: {result:?}");
+        };
+
+        match waiter {
+            RequestWaiter::Proposal(proposer) => self.complete_proposal(proposer, result),
             RequestWaiter::Read(query, submitted_at) => {
-                self.record_read_wait(submitted_at, matches!(answer, RequestResult::ReadAt(_)));
-                match answer {
-                    RequestResult::ReadAt(_) => self.outbox.to_store.push(StoreJob::Query(query)),
-                    answer => query.fail(to_error(answer)),
-                }
+                self.complete_read(query, submitted_at, result)
             }
-            RequestWaiter::Lease(command, slot) => self.handle_lease_result(&command, slot, answer),
+            RequestWaiter::Lease(command, slot) => self.handle_lease_result(&command, slot, result),
             RequestWaiter::LeaseBarrier => {
-                let term = self.leader_term();
-                self.leases.on_barrier_done(matches!(answer, RequestResult::ReadAt(_)), term);
+                let is_confirmed = matches!(result, RequestResult::ReadAt(_));
+                self.leases.on_barrier_done(is_confirmed, self.leader_term());
             }
-            RequestWaiter::Autopilot(step, why) => self.handle_step_result(step, &why, &answer),
-            RequestWaiter::Done(slot) => slot.put(match answer {
-                RequestResult::ReadAt(_) | RequestResult::Accepted => Ok(()),
-                answer => Err(to_error(answer)),
-            }),
+            RequestWaiter::Autopilot(step, why) => self.handle_step_result(step, &why, &result),
+            RequestWaiter::Done(slot) => match result {
+                RequestResult::ReadAt(_) | RequestResult::Accepted => slot.put(Ok(())),
+                failure => slot.put(Err(to_error(failure))),
+            },
         }
     }
 
-    pub(super) fn to_result(&self, answer: RequestResult) -> Result<Applied, Error> {
-        match answer {
+    fn complete_proposal(&mut self, proposer: Proposer, result: RequestResult) {
+        let is_applied = matches!(result, RequestResult::Applied(_));
+        self.log_if_slow(proposer.command, proposer.submitted_at, is_applied);
+
+        let result = self.to_result(result);
+        if result.is_err() {
+            self.metrics.proposals_failed += 1;
+        }
+        proposer.slot.put(result);
+    }
+
+    /// Sends the query to the store if Raft has confirmed the read, or else fails it.
+    fn complete_read(
+        &mut self,
+        query: Box<dyn Query>,
+        submitted_at: Instant,
+        result: RequestResult,
+    ) {
+        let is_confirmed = matches!(result, RequestResult::ReadAt(_));
+        self.record_read_wait(submitted_at, is_confirmed);
+
+        if is_confirmed {
+            self.outbox.to_store.push(StoreJob::Query(query));
+        } else {
+            query.fail(to_error(result));
+        }
+    }
+
+    /// Converts the result of a proposal, and attaches the pin if the outcome refers to history.
+    pub(super) fn to_result(&self, result: RequestResult) -> Result<Applied, Error> {
+        match result {
             RequestResult::Applied(Outcome::Rejected(error)) => Err(error),
             RequestResult::Applied(outcome) => {
-                let pin = revision_to_pin(&outcome).and(self.requests.pin.clone());
+                let needs_pin = revision_to_pin(&outcome).is_some();
+                let pin = if needs_pin { self.requests.pin.clone() } else { None };
                 Ok(Applied { outcome, _pin: pin })
             }
-            answer => Err(to_error(answer)),
+            failure => Err(to_error(failure)),
         }
     }
 }
 
-fn reject_overloaded(incoming: EngineRequest) {
-    if let EngineRequest::Propose(.., proposer) | EngineRequest::ChangeMembers(.., proposer) =
-        incoming
-    {
-        proposer.slot.put(Err(Error::TooManyRequests));
+/// The task that waits for `request`, if the request is a write that can be deferred.
+fn proposer_of(request: &EngineRequest) -> Option<&Proposer> {
+    match request {
+        EngineRequest::Propose(.., proposer) | EngineRequest::ChangeMembers(.., proposer) => {
+            Some(proposer)
+        }
+        _ => None,
     }
 }
 
-fn to_error(answer: RequestResult) -> Error {
-    match answer {
+fn to_error(result: RequestResult) -> Error {
+    match result {
         RequestResult::Refused(error) | RequestResult::Unknown(error) => error,
-        answer => unreachable!("unexpected result for this request: {answer:?}"),
+        result => unreachable!("unexpected result for this request: {result:?}"),
     }
 }

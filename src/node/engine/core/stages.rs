@@ -32,7 +32,10 @@ pub(crate) enum Stage {
 impl Stage {
     pub(super) fn ended_by(event: &Event) -> Stage {
         match event {
-            Event::Received(message) => Stage::Member(message.endpoints().0),
+            Event::Received(message) => {
+                let (sender, _) = message.endpoints();
+                Stage::Member(sender)
+            }
             Event::Persisted(_) => Stage::Sync,
             Event::Applied { .. } => Stage::Apply,
             _ => Stage::Queue,
@@ -40,12 +43,31 @@ impl Stage {
     }
 }
 
+/// A period that a request has spent in one stage.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Span {
+    pub(super) stage: Stage,
+    pub(super) took: Duration,
+}
+
+/// The moment at which a stage ended.
+#[derive(Clone, Copy)]
+struct StageEnd {
+    stage: Stage,
+    at: Instant,
+}
+
+#[derive(Clone, Copy)]
+struct WalSync {
+    ended_at: Instant,
+    took: Duration,
+}
+
 /// A read's wait for its confirmation by Raft.
 #[derive(Clone, Copy)]
 struct ReadWait {
     started_at: Instant,
-    stage: Stage,
-    waited: Duration,
+    span: Span,
 }
 
 /// The latest events of the engine.
@@ -56,11 +78,11 @@ pub(super) struct RequestTimings {
     /// The stage that the latest commit ended.
     pub(super) commit: Stage,
     /// When all writes last stopped waiting for an election or a flush.
-    pub(super) resumed: Option<(Instant, Stage)>,
+    resumed: Option<StageEnd>,
     /// When the latest applied batch was handed to the store.
     pub(super) committed_at: Option<Instant>,
-    /// The longest recent WAL sync: when it ended, and how long it took.
-    long_sync: Option<(Instant, Duration)>,
+    /// The longest recent WAL sync.
+    long_sync: Option<WalSync>,
     /// The latest read that Raft was slow to confirm.
     slow_read: Option<ReadWait>,
     log_limit: RateLimit,
@@ -70,45 +92,70 @@ impl RequestTimings {
     /// A request may wait for an earlier sync as well as its own, so a long sync outlasts the short
     /// ones after it.
     pub(super) fn record_sync(&mut self, took: Duration) {
-        let longer = self.long_sync.filter(|(ended_at, long)| *long > took + ended_at.elapsed());
-        self.long_sync = longer.or(Some((Instant::now(), took)));
+        let keeps_earlier =
+            self.long_sync.is_some_and(|sync| sync.took > took + sync.ended_at.elapsed());
+        if !keeps_earlier {
+            self.long_sync = Some(WalSync { ended_at: Instant::now(), took });
+        }
+    }
+
+    /// Records that `stage`, which has blocked all writes, is over.
+    pub(super) fn record_resumed(&mut self, stage: Stage) {
+        self.resumed = Some(StageEnd { stage, at: Instant::now() });
+    }
+
+    /// How much of the longest recent sync came after `start`, if that sync was over by `end`.
+    fn sync_time_between(&self, start: Instant, end: Instant) -> Duration {
+        match self.long_sync {
+            Some(sync) if sync.ended_at <= end => {
+                sync.took.min(sync.ended_at.saturating_duration_since(start))
+            }
+            _ => Duration::ZERO,
+        }
     }
 }
 
 impl Core {
     /// A member's name, or its ID if it has not published a name.
     pub(super) fn label(&self, id: NodeId) -> String {
-        Some(self.member_table.name(id))
-            .filter(|name| !name.is_empty())
-            .map_or(id.to_string(), str::to_owned)
+        match self.member_table.name(id) {
+            "" => id.to_string(),
+            name => name.to_owned(),
+        }
     }
 
     /// Names the stage with the longest total time in `spans`. `quorum` describes the quorum, if
     /// that is the stage.
-    pub(super) fn describe_slowest(&self, spans: &[(Stage, Duration)], quorum: &str) -> String {
-        let total = |stage| {
-            spans.iter().filter(|span| span.0 == stage).map(|span| span.1).sum::<Duration>()
+    pub(super) fn describe_slowest(&self, spans: &[Span], quorum: &str) -> String {
+        let total_time = |stage: &Stage| -> Duration {
+            spans.iter().filter(|span| span.stage == *stage).map(|span| span.took).sum()
         };
-        let stage =
-            spans.iter().map(|span| span.0).max_by_key(|stage| total(*stage)).unwrap_or_default();
-        let (what, whom) = match stage {
-            Stage::Queue => ("queueing on", self.label(self.id())),
-            Stage::Election => ("waiting for", "a leader".to_owned()),
-            Stage::Sync => ("syncing the WAL on", self.label(self.id())),
-            Stage::Member(id) => ("waiting for", self.label(id)),
-            Stage::Quorum => ("waiting for", quorum.to_owned()),
-            Stage::Apply => ("applying changes on", self.label(self.id())),
-            Stage::Respond => ("preparing the response on", self.label(self.id())),
+        let slowest =
+            spans.iter().map(|span| span.stage).max_by_key(total_time).unwrap_or_default();
+        let total_ms = total_time(&slowest).as_secs_f64() * 1e3;
+
+        let me = self.label(self.id());
+        let activity = match slowest {
+            Stage::Queue => format!("queueing on {me}"),
+            Stage::Election => "waiting for a leader".to_owned(),
+            Stage::Sync => format!("syncing the WAL on {me}"),
+            Stage::Member(id) => format!("waiting for {}", self.label(id)),
+            Stage::Quorum => format!("waiting for {quorum}"),
+            Stage::Apply => format!("applying changes on {me}"),
+            Stage::Respond => format!("preparing the response on {me}"),
         };
-        format!("Slowest stage: {what} {whom}, {:.2} ms", total(stage).as_secs_f64() * 1e3)
+        format!("Slowest stage: {activity}, {total_ms:.2} ms")
     }
 
     /// What a request that Raft has not completed is waiting for.
     pub(super) fn blocking_stage(&self) -> Stage {
         if self.is_leader() {
-            Stage::Quorum
-        } else {
-            self.leader().map_or(Stage::Election, Stage::Member)
+            return Stage::Quorum;
+        }
+
+        match self.leader() {
+            Some(leader) => Stage::Member(leader),
+            None => Stage::Election,
         }
     }
 
@@ -118,6 +165,7 @@ impl Core {
         if took < self.options.timing.slow_request {
             return None;
         }
+
         self.metrics.slow_requests += 1;
         self.requests.timings.log_limit.try_acquire(Instant::now())
     }
@@ -130,44 +178,68 @@ impl Core {
     ) {
         let took = proposed_at.elapsed();
         let Some(suppressed) = self.record_if_slow(took) else { return };
-        let RequestTimings { commit, resumed, committed_at, long_sync, .. } = self.requests.timings;
-        let applied = committed_at.filter(|_| is_applied).map(|at| (at, commit));
-        let (at, commit) = applied.unwrap_or_else(|| (Instant::now(), self.blocking_stage()));
-        let (resumed_at, blocker) = resumed.unwrap_or((proposed_at, Stage::Queue));
-        let blocked = resumed_at.min(at).saturating_duration_since(proposed_at);
-        let to_commit = at.saturating_duration_since(proposed_at) - blocked;
-        // Only the leader's message commits on a follower, but the leader may have waited for this
-        // disk.
-        let sync = long_sync.filter(|(ended_at, _)| *ended_at <= at && !self.is_leader());
-        let synced = sync.map(|(end, took)| took.min(end.saturating_duration_since(proposed_at)));
-        let commit = if synced > Some(to_commit / 2) { Stage::Sync } else { commit };
-        let spans = [(blocker, blocked), (commit, to_commit), (Stage::Apply, at.elapsed())];
+
+        let spans = self.estimate_write_spans(proposed_at, is_applied);
         let slowest = self.describe_slowest(&spans, "a quorum");
         log::warn!("slow request: {command} took {} ms. {slowest}{suppressed}", took.as_millis());
     }
 
+    /// Splits the time of a write that has just ended into three parts: blocked by an election or a
+    /// flush, waiting for the commit, and being applied.
+    fn estimate_write_spans(&self, proposed_at: Instant, is_applied: bool) -> [Span; 3] {
+        let timings = &self.requests.timings;
+
+        // A write that was not applied has waited for its commit until now.
+        let commit = match timings.committed_at {
+            Some(at) if is_applied => StageEnd { stage: timings.commit, at },
+            _ => StageEnd { stage: self.blocking_stage(), at: Instant::now() },
+        };
+
+        let resumed = timings.resumed.unwrap_or(StageEnd { stage: Stage::Queue, at: proposed_at });
+        let blocked_time = resumed.at.min(commit.at).saturating_duration_since(proposed_at);
+        let commit_time = commit.at.saturating_duration_since(proposed_at) - blocked_time;
+
+        // Only the leader's message commits on a follower, but the leader may have waited for this
+        // disk.
+        let sync_time = timings.sync_time_between(proposed_at, commit.at);
+        let waited_for_sync = !self.is_leader() && sync_time > commit_time / 2;
+        let commit_stage = if waited_for_sync { Stage::Sync } else { commit.stage };
+
+        [
+            Span { stage: resumed.stage, took: blocked_time },
+            Span { stage: commit_stage, took: commit_time },
+            Span { stage: Stage::Apply, took: commit.at.elapsed() },
+        ]
+    }
+
     /// Remembers a read's wait for Raft, if that wait could be most of a slow request.
     pub(super) fn record_read_wait(&mut self, started_at: Instant, is_confirmed: bool) {
-        let (timings, waited) = (&self.requests.timings, started_at.elapsed());
+        let took = started_at.elapsed();
+        if took < self.options.timing.slow_request / 2 {
+            return;
+        }
+
         // If an election or a flush ended late in the wait, that was the cause, and not the member
         // that responded.
-        let late =
-            timings.resumed.filter(|(at, _)| *at > started_at + waited / 2).map(|(_, stage)| stage);
-        let stage =
-            late.unwrap_or(if is_confirmed { timings.ending } else { self.blocking_stage() });
+        let timings = &self.requests.timings;
+        let stage = match timings.resumed {
+            Some(resumed) if resumed.at > started_at + took / 2 => resumed.stage,
+            _ if is_confirmed => timings.ending,
+            _ => self.blocking_stage(),
+        };
 
-        if waited >= self.options.timing.slow_request / 2 {
-            self.requests.timings.slow_read = Some(ReadWait { started_at, stage, waited });
-        }
+        self.requests.timings.slow_read = Some(ReadWait { started_at, span: Span { stage, took } });
     }
 
     /// Names the slowest stage of a read that has just ended.
     pub(crate) fn slowest_read_stage(&self, started_at: Instant) -> String {
-        let wait = self.requests.timings.slow_read.filter(|wait| wait.started_at >= started_at);
-        let (stage, waited) = wait.map(|wait| (wait.stage, wait.waited)).unwrap_or_default();
-        self.describe_slowest(
-            &[(stage, waited), (Stage::Respond, started_at.elapsed() - waited)],
-            "a quorum",
-        )
+        let confirmation = match self.requests.timings.slow_read {
+            Some(wait) if wait.started_at >= started_at => wait.span,
+            _ => Span::default(),
+        };
+        let response =
+            Span { stage: Stage::Respond, took: started_at.elapsed() - confirmation.took };
+
+        self.describe_slowest(&[confirmation, response], "a quorum")
     }
 }

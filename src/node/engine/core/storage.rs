@@ -1,12 +1,16 @@
 //! Handles the reports of the WAL and store threads, and keeps the engine's view of their state.
+//!
+//! An entry is *durable* once the WAL has synced it, *applied* once the store has executed it in
+//! memory, and *flushed* once the database has its changes. Between the last two steps, its changes
+//! are *pending*.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use solder_base::types::{AuthState, Index, ROOT};
-use solder_core::raft::Node;
+use solder_base::types::{AuthState, Bytes, Index, NodeId, ROOT};
+use solder_core::raft::{Node, WriteTicket};
 use solder_core::replica::{DigestScope, Event};
-use solder_core::store::Store;
+use solder_core::store::{Store, Usage};
 
 use super::progress::Transfers;
 use super::{Core, Stage};
@@ -79,14 +83,7 @@ impl StorageState {
 impl Core {
     pub(super) fn handle_report(&mut self, report: ThreadReport) -> Result<(), FatalError> {
         match report {
-            ThreadReport::Persisted { ticket, took } => {
-                if let Some(took) = took {
-                    self.requests.timings.record_sync(took);
-                    self.outbox.events.push_back(EngineEvent::Synced(took));
-                    self.metrics.wal_syncs.observe(took);
-                }
-                self.step(Event::Persisted(ticket));
-            }
+            ThreadReport::Persisted { ticket, took } => self.on_persisted(ticket, took),
             ThreadReport::WalSpace(has_space) => self.set_wal_space(has_space),
             ThreadReport::StoreSpace(has_space) => self.set_store_space(has_space),
             ThreadReport::DatabaseSpace(has_space) => self.set_database_space(has_space),
@@ -96,23 +93,48 @@ impl Core {
                 self.storage.transfers.on_done(&done);
                 self.step(Event::Transfer(done));
             }
-            ThreadReport::TransferDiskFull(command) => self.storage.transfers.on_disk_full(command),
+            ThreadReport::TransferDiskFull(error) => self.storage.transfers.on_disk_full(error),
             ThreadReport::QueryResults(results) => {
-                results.iter().for_each(|result| result.deliver())
+                for result in &results {
+                    result.deliver();
+                }
             }
             ThreadReport::Flushed { index, usage, pending_bytes, took } => {
-                self.storage.progress.flushed = index;
-                took.into_iter().for_each(|took| self.metrics.flushes.observe(took));
-                self.metrics.db_file_bytes = usage.file_bytes;
-                self.metrics.db_used_bytes = usage.used_bytes;
-                self.storage.quota.on_flushed(usage.used_bytes, pending_bytes);
-                self.outbox.to_wal.push(WalJob::Release(index));
+                self.on_flushed(index, usage, pending_bytes, took);
             }
             ThreadReport::Failed(error) => {
                 return Err(FatalError { message: error.to_string(), is_permanent: false });
             }
         }
         Ok(())
+    }
+
+    fn on_persisted(&mut self, ticket: WriteTicket, sync_time: Option<Duration>) {
+        if let Some(took) = sync_time {
+            self.requests.timings.record_sync(took);
+            self.outbox.events.push_back(EngineEvent::Synced(took));
+            self.metrics.wal_syncs.observe(took);
+        }
+
+        self.step(Event::Persisted(ticket));
+    }
+
+    fn on_flushed(
+        &mut self,
+        index: Index,
+        usage: Usage,
+        pending_bytes: u64,
+        took: Option<Duration>,
+    ) {
+        if let Some(took) = took {
+            self.metrics.flushes.observe(took);
+        }
+        self.metrics.db_file_bytes = usage.file_bytes;
+        self.metrics.db_used_bytes = usage.used_bytes;
+
+        self.storage.progress.flushed = index;
+        self.storage.quota.on_flushed(usage.used_bytes, pending_bytes);
+        self.outbox.to_wal.push(WalJob::Release(index));
     }
 
     /// The WAL reports low space before it has used up its segments. It can reuse a segment once
@@ -132,50 +154,53 @@ impl Core {
 
     /// Makes the replica reject proposals if the flush has not freed WAL space in time.
     pub(super) fn check_wal_space(&mut self, now: Instant) {
-        if self.storage.wal_low_since.take_if(|since| now - *since >= FLUSH_GRACE).is_some() {
+        let Some(low_since) = self.storage.wal_low_since else { return };
+
+        if now - low_since >= FLUSH_GRACE {
+            self.storage.wal_low_since = None;
             self.step(Event::WalSpace(false));
         }
     }
 
     fn set_database_space(&mut self, has_space: bool) {
-        if self.storage.quota.set_disk_space(has_space) {
-            self.alarms.is_for_full_disk |= !has_space;
-            self.step(Event::DiskSpace(has_space));
-            self.maybe_propose_alarm();
+        let has_changed = self.storage.quota.set_disk_space(has_space);
+        if !has_changed {
+            return;
         }
+
+        if !has_space {
+            self.alarms.is_for_full_disk = true;
+        }
+        self.step(Event::DiskSpace(has_space));
+        self.maybe_propose_alarm();
     }
 
     fn set_store_space(&mut self, has_space: bool) {
         self.storage.store_has_space = has_space;
         self.step(Event::StoreSpace(has_space));
-        while self.storage.store_has_space
-            && let Some(incoming) = self.requests.deferred.pop_front()
-        {
-            self.requests.timings.resumed = Some((Instant::now(), Stage::Queue));
+
+        // Submit the writes that have waited for space.
+        while self.storage.store_has_space {
+            let Some(incoming) = self.requests.deferred.pop_front() else { break };
+            self.requests.timings.record_resumed(Stage::Queue);
             self.handle_request(incoming);
         }
     }
 
-    /// Updates the engine's copies of the store's state from a batch of applied entries. The
-    /// replica is last, because that completes the waiting requests, whose results take the
-    /// report's pin from `requests.pin`.
+    /// Updates the engine's copies of the store's state from a batch of applied entries.
     fn on_applied(&mut self, mut report: AppliedReport) -> Result<(), FatalError> {
-        let metrics = &mut self.metrics;
-        (metrics.revision, metrics.compacted) = (report.revision, report.compacted);
-        metrics.proposals_applied += report.entries;
-        metrics.slow_applies += u64::from(report.took >= self.options.timing.slow_request);
+        self.record_apply_metrics(&report);
         self.storage.quota.on_applied(report.pending_bytes);
+
         let alarms_affected = report.alarms.is_some() || report.members.is_some();
         self.apply_alarms(&mut report);
         if let Some(members) = report.members {
-            let users = self.member_table.users.clone();
-            self.member_table.update(&members);
-            log_root_password_change(&users, &self.member_table.users);
-            self.member_table_changed()?;
+            self.update_member_table(&members)?;
         }
         if alarms_affected {
             self.maybe_propose_alarm();
         }
+
         if let Some(leases) = report.all_leases {
             self.leases.restore(leases);
         }
@@ -185,19 +210,42 @@ impl Core {
         for Compaction { entry, hash, revision } in report.compactions {
             self.on_compacted(DigestScope::Applied(entry), hash, revision);
         }
+
         self.storage.progress.applied = report.index;
         self.requests.timings.committed_at = Some(report.queued_at);
+
         // The WAL reports low space only once. These entries may have missed the flush that
         // `set_wal_space` started.
         if !self.storage.wal_has_space {
             self.outbox.to_store.push(StoreJob::FlushAll);
         }
+
         self.watches.on_applied(report.watch_events, report.revision, report.compacted);
         self.leases.on_applied(&report.leases);
+
+        // The replica is last, because it completes the waiting requests. Their results take the
+        // report's pin from `requests.pin`.
         self.requests.pin = report.pin.map(Rc::new);
         self.step(Event::Applied { index: report.index, outcomes: report.outcomes });
         self.requests.pin = None;
         Ok(())
+    }
+
+    fn record_apply_metrics(&mut self, report: &AppliedReport) {
+        self.metrics.revision = report.revision;
+        self.metrics.compacted = report.compacted;
+        self.metrics.proposals_applied += report.entries;
+        if report.took >= self.options.timing.slow_request {
+            self.metrics.slow_applies += 1;
+        }
+    }
+
+    fn update_member_table(&mut self, rows: &[(NodeId, Bytes)]) -> Result<(), FatalError> {
+        let users_before = self.member_table.users.clone();
+        self.member_table.update(rows);
+
+        log_root_password_change(&users_before, &self.member_table.users);
+        self.member_table_changed()
     }
 
     pub(crate) fn update_access_rows(&mut self, rows: Vec<TokenRow>) {
@@ -225,15 +273,17 @@ impl Core {
     /// replaces its data.
     pub(crate) fn replay_progress(&self) -> Option<(Index, Index)> {
         let LogProgress { applied, serves_from, .. } = self.storage.progress;
-        (applied < serves_from && !self.replica.node().is_catching_up())
-            .then_some((applied, serves_from))
+        let is_replaying = applied < serves_from && !self.replica.node().is_catching_up();
+        if is_replaying { Some((applied, serves_from)) } else { None }
     }
 }
 
 /// Logs a change of root's password. Every board logs it, so that it cannot go unnoticed.
-fn log_root_password_change(before: &AuthState, now: &AuthState) {
-    let password = |state: &AuthState| state.users.get(ROOT).map(|user| user.password.clone());
-    if password(before).is_some_and(|old| password(now).is_some_and(|new| new != old)) {
+fn log_root_password_change(before: &AuthState, after: &AuthState) {
+    if let Some(old_root) = before.users.get(ROOT)
+        && let Some(new_root) = after.users.get(ROOT)
+        && old_root.password != new_root.password
+    {
         log::warn!("the root user's password was changed");
     }
 }

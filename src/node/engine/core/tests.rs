@@ -1,6 +1,7 @@
 //! Tests of the core's decisions, without threads.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::path::Path;
 
 use solder_base::types::{Entry, Index, MemberRow, Revision};
 use solder_core::raft::{Envelope, Message};
@@ -32,7 +33,7 @@ fn lead(replica: &mut Replica, options: &Options) {
 /// Until the removal of another member is applied, that member may have acknowledged entries that
 /// are not applied here.
 #[test]
-fn who_is_alone_by_the_log_alone_does_not_answer_alone() {
+fn a_sole_member_reads_locally_only_after_the_removal_is_applied() {
     let dir = tempfile::tempdir().unwrap();
     let OpenedMember { options, identity, mut replica, store, leases, .. } =
         open(Options::new(dir.path())).unwrap();
@@ -41,17 +42,19 @@ fn who_is_alone_by_the_log_alone_does_not_answer_alone() {
         replica.node().membership().members().eq([identity.member]),
         "the log has no other member"
     );
+
     let row = |id: NodeId| (id, MemberRow::default().encode());
     let both = [row(identity.member), row(NodeId(1))];
     let mut core = Core::new(replica, &store, MemberTable::new(&both), leases, &identity, &options);
     assert!(core.is_leader());
     assert!(!core.can_read_locally(), "the removal is not applied");
+
     core.member_table.update(&both[..1]);
     assert!(core.can_read_locally());
 }
 
 /// The core of one of three voters, and the ids of the other two.
-fn one_of_three(dir: &std::path::Path) -> (Core, [NodeId; 2]) {
+fn one_of_three(dir: &Path) -> (Core, [NodeId; 2]) {
     let url = |name: &str| vec![format!("http://{name}:2380")];
     let members = ["a", "b", "c"].map(|name| (name.to_owned(), url(name)));
     let options = Options {
@@ -60,9 +63,11 @@ fn one_of_three(dir: &std::path::Path) -> (Core, [NodeId; 2]) {
         start: Bootstrap::Static(members.into()),
         ..Options::new(dir)
     };
+
     let OpenedMember { options, identity, replica, store, member_table, leases, .. } =
         open(options).unwrap();
     let core = Core::new(replica, &store, member_table, leases, &identity, &options);
+
     let others = core.voters().into_iter().filter(|id| *id != identity.member).collect::<Vec<_>>();
     (core, others.try_into().expect("two others"))
 }
@@ -72,21 +77,19 @@ fn receive(core: &mut Core, from: NodeId, term: Term, message: Message) {
     core.step(Event::Received(PeerMessage::Raft(Envelope { from, to, term, message })));
 }
 
-/// The others vote for this member and answer its heartbeats.
+/// Ticks until this member is the leader. The other members grant every vote.
 fn elect(core: &mut Core) {
     while !core.is_leader() {
         core.step(Event::Tick);
+
         for message in mem::take(&mut core.outbox.to_peers) {
-            if let PeerMessage::Raft(Envelope {
-                to,
-                term,
-                message: Message::VoteRequest { pre, .. },
-                ..
-            }) = message
-            {
-                receive(core, to, term, Message::VoteResponse { pre, granted: true });
+            let PeerMessage::Raft(envelope) = message else { continue };
+            if let Message::VoteRequest { pre, .. } = envelope.message {
+                let vote = Message::VoteResponse { pre, granted: true };
+                receive(core, envelope.to, envelope.term, vote);
             }
         }
+
         for job in mem::take(&mut core.outbox.to_wal) {
             if let WalJob::Append(append) = job {
                 core.step(Event::Persisted(append.ticket));
@@ -95,48 +98,63 @@ fn elect(core: &mut Core) {
     }
 }
 
-/// The connectivity reports and test requests that the core has sent.
+/// Takes the link reports and test requests that the core has sent. Returns the recipient of each,
+/// and the peers that it lists.
 fn sent_link_messages(core: &mut Core) -> Vec<(NodeId, Vec<NodeId>)> {
-    let sent_link_messages =
-        mem::take(&mut core.outbox.to_peers).into_iter().filter_map(|message| match message {
+    let mut sent = Vec::new();
+    for message in core.outbox.to_peers.drain(..) {
+        match message {
             PeerMessage::LinkReport { to, broken, .. } => {
-                Some((to, broken.into_iter().map(|(id, _)| id).collect()))
+                let peers = broken.into_iter().map(|(id, _)| id).collect();
+                sent.push((to, peers));
             }
-            PeerMessage::LinkTest { to, peers, .. } => Some((to, peers)),
-            _ => None,
-        });
-    sent_link_messages.collect()
+            PeerMessage::LinkTest { to, peers, .. } => sent.push((to, peers)),
+            _ => {}
+        }
+    }
+    sent
 }
 
-fn reach(id: NodeId, tried_s: Option<u64>) -> PeerReachability {
-    let tried_for = tried_s.map(Duration::from_secs);
+fn connected(id: NodeId) -> PeerReachability {
+    PeerReachability { id, disconnected_for: None, tried_for: None, attempts: Vec::new() }
+}
+
+fn unreachable_for(id: NodeId, seconds: u64) -> PeerReachability {
+    let tried_for = Some(Duration::from_secs(seconds));
     PeerReachability { id, disconnected_for: tried_for, tried_for, attempts: Vec::new() }
 }
 
 #[test]
-fn a_voter_tells_the_leader_whom_it_cannot_reach() {
+fn a_voter_reports_unreachable_peers_to_the_leader() {
     let dir = tempfile::tempdir().unwrap();
     let (mut core, [leader, other]) = one_of_three(dir.path());
-    core.report_links(&[reach(leader, None), reach(other, Some(60))]);
-    assert_eq!(sent_link_messages(&mut core), [], "nobody leads");
+
+    core.report_links(&[connected(leader), unreachable_for(other, 60)]);
+    assert_eq!(sent_link_messages(&mut core), [], "there is no leader");
+
     receive(&mut core, leader, Term(1), Message::Heartbeat { commit: Index(0), round: 1 });
-    core.report_links(&[reach(leader, None), reach(other, None)]);
-    core.report_links(&[reach(leader, None), reach(other, Some(1))]);
-    assert_eq!(sent_link_messages(&mut core), [], "all is well, or may be in a moment");
-    core.report_links(&[reach(leader, None), reach(other, Some(60))]);
-    core.report_links(&[reach(leader, None), reach(other, Some(61))]);
-    assert_eq!(sent_link_messages(&mut core), [(leader, vec![other])], "once");
-    core.report_links(&[reach(leader, None), reach(other, None)]);
-    assert_eq!(sent_link_messages(&mut core), [(leader, vec![])], "it is reached again");
-    // The member tries what the leader asks for, and reports the result in any case.
+    core.report_links(&[connected(leader), connected(other)]);
+    core.report_links(&[connected(leader), unreachable_for(other, 1)]);
+    assert_eq!(sent_link_messages(&mut core), [], "a brief outage is not reported");
+
+    core.report_links(&[connected(leader), unreachable_for(other, 60)]);
+    core.report_links(&[connected(leader), unreachable_for(other, 61)]);
+    assert_eq!(sent_link_messages(&mut core), [(leader, vec![other])], "it is reported once");
+
+    core.report_links(&[connected(leader), connected(other)]);
+    assert_eq!(sent_link_messages(&mut core), [(leader, vec![])], "the report is withdrawn");
+
+    // Only the leader may request a test.
     let learner = NodeId(77);
     core.receive_link_test(other, vec![learner]);
-    assert!(!core.is_under_test(learner), "only the leader may want it");
+    assert!(!core.is_under_test(learner));
     core.receive_link_test(leader, vec![learner]);
     assert!(core.is_under_test(learner));
-    core.report_links(&[reach(leader, None), reach(other, None), reach(learner, Some(1))]);
+
+    // The member waits for the result, and reports it even if no link is broken.
+    core.report_links(&[connected(leader), connected(other), unreachable_for(learner, 1)]);
     assert_eq!(sent_link_messages(&mut core), []);
-    core.report_links(&[reach(leader, None), reach(other, None), reach(learner, None)]);
+    core.report_links(&[connected(leader), connected(other), connected(learner)]);
     assert_eq!(sent_link_messages(&mut core), [(leader, vec![])]);
 }
 
@@ -144,6 +162,7 @@ fn a_voter_tells_the_leader_whom_it_cannot_reach() {
 fn configured_members_have_names_before_they_serve() {
     let dir = tempfile::tempdir().unwrap();
     let (core, _) = one_of_three(dir.path());
+
     let names = core.voters().into_iter().map(|id| core.display_name(id)).collect::<BTreeSet<_>>();
     assert!(names.iter().eq(["a", "b", "c"]), "members have names before they serve: {names:?}");
 }
@@ -152,47 +171,78 @@ fn configured_members_have_names_before_they_serve() {
 #[test]
 fn voters_take_part_in_the_test_of_a_learner() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut core, [one, other]) = one_of_three(dir.path());
+    let (mut core, [first, second]) = one_of_three(dir.path());
     elect(&mut core);
+
     let learner = NodeId(77);
     core.request_link_tests(&[learner], Instant::now());
-    let asked =
-        sent_link_messages(&mut core).into_iter().map(|(to, peers)| (to, peers.contains(&learner)));
-    assert_eq!(asked.collect::<Vec<_>>(), [(one, true), (other, true), (learner, false)]);
+
+    let requests = sent_link_messages(&mut core);
+    let lists_learner: Vec<_> =
+        requests.iter().map(|(to, peers)| (*to, peers.contains(&learner))).collect();
+    assert_eq!(lists_learner, [(first, true), (second, true), (learner, false)]);
 }
 
 #[test]
-fn a_leader_says_which_voters_do_not_reach_each_other() {
+fn a_leader_reports_voters_that_cannot_reach_each_other() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut core, [one, other]) = one_of_three(dir.path());
+    let (mut core, [reporter, peer]) = one_of_three(dir.path());
     elect(&mut core);
     let term = core.replica.node().term();
+    let broken_links = vec![(peer, "c:2380, timed out, for 60 s".to_owned())];
     assert_eq!(core.link_conditions(), []);
-    core.receive_link_report(one, vec![(other, "c:2380, timed out, for 60 s".into())]);
-    assert_eq!(
-        core.disconnected_from(other),
-        [],
-        "a leader that hears neither has nothing to say of them"
-    );
-    for id in [one, other] {
+
+    // The link counts only once both members respond to the leader.
+    core.receive_link_report(reporter, broken_links.clone());
+    assert_eq!(core.disconnected_from(peer), []);
+    for id in [reporter, peer] {
         receive(&mut core, id, term, Message::HeartbeatAck { round: 1, has_room: true });
     }
-    assert_eq!(
-        (core.disconnected_from(one), core.disconnected_from(other)),
-        (vec![other], vec![one])
-    );
+    assert_eq!(core.disconnected_from(reporter), [peer]);
+    assert_eq!(core.disconnected_from(peer), [reporter]);
+
+    // Operators do not see a report from before the members came online.
     core.record_online(Instant::now());
-    assert_eq!(core.link_conditions(), [], "it is just back, and the report is from before");
+    assert_eq!(core.link_conditions(), []);
+
+    // They do see a report about members that have been online for a while.
     core.clear_link_reports();
     core.record_online(Instant::now() - Duration::from_secs(60));
-    core.receive_link_report(one, vec![(other, "c:2380, timed out, for 60 s".into())]);
-    let notes = format!("{:?}", core.link_conditions());
-    assert!(
-        notes.contains("(c:2380, timed out, for 60 s)") && notes.contains("cannot reach"),
-        "{notes}"
-    );
-    core.receive_link_report(one, Vec::new());
-    assert_eq!((core.disconnected_from(one), core.link_conditions().len()), (vec![], 0));
+    core.receive_link_report(reporter, broken_links);
+    let conditions = format!("{:?}", core.link_conditions());
+    assert!(conditions.contains("cannot reach"), "{conditions}");
+    assert!(conditions.contains("(c:2380, timed out, for 60 s)"), "{conditions}");
+
+    // An empty report withdraws the earlier report.
+    core.receive_link_report(reporter, Vec::new());
+    assert_eq!(core.disconnected_from(reporter), []);
+    assert_eq!(core.link_conditions(), []);
+}
+
+fn applied_report() -> ThreadReport {
+    ThreadReport::Applied(Box::new(AppliedReport {
+        index: Index(0),
+        outcomes: Vec::new(),
+        pin: None,
+        revision: Revision(1),
+        compacted: Revision(0),
+        pending_bytes: 100,
+        queued_at: Instant::now(),
+        took: Duration::ZERO,
+        entries: 1,
+        leases: Vec::new(),
+        all_leases: None,
+        compactions: Vec::new(),
+        watch_events: EventBatch { events: Vec::new(), complete_to: Revision(1) },
+        alarms: None,
+        members: None,
+        tokens: None,
+    }))
+}
+
+fn starts_flush(core: &mut Core, report: ThreadReport) -> bool {
+    core.handle_report(report).unwrap();
+    core.outbox.to_store.drain(..).any(|job| matches!(job, StoreJob::FlushAll))
 }
 
 /// The WAL can use up the segment that a flush has released, and still have no spare. It sends no
@@ -201,36 +251,11 @@ fn a_leader_says_which_voters_do_not_reach_each_other() {
 fn applied_entries_are_flushed_while_the_wal_lacks_space() {
     let dir = tempfile::tempdir().unwrap();
     let (mut core, _) = one_of_three(dir.path());
-    let applied = || {
-        ThreadReport::Applied(Box::new(AppliedReport {
-            index: Index(0),
-            outcomes: Vec::new(),
-            pin: None,
-            revision: Revision(1),
-            compacted: Revision(0),
-            pending_bytes: 100,
-            queued_at: Instant::now(),
-            took: Duration::ZERO,
-            entries: 1,
-            leases: Vec::new(),
-            all_leases: None,
-            compactions: Vec::new(),
-            watch_events: EventBatch { events: Vec::new(), complete_to: Revision(1) },
-            alarms: None,
-            members: None,
-            tokens: None,
-        }))
-    };
-    let reports = [
-        applied(),
-        ThreadReport::WalSpace(false),
-        applied(),
-        ThreadReport::WalSpace(true),
-        applied(),
-    ];
-    let flushes = reports.map(|report| {
-        core.handle_report(report).unwrap();
-        core.outbox.to_store.drain(..).any(|job| matches!(job, StoreJob::FlushAll))
-    });
-    assert_eq!(flushes, [false, true, true, false, false]);
+    assert!(!starts_flush(&mut core, applied_report()));
+
+    assert!(starts_flush(&mut core, ThreadReport::WalSpace(false)));
+    assert!(starts_flush(&mut core, applied_report()));
+
+    assert!(!starts_flush(&mut core, ThreadReport::WalSpace(true)));
+    assert!(!starts_flush(&mut core, applied_report()));
 }

@@ -15,12 +15,12 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use solder_base::types::{Bytes, Entry, EntryId, Index, NodeId, Payload, ProposalId};
-use solder_core::raft::{Envelope, Message};
+use solder_core::raft::{Envelope, Message, Node};
 use solder_core::replica::RequestResult::ReadAt;
 use solder_core::replica::{Effect, PeerMessage, RequestId};
 
 use super::Core;
-use super::stages::Stage;
+use super::stages::{Span, Stage};
 use crate::engine::{Engine, EngineRequest};
 
 /// Each trace adds work to every step of the replica, and so to the requests of all other clients.
@@ -46,7 +46,7 @@ pub(crate) struct Timeline {
     started_at: Instant,
     lines: Vec<String>,
     /// The time between consecutive milestones.
-    spans: Vec<(Stage, Duration)>,
+    spans: Vec<Span>,
     leader: Option<NodeId>,
     /// The latest proposal or read. A request may need several, one after the other.
     progress: Progress,
@@ -71,19 +71,86 @@ struct Progress {
     is_applied: bool,
 }
 
+impl Progress {
+    fn uses_raft(&self) -> bool {
+        self.command.is_some() || self.read.is_some()
+    }
+
+    fn is_own_command(&self, data: &Bytes) -> bool {
+        self.command.as_ref().is_some_and(|own| own.as_ptr() == data.as_ptr())
+    }
+
+    fn is_own_entry(&self, entry: &Entry) -> bool {
+        let Payload::Command { id, data } = &entry.payload else { return false };
+        self.is_own_command(data) || self.forwarded_as == Some(*id)
+    }
+
+    /// The index of the write's entry, if the log has it.
+    fn entry_index(&self, node: &Node) -> Option<Index> {
+        let entry = self.entry?;
+
+        // Another leader may have replaced an uncommitted entry.
+        let is_in_log = self.committed.is_some() || node.term_at(entry.index) == Some(entry.term);
+        if is_in_log { Some(entry.index) } else { None }
+    }
+
+    fn is_acknowledged_by(&self, voter: NodeId, node: &Node) -> bool {
+        if self.read.is_some() {
+            return node.read_round(voter) > self.stale_round;
+        }
+
+        let Some(index) = self.entry_index(node) else { return false };
+        node.progress_of(voter).is_some_and(|peer| index <= peer.matched)
+    }
+
+    /// The index of the write once it is committed, or the read index once it is confirmed.
+    fn index_to_apply(&self, core: &Core, effects: &[Effect]) -> Option<Index> {
+        let node = core.replica.node();
+        if let Some(index) = self.entry_index(node)
+            && index <= node.commit()
+        {
+            return Some(index);
+        }
+
+        // The replica responds in the same step if it has already applied the read index.
+        let read = self.read?;
+        for effect in effects {
+            if let Effect::Respond { request, answer: ReadAt(index) } = effect
+                && *request == read
+            {
+                return Some(*index);
+            }
+        }
+        core.replica.confirmed_read_index(read)
+    }
+
+    /// The stage that the request has not got past.
+    fn current_stage(&self, core: &Core) -> Stage {
+        if self.is_applied {
+            Stage::Respond
+        } else if self.committed.is_some() {
+            Stage::Apply
+        } else if self.entry.is_some() && !self.is_synced {
+            Stage::Sync
+        } else if !self.awaited.is_empty() {
+            Stage::Quorum
+        } else if !self.uses_raft() || core.is_leader() {
+            Stage::Queue
+        } else {
+            core.blocking_stage()
+        }
+    }
+}
+
 impl Trace {
     /// Starts a trace. Returns `None` if too many requests are being traced.
     pub(crate) fn start(engine: &Rc<Engine>) -> Option<Trace> {
         engine.with_core(|core| {
-            let (started_at, leader, progress) =
-                (Instant::now(), core.leader(), Progress::default());
-            let mut timeline =
-                Timeline { started_at, lines: vec![], spans: vec![], leader, progress };
-            let role = if core.is_leader() { "the leader" } else { "a follower" };
-            let role = leader.map_or("which has no leader", |_| role);
-            timeline.step(format!("received by {}, {role}", core.label(core.id())));
-            let timeline =
-                (core.requests.traces.len() < TRACES_MAX).then(|| Rc::new(timeline.into()))?;
+            if core.requests.traces.len() >= TRACES_MAX {
+                return None;
+            }
+
+            let timeline = Rc::new(RefCell::new(Timeline::new(core)));
             core.requests.traces.push(Rc::clone(&timeline));
             Some(Trace { engine: engine.clone(), timeline })
         })
@@ -115,162 +182,224 @@ impl Drop for Trace {
 
 /// The voters whose acknowledgements this member receives.
 fn followers(core: &Core) -> Vec<NodeId> {
-    core.voters().into_iter().filter(|id| core.is_leader() && *id != core.id()).collect()
+    if !core.is_leader() {
+        return Vec::new();
+    }
+    core.voters().into_iter().filter(|id| *id != core.id()).collect()
 }
 
 impl Timeline {
+    fn new(core: &Core) -> Timeline {
+        let mut timeline = Timeline {
+            started_at: Instant::now(),
+            lines: Vec::new(),
+            spans: Vec::new(),
+            leader: core.leader(),
+            progress: Progress::default(),
+        };
+
+        let role = match core.leader() {
+            None => "which has no leader",
+            Some(_) if core.is_leader() => "the leader",
+            Some(_) => "a follower",
+        };
+        timeline.step(format!("received by {}, {role}", core.label(core.id())));
+        timeline
+    }
+
     fn step(&mut self, text: String) {
-        // The newest step replaces the last one, so that the response is always shown.
+        // If the timeline is full, the newest step replaces the last one, so that the response is
+        // always shown.
         self.lines.truncate(STEPS_MAX - 1);
-        self.lines
-            .push(format!("{:9.2} ms  {text}", self.started_at.elapsed().as_secs_f64() * 1e3));
+
+        let elapsed_ms = self.started_at.elapsed().as_secs_f64() * 1e3;
+        self.lines.push(format!("{elapsed_ms:9.2} ms  {text}"));
     }
 
     fn milestone(&mut self, stage: Stage, text: String) {
-        let previous: Duration = self.spans.iter().map(|span| span.1).sum();
-        self.spans.push((stage, self.started_at.elapsed() - previous));
+        let previous: Duration = self.spans.iter().map(|span| span.took).sum();
+        self.spans.push(Span { stage, took: self.started_at.elapsed() - previous });
         self.step(text);
     }
 
     /// Starts to follow `request`, which the engine is about to handle.
     pub(super) fn follow(&mut self, core: &Core, request: &EngineRequest) {
-        let (command, read) = match request {
-            EngineRequest::Propose(data, _) => (Some(data.clone()), None),
-            _ if core.can_read_locally() => return,
-            EngineRequest::Read(_) | EngineRequest::Barrier(_) => {
-                (None, Some(core.requests.last_id + 1))
+        let mut progress = Progress::default();
+        match request {
+            EngineRequest::Propose(data, _) => progress.command = Some(data.clone()),
+            EngineRequest::Read(_) | EngineRequest::Barrier(_) if !core.can_read_locally() => {
+                // This is the id that `Core::submit` assigns next.
+                progress.read = Some(RequestId(core.requests.last_id + 1));
+                progress.awaited = followers(core);
             }
             _ => return,
-        };
-        let (read, stale_round) = (read.map(RequestId), core.replica.node().read_round(core.id()));
-        let awaited = read.map_or(Vec::new(), |_| followers(core));
-        self.progress = Progress { command, read, stale_round, awaited, ..Progress::default() };
+        }
+
+        progress.stale_round = core.replica.node().read_round(core.id());
+        self.progress = progress;
     }
 
     /// Records what one step of the replica did for the request. The step's event has ended
     /// `stage`.
     pub(super) fn observe(&mut self, core: &Core, effects: &[Effect], stage: Stage) {
-        if mem::replace(&mut self.leader, core.leader()) != self.leader {
-            // A new leader counts its rounds from the start.
-            self.progress.stale_round = 0;
-            match self.leader {
-                Some(id) => {
-                    self.milestone(Stage::Election, format!("{} is the leader", core.label(id)))
+        self.observe_leader(core);
+
+        for effect in effects {
+            match effect {
+                Effect::Send(PeerMessage::Raft(envelope)) => {
+                    self.observe_send(core, envelope, stage)
                 }
-                None => self.step("no leader".to_owned()),
+                Effect::Append(append) => self.observe_append(core, &append.entries, stage),
+                _ => {}
             }
         }
-        effects.iter().for_each(|effect| self.observe_effect(core, effect, stage));
-        let (node, Progress { entry, read, stale_round, committed, .. }) =
-            (core.replica.node(), &self.progress);
-        let (read, stale_round, is_committed) = (*read, *stale_round, committed.is_some());
-        // Another leader may have replaced an uncommitted entry.
-        let index = entry
-            .filter(|id| is_committed || node.term_at(id.index) == Some(id.term))
-            .map(|id| id.index);
-        let covers = |end: Index| index.is_some_and(|index| index <= end);
-        if covers(node.durable()) && !mem::replace(&mut self.progress.is_synced, true) {
+
+        self.observe_sync(core);
+        self.observe_acknowledgements(core);
+        self.observe_commit(core, effects, stage);
+        self.observe_apply(core);
+    }
+
+    fn observe_leader(&mut self, core: &Core) {
+        if self.leader == core.leader() {
+            return;
+        }
+        self.leader = core.leader();
+
+        // A new leader counts its rounds from the start.
+        self.progress.stale_round = 0;
+
+        match self.leader {
+            Some(id) => {
+                self.milestone(Stage::Election, format!("{} is the leader", core.label(id)))
+            }
+            None => self.step("no leader".to_owned()),
+        }
+    }
+
+    /// Records a milestone if the message forwards the request to the leader.
+    fn observe_send(&mut self, core: &Core, envelope: &Envelope, stage: Stage) {
+        let progress = &mut self.progress;
+        let awaits_read_index = progress.read.is_some() && progress.committed.is_none();
+        match &envelope.message {
+            Message::Propose { id, data } if progress.is_own_command(data) => {
+                progress.forwarded_as = Some(*id);
+            }
+            Message::ReadIndex { .. } if awaits_read_index => {}
+            _ => return,
+        }
+
+        // A request is forwarded again only if the previous recipient has not completed it.
+        let stage = match progress.forwarded_to {
+            Some(previous) => Stage::Member(previous),
+            None => stage,
+        };
+        progress.forwarded_to = Some(envelope.to);
+
+        self.milestone(stage, format!("forwarded to the leader, {}", core.label(envelope.to)));
+    }
+
+    fn observe_append(&mut self, core: &Core, entries: &[Entry], stage: Stage) {
+        let Some(entry) = entries.iter().find(|entry| self.progress.is_own_entry(entry)) else {
+            return;
+        };
+        self.progress.entry = Some(entry.id);
+        self.progress.awaited = followers(core);
+
+        let action = if core.is_leader() { "proposed" } else { "replicated to this member" };
+        self.milestone(stage, format!("{action} as entry {}", entry.index()));
+    }
+
+    fn observe_sync(&mut self, core: &Core) {
+        let node = core.replica.node();
+        let Some(index) = self.progress.entry_index(node) else { return };
+        if self.progress.is_synced || index > node.durable() {
+            return;
+        }
+        self.progress.is_synced = true;
+
+        let text = "written to the WAL and synced".to_owned();
+        if core.is_leader() || self.progress.committed.is_some() {
+            self.step(text);
+        } else {
             // A follower cannot see whether the leader is waiting for its sync, so it assumes that.
-            let text = "written to the WAL and synced".to_owned();
-            if core.is_leader() || is_committed {
-                self.step(text)
-            } else {
-                self.milestone(Stage::Sync, text)
+            self.milestone(Stage::Sync, text);
+        }
+    }
+
+    fn observe_acknowledgements(&mut self, core: &Core) {
+        let mut awaited = mem::take(&mut self.progress.awaited);
+        awaited.retain(|&voter| {
+            let has_acknowledged = self.progress.is_acknowledged_by(voter, core.replica.node());
+            if has_acknowledged {
+                self.step(format!("acknowledged by {}", core.label(voter)));
             }
-        }
-        let has_acknowledged = |id: &NodeId| match read {
-            Some(_) => node.read_round(*id) > stale_round,
-            None => node.progress_of(*id).is_some_and(|peer| covers(peer.matched)),
-        };
-        while let Some(position) = self.progress.awaited.iter().position(has_acknowledged) {
-            let name = core.label(self.progress.awaited.remove(position));
-            self.step(format!("acknowledged by {name}"));
-        }
-        // The replica responds in the same step if it has already applied the read index.
-        let responded = effects.iter().find_map(|effect| match effect {
-            Effect::Respond { request, answer: ReadAt(at) } if read == Some(*request) => Some(*at),
-            _ => None,
+            !has_acknowledged
         });
-        let read_index = responded.or(read.and_then(|id| core.replica.confirmed_read_index(id)));
-        self.commit(core, index.filter(|_| covers(node.commit())).or(read_index), stage);
-        let is_applied = self.progress.committed.is_some_and(|index| index <= node.applied_index());
-        if is_applied && !mem::replace(&mut self.progress.is_applied, true) {
-            self.milestone(Stage::Apply, "applied".to_owned());
-        }
+        self.progress.awaited = awaited;
     }
 
-    fn observe_effect(&mut self, core: &Core, effect: &Effect, stage: Stage) {
-        let Progress { command, forwarded_as, read, committed, .. } = &self.progress;
-        let is_own =
-            |data: &Bytes| command.as_ref().is_some_and(|own| own.as_ptr() == data.as_ptr());
-        let is_own_entry = |entry: &&Entry| match &entry.payload {
-            Payload::Command { id, data } => is_own(data) || *forwarded_as == Some(*id),
-            _ => false,
-        };
-        match effect {
-            Effect::Send(PeerMessage::Raft(Envelope { to, message, .. })) => {
-                match message {
-                    Message::Propose { id, data } if is_own(data) => {
-                        self.progress.forwarded_as = Some(*id)
-                    }
-                    Message::ReadIndex { .. } if read.is_some() && committed.is_none() => {}
-                    _ => return,
-                }
-                // A request is forwarded again only if the previous recipient has not completed it.
-                let stage = self.progress.forwarded_to.replace(*to).map_or(stage, Stage::Member);
-                self.milestone(stage, format!("forwarded to the leader, {}", core.label(*to)));
-            }
-            Effect::Append(append) => {
-                let Some(entry) = append.entries.iter().find(is_own_entry) else { return };
-                (self.progress.entry, self.progress.awaited) = (Some(entry.id), followers(core));
-                let how = if core.is_leader() { "proposed" } else { "replicated to this member" };
-                self.milestone(stage, format!("{how} as entry {}", entry.index()));
-            }
-            _ => {}
+    fn observe_commit(&mut self, core: &Core, effects: &[Effect], stage: Stage) {
+        if self.progress.committed.is_some() {
+            return;
         }
-    }
-
-    fn commit(&mut self, core: &Core, index: Option<Index>, stage: Stage) {
-        let (Some(index), None) = (index, self.progress.committed) else { return };
+        let Some(index) = self.progress.index_to_apply(core, effects) else { return };
         self.progress.committed = Some(index);
-        let by = self
-            .leader
-            .filter(|_| !core.is_leader())
-            .map_or("a quorum".to_owned(), |id| core.label(id));
-        let confirmed = self.progress.read.map(|_| format!("read index {index} confirmed by {by}"));
+
+        let text = if self.progress.read.is_some() {
+            let source = self.remote_leader_name(core).unwrap_or_else(|| "a quorum".to_owned());
+            format!("read index {index} confirmed by {source}")
+        } else {
+            "committed".to_owned()
+        };
+
         // An idle leader announces the commit only after this follower has synced, or after the
         // next heartbeat.
         let is_syncing =
             !core.is_leader() && self.progress.entry.is_some() && !self.progress.is_synced;
-        self.milestone(
-            if is_syncing { Stage::Sync } else { stage },
-            confirmed.unwrap_or("committed".into()),
-        );
+        let stage = if is_syncing { Stage::Sync } else { stage };
+        self.milestone(stage, text);
+    }
+
+    fn observe_apply(&mut self, core: &Core) {
+        let Some(index) = self.progress.committed else { return };
+
+        if !self.progress.is_applied && index <= core.replica.node().applied_index() {
+            self.progress.is_applied = true;
+            self.milestone(Stage::Apply, "applied".to_owned());
+        }
+    }
+
+    /// The leader's name, if another member is the leader.
+    fn remote_leader_name(&self, core: &Core) -> Option<String> {
+        if core.is_leader() {
+            return None;
+        }
+        self.leader.map(|id| core.label(id))
     }
 
     fn finish(&mut self, core: &Core, is_ok: bool) -> Vec<String> {
-        let Progress { command, entry, read, awaited, committed, is_synced, is_applied, .. } =
-            &self.progress;
-        let uses_raft = command.is_some() || read.is_some();
-        let awaited = Vec::from_iter(awaited.iter().map(|id| core.label(*id))).join(", ");
-        let stage = match () {
-            () if is_ok || *is_applied => Stage::Respond,
-            () if committed.is_some() => Stage::Apply,
-            () if entry.is_some() && !is_synced => Stage::Sync,
-            () if !awaited.is_empty() => Stage::Quorum,
-            () if !uses_raft || core.is_leader() => Stage::Queue,
-            () => core.blocking_stage(),
-        };
-        let answered = if uses_raft { "answered" } else { "answered from the local store" };
-        self.milestone(stage, if is_ok { answered } else { "failed" }.to_owned());
+        let uses_raft = self.progress.uses_raft();
+        if is_ok {
+            let text = if uses_raft { "answered" } else { "answered from the local store" };
+            self.milestone(Stage::Respond, text.to_owned());
+        } else {
+            self.milestone(self.progress.current_stage(core), "failed".to_owned());
+        }
         let mut lines = mem::take(&mut self.lines);
-        lines.extend((!awaited.is_empty()).then(|| format!("{UNACKNOWLEDGED} {awaited}")));
-        let leader =
-            self.leader.filter(|_| uses_raft && !core.is_leader()).map(|id| core.label(id));
-        lines.extend(leader.map(|name| format!("{ASK_LEADER} {name}")));
-        lines.push(
-            core.describe_slowest(&self.spans, &format!("a quorum (no response from {awaited})")),
-        );
+
+        let names: Vec<String> = self.progress.awaited.iter().map(|id| core.label(*id)).collect();
+        let awaited = names.join(", ");
+        if !awaited.is_empty() {
+            lines.push(format!("{UNACKNOWLEDGED} {awaited}"));
+        }
+
+        if uses_raft && let Some(name) = self.remote_leader_name(core) {
+            lines.push(format!("{ASK_LEADER} {name}"));
+        }
+
+        let quorum = format!("a quorum (no response from {awaited})");
+        lines.push(core.describe_slowest(&self.spans, &quorum));
         lines
     }
 }

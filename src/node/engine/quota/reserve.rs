@@ -1,4 +1,5 @@
-//! Counts what this member writes for devices beyond the store's quota.
+//! Counts what this member writes for devices beyond the store's quota. This *reserve* lets device
+//! commands through when the store is full. Each `ReservePurpose` has its own limit.
 //!
 //! The reserve counts proposed bytes instead of the store's size, because a store can be any amount
 //! above its quota: the quota may have been lowered, or other boards may have larger quotas.
@@ -32,11 +33,12 @@ impl Reserve {
         if total > purpose.limit_bytes() {
             return false;
         }
+
         *spent = Spent { bytes: total, revision };
         true
     }
 
-    /// Returns the bytes of a write that the cluster has rejected.
+    /// Gives back the bytes of a write that the cluster has rejected.
     pub(crate) fn refund(&mut self, purpose: ReservePurpose, bytes: u64) {
         if let Some(spent) = self.spent.get_mut(&purpose) {
             spent.bytes = spent.bytes.saturating_sub(bytes);
@@ -64,6 +66,7 @@ mod tests {
 
         reserve.refill(Revision(7));
         assert!(!reserve.try_spend(RepeatedCommand, 1, Revision(9)));
+
         reserve.refill(Revision(8));
         assert!(reserve.try_spend(RepeatedCommand, 1, Revision(9)));
     }

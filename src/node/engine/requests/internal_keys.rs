@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use solder_base::types::{
     Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange,
-    LeaseId, Outcome, PutRequest, RangeRequest, TxnOp, TxnOutcome, TxnRequest, from_hex,
+    LeaseId, Outcome, PutRequest, RangeAt, RangeRequest, TxnOp, TxnOutcome, TxnRequest, from_hex,
 };
 use solder_core::store::{RangeCursor, RevRecord};
 
@@ -17,7 +17,7 @@ impl Engine {
         request: RangeRequest,
     ) -> Result<RangeReader, Error> {
         let serializable = false;
-        RangeReader::begin(self, request, serializable, |at| Ok(RangeCursor::new(at))).await
+        RangeReader::begin(self, request, serializable, cursor_with_hidden).await
     }
 
     /// Reads a whole range from the local store, including keys that are hidden from clients.
@@ -27,8 +27,7 @@ impl Engine {
     ) -> Result<Vec<RevRecord>, Error> {
         let request = RangeRequest { range, ..RangeRequest::default() };
         let serializable = true;
-        let reader =
-            RangeReader::begin(self, request, serializable, |at| Ok(RangeCursor::new(at))).await?;
+        let reader = RangeReader::begin(self, request, serializable, cursor_with_hidden).await?;
         reader.collect_matching(|_| true).await
     }
 
@@ -39,15 +38,23 @@ impl Engine {
         ops: Vec<TxnOp>,
     ) -> Result<bool, Error> {
         let txn = TxnRequest { compare, success: ops, failure: Vec::new() };
-        Ok(expect_txn(self.propose(&Command::Txn(txn)).await?.outcome).succeeded)
+        let applied = self.propose(&Command::Txn(txn)).await?;
+        Ok(expect_txn(applied.outcome).succeeded)
     }
 
     /// Applies `ops` unconditionally.
     pub(crate) async fn internal_write(&self, ops: Vec<TxnOp>) -> Result<(), Error> {
-        self.internal_txn(Vec::new(), ops).await.map(drop)
+        self.internal_txn(Vec::new(), ops).await?;
+        Ok(())
     }
 }
 
+/// Unlike `RangeCursor::for_client`, this cursor also returns hidden keys.
+fn cursor_with_hidden(range: RangeAt) -> Result<RangeCursor, Error> {
+    Ok(RangeCursor::new(range))
+}
+
+/// A comparison that holds if a field of `key` equals `value`.
 pub(crate) fn compare(key: &str, value: CompareValue) -> Compare {
     Compare { range: KeyRange::single(key.as_bytes()), result: CompareResult::Equal, value }
 }
@@ -73,8 +80,11 @@ pub(crate) fn expect_txn(outcome: Outcome) -> TxnOutcome {
 
 /// Decodes a hex-encoded field of a stored value. Unlike `from_hex`, it accepts any length.
 pub(crate) fn decode_hex(text: &str) -> Option<Vec<u8>> {
-    text.as_bytes()
-        .chunks(2)
-        .map(|pair| from_hex(str::from_utf8(pair).ok()?).map(|[byte]| byte))
-        .collect()
+    let mut bytes = Vec::with_capacity(text.len() / 2);
+    for pair in text.as_bytes().chunks(2) {
+        let digits = str::from_utf8(pair).ok()?;
+        let [byte] = from_hex(digits)?;
+        bytes.push(byte);
+    }
+    Some(bytes)
 }

@@ -1,9 +1,7 @@
 //! Sends and handles requests that only the leader can serve, such as a lease's remaining TTL.
 //!
-//! ```text
-//!   follower -- request ---> leader: queues it, then handles it in its own task like a local client's request
-//!            <-- response --
-//! ```
+//! A follower sends such a request as an RPC (see `peer_rpc`). The leader queues it, and then
+//! handles it in its own task like a local client's request.
 //!
 //! These requests are idempotent. If no response arrives, or the recipient is no longer the leader,
 //! the request is retried with the next leader.
@@ -29,21 +27,26 @@ impl Engine {
         if self.is_stopping() {
             return Err(Error::NoLeader);
         }
+
         let attempts = async {
             loop {
-                let leader = self.wait_for_leader().await;
-                let reply = if leader == self.identity.member {
-                    self.handle_leader_request(request.clone()).await
-                } else {
-                    self.call_peer(leader, request.clone()).await.ok_or(Error::NotLeader)
-                };
-                if !is_retryable(&reply) {
-                    return reply;
+                let response = self.call_leader_once(&request).await;
+                if !is_retryable(&response) {
+                    return response;
                 }
                 Timer::after(RETRY_DELAY).await;
             }
         };
         within(self.request_timeout(), attempts).await.unwrap_or(Err(Error::Timeout))
+    }
+
+    async fn call_leader_once(&self, request: &PeerRequest) -> Result<PeerResponse, Error> {
+        let leader = self.wait_for_leader().await;
+        if leader == self.id() {
+            self.handle_leader_request(request.clone()).await
+        } else {
+            self.call_peer(leader, request.clone()).await.ok_or(Error::NotLeader)
+        }
     }
 
     /// Handles a request that needs the leader's state. Any other request fails with `NotLeader`.
@@ -73,6 +76,9 @@ impl Engine {
     }
 }
 
-fn is_retryable(reply: &Result<PeerResponse, Error>) -> bool {
-    matches!(reply, Err(Error::NotLeader | Error::NoLeader | Error::LeaderChanged | Error::Timeout))
+fn is_retryable(response: &Result<PeerResponse, Error>) -> bool {
+    matches!(
+        response,
+        Err(Error::NotLeader | Error::NoLeader | Error::LeaderChanged | Error::Timeout)
+    )
 }

@@ -39,10 +39,12 @@ impl Engine {
         if ttl_s == 0 {
             return Ok((LeaseId::NONE, 0));
         }
-        // Propose this internally. Client commands wait while a cluster is being founded, and a
-        // missing board may need this invitation to join.
+
         let lease = LeaseId(fastrand::i64(1..));
         let ttl_s = self.granted_ttl_s(ttl_s);
+
+        // Propose this internally. Client commands wait while a cluster is being founded, and a
+        // missing board may need this invitation to join.
         self.propose(&Command::LeaseGrant { id: lease, ttl_s }).await?;
         Ok((lease, ttl_s))
     }
@@ -51,7 +53,7 @@ impl Engine {
     pub(crate) async fn renew_lease(&self, id: LeaseId) -> Result<Option<i64>, Error> {
         match self.call_lessor(PeerRequest::KeepAlive(id)).await? {
             PeerResponse::KeptAlive(ttl_s) => Ok(ttl_s),
-            reply => Err(unexpected_reply(&reply)),
+            response => Err(unexpected_response(&response)),
         }
     }
 
@@ -59,13 +61,16 @@ impl Engine {
     pub(crate) async fn lease_time_left(&self, id: LeaseId) -> Result<Option<(i64, i64)>, Error> {
         match self.call_lessor(PeerRequest::TimeLeft(id)).await? {
             PeerResponse::TimeLeft(remaining) => Ok(remaining),
-            reply => Err(unexpected_reply(&reply)),
+            response => Err(unexpected_response(&response)),
         }
     }
 
     /// The remaining TTL of a lease, or 0 if the lease does not exist.
     pub(crate) async fn lease_remaining_s(&self, id: LeaseId) -> Result<i64, Error> {
-        Ok(self.lease_time_left(id).await?.map_or(0, |(remaining_s, _)| remaining_s))
+        match self.lease_time_left(id).await? {
+            Some((remaining_s, _granted_ttl_s)) => Ok(remaining_s),
+            None => Ok(0),
+        }
     }
 
     async fn call_lessor(&self, request: PeerRequest) -> Result<PeerResponse, Error> {
@@ -91,8 +96,8 @@ impl Engine {
             || self.raft().applied_index() >= commit || self.local_time_to_live(id).is_some();
         self.with_request_timeout(self.wait_until(is_known)).await?;
 
-        let remaining = self.local_time_to_live(id);
-        Ok(remaining.map(|(remaining, granted_ttl_s)| (remaining.as_secs() as i64, granted_ttl_s)))
+        let Some((remaining, granted_ttl_s)) = self.local_time_to_live(id) else { return Ok(None) };
+        Ok(Some((remaining.as_secs() as i64, granted_ttl_s)))
     }
 
     /// On the leader: renews a lease, and returns its TTL or `None` if it does not exist. If the
@@ -106,19 +111,17 @@ impl Engine {
                 let now = core.leases.now();
                 core.leases.lessor.keep_alive(id, now)
             });
+
             match renewal {
                 Renewal::Renewed(ttl_s) => return Ok(Some(ttl_s)),
                 Renewal::NotFound => return Ok(None),
                 Renewal::NeedsCheckpoint(ttl_s, command) => {
-                    let recorded = self.request(|slot| EngineRequest::Lease(command, slot));
-                    return recorded.await.map(|()| Some(ttl_s));
+                    self.request(|slot| EngineRequest::Lease(command, slot)).await?;
+                    return Ok(Some(ttl_s));
                 }
                 Renewal::Expiring => {
-                    let is_gone = || {
-                        let leases = &self.core().leases;
-                        !leases.lessor.is_expiring(id, leases.now())
-                    };
-                    self.with_request_timeout(self.wait_until(is_gone)).await?;
+                    let decided = self.wait_until(|| !self.is_lease_expiring(id));
+                    self.with_request_timeout(decided).await?;
                 }
                 Renewal::NotLeader => {}
             }
@@ -134,7 +137,13 @@ impl Engine {
 
         let decided = self.wait_until(|| !self.is_leader() || self.is_lessor_promoted());
         self.with_request_timeout(decided).await?;
+
         if self.is_lessor_promoted() { Ok(()) } else { Err(Error::NotLeader) }
+    }
+
+    fn is_lease_expiring(&self, id: LeaseId) -> bool {
+        let leases = &self.core().leases;
+        leases.lessor.is_expiring(id, leases.now())
     }
 
     fn is_lessor_promoted(&self) -> bool {
@@ -142,7 +151,7 @@ impl Engine {
     }
 }
 
-fn unexpected_reply(reply: &PeerResponse) -> Error {
-    log::error!("unexpected response from a member that runs another version: {reply:?}");
+fn unexpected_response(response: &PeerResponse) -> Error {
+    log::error!("unexpected response from a member that runs another version: {response:?}");
     Error::NotLeader
 }

@@ -1,9 +1,11 @@
 //! Checks commands and membership changes, and proposes them to Raft.
 //!
 //! A cluster is *forming* until all its founding boards have joined. The *auth revision* changes
-//! whenever users or roles change.
+//! whenever users or roles change. The *reserve* is what this member may write for devices beyond
+//! the store's quota.
 
 use std::cell::Cell;
+use std::mem;
 use std::time::Duration;
 
 use solder_base::signal::within;
@@ -54,18 +56,20 @@ impl Engine {
     ) -> Result<Applied, Error> {
         self.check_serving()?;
         let data = self.encode(command, auth_revision);
+
         // etcd checks the quota before anything else.
         if needs_quota(command) {
             self.check_quota(command, data.len() as u64)?;
         }
+
         self.propose_encoded(command, data).await
     }
 
     fn encode(&self, command: &Command, auth_revision: Option<u64>) -> Bytes {
-        let has_users = self.member_table().cluster.level >= Command::AUTH_LEVEL;
-        match auth_revision.filter(|_| has_users) {
-            Some(at) => command.encode_authorized(at),
-            None => command.encode(),
+        let supports_auth = self.member_table().cluster.level >= Command::AUTH_LEVEL;
+        match auth_revision {
+            Some(revision) if supports_auth => command.encode_authorized(revision),
+            _ => command.encode(),
         }
     }
 
@@ -73,7 +77,7 @@ impl Engine {
     /// used up.
     pub(crate) async fn propose_from_reserve(
         &self,
-        mut txn: TxnRequest,
+        txn: TxnRequest,
         purpose: ReservePurpose,
         auth_revision: Option<u64>,
     ) -> Result<Applied, Error> {
@@ -81,11 +85,7 @@ impl Engine {
 
         // Members of every version apply nested puts despite a NOSPACE alarm, so they all agree on
         // the result. See `TxnRequest::has_top_level_put`.
-        for branch in [&mut txn.success, &mut txn.failure] {
-            let nested = TxnRequest { success: std::mem::take(branch), ..TxnRequest::default() };
-            branch.push(TxnOp::Txn(Box::new(nested)));
-        }
-        let command = Command::Txn(txn);
+        let command = Command::Txn(nest(txn));
         let data = self.encode(&command, auth_revision);
         let bytes = data.len() as u64;
 
@@ -99,13 +99,15 @@ impl Engine {
         }
 
         let result = self.propose_encoded(&command, data).await;
-        if let Err(
-            Error::NoSpace | Error::Corrupt | Error::TooManyRequests | Error::LeaseNotFound,
-        ) = result
-        {
-            self.with_core(|core| core.storage.quota.reserve.refund(purpose, bytes));
+        match result {
+            Ok(applied) => Ok(applied.map(unnest)),
+            Err(error) => {
+                if is_refundable(&error) {
+                    self.with_core(|core| core.storage.quota.reserve.refund(purpose, bytes));
+                }
+                Err(error)
+            }
         }
-        Ok(result?.map(unnest))
     }
 
     async fn propose_encoded(&self, command: &Command, data: Bytes) -> Result<Applied, Error> {
@@ -113,10 +115,9 @@ impl Engine {
         if !self.is_supported_by_all(command) {
             return Err(Error::NotCapable);
         }
-        self.request(|slot| {
-            EngineRequest::Propose(data, Proposer::new(command_name(command), slot))
-        })
-        .await
+
+        let name = command_name(command);
+        self.request(|slot| EngineRequest::Propose(data, Proposer::new(name, slot))).await
     }
 
     /// Proposes a membership change once. `info` is stored with the change.
@@ -153,6 +154,7 @@ impl Engine {
 
         let formed = self.wait_until(|| self.missing_boards().is_none());
         within(FORMATION_TIMEOUT.min(self.request_timeout()), formed).await;
+
         match self.missing_boards() {
             Some((missing, size)) => Err(Error::StillForming { missing, size }),
             None => Ok(()),
@@ -169,20 +171,37 @@ impl Engine {
             if matches!(command, Command::Txn(_)) && core.has_alarm(AlarmKind::NoSpace) {
                 return Err(Error::NoSpace);
             }
-            if core.storage.quota.allows(bytes) {
-                return if core.storage.quota.has_disk_space() {
-                    Ok(())
-                } else {
-                    Err(Error::NoSpace)
-                };
+
+            if !core.storage.quota.allows(bytes) {
+                core.raise_quota_alarm();
+                return Err(Error::NoSpace);
             }
-            core.raise_quota_alarm();
-            Err(Error::NoSpace)
+
+            if !core.storage.quota.has_disk_space() {
+                return Err(Error::NoSpace);
+            }
+            Ok(())
         })
     }
 }
 
-/// Removes the level of nesting that `propose_from_reserve` has added.
+/// Returns whether a write from the reserve is known to have stored nothing. After a timeout, for
+/// example, it may still be applied.
+fn is_refundable(error: &Error) -> bool {
+    matches!(error, Error::NoSpace | Error::Corrupt | Error::TooManyRequests | Error::LeaseNotFound)
+}
+
+/// Wraps each branch of `txn` in an unconditional transaction.
+fn nest(mut txn: TxnRequest) -> TxnRequest {
+    for branch in [&mut txn.success, &mut txn.failure] {
+        let ops = mem::take(branch);
+        let nested = TxnRequest { success: ops, ..TxnRequest::default() };
+        branch.push(TxnOp::Txn(Box::new(nested)));
+    }
+    txn
+}
+
+/// Removes the level of nesting that `nest` has added.
 fn unnest(mut outcome: Outcome) -> Outcome {
     if let Outcome::Txn(txn) = &mut outcome
         && let Some(OpOutcome::Txn { parts, .. }) = txn.parts.pop()
@@ -201,7 +220,7 @@ fn needs_quota(command: &Command) -> bool {
     }
 }
 
-/// Does the command change clients' data?
+/// Returns whether the command changes clients' data.
 fn modifies_data(command: &Command) -> bool {
     match command {
         Command::Put(_)

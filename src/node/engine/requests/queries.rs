@@ -1,4 +1,7 @@
 //! Runs queries and maintenance jobs on the store thread.
+//!
+//! A *query* is a closure that reads the store. Each query needs a permit, which bounds the store
+//! thread's queue.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,6 +10,7 @@ use solder_base::budget::BudgetPermit;
 use solder_base::types::{Error, Revision};
 use solder_core::store::ReadError;
 
+use super::range::reserve;
 use crate::engine::{Engine, EngineRequest};
 use crate::threads::defragment::DefragmentError;
 use crate::threads::oneshot::{self, StoreReply};
@@ -20,6 +24,7 @@ impl Engine {
     ) -> Result<T, Error> {
         let _permit = self.query_permit().await?;
         self.with_request_timeout(self.wait_replayed()).await?;
+
         let (query, reply) = oneshot::query(work);
         self.submit(EngineRequest::ReadLocal(query));
         reply.get().await
@@ -31,6 +36,7 @@ impl Engine {
         work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
         let _permit = self.query_permit().await?;
+
         let (query, reply) = oneshot::query(work);
         self.submit(EngineRequest::Read(query));
         reply.get().await
@@ -39,9 +45,11 @@ impl Engine {
     /// Waits for a permit to query the store. The caller holds the permit until the result arrives.
     async fn query_permit(&self) -> Result<BudgetPermit, Error> {
         self.check_serving()?;
+
         match self.budgets.queries.try_acquire(1) {
-            Some(slot) => Ok(slot),
-            None => Box::pin(super::range::reserve(&self.budgets.queries, 1)).await,
+            Some(permit) => Ok(permit),
+            // Waiting is rare. Boxing it keeps the future of every query small.
+            None => Box::pin(reserve(&self.budgets.queries, 1)).await,
         }
     }
 
@@ -63,7 +71,8 @@ impl Engine {
 
     /// How long ago a revision was created, or `None` if this member did not observe it.
     pub(crate) fn revision_age(&self, revision: Revision) -> Option<Duration> {
-        self.with_core(|core| core.revision_time(revision)).map(|at| at.elapsed())
+        let created_at = self.with_core(|core| core.revision_time(revision))?;
+        Some(created_at.elapsed())
     }
 
     /// Starts writing all pending changes to the database.

@@ -47,11 +47,15 @@ const RESERVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// write under the prefixes that this board's agents read.
 const COLLECTED_BYTES_MAX: u64 = 8 << 20;
 
+/// Builds a cursor, and so decides whether Solder's internal keys are included.
+type CursorBuilder = fn(RangeAt) -> Result<RangeCursor, Error>;
+
 /// A range that is being read, in slices of at most 64 KiB.
 pub struct RangeReader {
     engine: Rc<Engine>,
     range: RangeAt,
     revision: Revision,
+    /// The first slice, until `next` returns it.
     first: Option<RangeSlice>,
     /// `None` after the last slice, after an error, or if a `next` future was dropped.
     remaining: Option<Box<PinnedRangeCursor>>,
@@ -86,32 +90,36 @@ struct FirstSlice {
 
 impl RangeReader {
     /// Reads the first slice. A `serializable` read uses the local store without asking Raft.
-    /// `cursor` builds the cursor, and so decides whether Solder's internal keys are included.
     pub(crate) async fn begin(
         engine: &Rc<Engine>,
         request: RangeRequest,
         serializable: bool,
-        cursor: fn(RangeAt) -> Result<RangeCursor, Error>,
+        build_cursor: CursorBuilder,
     ) -> Result<RangeReader, Error> {
         let started_at = Instant::now();
-        // Copied because it may be read twice. It is cheap: a range is two reference counts.
-        let begin = |bytes_max: u64| {
+
+        // The request is copied because it may be read twice. That is cheap: a range is two
+        // reference counts.
+        let first_slice_query = |bytes_max: u64| {
             let request = request.clone();
             move |store_thread: &mut StoreThread| {
-                let at = store_thread.store().range_at(&request)?;
-                read_first(store_thread, at, cursor, bytes_max)
+                let range = store_thread.store().range_at(&request)?;
+                read_first(store_thread, range, build_cursor, bytes_max)
             }
         };
-        let first = begin(unreserved_limit(engine));
+
+        let query = first_slice_query(unreserved_limit(engine));
         let initial = if serializable {
-            engine.query(first).await
+            engine.query(query).await
         } else {
-            engine.query_linearizable(first).await
+            engine.query_linearizable(query).await
         };
         log_if_slow(engine, started_at, &request.range);
+
         // A second read needs no barrier, because the first read has already waited for the store
         // to catch up.
-        RangeReader::new(engine, initial?, async || engine.query(begin(u64::MAX)).await).await
+        let reread = async || engine.query(first_slice_query(u64::MAX)).await;
+        RangeReader::new(engine, initial?, reread).await
     }
 
     /// `reread` reads the first slice once more, however large it is.
@@ -124,11 +132,11 @@ impl RangeReader {
         if initial.data.is_none() {
             initial = reread().await?;
         }
+
         let FirstSlice { range, revision, slice, remaining } =
             *initial.data.expect("any size was allowed");
-        let engine = engine.clone();
         Ok(RangeReader {
-            engine,
+            engine: engine.clone(),
             range,
             revision,
             first: Some(slice),
@@ -166,19 +174,25 @@ impl RangeReader {
             return Ok(slice);
         }
         self.share = None;
+
         // Return an error, so that the caller cannot mistake a partial result for a complete one.
         let remaining = self.remaining.take().ok_or(Error::Timeout)?;
         let read = |remaining, bytes_max| {
             self.engine.query(move |store_thread| read_next(store_thread, remaining, bytes_max))
         };
+
         let (mut result, mut remaining) = read(remaining, unreserved_limit(&self.engine)).await?;
         self.share = reserve_response(&self.engine, result.bytes).await?;
         if result.data.is_none() {
             (result, remaining) = read(remaining, u64::MAX).await?;
         }
+
         let slice = result.data.expect("any size was allowed");
-        (self.remaining, self._finished) =
-            if slice.end.is_none() { (Some(remaining), None) } else { (None, Some(remaining)) };
+        if slice.end.is_some() {
+            self._finished = Some(remaining);
+        } else {
+            self.remaining = Some(remaining);
+        }
         Ok(slice)
     }
 
@@ -208,6 +222,8 @@ impl RangeReader {
         loop {
             let slice = self.next().await?;
             let matching = || slice.rows.iter().filter(|row| matches(row.key));
+
+            // Check the size before copying the rows.
             bytes += matching().map(|row| row.weight_bytes()).sum::<u64>();
             if bytes > COLLECTED_BYTES_MAX {
                 log::warn!(
@@ -242,7 +258,9 @@ async fn reserve_response(engine: &Engine, bytes: u64) -> Result<Option<BudgetPe
     if bytes <= UNRESERVED_BYTES {
         return Ok(None);
     }
-    reserve(&engine.budgets.responses, bytes + CHUNK_BYTES).await.map(Some)
+
+    let share = reserve(&engine.budgets.responses, bytes + CHUNK_BYTES).await?;
+    Ok(Some(share))
 }
 
 /// Waits for a share of a budget, for at most `RESERVE_TIMEOUT`.
@@ -255,24 +273,31 @@ fn slice_bytes(slice: &RangeSlice) -> u64 {
     slice.rows.iter().map(|row| row.weight_bytes()).sum()
 }
 
+/// Reads the first slice, and pins the revision if more slices follow.
 fn read_first(
     store_thread: &mut StoreThread,
     range: RangeAt,
-    cursor: fn(RangeAt) -> Result<RangeCursor, Error>,
+    build_cursor: CursorBuilder,
     bytes_max: u64,
 ) -> Result<SliceRead<Box<FirstSlice>>, ReadError> {
-    let mut cursor = cursor(range.clone())?;
+    let mut cursor = build_cursor(range.clone())?;
     let revision = store_thread.store().revision();
     let slice = store_thread.store().range(&mut cursor, SLICE_LIMITS)?;
+
     let bytes = slice_bytes(&slice);
     if bytes > bytes_max {
         return Ok(SliceRead { bytes, data: None });
     }
-    let remaining = slice.end.is_none().then(|| {
+
+    let remaining = if slice.end.is_some() {
+        None
+    } else {
         let pin = store_thread.pin(revision_to_pin(cursor.at()));
-        Box::new(PinnedRangeCursor { cursor, pin })
-    });
-    Ok(SliceRead { bytes, data: Some(Box::new(FirstSlice { range, revision, slice, remaining })) })
+        Some(Box::new(PinnedRangeCursor { cursor, pin }))
+    };
+
+    let first = Box::new(FirstSlice { range, revision, slice, remaining });
+    Ok(SliceRead { bytes, data: Some(first) })
 }
 
 /// Reads the next slice. If it exceeds `bytes_max`, the cursor does not advance, so the slice can
@@ -283,12 +308,14 @@ fn read_next(
     bytes_max: u64,
 ) -> Result<(SliceRead<RangeSlice>, Box<PinnedRangeCursor>), ReadError> {
     store_thread.touch(&remaining.pin)?;
+
     let mut cursor = remaining.cursor.clone();
     let slice = store_thread.store().range(&mut cursor, SLICE_LIMITS)?;
     let bytes = slice_bytes(&slice);
     if bytes > bytes_max {
         return Ok((SliceRead { bytes, data: None }, remaining));
     }
+
     remaining.cursor = cursor;
     Ok((SliceRead { bytes, data: Some(slice) }, remaining))
 }
@@ -301,27 +328,31 @@ fn revision_to_pin(at: KeyRev) -> Revision {
 
 fn log_if_slow(engine: &Engine, started_at: Instant, range: &KeyRange) {
     let took = started_at.elapsed();
-    if let Some(suppressed) = engine.with_core(|core| core.record_if_slow(took)) {
-        let (key, end, took_ms) = (&range.key, &range.range_end, took.as_millis());
-        let stage = engine.core().slowest_read_stage(started_at);
-        log::warn!(
-            "slow request: range {key:?} to {end:?} took {took_ms} ms to return its first \
-            results. {stage}{suppressed}"
-        );
-    }
+    let Some(suppressed) = engine.with_core(|core| core.record_if_slow(took)) else { return };
+
+    let stage = engine.core().slowest_read_stage(started_at);
+    log::warn!(
+        "slow request: range {:?} to {:?} took {} ms to return its first results. \
+         {stage}{suppressed}",
+        range.key,
+        range.range_end,
+        took.as_millis()
+    );
 }
 
 impl Engine {
     /// Reads a range that an outcome refers to. Call it while the `Applied` exists.
     pub(crate) async fn range_at(self: &Rc<Self>, at: RangeAt) -> Result<RangeReader, Error> {
-        let begin = |bytes_max: u64| {
+        let first_slice_query = |bytes_max: u64| {
             let at = at.clone();
             move |thread: &mut StoreThread| {
                 read_first(thread, at, RangeCursor::for_client, bytes_max)
             }
         };
-        let initial = self.query(begin(unreserved_limit(self))).await?;
-        RangeReader::new(self, initial, async || self.query(begin(u64::MAX)).await).await
+
+        let initial = self.query(first_slice_query(unreserved_limit(self))).await?;
+        let reread = async || self.query(first_slice_query(u64::MAX)).await;
+        RangeReader::new(self, initial, reread).await
     }
 
     /// Reads the record at exactly `at`, which an outcome refers to. A large record is returned
@@ -334,16 +365,20 @@ impl Engine {
             self.query(move |store_thread| {
                 let found = store_thread.store().record(at)?;
                 let bytes = found.as_ref().map_or(0, RevRecord::weight_bytes);
-                Ok(SliceRead { bytes, data: (bytes <= bytes_max).then_some(found) })
+                let data = if bytes <= bytes_max { Some(found) } else { None };
+                Ok(SliceRead { bytes, data })
             })
         };
+
         let mut result = read(unreserved_limit(self)).await?;
         let share = reserve_response(self, result.bytes).await?;
         if result.data.is_none() {
             result = read(u64::MAX).await?;
         }
+
         // If it is missing, the caller has dropped its `Applied`, or waited too long.
-        result.data.flatten().map(|found| (found, share)).ok_or(Error::Timeout)
+        let record = result.data.flatten().ok_or(Error::Timeout)?;
+        Ok((record, share))
     }
 
     /// The hash of all keys at `revision`, or at the current revision if it is 0. The revision is
@@ -358,12 +393,15 @@ impl Engine {
             Ok((cursor, pin))
         });
         let (mut cursor, mut pin) = begin.await?;
+
+        // The cursor and the pin move to the store thread and back for each slice.
         loop {
             let read_next = self.query(move |store_thread| {
                 store_thread.touch(&pin)?;
                 let hash = store_thread.store().hash(&mut cursor, SLICE_LIMITS)?;
                 Ok((cursor, pin, hash))
             });
+
             let hash;
             (cursor, pin, hash) = read_next.await?;
             if let Some(hash) = hash {

@@ -16,15 +16,25 @@ use solder_base::types::{Error, Revision};
 use solder_core::watch::{HubEvent, HubPayload, StreamId};
 pub use solder_core::watch::{WatchId, WatchRequest};
 #[cfg(feature = "grpc")]
-use solder_core::{store::RevRecord, watch::KeyInterest};
+use solder_core::{
+    store::{ReadError, RevRecord, Store},
+    watch::KeyInterest,
+};
 
-use crate::engine::Engine;
 use crate::engine::watches::{WatchMessage, Watches};
+use crate::engine::{Engine, OnDrop};
 #[cfg(feature = "grpc")]
 use crate::threads::watch_feed::read_remaining;
 
 /// A message with fewer event bytes than this needs no share of the memory budget for events.
 const UNRESERVED_BYTES: u64 = 16 << 10;
+
+/// A message with more event bytes than this waits while clients have a backlog to read.
+const LARGE_MESSAGE_BYTES: u64 = UNRESERVED_BYTES / 8;
+
+/// Returns the encoded size of an event, given its record and the previous value.
+#[cfg(feature = "grpc")]
+type EventSize = fn(&RevRecord, Option<&RevRecord>) -> usize;
 
 /// The watches of one connection. Dropping the stream cancels them.
 pub struct WatchStream {
@@ -43,11 +53,13 @@ impl WatchStream {
     /// `PrivateKeys` if the whole range is hidden from clients.
     pub fn create(&mut self, id: WatchId, request: WatchRequest) -> Result<(), Error> {
         request.range.visible()?;
+
         if request.progress_notify.is_some() {
             // The first interval starts now, not at the engine's last turn.
             self.engine.with_core(|core| core.watches.hub.advance(core.leases.now()));
             self.engine.schedule_turn();
         }
+
         self.engine.with_core(|core| core.watches.hub.create(self.stream, id, request));
         Ok(())
     }
@@ -74,10 +86,14 @@ impl WatchStream {
     ///
     /// Errors: `Corrupt`, as for all requests, if this member's data differs from the majority's.
     pub async fn ready(&mut self) -> Result<(), Error> {
-        let guard = WaitingGuard(self);
-        poll_fn(|context| match guard.0.engine.is_corrupt() {
-            true => Poll::Ready(Err(Error::Corrupt)),
-            false => guard.0.with_watches(|watches| watches.poll(guard.0.stream, context)).map(Ok),
+        let _guard =
+            OnDrop(|| self.engine.with_core(|core| core.watches.stop_waiting(self.stream)));
+
+        poll_fn(|context| {
+            if self.engine.is_corrupt() {
+                return Poll::Ready(Err(Error::Corrupt));
+            }
+            self.with_watches(|watches| watches.poll(self.stream, context)).map(Ok)
         })
         .await
     }
@@ -91,10 +107,12 @@ impl WatchStream {
     /// and returns false. Call it after `ready`, and repeat until it returns true before calling
     /// `take_with`, because the next message can change during the wait.
     pub async fn reserve_next(&self, share: &mut Option<BudgetPermit>) -> bool {
-        let (held, needed) = (share.as_ref().map_or(0, BudgetPermit::bytes), self.needed_bytes());
+        let held = share.as_ref().map_or(0, BudgetPermit::bytes);
+        let needed = self.needed_bytes();
         if needed <= held {
             return true;
         }
+
         // A task that holds a share must not wait for another one.
         *share = None;
         *share = Some(self.engine.budgets.events.acquire(needed).await);
@@ -105,7 +123,8 @@ impl WatchStream {
     /// backlog to read.
     pub fn is_next_large(&self) -> bool {
         let events = self.engine.with_core(|core| core.watches.hub.peek(self.stream));
-        events.iter().map(HubEvent::weight_bytes).sum::<u64>() > UNRESERVED_BYTES / 8
+        let bytes: u64 = events.iter().map(HubEvent::weight_bytes).sum();
+        bytes > LARGE_MESSAGE_BYTES
     }
 
     /// Adds up `size` for the events of a watch that follow `last` in the same revision. Only one
@@ -115,33 +134,24 @@ impl WatchStream {
         &self,
         watch: &WatchRequest,
         last: KeyRev,
-        size: fn(&RevRecord, Option<&RevRecord>) -> usize,
+        size: EventSize,
     ) -> Result<u64, Error> {
-        let (mut from, mut bytes) = (KeyRev { sub: last.sub + 1, ..last }, 0);
+        let mut from = KeyRev { sub: last.sub + 1, ..last };
+        let mut total_bytes = 0;
+
         while from.main == last.main {
             // Hundreds of watchers must not fill the store's queue.
-            let (_permit, watch) =
-                (self.engine.budgets.measurements.acquire(1).await, watch.clone());
-            let measure = self.engine.query(move |store_thread| {
-                let range = Some(watch.range.clone());
-                let interest =
-                    KeyInterest { prev: range.clone().filter(|_| watch.prev_kv), events: range };
-                let (mut events, next) = read_remaining(store_thread.store(), &interest, from)?;
-                events.retain(|event| {
-                    let record = &event.record;
-                    let is_filtered = if record.tombstone { watch.no_delete } else { watch.no_put };
-                    record.rev.main == last.main
-                        && watch.range.contains(&record.key)
-                        && !is_filtered
-                });
-                let sizes =
-                    events.iter().map(|event| size(&event.record, event.prev.as_ref()) as u64);
-                Ok((next, sizes.sum::<u64>()))
-            });
-            let (next, more) = measure.await?;
-            (from, bytes) = (next, bytes + more);
+            let _permit = self.engine.budgets.measurements.acquire(1).await;
+
+            let watch = watch.clone();
+            let query =
+                self.engine.query(move |thread| measure_slice(thread.store(), &watch, from, size));
+            let (bytes, next) = query.await?;
+
+            total_bytes += bytes;
+            from = next;
         }
-        Ok(bytes)
+        Ok(total_bytes)
     }
 
     /// The memory to reserve for the next message. Excludes events that another watcher has already
@@ -152,20 +162,25 @@ impl WatchStream {
             if hub.held_bytes() < UNRESERVED_BYTES {
                 return 0;
             }
+
             let events = hub.peek(self.stream);
             events.iter().filter(|event| !event.has_reservation()).map(HubEvent::weight_bytes).sum()
         });
+
         if bytes < UNRESERVED_BYTES { 0 } else { usize::try_from(bytes).unwrap_or(usize::MAX) }
     }
 
     /// Like `take`, but attaches the memory share to the message's events.
     pub fn take_with(&mut self, share: &mut Option<BudgetPermit>) -> Option<WatchMessage> {
         let message = self.take()?;
+
         if let Some(share) = share.take()
             && let HubPayload::Events(events) | HubPayload::Fragment(events) = &message.payload
         {
             let share = Rc::new(share);
-            events.iter().for_each(|event| event.attach_reservation(&share));
+            for event in events.iter() {
+                event.attach_reservation(&share);
+            }
         }
         Some(message)
     }
@@ -183,8 +198,9 @@ impl WatchStream {
 
     /// Calls `action`, and wakes the engine if the hub now needs to read history.
     fn with_watches<T>(&self, action: impl FnOnce(&mut Watches) -> T) -> T {
-        let (result, has_scan) =
-            self.engine.with_core(|core| (action(&mut core.watches), core.watches.hub.has_scan()));
+        let result = self.engine.with_core(|core| action(&mut core.watches));
+
+        let has_scan = self.engine.core().watches.hub.has_scan();
         if has_scan {
             self.engine.schedule_turn();
         }
@@ -201,11 +217,26 @@ impl Drop for WatchStream {
     }
 }
 
-/// A guard that marks the stream as no longer waiting for a message when it is dropped.
-struct WaitingGuard<'a>(&'a WatchStream);
+/// Reads one slice of history, and adds up `size` for the watch's events in the revision of `from`.
+/// Also returns the position at which to continue.
+#[cfg(feature = "grpc")]
+fn measure_slice(
+    store: &Store,
+    watch: &WatchRequest,
+    from: KeyRev,
+    size: EventSize,
+) -> Result<(u64, KeyRev), ReadError> {
+    let prev = if watch.prev_kv { Some(watch.range.clone()) } else { None };
+    let interest = KeyInterest { events: Some(watch.range.clone()), prev };
+    let (events, next) = read_remaining(store, &interest, from)?;
 
-impl Drop for WaitingGuard<'_> {
-    fn drop(&mut self) {
-        self.0.engine.with_core(|core| core.watches.stop_waiting(self.0.stream));
+    let mut bytes = 0;
+    for event in &events {
+        let record = &event.record;
+        let is_filtered = if record.tombstone { watch.no_delete } else { watch.no_put };
+        if record.rev.main == from.main && watch.range.contains(&record.key) && !is_filtered {
+            bytes += size(record, event.prev.as_ref()) as u64;
+        }
     }
+    Ok((bytes, next))
 }

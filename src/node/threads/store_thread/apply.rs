@@ -1,4 +1,9 @@
 //! Applies committed entries to the store, and reports their effects to the engine in batches.
+//!
+//! Applied changes are *pending* in memory until a *flush* writes them to the database. Entries
+//! wait while pending changes are at their limit. An entry's *outcome* is its result for the
+//! request that proposed it. An outcome refers to history instead of copying values, so a *pin*
+//! keeps that history from being removed until the response is sent.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -17,16 +22,33 @@ use crate::threads::reports::{AppliedReport, Compaction, ThreadReport};
 struct AppliedBatch {
     entries: u64,
     outcomes: Vec<(ProposalId, Outcome)>,
+    /// The oldest revision that the outcomes refer to.
     pin: Option<Revision>,
     leases: Vec<LeaseChange>,
     compactions: Vec<Compaction>,
     /// This flag and the next two say that the alarms, the member table or the access tokens may
     /// have changed.
-    alarms: bool,
-    members: bool,
-    tokens: bool,
+    alarms_changed: bool,
+    members_changed: bool,
+    tokens_changed: bool,
     /// Another member's store has replaced this one.
     replaced: bool,
+}
+
+impl AppliedBatch {
+    /// Adds an outcome that a request on this member is waiting for.
+    fn add_outcome(&mut self, id: ProposalId, outcome: Outcome) {
+        // The response may read previous values, so the revision before the change must stay
+        // readable. One pin, at the oldest such revision, covers the whole batch.
+        if let Some(revision) = revision_to_pin(&outcome) {
+            let previous = Revision(revision.0 - 1);
+            if self.pin.is_none_or(|oldest| previous < oldest) {
+                self.pin = Some(previous);
+            }
+        }
+
+        self.outcomes.push((id, outcome));
+    }
 }
 
 impl StoreThread {
@@ -39,27 +61,41 @@ impl StoreThread {
         if entries.front().is_some_and(|entry| entry.index() <= self.options.replay_until) {
             pause_point("replay");
         }
+
         let started = self.work.long_command.started_at().unwrap_or_else(Instant::now);
         let pending_before = self.store.pending_bytes();
         let mut batch = AppliedBatch::default();
         while let Some(entry) = entries.front()
             && self.may_apply(entry.index())
         {
-            if !self.apply_one(entry, &mut batch)? {
+            let is_done = self.apply_one(entry, &mut batch)?;
+            if !is_done {
                 break;
             }
             entries.pop_front();
         }
+
         if batch.entries > 0 {
             self.report_applied(batch, queued_at, started)?;
         }
-        if self.store.applied().index > self.options.replay_until {
-            let now = Instant::now();
-            let pause = self.flush.throttle_delay(&self.store, pending_before, now);
-            self.work.not_before = pause.map(|pause| now + pause);
-        }
+        self.throttle(pending_before);
         self.set_waits_for_flush(!entries.is_empty());
-        Ok((!entries.is_empty()).then_some(OrderedJob::Apply { entries, queued_at }))
+
+        if entries.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(OrderedJob::Apply { entries, queued_at }))
+    }
+
+    /// Delays the next batch if pending changes are close to their limit. Replay is not delayed.
+    fn throttle(&mut self, pending_bytes_before: u64) {
+        if self.store.applied().index <= self.options.replay_until {
+            return;
+        }
+
+        let now = Instant::now();
+        let delay = self.flush.throttle_delay(&self.store, pending_bytes_before, now);
+        self.work.not_before = delay.map(|delay| now + delay);
     }
 
     /// Entries wait while pending changes are at their limit, except during replay: see
@@ -77,50 +113,59 @@ impl StoreThread {
             self.watch_feed.collect_events(&self.store)?;
             self.pin_all_history();
         }
+
         let ApplyStatus::Done(outcome) = self.store.apply(entry)? else {
             self.work.long_command.on_paused(&self.store, Instant::now());
             return Ok(false);
         };
+
         self.work.long_command.on_done(&self.store, Instant::now());
         batch.entries += 1;
-        let (Payload::Command { id, .. } | Payload::Membership { id, .. }) = entry.payload else {
-            return Ok(true);
-        };
-        if let Payload::Command { data, .. } = &entry.payload {
-            let change = LeaseChange::from_applied(data, &outcome);
-            batch.tokens |= self.tokens.is_affected(data, &outcome, change.as_ref());
-            batch.leases.extend(change);
+
+        if let Payload::Command { id, .. } | Payload::Membership { id, .. } = entry.payload {
+            self.record_effects(&entry.payload, &outcome, batch);
+            if id.origin == self.options.origin {
+                batch.add_outcome(id, outcome);
+            }
         }
-        if matches!(outcome, Outcome::Compacted { .. }) {
-            batch.compactions.push(Compaction {
+        Ok(true)
+    }
+
+    /// Records how an applied entry affects the state that the engine keeps in memory.
+    fn record_effects(&self, payload: &Payload, outcome: &Outcome, batch: &mut AppliedBatch) {
+        match payload {
+            Payload::Command { data, .. } => {
+                let lease_change = LeaseChange::from_applied(data, outcome);
+                if self.tokens.is_affected(data, outcome, lease_change.as_ref()) {
+                    batch.tokens_changed = true;
+                }
+                if let Some(change) = lease_change {
+                    batch.leases.push(change);
+                }
+            }
+            Payload::Membership { .. } => batch.members_changed = true,
+            _ => {}
+        }
+
+        match outcome {
+            Outcome::Compacted { .. } => batch.compactions.push(Compaction {
                 entry: self.store.applied(),
                 hash: self.store.state_hash(),
                 revision: self.store.compacted(),
-            });
+            }),
+            Outcome::Alarm { .. } => batch.alarms_changed = true,
+            Outcome::ClusterChanged { .. } => batch.members_changed = true,
+            _ => {}
         }
-        batch.alarms |= matches!(outcome, Outcome::Alarm { .. });
-        batch.members |= matches!(outcome, Outcome::ClusterChanged { .. });
-        batch.members |= matches!(entry.payload, Payload::Membership { .. });
-        // A request on this member waits for the outcome. Its response may read previous values, so
-        // the revision before the change must stay readable. One pin, at the oldest such revision,
-        // covers the whole batch.
-        if id.origin == self.options.origin {
-            if let Some(revision) = revision_to_pin(&outcome) {
-                let before = Revision(revision.0 - 1);
-                batch.pin = Some(batch.pin.map_or(before, |pin| pin.min(before)));
-            }
-            batch.outcomes.push((id, outcome));
-        }
-        Ok(true)
     }
 
     /// Reports the store's full state again after a transfer has replaced it.
     pub(super) fn report_replaced(&mut self) -> Result<(), StoreError> {
         let now = Instant::now();
         let batch = AppliedBatch {
-            alarms: true,
-            members: true,
-            tokens: true,
+            alarms_changed: true,
+            members_changed: true,
+            tokens_changed: true,
             replaced: true,
             ..Default::default()
         };
@@ -136,7 +181,15 @@ impl StoreThread {
         self.watch_feed.collect_events(&self.store)?;
         let watch_events = self.watch_feed.take();
         let pin = batch.pin.map(|revision| self.pin(revision));
-        self.inbox.send(ThreadReport::Applied(Box::new(AppliedReport {
+        let took = started.elapsed();
+
+        // These tables are sent whole, but only if they may have changed.
+        let all_leases = if batch.replaced { Some(self.store.leases()?) } else { None };
+        let alarms = if batch.alarms_changed { Some(self.store.alarms().collect()) } else { None };
+        let members = if batch.members_changed { Some(self.store.members()?) } else { None };
+        let tokens = if batch.tokens_changed { Some(self.tokens.read(&self.store)?) } else { None };
+
+        let report = AppliedReport {
             index: self.store.applied().index,
             outcomes: batch.outcomes,
             pin,
@@ -144,16 +197,17 @@ impl StoreThread {
             compacted: self.store.compacted(),
             pending_bytes: self.store.pending_bytes(),
             queued_at,
-            took: started.elapsed(),
+            took,
             entries: batch.entries,
             leases: batch.leases,
             compactions: batch.compactions,
-            all_leases: if batch.replaced { Some(self.store.leases()?) } else { None },
+            all_leases,
             watch_events,
-            alarms: batch.alarms.then(|| self.store.alarms().collect()),
-            members: if batch.members { Some(self.store.members()?) } else { None },
-            tokens: if batch.tokens { Some(self.tokens.read(&self.store)?) } else { None },
-        })));
+            alarms,
+            members,
+            tokens,
+        };
+        self.inbox.send(ThreadReport::Applied(Box::new(report)));
         Ok(())
     }
 
@@ -173,9 +227,9 @@ fn is_compaction(entry: &Entry) -> bool {
 /// pinned.
 pub(crate) fn revision_to_pin(outcome: &Outcome) -> Option<Revision> {
     match outcome {
-        Outcome::Put(put) => put.prev.map(|_| put.revision),
-        Outcome::Delete(delete) => delete.prev.as_ref().map(|_| delete.revision),
-        Outcome::Txn(txn) => txn.parts.iter().any(part_needs_pin).then_some(txn.revision),
+        Outcome::Put(put) if put.prev.is_some() => Some(put.revision),
+        Outcome::Delete(delete) if delete.prev.is_some() => Some(delete.revision),
+        Outcome::Txn(txn) if txn.parts.iter().any(part_needs_pin) => Some(txn.revision),
         _ => None,
     }
 }
@@ -191,20 +245,23 @@ fn part_needs_pin(part: &OpOutcome) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use solder_base::types::PutRequest;
+    use solder_base::types::{EntryId, LeaseId, PutRequest};
 
     use super::*;
 
+    fn entry(command: Command) -> Entry {
+        let payload = Payload::Command { id: ProposalId::default(), data: command.encode() };
+        Entry { id: EntryId::default(), payload }
+    }
+
     #[test]
-    fn a_compaction_is_known_by_its_variant() {
+    fn distinguishes_a_compaction_from_other_commands() {
+        let compact = Command::Compact { revision: Revision(1) };
         let put = Command::Put(PutRequest { key: "a".into(), ..PutRequest::default() });
-        let grant = Command::LeaseGrant { id: solder_base::types::LeaseId(3), ttl_s: 3 };
-        for (command, expected) in
-            [(Command::Compact { revision: Revision(1) }, true), (put, false), (grant, false)]
-        {
-            let (id, data) = (ProposalId::default(), command.encode());
-            let entry = Entry { id: Default::default(), payload: Payload::Command { id, data } };
-            assert_eq!(is_compaction(&entry), expected, "{command:?}");
-        }
+        let grant = Command::LeaseGrant { id: LeaseId(3), ttl_s: 3 };
+
+        assert!(is_compaction(&entry(compact)));
+        assert!(!is_compaction(&entry(put)));
+        assert!(!is_compaction(&entry(grant)));
     }
 }

@@ -1,5 +1,8 @@
 //! Maintains the database file: starts flushes and defragmentation on the flush thread, handles
 //! their results, and checks for free disk space.
+//!
+//! A *flush* writes applied changes to the database, and also removes compacted history.
+//! *Defragmentation* replaces the database with a copy that has no free pages.
 
 use std::time::{Duration, Instant};
 
@@ -11,6 +14,7 @@ use crate::threads::defragment::{DefragmentError, DefragmentReply};
 use crate::threads::reports::ThreadReport;
 
 impl StoreThread {
+    /// Starts a requested defragmentation or a flush, if either is due.
     pub(super) fn start_flush(&mut self) {
         if self.defragment.is_due() {
             self.start_defragment();
@@ -51,37 +55,53 @@ impl StoreThread {
             self.defragment.complete(&Err(Error::NotReady.into()), &mut self.queries.results);
             return;
         }
-        // If a flush is under way, this is called again when it ends.
-        self.defragment.is_running =
-            !self.waits_for_removal() && self.flush.start_defragment(&mut self.store);
+
+        // If it cannot start yet, this is called again when the next flush ends.
+        if !self.waits_for_removal() {
+            self.defragment.is_running = self.flush.start_defragment(&mut self.store);
+        }
     }
 
     pub(super) fn defragment_done(&mut self, result: Result<DefragmentReport, StoreError>) {
         self.defragment.is_running = false;
+
         let outcome = match self.flush.defragment_done(&mut self.store, result) {
-            Ok(Defragmented { before, after }) => {
-                let (before, after) = (before.file_bytes, after.file_bytes);
-                log::info!("defragmented the database from {before} to {after} bytes");
-                if !self.store.is_gc_done(self.defragment.compacted) {
-                    log::warn!(
-                        "the database still contains compacted history, because a client or peer was reading \
-                         it, or there was too little free space to delete it. Running `solder defrag` later \
-                         may free more space"
-                    );
-                }
+            Ok(defragmented) => {
+                self.log_defragmented(&defragmented);
                 Ok(())
             }
             Err(StoreError::Full { what }) => Err(DefragmentError::DiskFull { what }),
-            Err(error) => return self.fail(error),
+            Err(error) => {
+                self.fail(error);
+                return;
+            }
         };
+
         self.defragment.complete(&outcome, &mut self.queries.results);
         self.report_flushed(None);
     }
 
+    fn log_defragmented(&self, defragmented: &Defragmented) {
+        let before = defragmented.before.file_bytes;
+        let after = defragmented.after.file_bytes;
+        log::info!("defragmented the database from {before} to {after} bytes");
+
+        if !self.store.is_gc_done(self.defragment.compacted) {
+            log::warn!(
+                "the database still contains compacted history, because a client or peer was \
+                 reading it, or there was too little free space to delete it. Running \
+                 `solder defrag` later may free more space"
+            );
+        }
+    }
+
     fn report_flushed(&mut self, took: Option<Duration>) {
-        let (index, usage) = (self.store.flushed().index, self.store.usage());
-        let pending_bytes = self.store.pending_bytes();
-        self.inbox.send(ThreadReport::Flushed { index, usage, pending_bytes, took });
+        self.inbox.send(ThreadReport::Flushed {
+            index: self.store.flushed().index,
+            usage: self.store.usage(),
+            pending_bytes: self.store.pending_bytes(),
+            took,
+        });
         self.check_space();
     }
 
@@ -97,13 +117,16 @@ impl StoreThread {
     /// Checks and reports whether the database has enough free space. Pages freed by compaction
     /// count as free.
     pub(super) fn check_space(&mut self) {
-        match self.store.reserve_space_for(2 * self.options.pending_bytes_max) {
+        let needed_bytes = 2 * self.options.pending_bytes_max;
+        match self.store.reserve_space_for(needed_bytes) {
             Ok(()) => {
                 self.space_check_at = None;
                 self.inbox.send(ThreadReport::DatabaseSpace(true));
             }
             Err(StoreError::Full { what }) => {
-                if self.space_check_at.replace(Instant::now() + SPACE_CHECK_INTERVAL).is_none() {
+                let was_full = self.space_check_at.is_some();
+                self.space_check_at = Some(Instant::now() + SPACE_CHECK_INTERVAL);
+                if !was_full {
                     log::warn!("{what}");
                 }
                 self.inbox.send(ThreadReport::DatabaseSpace(false));

@@ -1,11 +1,10 @@
 //! The store thread: applies entries, runs queries, and starts flushes. It never waits for a sync.
 //!
-//! ```text
-//!   Apply, Transfer   run first, in order. They wait while pending changes are at their limit. A command that
-//!                     changes very many keys is applied in parts, and queries and flushes run between the parts
-//!   Query             one slice at a time. Apply and Transfer jobs that arrive in the meantime run first
-//!   flush             handed to the flush thread, one at a time. The result comes back as FlushDone
-//! ```
+//! - `Apply` and `Transfer` jobs (the *ordered jobs*) run first, in order. They wait while pending
+//!   changes are at their limit. A command that changes very many keys is applied in parts, and
+//!   queries and flushes run between the parts.
+//! - A `Query` reads one slice at a time. Ordered jobs that arrive in the meantime run first.
+//! - Flushes are handed to the flush thread, one at a time. The result comes back as `FlushDone`.
 //!
 //! This thread only executes entries. It makes no decisions about them.
 //!
@@ -25,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use solder_base::types::{Entry, Error, Index, NodeId, Revision};
 use solder_core::replica::TransferJob;
-use solder_core::store::{DefragmentReport, FlushReport, ReadError, Store, StoreError};
+use solder_core::store::{DefragmentReport, FlushReport, PinId, ReadError, Store, StoreError};
 
 pub(crate) use self::apply::revision_to_pin;
 use super::defragment::{DefragmentReply, DefragmentRequests};
@@ -52,10 +51,11 @@ pub(crate) enum StoreJob {
         durable: Index,
         queued_at: Instant,
     },
+    /// The WAL has synced all entries up to this index.
     Durable(Index),
     Transfer(TransferJob),
     Query(Box<dyn Query>),
-    Unpin(solder_core::store::PinId),
+    Unpin(PinId),
     FlushDone {
         result: Result<FlushReport, StoreError>,
         took: Duration,
@@ -64,6 +64,7 @@ pub(crate) enum StoreJob {
     DefragmentDone(Result<DefragmentReport, StoreError>),
     /// Write all pending changes into the database as soon as possible, not only when they are due.
     FlushAll,
+    /// A ping from the engine, so that the watchdog sees an idle thread as alive.
     Ping,
 }
 
@@ -76,6 +77,7 @@ pub(crate) struct Options {
     /// command that is applied in parts: its changes are unbounded, so it still waits for flushes
     /// between parts.
     pub(crate) replay_until: Index,
+    /// The size of one chunk of a transfer.
     pub(crate) chunk_bytes: u64,
     pub(crate) flush_interval: Duration,
     pub(crate) pending_bytes_max: u64,
@@ -153,6 +155,7 @@ impl StoreThread {
         let watch_feed = WatchFeed::new(&store);
         let tokens = TokenFeed::new(&store);
         let flush = FlushScheduler::new(flushes, options.flush_interval, options.pending_bytes_max);
+
         StoreThread {
             store,
             options,
@@ -172,18 +175,25 @@ impl StoreThread {
         }
     }
 
+    /// The body of the thread. It ends when its mailbox is closed or the store fails.
     pub(crate) fn run(mut self) {
-        let mut jobs = Vec::new();
         self.check_space();
+
+        let mut jobs = Vec::new();
         while !self.failed {
             let deadline = self.deadline();
-            if !self.mailbox.receive(&mut jobs, deadline) {
+            let is_open = self.mailbox.receive(&mut jobs, deadline);
+            if !is_open {
                 break;
             }
+
             self.progress.record_progress();
-            jobs.drain(..).for_each(|job| self.dispatch(job));
+            for job in jobs.drain(..) {
+                self.dispatch(job);
+            }
             self.turn();
         }
+
         self.flush.close();
     }
 
@@ -198,7 +208,8 @@ impl StoreThread {
 
     /// Marks the pin as recently used. Fails if it has expired.
     pub(crate) fn touch(&mut self, pin: &HistoryPin) -> Result<(), ReadError> {
-        if self.pins.touch(pin.id, Instant::now()) { Ok(()) } else { Err(Error::Timeout.into()) }
+        let is_live = self.pins.touch(pin.id, Instant::now());
+        if is_live { Ok(()) } else { Err(Error::Timeout.into()) }
     }
 
     pub(crate) fn report(&self, report: ThreadReport) {
@@ -207,13 +218,14 @@ impl StoreThread {
 
     /// Delays a query until a transfer has completed the store. There is at most one such query.
     pub(super) fn defer_query(&mut self, query: Box<dyn Query>) {
-        let before = self.queries.deferred.replace(query);
-        assert!(before.is_none(), "a query is already deferred");
+        assert!(self.queries.deferred.is_none(), "a query is already deferred");
+        self.queries.deferred = Some(query);
     }
 
     /// Reports a fatal store error, which terminates the process.
     pub(super) fn fail(&mut self, error: StoreError) {
-        if !mem::replace(&mut self.failed, true) {
+        if !self.failed {
+            self.failed = true;
             self.inbox.send(ThreadReport::Failed(ThreadError::Store(error)));
         }
     }
@@ -221,14 +233,16 @@ impl StoreThread {
     /// When the thread must wake even if no job arrives. Also releases expired pins.
     fn deadline(&mut self) -> Option<Instant> {
         let now = Instant::now();
-        let pins = self.pins.expire(&mut self.store, now);
-        let space_check = self.space_check_at.filter(|_| !self.flush.is_running());
-        let flush = self.flush.next_check(&self.store, now);
-        let part = self.can_resume_command().then_some(now);
-        [pins, flush, self.work.not_before, space_check, part].into_iter().flatten().min()
+        let pin_check = self.pins.expire(&mut self.store, now);
+        let space_check = if self.flush.is_running() { None } else { self.space_check_at };
+        let flush_check = self.flush.next_check(&self.store, now);
+        let next_part = if self.can_resume_command() { Some(now) } else { None };
+
+        let deadlines = [pin_check, flush_check, self.work.not_before, space_check, next_part];
+        deadlines.into_iter().flatten().min()
     }
 
-    /// A command that is applied in parts can continue.
+    /// Returns whether a command that is applied in parts can continue.
     fn can_resume_command(&self) -> bool {
         let is_next = matches!(self.work.jobs.front(), Some(OrderedJob::Apply { .. }));
         is_next && self.store.partly_applied().is_some() && !self.store.pending_full()
@@ -255,49 +269,65 @@ impl StoreThread {
     /// Runs the queued queries. Ordered jobs and flushes get their chance before each query, and
     /// once more at the end.
     fn turn(&mut self) {
-        let mut since = Instant::now();
+        let mut reported_at = Instant::now();
         self.recheck_space();
+
         loop {
             self.progress.record_progress();
             self.run_ordered_jobs();
             self.start_flush();
+
             let Some(query) = self.queries.waiting.pop_front() else { break };
-            let results = query.run(self);
-            self.queries.results.extend(results);
+            if let Some(result) = query.run(self) {
+                self.queries.results.push(result);
+            }
             if self.failed {
                 return;
             }
-            if since.elapsed() >= REPORT_AFTER {
+
+            if reported_at.elapsed() >= REPORT_AFTER {
                 self.report_results();
-                since = Instant::now();
+                reported_at = Instant::now();
             }
             self.poll_mailbox();
         }
+
         self.report_results();
     }
 
     fn poll_mailbox(&mut self) {
         let mut jobs = Vec::new();
         self.mailbox.try_receive(&mut jobs);
-        jobs.drain(..).for_each(|job| self.dispatch(job));
+        for job in jobs {
+            self.dispatch(job);
+        }
     }
 
     fn report_results(&mut self) {
         if !self.queries.results.is_empty() {
-            self.inbox.send(ThreadReport::QueryResults(mem::take(&mut self.queries.results)));
+            let results = mem::take(&mut self.queries.results);
+            self.inbox.send(ThreadReport::QueryResults(results));
         }
     }
 
+    /// Runs ordered jobs until the queue is empty or a job has to wait.
     fn run_ordered_jobs(&mut self) {
-        while let Some(work) = self.work.pop_ready() {
-            let unfinished = match work {
+        while let Some(job) = self.work.pop_ready() {
+            let unfinished = match job {
                 OrderedJob::Apply { entries, queued_at } => self.apply(entries, queued_at),
                 OrderedJob::Transfer(job) => self.transfer(job),
             };
+
             match unfinished {
                 Ok(None) => {}
-                Ok(Some(work)) => return self.work.jobs.push_front(work),
-                Err(error) => return self.fail(error),
+                Ok(Some(job)) => {
+                    self.work.jobs.push_front(job);
+                    break;
+                }
+                Err(error) => {
+                    self.fail(error);
+                    break;
+                }
             }
         }
     }

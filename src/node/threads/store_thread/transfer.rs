@@ -1,6 +1,9 @@
 //! Runs the steps of a transfer, which sends or receives a copy of the store.
+//!
+//! The leader sends a copy, in chunks, to a member that is too far behind to catch up from the Raft
+//! log. The replica decides on each step, and this module runs it. A step that fails on a full disk
+//! is retried.
 
-use std::mem;
 use std::time::Instant;
 
 use solder_core::replica::{TransferDone, TransferJob, jobs};
@@ -14,32 +17,21 @@ use crate::threads::reports::ThreadReport;
 const WRITE_AMPLIFICATION: u64 = 4;
 
 impl StoreThread {
-    /// Returns the job if it has to wait.
+    /// Runs one step of a transfer. Returns the job if it has to wait.
     pub(super) fn transfer(&mut self, job: TransferJob) -> Result<Option<OrderedJob>, StoreError> {
         if jobs::conflicts_with_flush(&job) && self.flush.is_running() {
             // Waits for `FlushDone`.
             return Ok(Some(OrderedJob::Transfer(job)));
         }
-        let reserved = self.reserve_space_for(&job);
-        let done = reserved
-            .and_then(|()| jobs::transfer(&mut self.store, job.clone(), self.options.chunk_bytes));
-        match done {
+
+        match self.run_transfer_step(&job) {
             Ok(done) => {
-                self.work.transfer_blocked = false;
-                let is_finished = matches!(done, Some(TransferDone::Finished { .. }));
-                // Report this first, so that Raft knows that its log restarts after the last
-                // applied entry.
-                done.into_iter().for_each(|done| self.inbox.send(ThreadReport::Transfer(done)));
-                if is_finished {
-                    self.report_replaced()?;
-                }
-                if self.store.receive_mark().is_none() {
-                    self.queries.waiting.extend(self.queries.deferred.take());
-                }
+                self.finish_transfer_step(done)?;
                 Ok(None)
             }
             Err(StoreError::Full { what }) => {
-                if !mem::replace(&mut self.work.transfer_blocked, true) {
+                if !self.work.transfer_blocked {
+                    self.work.transfer_blocked = true;
                     self.inbox.send(ThreadReport::TransferDiskFull(what));
                 }
                 self.work.not_before = Some(Instant::now() + SPACE_CHECK_INTERVAL);
@@ -49,14 +41,34 @@ impl StoreThread {
         }
     }
 
-    /// Fails before the disk is completely full, because the WAL and other programs need some
-    /// space. The start of a transfer is exempt, since it may free space.
-    fn reserve_space_for(&self, job: &TransferJob) -> Result<(), StoreError> {
-        match job {
-            TransferJob::Store { .. } => {
-                self.store.reserve_space_for(WRITE_AMPLIFICATION * self.options.chunk_bytes)
-            }
-            _ => Ok(()),
+    fn run_transfer_step(&mut self, job: &TransferJob) -> Result<Option<TransferDone>, StoreError> {
+        // Fail before the disk is completely full, because the WAL and other programs need some
+        // space. The start of a transfer is exempt, since it may free space.
+        if matches!(job, TransferJob::Store { .. }) {
+            self.store.reserve_space_for(WRITE_AMPLIFICATION * self.options.chunk_bytes)?;
         }
+
+        jobs::transfer(&mut self.store, job.clone(), self.options.chunk_bytes)
+    }
+
+    fn finish_transfer_step(&mut self, done: Option<TransferDone>) -> Result<(), StoreError> {
+        self.work.transfer_blocked = false;
+
+        if let Some(done) = done {
+            let is_finished = matches!(done, TransferDone::Finished { .. });
+
+            // Report the step first, so that Raft knows that its log restarts after the last
+            // applied entry.
+            self.inbox.send(ThreadReport::Transfer(done));
+            if is_finished {
+                self.report_replaced()?;
+            }
+        }
+
+        let is_readable = self.store.receive_mark().is_none();
+        if is_readable && let Some(query) = self.queries.deferred.take() {
+            self.queries.waiting.push_back(query);
+        }
+        Ok(())
     }
 }

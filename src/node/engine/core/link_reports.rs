@@ -1,0 +1,290 @@
+//! The leader's view of the connections between the other members.
+//!
+//! The members report their *broken links*: the peers that they cannot reach (see `connectivity`).
+//! Before the leader promotes a learner, it asks the learner to *test* its links and report them.
+//!
+//! The leader turns the reports into input for autopilot and into conditions (problems shown to
+//! operators), which also cover members that share a peer URL.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use solder_base::types::NodeId;
+use solder_client::rpc::{Condition, conditions};
+use solder_core::replica::PeerMessage;
+
+use super::connectivity::{BROKEN_LINKS_MAX, BrokenLinks, UNREACHABLE_AFTER, truncate_reason};
+use super::{Core, is_due};
+
+/// How long a returning member needs to reconnect to the others: one retry delay, plus one attempt
+/// that was already in progress. Earlier reports still describe the time when it was offline.
+const RECONNECTED_AFTER: Duration = Duration::from_secs(10);
+
+/// A report that is not repeated is dropped after this time.
+const REPORT_TTL: Duration = Duration::from_secs(30);
+
+/// A learner that does not respond within this time is promoted untested. Early builds of 0.1.0
+/// never respond.
+const TEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Debug)]
+struct LinkReport {
+    received_at: Instant,
+    broken: BrokenLinks,
+}
+
+/// The other members' reports to the leader.
+#[derive(Debug, Default)]
+pub(super) struct LinkReports {
+    by_member: BTreeMap<NodeId, LinkReport>,
+    /// Since when this leader has been receiving responses from each member.
+    online_since: BTreeMap<NodeId, Instant>,
+    /// Learners that were asked to test their connections, and when.
+    under_test: BTreeMap<NodeId, Instant>,
+    /// When tests were last requested.
+    requested_at: Option<Instant>,
+    /// The broken links that were logged. Only a new one triggers a warning, because logging wears
+    /// out SD cards.
+    warned: BTreeSet<(NodeId, NodeId)>,
+}
+
+impl LinkReports {
+    /// Returns whether `member` had had time to reconnect when the last report from `reporter`
+    /// arrived.
+    fn had_time_to_reconnect(&self, member: NodeId, reporter: NodeId) -> bool {
+        let Some(report) = self.by_member.get(&reporter) else { return false };
+        let Some(&online_since) = self.online_since.get(&member) else { return false };
+
+        report.received_at.saturating_duration_since(online_since) >= RECONNECTED_AFTER
+    }
+}
+
+impl Core {
+    /// Updates since when each member has been responding to this leader. Called at each tick.
+    pub(super) fn record_online(&mut self, now: Instant) {
+        let node = self.replica.node();
+        let online_since = &mut self.peers.link_reports.online_since;
+
+        online_since.retain(|id, _| node.is_responsive(*id));
+        for id in node.membership().members().filter(|id| node.is_responsive(*id)) {
+            online_since.entry(id).or_insert(now);
+        }
+    }
+
+    /// On the leader: records which peers a member cannot reach.
+    pub(super) fn receive_link_report(&mut self, from: NodeId, mut broken: BrokenLinks) {
+        if !self.is_leader() {
+            return;
+        }
+
+        broken.truncate(BROKEN_LINKS_MAX);
+        for (_, reason) in &mut broken {
+            *reason = truncate_reason(reason);
+        }
+
+        if self.membership().contains(from) {
+            let report = LinkReport { received_at: Instant::now(), broken };
+            self.peers.link_reports.by_member.insert(from, report);
+            self.warn_broken_links();
+        }
+
+        if self.peers.link_reports.under_test.contains_key(&from) {
+            self.schedule_member_check();
+        }
+    }
+
+    /// On the leader: asks these learners to test their connections to the voters and to each
+    /// other. The voters are asked to connect to the learners too, because a voter behind NAT can
+    /// dial but cannot be dialled.
+    ///
+    /// The request goes out immediately if one of the learners is new, and is otherwise repeated
+    /// every `UNREACHABLE_AFTER`. Learners that are not in the list are no longer under test.
+    pub(super) fn request_link_tests(&mut self, learners: &[NodeId], now: Instant) {
+        let reports = &mut self.peers.link_reports;
+        let has_new_learner = learners.iter().any(|id| !reports.under_test.contains_key(id));
+        reports.under_test.retain(|id, _| learners.contains(id));
+        for &id in learners {
+            reports.under_test.entry(id).or_insert(now);
+        }
+
+        let is_request_due =
+            has_new_learner || is_due(reports.requested_at, UNREACHABLE_AFTER, now);
+        if learners.is_empty() || !is_request_due {
+            return;
+        }
+        reports.requested_at = Some(now);
+
+        let me = self.id();
+        let mut testers = self.voters();
+        testers.extend_from_slice(learners);
+        for &to in testers.iter().filter(|id| **id != me) {
+            let peers = testers.iter().copied().filter(|id| *id != to).collect();
+            self.outbox.to_peers.push(PeerMessage::LinkTest { from: me, to, peers });
+        }
+    }
+
+    /// Called when the term or the leader has changed.
+    pub(super) fn clear_link_reports(&mut self) {
+        self.peers.link_reports = LinkReports::default();
+    }
+
+    /// Returns whether the learner has reported its test result, or has not responded within
+    /// `TEST_TIMEOUT`.
+    pub(super) fn is_test_done(&self, id: NodeId, now: Instant) -> bool {
+        let reports = &self.peers.link_reports;
+        let Some(&requested_at) = reports.under_test.get(&id) else { return false };
+
+        let report = reports.by_member.get(&id);
+        let has_reported = report.is_some_and(|report| report.received_at >= requested_at);
+        has_reported || is_due(Some(requested_at), TEST_TIMEOUT, now)
+    }
+
+    /// The peers that a member has last reported as unreachable. Members that this leader does not
+    /// reach either are left out.
+    fn broken_links(&self, id: NodeId) -> impl Iterator<Item = &(NodeId, String)> {
+        let node = self.replica.node();
+        let responds = move |id: NodeId| node.membership().contains(id) && node.is_responsive(id);
+
+        let broken = match self.peers.link_reports.by_member.get(&id) {
+            Some(report) if report.received_at.elapsed() < REPORT_TTL && responds(id) => {
+                report.broken.as_slice()
+            }
+            _ => &[],
+        };
+        broken.iter().filter(move |(peer, _)| responds(*peer))
+    }
+
+    /// Like `broken_links`, but for display to operators. Omits links of members that have just
+    /// come back online.
+    fn lasting_broken_links(&self, id: NodeId) -> impl Iterator<Item = &(NodeId, String)> {
+        let reports = &self.peers.link_reports;
+        self.broken_links(id).filter(move |(peer, _)| {
+            reports.had_time_to_reconnect(id, id) && reports.had_time_to_reconnect(*peer, id)
+        })
+    }
+
+    /// The members that have no connection to member `id`, regardless of which side reported it.
+    pub(super) fn disconnected_from(&self, id: NodeId) -> Vec<NodeId> {
+        let mut peers: BTreeSet<NodeId> = self.broken_links(id).map(|(peer, _)| *peer).collect();
+        for &reporter in self.peers.link_reports.by_member.keys() {
+            if self.broken_links(reporter).any(|(peer, _)| *peer == id) {
+                peers.insert(reporter);
+            }
+        }
+        peers.into_iter().collect()
+    }
+
+    /// Notes about a member's connections, such as
+    /// `cannot reach attic (10.0.0.3:2380, timed out, for 40 s)`. Also notes whether other members
+    /// have the same peer URL.
+    pub(super) fn link_notes(&self, id: NodeId) -> Vec<String> {
+        let mut notes = Vec::new();
+
+        let broken: Vec<String> = self
+            .lasting_broken_links(id)
+            .map(|(peer, reason)| format!("{} ({reason})", self.display_name(*peer)))
+            .collect();
+        if !broken.is_empty() {
+            notes.push(format!("cannot reach {}", broken.join(", ")));
+        }
+
+        if let Some((url, others)) = self.shared_peer_url(id) {
+            notes.push(format!("has the same peer URL ({url}) as {others}"));
+        }
+        notes
+    }
+
+    /// A peer URL that member `id` shares with other members, and the names of those members. Only
+    /// members that are online count.
+    fn shared_peer_url(&self, id: NodeId) -> Option<(&str, String)> {
+        if !self.is_online(id) {
+            return None;
+        }
+
+        for url in self.member_table.peer_urls(id) {
+            let mut names = Vec::new();
+            for other in self.membership().members().filter(|other| *other != id) {
+                if self.member_table.peer_urls(other).contains(url) && self.is_online(other) {
+                    names.push(self.display_name(other));
+                }
+            }
+
+            if !names.is_empty() {
+                return Some((url, names.join(", ")));
+            }
+        }
+        None
+    }
+
+    /// The problems with the links between all members.
+    pub(crate) fn link_conditions(&self) -> Vec<Condition> {
+        let mut problems = self.shared_url_conditions();
+        if let Some(condition) = self.broken_links_condition() {
+            problems.push(condition);
+        }
+        problems
+    }
+
+    /// One condition for each peer URL that several members share.
+    fn shared_url_conditions(&self) -> Vec<Condition> {
+        let mut names_by_url: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for id in self.membership().members() {
+            if let Some((url, _)) = self.shared_peer_url(id) {
+                names_by_url.entry(url).or_default().push(self.display_name(id));
+            }
+        }
+
+        let fix = "give each member an address that the other members can reach. Run \
+                   `solder member update NAME --peer-urls=URL`, or set \
+                   --initial-advertise-peer-urls at the first start";
+        let mut problems = Vec::new();
+        for (url, names) in names_by_url {
+            let details = format!("{} have the same peer URL, {url}", names.join(", "));
+            problems.push(conditions::DUPLICATE_PEER_URL.with(details, fix));
+        }
+        problems
+    }
+
+    /// One condition for all broken links together. Links reported by a member with a shared URL
+    /// are left out.
+    fn broken_links_condition(&self) -> Option<Condition> {
+        let mut links = Vec::new();
+        for id in self.membership().members() {
+            for (peer, reason) in self.lasting_broken_links(id) {
+                if self.shared_peer_url(id).is_none() {
+                    let reporter = self.display_name(id);
+                    let peer = self.display_name(*peer);
+                    links.push(format!("{reporter} cannot reach {peer} ({reason})"));
+                }
+            }
+        }
+        if links.is_empty() {
+            return None;
+        }
+
+        let details =
+            format!("{}. Boards must reach each other to be voters together", links.join(", "));
+        let fix = "let these boards connect (guest Wi-Fi and NAT often prevent it), or lower the \
+                   number of voters with `solder cluster set --voters N`";
+        Some(conditions::PEERS_DISCONNECTED.with(details, fix))
+    }
+
+    /// Logs the problems with links if a broken link has not been logged before.
+    fn warn_broken_links(&mut self) {
+        // Each pair is sorted, so that a link is the same whichever side reports it.
+        let mut broken = BTreeSet::new();
+        for &reporter in self.peers.link_reports.by_member.keys() {
+            for &(peer, _) in self.lasting_broken_links(reporter) {
+                broken.insert((reporter.min(peer), reporter.max(peer)));
+            }
+        }
+        if broken.is_subset(&self.peers.link_reports.warned) {
+            return;
+        }
+
+        for condition in self.link_conditions() {
+            log::warn!("{condition}");
+        }
+        self.peers.link_reports.warned.extend(broken);
+    }
+}
