@@ -21,15 +21,17 @@ impl DeviceKeys for DeviceKeyLayout {
             return true;
         }
 
-        DeviceName::from_key(key).is_some_and(|(device, part)| {
-            device.board == board
-                && matches!(part, KeyPart::State | KeyPart::Info | KeyPart::Reason | KeyPart::Saved)
-        })
+        let Some((device, part)) = DeviceName::from_key(key) else { return false };
+        device.board == board
+            && matches!(part, KeyPart::State | KeyPart::Info | KeyPart::Reason | KeyPart::Saved)
     }
 
+    /// A board acknowledges the command in a device's key `set` by writing its key `reason`.
     fn acknowledgement_of(&self, key: &[u8]) -> Option<Bytes> {
-        let (device, part) = DeviceName::from_key(key)?;
-        (part == KeyPart::Set).then(|| device.key(&KeyPart::Reason))
+        match DeviceName::from_key(key)? {
+            (device, KeyPart::Set) => Some(device.key(&KeyPart::Reason)),
+            _ => None,
+        }
     }
 
     fn is_acknowledgement(&self, key: &[u8]) -> bool {
@@ -51,6 +53,7 @@ mod tests {
         for key in ["devices/hall", "devices/hall/lamp", "devices/hall/lamp/info"] {
             assert!(DeviceKeyLayout.is_written_by(key.as_bytes(), "hall"), "{key}");
         }
+
         for key in ["devices/hall/lamp/set", "devices/hall/lamp/wire/hall/button", "devices/attic"]
         {
             assert!(!DeviceKeyLayout.is_written_by(key.as_bytes(), "hall"), "{key}");

@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, pending, poll_fn};
+use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -17,22 +18,25 @@ use futures_lite::future::{or, race, yield_now};
 use smol::channel::Sender;
 use solder_base::logging;
 use solder_base::signal::{Job, finished, first_finished, sleep_until};
-use solder_base::types::{Bugs, scaled_timeout};
-use solder_control::device::controller::{Config, Controller, Dimming, Effect};
-use solder_control::device::{BoardList, EffectError, Failure, Level};
+use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest, scaled_timeout};
+use solder_control::device::controller::{Config, Controller, Dimming, Effect, SavedOutputs};
+use solder_control::device::{BoardList, EffectError, Failure, KeyRow, Level};
 use solder_node::member::{Cluster, WatchStream, into_events};
 
 use super::clock::ClockMonitor;
 use super::command_result::{CommandError, CommandReply, Rejection, ReplyState};
-use super::handle::{AgentInbox, AgentRequest, CommandSender, LevelMask, LocalCommand};
+use super::handle::{
+    AgentInbox, AgentRequest, CommandSender, LevelMask, LocalCommand, ReportStats,
+};
 use super::hardware::{EdgeChange, HardwareError, sensor_names};
+use super::history;
+use super::key_migration::{self, KeyMigration};
 use super::lines::OpenLines;
 use super::pigpio_pwm::PulseConfig;
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 use super::state_files::StateFiles;
 use super::sync::{self, KeySnapshot};
-use super::{history, key_migration};
-use crate::programs::ProgramRunner;
+use crate::programs::{Program, ProgramRunner};
 
 /// The state keys of a device expire this long after its board goes offline.
 const LEASE_TTL: Duration = Duration::from_secs(60);
@@ -43,21 +47,21 @@ const PENDING_COMMANDS_MAX: usize = 1024;
 type ReplySender = Sender<Result<CommandReply, CommandError>>;
 
 /// Runs until it is dropped. Outputs keep their levels until then.
-pub async fn run(
-    cluster: Cluster,
-    settings: DeviceSettings,
-    data_dir: PathBuf,
-    requests: AgentInbox,
-) {
+pub async fn run(cluster: Cluster, settings: DeviceSettings, data_dir: PathBuf, inbox: AgentInbox) {
     let mut agent = DeviceAgent::start(cluster, settings, data_dir).await;
-    requests.has_started.set(true);
+    inbox.has_started.set(true);
+
     loop {
         agent.run_controller();
-        agent.notify(&requests);
-        let (event, now) = (agent.next_event(&requests).await, agent.now());
+        agent.notify(&inbox);
+        agent.finish_stopping();
+
+        let handle_event = agent.next_event(&inbox).await;
+        let now = agent.now();
         // The event may carry reports that an alarm has made stale.
         agent.read_alarm();
-        event(&mut agent, now);
+        handle_event(&mut agent, now);
+
         // A line that changes constantly must not starve the other tasks.
         yield_now().await;
     }
@@ -86,7 +90,7 @@ pub(super) struct DeviceAgent {
 
 /// The source of the controller's keys: a snapshot, followed by a watch.
 struct KeyFeed {
-    migration: key_migration::KeyMigration,
+    migration: KeyMigration,
     syncing: Option<Job<KeySnapshot>>,
     watch: Option<WatchStream>,
 }
@@ -94,9 +98,12 @@ struct KeyFeed {
 /// The parts of this process that wait for the agent.
 #[derive(Default)]
 struct Waiters {
+    /// The clients of unfinished commands, by command ID.
     commands: BTreeMap<u64, ReplySender>,
     last_id: u64,
+    /// Signalled whenever the report of a device changes.
     subscribers: Vec<Sender<()>>,
+    /// The caller of `stop`, which waits for this channel to close.
     stopping: Option<Sender<()>>,
     has_stopped: bool,
 }
@@ -105,53 +112,36 @@ struct Waiters {
 #[derive(Default)]
 pub(super) struct PigpioState {
     pub(super) listeners: Vec<Sender<LevelMask>>,
+    /// The levels that were last sent to the listeners.
     pub(super) mask: LevelMask,
     /// By line number.
     pub(super) pulse_configs: BTreeMap<u32, PulseConfig>,
 }
 
 impl DeviceAgent {
+    /// Restores the state of the devices from this board's store and files. This needs no quorum.
     async fn start(cluster: Cluster, settings: DeviceSettings, data_dir: PathBuf) -> DeviceAgent {
         cluster.wait_replayed().await;
         let (plan, migration) = key_migration::begin(&cluster, &settings.devices).await;
+
         let files = StateFiles::new(&data_dir, &cluster.id().to_string());
-        let (reader, names) = (files.clone(), plan.names);
-        let ((local, durable), sensors) = smol::unblock(move || {
+        let reader = files.clone();
+        let renamed = plan.names;
+        let (restored, sensors) = smol::unblock(move || {
             // From now on, a crash can leave outputs on.
             reader.mark_running();
-            history::rename(&data_dir, &names);
-            (reader.read(&names), sensor_names())
+            history::rename(&data_dir, &renamed);
+            (reader.read(&renamed), sensor_names())
         })
         .await;
+
         let lines = OpenLines::new(&settings.chips);
-        let list = BoardList {
-            lines: lines.list(settings.devices.values().any(DeviceConfig::has_line)),
-            member: cluster.id().to_string(),
-            incarnation: format!("{:x}", cluster.incarnation()),
-            host: cluster.host_alias().unwrap_or_default(),
-            located: settings.location.is_some(),
-            sensors,
-            ..BoardList::default()
-        };
-        let config = Config {
-            board: cluster.name(),
-            start_number: cluster.start_number(),
-            has_always_stamped: cluster.has_always_stamped(),
-            list,
-            devices: settings
-                .devices
-                .iter()
-                .map(|(name, device)| (name.clone(), device.spec()))
-                .collect(),
-            allows_free_lines: settings.allows_free_lines,
-            report_bytes_per_day: settings.report_bytes_per_day,
-            lease_ttl: scaled_timeout(LEASE_TTL),
-            bugs: Bugs::default(),
-        };
+        let config = controller_config(&cluster, &settings, &lines, sensors);
+
         DeviceAgent {
             started: Instant::now(),
             clock: ClockMonitor::new(&settings),
-            controller: Controller::new(config, &plan.rows, local, &durable),
+            controller: Controller::new(config, &plan.rows, restored.newest, &restored.durable),
             configured: settings.devices.keys().cloned().collect(),
             devices: settings.devices,
             lines,
@@ -167,6 +157,7 @@ impl DeviceAgent {
         }
     }
 
+    /// Returns the controller's time, which counts from the start of the agent.
     pub(super) fn now(&self) -> Duration {
         self.started.elapsed()
     }
@@ -176,12 +167,15 @@ impl DeviceAgent {
         self.controller.set_clock(unix_time_of_zero(self.now()));
         self.read_clock();
         self.read_alarm();
+
         loop {
             let effects = self.controller.poll(self.now());
             if effects.is_empty() {
                 return;
             }
-            effects.into_iter().for_each(|effect| self.execute(effect));
+            for effect in effects {
+                self.execute(effect);
+            }
         }
     }
 
@@ -199,75 +193,94 @@ impl DeviceAgent {
                 agent.clock.finish_check(now, result, &agent.cluster)
             });
         }
+
         self.controller.set_wall_clock(self.clock.read(self.now()));
     }
 
     fn execute(&mut self, effect: Effect) {
-        let cluster = self.cluster.clone();
         match effect {
             Effect::Drive(name, level) => self.drive(name, level),
-            Effect::OpenInput(name) => {
-                let opened = self.lines.open_input(&name, &self.devices[&name]);
-                self.controller.opened(self.now(), &name, opened.map_err(EffectError::new));
-                self.refresh_line_list();
-            }
+            Effect::OpenInput(name) => self.open_input(&name),
             Effect::Measure(name) => self.measure(name),
             Effect::SimulatePress(name, level) => {
-                let pressed = self.simulate_press(&name, level);
-                self.controller.press_simulated(&name, pressed.map_err(EffectError::new));
+                let result = self.simulate_press(&name, level);
+                self.controller.press_simulated(&name, result.map_err(EffectError::new));
             }
             Effect::Configure(name, mode) => {
                 self.lines.release(&name);
                 self.devices.insert(name.clone(), DeviceConfig::free_line(&name, mode));
             }
-            Effect::Sync => {
-                self.keys.watch = None;
-                self.keys.syncing =
-                    Some(Box::pin(sync::snapshot(cluster, self.keys.migration.clone())));
-            }
-            Effect::Lease(lease) => {
-                let renewal =
-                    async move { cluster.ensure_lease(lease, scaled_timeout(LEASE_TTL)).await };
-                self.spawn(renewal, |agent, now, result| agent.controller.leased(now, result));
-            }
-            Effect::CheckLease(lease) => {
-                let check = async move { cluster.is_lease_alive(lease).await };
-                self.spawn(check, move |agent, now, result| match result {
-                    Ok(is_alive) => agent.controller.lease_checked(now, lease, is_alive),
-                    Err(error) => {
-                        log::debug!("cannot check the lease of another board's reports: {error}")
-                    }
-                });
-            }
-            Effect::Write { request, devices, reserve } => {
-                let written = async move {
-                    match reserve {
-                        Some(purpose) => cluster.txn_with_reserve(request, purpose).await.map(drop),
-                        None => cluster.txn(request).await.map(drop),
-                    }
-                };
-                self.spawn(written, move |agent, now, result| {
-                    agent.controller.written(now, &devices, result)
-                });
-            }
-            // The files are final once `solder fail-safe` may rely on them.
-            Effect::Save { .. } if self.waiters.has_stopped => {}
-            Effect::Save { all, durable } => {
-                let files = self.files.clone();
-                let saved = smol::unblock(move || files.write(all, durable));
-                self.spawn(saved, |agent, now, result| {
-                    agent.controller.saved(now, result.map_err(EffectError::new))
-                });
-            }
+            Effect::Sync => self.start_sync(),
+            Effect::Lease(lease) => self.renew_lease(lease),
+            Effect::CheckLease(lease) => self.check_lease(lease),
+            Effect::Write { request, devices, reserve } => self.publish(request, devices, reserve),
+            Effect::Save { all, durable } => self.save(all, durable),
             Effect::Reply { id, outcome, state, is_replicated } => {
                 if let Some(client) = self.waiters.commands.remove(&id) {
                     let reply = CommandReply { state: ReplyState::Reported(state), is_replicated };
-                    _ = client.try_send(reply.with_outcome(outcome));
+                    let _ = client.try_send(reply.with_outcome(outcome));
                 }
             }
         }
     }
 
+    fn start_sync(&mut self) {
+        self.keys.watch = None;
+        let snapshot = sync::snapshot(self.cluster.clone(), self.keys.migration.clone());
+        self.keys.syncing = Some(Box::pin(snapshot));
+    }
+
+    fn renew_lease(&mut self, lease: Option<LeaseId>) {
+        let cluster = self.cluster.clone();
+        let renewal = async move { cluster.ensure_lease(lease, scaled_timeout(LEASE_TTL)).await };
+        self.spawn(renewal, |agent, now, result| agent.controller.leased(now, result));
+    }
+
+    fn check_lease(&mut self, lease: LeaseId) {
+        let cluster = self.cluster.clone();
+        let check = async move { cluster.is_lease_alive(lease).await };
+
+        self.spawn(check, move |agent, now, result| match result {
+            Ok(is_alive) => agent.controller.lease_checked(now, lease, is_alive),
+            Err(error) => log::debug!("cannot check the lease of another board's reports: {error}"),
+        });
+    }
+
+    /// Proposes a transaction that reports `devices`. If the store is full, it may use `reserve`.
+    fn publish(
+        &mut self,
+        request: TxnRequest,
+        devices: Vec<String>,
+        reserve: Option<ReservePurpose>,
+    ) {
+        let cluster = self.cluster.clone();
+        let write = async move {
+            match reserve {
+                Some(purpose) => cluster.txn_with_reserve(request, purpose).await?,
+                None => cluster.txn(request).await?,
+            };
+            Ok(())
+        };
+
+        self.spawn(write, move |agent, now, result| {
+            agent.controller.written(now, &devices, result)
+        });
+    }
+
+    fn save(&mut self, all: SavedOutputs, durable: Option<SavedOutputs>) {
+        // The files are final once `solder fail-safe` may rely on them.
+        if self.waiters.has_stopped {
+            return;
+        }
+
+        let files = self.files.clone();
+        let write = smol::unblock(move || files.write(all, durable));
+        self.spawn(write, |agent, now, result| {
+            agent.controller.saved(now, result.map_err(EffectError::new));
+        });
+    }
+
+    /// Runs `work` as a job. The loop calls `handler` with its result.
     fn spawn<T: 'static>(
         &mut self,
         work: impl Future<Output = T> + 'static,
@@ -277,28 +290,49 @@ impl DeviceAgent {
     }
 
     fn drive(&mut self, name: String, level: Level) {
-        let device = &self.devices[&name];
-        if let HardwareKind::Program(program) = &device.kind {
-            let running =
-                self.programs.clone().run(name.clone(), program.clone(), Some(level.to_string()));
-            return self.spawn(running, move |agent, now, output| {
-                agent.controller.driven(now, &name, output.map(drop).map_err(EffectError::new))
-            });
+        match &self.devices[&name].kind {
+            HardwareKind::Program(program) => self.drive_program(name, program.clone(), level),
+            _ => self.drive_line(&name, level),
         }
-        let was_open = self.lines.is_open(&name);
-        let result = self.lines.drive(&name, device, level);
-        if let Some(has_levels) = self.lines.is_dimmable(&name).filter(|_| !was_open) {
-            let dimming = if has_levels { Dimming::Supported } else { Dimming::Unsupported };
-            self.controller.set_dimming(&name, dimming);
+    }
+
+    fn drive_program(&mut self, name: String, program: Program, level: Level) {
+        let running = self.programs.clone().run(name.clone(), program, Some(level.to_string()));
+
+        self.spawn(running, move |agent, now, result| {
+            let result = match result {
+                Ok(_output) => Ok(()),
+                Err(error) => Err(EffectError::new(error)),
+            };
+            agent.controller.driven(now, &name, result);
+        });
+    }
+
+    fn drive_line(&mut self, name: &str, level: Level) {
+        let was_open = self.lines.is_open(name);
+        let result = self.lines.drive(name, &self.devices[name], level);
+
+        // Whether an output can be dimmed is known only once it is open.
+        if !was_open && let Some(is_dimmable) = self.lines.is_dimmable(name) {
+            let dimming = if is_dimmable { Dimming::Supported } else { Dimming::Unsupported };
+            self.controller.set_dimming(name, dimming);
             self.refresh_line_list();
         }
-        self.controller.driven(self.now(), &name, result.map_err(EffectError::new));
+
+        self.controller.driven(self.now(), name, result.map_err(EffectError::new));
+    }
+
+    fn open_input(&mut self, name: &str) {
+        let result = self.lines.open_input(name, &self.devices[name]);
+        self.controller.opened(self.now(), name, result.map_err(EffectError::new));
+        self.refresh_line_list();
     }
 
     fn measure(&mut self, name: String) {
         let HardwareKind::Sensor(sensor) = self.devices[&name].kind.clone() else { return };
         let last = self.last_readings.get(&name).copied();
         let reading = sensor.source.clone().read(self.programs.clone(), name.clone(), last);
+
         self.spawn(reading, move |agent, now, result| {
             if let Ok(measurement) = &result {
                 agent.last_readings.insert(name.clone(), measurement.raw);
@@ -321,52 +355,61 @@ impl DeviceAgent {
     }
 
     /// Waits for the next event, and returns its handler.
-    async fn next_event(&mut self, requests: &AgentInbox) -> AgentRequest {
+    async fn next_event(&mut self, inbox: &AgentInbox) -> AgentRequest {
+        // Timers and alarms only wake the loop, which checks both after every event.
+        let timer = handle_with(sleep_until(self.next_wakeup()), |_, _, ()| ());
+        let alarm = handle_with(self.cluster.alarm_changed(self.cluster.alarm()), |_, _, ()| ());
+
         // Completes when the quorum is gained or lost, that is, when it differs from `has_quorum`.
         let quorum = handle_with(self.cluster.wait_current(!self.has_quorum), |agent, now, ()| {
             agent.has_quorum = !agent.has_quorum;
             agent.controller.set_quorum(now, agent.has_quorum);
         });
-        let alarm = handle_with(self.cluster.alarm_changed(self.cluster.alarm()), |_, _, ()| ());
-        let synced = handle_with(finished(&mut self.keys.syncing), |agent, now, (rows, watch)| {
-            agent.keys.watch = Some(watch);
-            agent.controller.synced(now, &rows);
-        });
-        let changed = async {
-            let Some(watch) = &mut self.keys.watch else { return pending().await };
-            let events = into_events(watch.next().await.ok()?.payload)?;
-            Some(Vec::from_iter(events.iter().map(|event| sync::key_row(event.record.clone()))))
-        };
-        let changed = handle_with(changed, |agent, now, rows| match rows {
-            Some(rows) => agent.controller.keys_changed(now, &rows),
-            None => {
-                agent.keys.watch = None;
-                agent.controller.watch_lost();
-            }
-        });
+        let synced = handle_with(finished(&mut self.keys.syncing), Self::keys_synced);
+        let changed = handle_with(next_key_changes(&mut self.keys.watch), Self::keys_changed);
+        // The quorum is checked first, because it determines whether key changes count as late.
+        let from_cluster = or(or(quorum, alarm), or(synced, changed));
+
         let job = first_finished(&mut self.jobs);
-        let request = async {
-            if let Ok(next) = requests.receiver.recv().await { next } else { pending().await }
-        };
+        let request = inbox.next_request();
         let edge = poll_fn(|context| self.lines.poll(context));
         let line =
             handle_with(edge, |agent, now, (name, change)| agent.line_changed(now, &name, change));
-        let clock_check = self.clock.check_at.filter(|_| self.controller.has_schedules());
-        let wakeup = self.controller.next_wakeup().into_iter().chain(clock_check).min();
-        let wakeup = wakeup.and_then(|at| self.started.checked_add(at));
-        let timer = handle_with(sleep_until(wakeup), |_, _, ()| ());
-        // The quorum is checked first, because it determines whether key changes count as late.
-        // Timers are checked after every event.
-        let from_cluster = or(or(quorum, alarm), or(synced, changed));
-        // Neither a busy line nor a busy cluster may starve the other.
-        or(job, or(race(from_cluster, race(request, line)), timer)).await
+
+        // `or` prefers its first future, while `race` chooses at random. Neither a busy line nor a
+        // busy cluster may starve the other.
+        let external = race(from_cluster, race(request, line));
+        or(job, or(external, timer)).await
     }
 
+    /// Returns when the controller's next timer or the next check of the clock is due.
+    fn next_wakeup(&self) -> Option<Instant> {
+        let clock_check = if self.controller.has_schedules() { self.clock.check_at } else { None };
+        let earliest = [self.controller.next_wakeup(), clock_check].into_iter().flatten().min()?;
+        self.started.checked_add(earliest)
+    }
+
+    fn keys_synced(&mut self, now: Duration, snapshot: KeySnapshot) {
+        self.keys.watch = Some(snapshot.watch);
+        self.controller.synced(now, &snapshot.rows);
+    }
+
+    fn keys_changed(&mut self, now: Duration, rows: Option<Vec<KeyRow>>) {
+        match rows {
+            Some(rows) => self.controller.keys_changed(now, &rows),
+            None => {
+                self.keys.watch = None;
+                self.controller.watch_lost();
+            }
+        }
+    }
+
+    /// Handles an edge of an input, or the loss of a device's line.
     pub(super) fn line_changed(
         &mut self,
         now: Duration,
         name: &str,
-        change: std::io::Result<EdgeChange>,
+        change: io::Result<EdgeChange>,
     ) {
         match change {
             Ok(change) => self.controller.input_changed(now, name, change.is_on, change.edges),
@@ -388,29 +431,41 @@ impl DeviceAgent {
         by: &CommandSender,
         reply: ReplySender,
     ) {
-        let id = self.waiters.last_id + 1;
-        let is_busy = self.waiters.commands.len() >= PENDING_COMMANDS_MAX;
+        if let Err(rejection) = self.check_admission(name, by) {
+            let _ = reply.try_send(Err(rejection.into()));
+            return;
+        }
+
         let action = match command {
-            _ if !by.is_local && self.controller.is_wires_only(name) => Err(Rejection::WiresOnly),
-            _ if is_busy => Err(Rejection::Busy),
+            LocalCommand::Action(action) => action,
+            LocalCommand::Toggle => self.controller.toggle_action(name),
             LocalCommand::Press(is_on) => {
-                _ = reply.try_send(self.press(name, is_on.into()).map_err(CommandError::Rejected));
+                let result = self.press(name, is_on.into());
+                let _ = reply.try_send(result.map_err(CommandError::Rejected));
                 return;
             }
-            LocalCommand::Action(action) => Ok(action),
-            LocalCommand::Toggle => Ok(self.controller.toggle_action(name)),
         };
 
-        let started = action.and_then(|action| {
-            self.controller.command(now, name, action, &by.name, id).map_err(Rejection::Device)
-        });
-        match started {
-            Ok(()) => {
-                self.waiters.last_id = id;
-                self.waiters.commands.insert(id, reply);
-            }
-            Err(error) => drop(reply.try_send(Err(CommandError::Rejected(error)))),
+        let id = self.waiters.last_id + 1;
+        if let Err(failure) = self.controller.command(now, name, action, &by.name, id) {
+            let _ = reply.try_send(Err(Rejection::Device(failure).into()));
+            return;
         }
+
+        // The controller responds later, with `Effect::Reply`.
+        self.waiters.last_id = id;
+        self.waiters.commands.insert(id, reply);
+    }
+
+    /// Checks that the device can accept a command from this sender now.
+    fn check_admission(&self, name: &str, by: &CommandSender) -> Result<(), Rejection> {
+        if !by.is_local && self.controller.is_wires_only(name) {
+            return Err(Rejection::WiresOnly);
+        }
+        if self.waiters.commands.len() >= PENDING_COMMANDS_MAX {
+            return Err(Rejection::Busy);
+        }
+        Ok(())
     }
 
     /// Presses or releases a simulated input for a client of this board.
@@ -433,30 +488,79 @@ impl DeviceAgent {
         self.waiters.stopping = Some(stopped);
     }
 
-    /// Notifies the other parts of this process of changes. Once the controller has stopped, this
-    /// also records for `solder fail-safe` whether all outputs are free of errors, and then
+    /// Once the controller has stopped, records the failed outputs for `solder fail-safe`, and then
     /// releases the caller of `stop`.
-    fn notify(&mut self, requests: &AgentInbox) {
-        requests
-            .reported
-            .update(|old| super::ReportStats { bytes: self.controller.written_bytes(), ..old });
-        self.notify_listeners();
-        if self.controller.take_changed() {
-            self.waiters.subscribers.retain(|subscriber| subscriber.force_send(()).is_ok());
+    fn finish_stopping(&mut self) {
+        if self.waiters.stopping.is_none() || !self.controller.has_stopped() {
+            return;
         }
-        if let Some(stopped) = self.waiters.stopping.take_if(|_| self.controller.has_stopped()) {
-            self.waiters.has_stopped = true;
-            let mut reports = self.controller.reports(self.now());
-            reports.retain(|_, report| report.device.is_output() && !report.error.is_empty());
-            let failed = reports.into_keys().collect();
-            let files = self.files.clone();
-            self.spawn(smol::unblock(move || files.mark_stopped(failed)), move |_, _, ()| {
-                drop(stopped)
-            });
+        let caller = self.waiters.stopping.take();
+        self.waiters.has_stopped = true;
+
+        let mut reports = self.controller.reports(self.now());
+        reports.retain(|_, report| report.device.is_output() && !report.error.is_empty());
+        let failed_outputs = reports.into_keys().collect();
+
+        let files = self.files.clone();
+        let write = smol::unblock(move || files.mark_stopped(failed_outputs));
+        self.spawn(write, move |_, _, ()| drop(caller));
+    }
+
+    /// Notifies the other parts of this process of changes.
+    fn notify(&mut self, inbox: &AgentInbox) {
+        let bytes = self.controller.written_bytes();
+        inbox.report_stats.update(|stats| ReportStats { bytes, ..stats });
+
+        self.notify_listeners();
+
+        let has_changed = self.controller.take_changed();
+        if has_changed {
+            // Sending fails only if the subscriber has been dropped.
+            self.waiters.subscribers.retain(|subscriber| subscriber.force_send(()).is_ok());
         }
     }
 }
 
+fn controller_config(
+    cluster: &Cluster,
+    settings: &DeviceSettings,
+    lines: &OpenLines,
+    sensors: Vec<String>,
+) -> Config {
+    let needs_lines = settings.devices.values().any(DeviceConfig::has_line);
+    let list = BoardList {
+        lines: lines.list(needs_lines),
+        member: cluster.id().to_string(),
+        incarnation: format!("{:x}", cluster.incarnation()),
+        host: cluster.host_alias().unwrap_or_default(),
+        located: settings.location.is_some(),
+        sensors,
+        ..BoardList::default()
+    };
+    let devices = settings.devices.iter().map(|(name, device)| (name.clone(), device.spec()));
+
+    Config {
+        board: cluster.name(),
+        start_number: cluster.start_number(),
+        has_always_stamped: cluster.has_always_stamped(),
+        list,
+        devices: devices.collect(),
+        allows_free_lines: settings.allows_free_lines,
+        report_bytes_per_day: settings.report_bytes_per_day,
+        lease_ttl: scaled_timeout(LEASE_TTL),
+        bugs: Bugs::default(),
+    }
+}
+
+/// Waits for changed keys, or forever if there is no watch. Returns `None` if the watch is lost.
+async fn next_key_changes(watch: &mut Option<WatchStream>) -> Option<Vec<KeyRow>> {
+    let Some(watch) = watch else { return pending().await };
+    let message = watch.next().await.ok()?;
+    let events = into_events(message.payload)?;
+    Some(events.iter().map(|event| sync::key_row(event.record.clone())).collect())
+}
+
+/// A closure that receives the agent, its current time and the result of an event.
 trait Handler<T>: FnOnce(&mut DeviceAgent, Duration, T) + 'static {}
 
 impl<T, F: FnOnce(&mut DeviceAgent, Duration, T) + 'static> Handler<T> for F {}

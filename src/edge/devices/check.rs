@@ -8,8 +8,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use super::hardware::{Hardware, HardwareError};
-use super::settings::{DeviceSettings, HardwareKind};
+use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 use crate::programs::Program;
+
+/// The bits of a file's mode that let its owner, its group and other users execute it.
+const EXECUTE_BITS: u32 = 0o111;
 
 /// A resource that the devices need and this machine lacks, or a conflict between two devices.
 #[derive(Debug, thiserror::Error)]
@@ -36,12 +39,7 @@ pub fn check_hardware(settings: &DeviceSettings) -> Vec<HardwareProblem> {
     let hardware = Hardware::new(&settings.chips);
     let mut problems = Vec::new();
 
-    let lines: BTreeMap<String, String> = settings
-        .devices
-        .iter()
-        .filter(|(_, device)| device.has_line())
-        .map(|(name, device)| (name.clone(), device.line.clone()))
-        .collect();
+    let lines = configured_lines(settings);
     let listed = hardware.lines();
     let can_check_lines = listed.is_ok();
     if let Err(error) = listed
@@ -52,12 +50,11 @@ pub fn check_hardware(settings: &DeviceSettings) -> Vec<HardwareProblem> {
 
     let mut users_by_address = BTreeMap::new();
     for (name, device) in &settings.devices {
-        let located = match &device.kind {
-            _ if device.has_line() && !can_check_lines => continue,
-            HardwareKind::Program(program) => check_program(program).map(|()| None),
-            _ => hardware.locate(device),
-        };
-        let address = match located {
+        if device.has_line() && !can_check_lines {
+            continue;
+        }
+
+        let address = match check_device(&hardware, device) {
             Ok(Some(address)) => address,
             Ok(None) => continue,
             Err(error) => {
@@ -68,7 +65,8 @@ pub fn check_hardware(settings: &DeviceSettings) -> Vec<HardwareProblem> {
 
         // If both devices spell the line the same way, the config parser already reports the
         // conflict.
-        if let Some((first, first_line)) = users_by_address.insert(address, (name, &device.line))
+        let previous_user = users_by_address.insert(address, (name, &device.line));
+        if let Some((first, first_line)) = previous_user
             && *first_line != device.line
         {
             problems.push(HardwareProblem::SharedLine {
@@ -82,13 +80,31 @@ pub fn check_hardware(settings: &DeviceSettings) -> Vec<HardwareProblem> {
     problems
 }
 
+/// Returns the line of each device that uses a GPIO chip.
+fn configured_lines(settings: &DeviceSettings) -> BTreeMap<String, String> {
+    let devices = settings.devices.iter().filter(|(_, device)| device.has_line());
+    devices.map(|(name, device)| (name.clone(), device.line.clone())).collect()
+}
+
+/// Checks one device. Returns the address of its line, if it has a line.
+fn check_device(
+    hardware: &Hardware,
+    device: &DeviceConfig,
+) -> Result<Option<String>, HardwareError> {
+    if let HardwareKind::Program(program) = &device.kind {
+        check_program(program)?;
+        return Ok(None);
+    }
+    hardware.locate(device)
+}
+
 /// Checks that a program exists and is executable.
 pub(super) fn check_program(program: &Program) -> Result<(), HardwareError> {
     let path = program.argv.first().map(PathBuf::from).unwrap_or_default();
     match fs::metadata(&path) {
         Err(error) => Err(HardwareError::ProgramUnavailable { path, error }),
         Ok(metadata) if !metadata.is_file() => Err(HardwareError::NotAProgram { path }),
-        Ok(metadata) if metadata.permissions().mode() & 0o111 == 0 => {
+        Ok(metadata) if metadata.permissions().mode() & EXECUTE_BITS == 0 => {
             Err(HardwareError::NotExecutable { path })
         }
         Ok(_) => Ok(()),
@@ -110,30 +126,31 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::devices::{DeviceConfig, GpioBackend, SensorConfig, SensorSource};
+    use crate::devices::{GpioBackend, SensorConfig, SensorSource};
 
     fn program(words: &str) -> Program {
         Program::parse(words, Duration::from_secs(10)).expect("a program")
     }
 
     fn sensor(source: SensorSource) -> DeviceConfig {
-        let interval = Duration::from_secs(60);
-        DeviceConfig::new(
-            "x",
-            HardwareKind::Sensor(SensorConfig {
-                source,
-                scale: 1.0,
-                unit: String::new(),
-                interval,
-                min_change: 0.0,
-                offset: 0.0,
-                plausible: 0.0..=1.0,
-                retries: 0,
-            }),
-        )
+        let sensor = SensorConfig {
+            source,
+            scale: 1.0,
+            unit: String::new(),
+            interval: Duration::from_secs(60),
+            min_change: 0.0,
+            offset: 0.0,
+            plausible: 0.0..=1.0,
+            retries: 0,
+        };
+        DeviceConfig::new("x", HardwareKind::Sensor(sensor))
     }
 
-    fn faults(devices: &[(&str, DeviceConfig)]) -> Vec<String> {
+    fn input(line: &str) -> DeviceConfig {
+        DeviceConfig::new(line, HardwareKind::Input(Duration::ZERO))
+    }
+
+    fn problems_of(devices: &[(&str, DeviceConfig)]) -> Vec<String> {
         let problems = check_hardware(&DeviceSettings {
             chips: GpioBackend::Simulated(Vec::new()),
             allows_free_lines: false,
@@ -150,52 +167,56 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_is_no_fault() {
+    fn accepts_existing_hardware() {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
-        let input = |line| DeviceConfig::new(line, HardwareKind::Input(Duration::ZERO));
         let blinds = HardwareKind::Program(program("/bin/sh left"));
-        assert_eq!(
-            faults(&[
-                ("blinds", DeviceConfig::new("/bin/sh", blinds)),
-                ("button", input("GPIO5")),
-                ("door", input("simulated:6")),
-                ("level", sensor(SensorSource::Program(program("/bin/sh")))),
-                ("warm", sensor(SensorSource::File(file.path().to_owned()))),
-            ]),
-            [""; 0]
-        );
-        assert_eq!(
-            faults(&[("button", input("GPIO5")), ("door", input("simulated:5"))]),
-            [
-                "devices button and door have the same line (GPIO5 is simulated:5). Only one of them can work"
-            ]
-        );
+
+        let problems = problems_of(&[
+            ("blinds", DeviceConfig::new("/bin/sh", blinds)),
+            ("button", input("GPIO5")),
+            ("door", input("simulated:6")),
+            ("level", sensor(SensorSource::Program(program("/bin/sh")))),
+            ("warm", sensor(SensorSource::File(file.path().to_owned()))),
+        ]);
+
+        assert!(problems.is_empty(), "{problems:?}");
     }
 
     #[test]
-    fn what_is_missing_is_named_with_its_device() {
+    fn reports_a_line_that_is_shared_under_two_names() {
+        let problems = problems_of(&[("button", input("GPIO5")), ("door", input("simulated:5"))]);
+
+        let expected = "devices button and door have the same line (GPIO5 is simulated:5). Only \
+                        one of them can work";
+        assert_eq!(problems, [expected]);
+    }
+
+    #[test]
+    fn reports_missing_hardware_with_its_device() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
-        let plain = dir.path().join("level");
-        fs::write(&plain, "#!/bin/sh\n").expect("room");
-        let plain = plain.display();
-        let found = faults(&[
-            ("a", DeviceConfig::new("GPIO28", HardwareKind::Input(Duration::ZERO))),
+        let script = dir.path().join("level");
+        fs::write(&script, "#!/bin/sh\n").expect("free space");
+        let script = script.display();
+
+        let problems = problems_of(&[
+            ("a", input("GPIO28")),
             ("b", sensor(SensorSource::File(dir.path().join("none")))),
             ("c", sensor(SensorSource::File(dir.path().to_owned()))),
-            ("d", sensor(SensorSource::Program(program(&plain.to_string())))),
+            ("d", sensor(SensorSource::Program(program(&script.to_string())))),
             ("e", sensor(SensorSource::Program(program("/none/level")))),
         ]);
-        let folder = dir.path().display();
+
+        let dir = dir.path().display();
         let expected = [
             "device a: there is no line \"GPIO28\"".to_owned(),
-            format!("device b: cannot read {folder}/none: "),
-            format!("device c: {folder} is a directory"),
-            format!("device d: {plain} is not executable. Run `sudo chmod +x {plain}`"),
+            format!("device b: cannot read {dir}/none: "),
+            format!("device c: {dir} is a directory"),
+            format!("device d: {script} is not executable. Run `sudo chmod +x {script}`"),
             "device e: cannot run /none/level: ".to_owned(),
         ];
-        assert_eq!(found.len(), expected.len(), "{found:?}");
-        for (fault, expected) in found.iter().zip(&expected) {
-            assert!(fault.starts_with(expected), "{fault}");
+        assert_eq!(problems.len(), expected.len(), "{problems:?}");
+        for (problem, expected) in problems.iter().zip(&expected) {
+            assert!(problem.starts_with(expected), "{problem}");
         }
     }
 }

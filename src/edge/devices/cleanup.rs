@@ -1,5 +1,8 @@
 //! Cleans up after a board whose config no longer has devices. Otherwise its old list would make
 //! other boards wait for them.
+//!
+//! A board's *list* is the key `devices/<board>`, which names its devices. For each device, the
+//! board also publishes its state and a detailed *report* (the key `info`).
 
 use std::time::Duration;
 
@@ -11,10 +14,14 @@ use solder_node::member::Cluster;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Keeps the transaction below the limit on operations.
+const DEVICE_KEYS_MAX: usize = 100;
+
 /// Deletes the list, the states and the reports that this board has published. Commands and wires
 /// stay, because the devices may be configured again.
 pub async fn delete_published_keys(cluster: Cluster) {
     cluster.wait_replayed().await;
+
     while let Err(error) = try_delete(&cluster).await {
         log::debug!("cannot delete the device keys of this board yet: {error}");
         Timer::after(RETRY_INTERVAL).await;
@@ -23,19 +30,22 @@ pub async fn delete_published_keys(cluster: Cluster) {
 }
 
 async fn try_delete(cluster: &Cluster) -> Result<(), Error> {
-    let (board, key) = (cluster.name(), BoardList::key(&cluster.name()));
-    let (rows, _) = cluster.read_local(KeyRange::single(key.clone())).await?;
+    let board = cluster.name();
+    let list_key = BoardList::key(&board);
+    let (rows, _) = cluster.read_local(KeyRange::single(list_key.clone())).await?;
     let Some(row) = rows.first() else { return Ok(()) };
-    let names =
-        BoardList::parse(&row.value).and_then(|list| list.devices).unwrap_or_default().into_keys();
-    let keys = |name: String| {
-        [KeyPart::State, KeyPart::Info].map(|part| DeviceName::new(&board, &name).key(&part))
-    };
-    // Keys beyond the limit expire with their lease after a minute.
-    let ranges = [key].into_iter().chain(names.flat_map(keys).take(OPS_MAX)).map(KeyRange::single);
-    let success = ranges.map(delete).collect();
-    cluster.txn(TxnRequest { success, ..TxnRequest::default() }).await.map(drop)
-}
+    let devices = BoardList::parse(&row.value).and_then(|list| list.devices).unwrap_or_default();
 
-/// Keeps the transaction below the limit on operations.
-const OPS_MAX: usize = 100;
+    let mut keys = vec![list_key];
+    for name in devices.into_keys() {
+        let device = DeviceName::new(&board, &name);
+        keys.push(device.key(&KeyPart::State));
+        keys.push(device.key(&KeyPart::Info));
+    }
+    // Keys beyond the limit expire with their lease after a minute.
+    keys.truncate(1 + DEVICE_KEYS_MAX);
+
+    let success = keys.into_iter().map(|key| delete(KeyRange::single(key))).collect();
+    cluster.txn(TxnRequest { success, ..TxnRequest::default() }).await?;
+    Ok(())
+}

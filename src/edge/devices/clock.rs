@@ -1,4 +1,10 @@
 //! Decides whether schedules may trust the system clock.
+//!
+//! A board without an RTC boots with a wrong time. So the clock is *trusted* only once NTP or an
+//! RTC has confirmed it, or if the config has `trust-clock`. The task that runs the devices checks
+//! the clock and the time zone periodically, and passes the result to their controller.
+//!
+//! The parameters `now` and `elapsed` are the monotonic time since that controller started.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -17,8 +23,11 @@ use super::settings::DeviceSettings;
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const UNTRUSTED_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Whether the clock can be trusted, and the time zone.
-type ClockCheck = (bool, TimeZone);
+/// The result of one check.
+pub(super) struct ClockCheck {
+    is_trusted: bool,
+    zone: TimeZone,
+}
 
 pub(super) struct ClockMonitor {
     location: Option<Location>,
@@ -26,7 +35,7 @@ pub(super) struct ClockMonitor {
     is_trusted: bool,
     /// `None`: the first check has not finished.
     zone: Option<TimeZone>,
-    /// `None`: a check is running.
+    /// When the next check is due. `None`: a check is running.
     pub(super) check_at: Option<Duration>,
 }
 
@@ -40,19 +49,19 @@ impl ClockMonitor {
         }
     }
 
-    /// `elapsed` is the controller's time.
+    /// Returns the time of day in the form that the controller needs.
     pub(super) fn read(&self, elapsed: Duration) -> WallClock {
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        match self.zone.clone() {
-            None => WallClock::Unchecked,
-            Some(_) if !self.is_set() => WallClock::Untrusted,
-            Some(zone) => {
-                let zero_ms = unix.as_millis() as i64 - elapsed.as_millis() as i64;
-                WallClock::Trusted(zero_ms, Calendar { zone, location: self.location })
-            }
+        let unix_time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let Some(zone) = self.zone.clone() else { return WallClock::Unchecked };
+        if !self.is_set() {
+            return WallClock::Untrusted;
         }
+
+        let started_at_ms = unix_time.as_millis() as i64 - elapsed.as_millis() as i64;
+        WallClock::Trusted(started_at_ms, Calendar { zone, location: self.location })
     }
 
+    /// Returns whether the clock is trusted and shows a plausible date.
     fn is_set(&self) -> bool {
         self.is_trusted && logging::now_s().is_some()
     }
@@ -62,50 +71,64 @@ impl ClockMonitor {
         &mut self,
         now: Duration,
     ) -> Option<impl Future<Output = ClockCheck> + use<>> {
-        self.check_at.take_if(|at| *at <= now)?;
-        let is_trusted = self.is_trusted;
+        let is_due = self.check_at.is_some_and(|at| at <= now);
+        if !is_due {
+            return None;
+        }
+        self.check_at = None;
+
+        let was_trusted = self.is_trusted;
         Some(async move {
             let zone = smol::unblock(TimeZone::system).await;
-            (is_trusted || clock::confirm().await, zone)
+            let is_trusted = was_trusted || clock::confirm().await;
+            ClockCheck { is_trusted, zone }
         })
     }
 
-    pub(super) fn finish_check(
-        &mut self,
-        now: Duration,
-        (is_trusted, zone): ClockCheck,
-        cluster: &Cluster,
-    ) {
-        match zone.iana_name() {
-            _ if self.zone.as_ref() == Some(&zone) => {}
-            _ if zone.is_unknown() => {
-                log::warn!(
-                    "schedules use UTC, because neither TZ nor /etc/localtime names a known time zone"
-                )
-            }
-            name => log::info!(
-                "schedules use the time zone {}",
-                name.unwrap_or("from TZ or /etc/localtime")
-            ),
+    /// Applies the result of a check, schedules the next check, and updates the board's health.
+    pub(super) fn finish_check(&mut self, now: Duration, check: ClockCheck, cluster: &Cluster) {
+        if self.zone.as_ref() != Some(&check.zone) {
+            log_time_zone(&check.zone);
         }
-        (self.is_trusted, self.zone) = (is_trusted, Some(zone));
+        self.is_trusted = check.is_trusted;
+        self.zone = Some(check.zone);
+
         let interval = if self.is_set() { CHECK_INTERVAL } else { UNTRUSTED_INTERVAL };
         self.check_at = Some(now + scaled_timeout(interval));
+
         if self.is_set() {
-            return cluster.clear(CLOCK_NOT_SET);
+            cluster.clear(CLOCK_NOT_SET);
+        } else {
+            cluster.report(CLOCK_NOT_SET.with(
+                "the clock is not synchronized, so this board's schedules keep their outputs off",
+                "set up NTP (see `timedatectl`) or add an RTC. If you set the clock yourself, add \
+                 `trust-clock = true` to the board's config file",
+            ));
         }
-        cluster.report(CLOCK_NOT_SET.with(
-            "the clock is not synchronized, so this board's schedules keep their outputs off",
-            "set up NTP (see `timedatectl`) or add an RTC. If you set the clock yourself, add `trust-clock \
-             = true` to the board's config file",
-        ));
     }
 
     /// Stops the checks, because the board no longer has schedules.
     pub(super) fn stop(&mut self, cluster: &Cluster) {
-        if self.zone.take().is_some() {
-            self.check_at = self.check_at.and(Some(Duration::ZERO));
-            cluster.clear(CLOCK_NOT_SET);
+        if self.zone.is_none() {
+            return;
         }
+        self.zone = None;
+
+        // Check immediately when the board gets a schedule again.
+        if let Some(check_at) = &mut self.check_at {
+            *check_at = Duration::ZERO;
+        }
+        cluster.clear(CLOCK_NOT_SET);
+    }
+}
+
+fn log_time_zone(zone: &TimeZone) {
+    if zone.is_unknown() {
+        log::warn!(
+            "schedules use UTC, because neither TZ nor /etc/localtime names a known time zone"
+        );
+    } else {
+        let name = zone.iana_name().unwrap_or("from TZ or /etc/localtime");
+        log::info!("schedules use the time zone {name}");
     }
 }

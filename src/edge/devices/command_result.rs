@@ -1,4 +1,7 @@
-//! The result of a command, as its client receives it.
+//! The result of a device command, such as `on` or `toggle`, as its client receives it.
+//!
+//! The errors tell the client whether the command may have taken effect, and so whether it is safe
+//! to send it again.
 
 use solder_base::types::Error;
 use solder_control::device::remote::CLAIM_TIMEOUT;

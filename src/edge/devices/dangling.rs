@@ -34,15 +34,19 @@ pub fn wires<'a>(
     wires: impl IntoIterator<Item = (&'a DeviceName, &'a DeviceName)>,
     boards: &DevicesByBoard,
 ) -> Vec<String> {
-    let message = |(output, input): (&DeviceName, &DeviceName)| {
-        let missing = [input, output].into_iter().find_map(|device| missing(device, boards))?;
+    let mut messages = Vec::new();
+    for (output, input) in wires {
+        let missing = missing_in_name(input, boards).or_else(|| missing_in_name(output, boards));
+        let Some(missing) = missing else { continue };
+
         let key = output.key(&KeyPart::Wire(input.clone()));
-        Some(format!(
-            "the wire from {input} to {output} does nothing: {missing}. Remove it with `solder del '{}'`",
-            String::from_utf8_lossy(&key)
-        ))
-    };
-    wires.into_iter().filter_map(message).collect()
+        let key = String::from_utf8_lossy(&key);
+        messages.push(format!(
+            "the wire from {input} to {output} does nothing: {missing}. Remove it with \
+             `solder del '{key}'`"
+        ));
+    }
+    messages
 }
 
 /// Returns a message with a suggested fix for each access token whose prefix names a missing board
@@ -51,44 +55,50 @@ pub fn access_tokens<'a>(
     tokens: impl IntoIterator<Item = (&'a str, &'a str)>,
     boards: &DevicesByBoard,
 ) -> Vec<String> {
-    let message = |(name, prefix): (&str, &str)| {
-        let missing = missing_in_prefix(prefix.strip_prefix(DEVICES)?, boards)?;
-        Some(format!(
-            "the access token {name} is limited to the prefix {prefix}, but {missing}. Revoke it with \
-             `solder access revoke {name}`, and create a new token with `solder access new {name} --prefix \
-             {DEVICES}BOARD/`"
-        ))
-    };
-    tokens.into_iter().filter_map(message).collect()
+    let mut messages = Vec::new();
+    for (name, prefix) in tokens {
+        let Some(missing) = missing_in_prefix(prefix, boards) else { continue };
+
+        messages.push(format!(
+            "the access token {name} is limited to the prefix {prefix}, but {missing}. Revoke it \
+             with `solder access revoke {name}`, and create a new token with \
+             `solder access new {name} --prefix {DEVICES}BOARD/`"
+        ));
+    }
+    messages
 }
 
-fn missing(device: &DeviceName, boards: &DevicesByBoard) -> Option<Missing> {
+fn missing_in_name(device: &DeviceName, boards: &DevicesByBoard) -> Option<Missing> {
     match boards.get(&device.board) {
         None => Some(Missing::Board(device.board.clone())),
-        Some(None) => None,
-        Some(Some(names)) => {
-            (!names.contains(&device.name)).then(|| Missing::Device(device.clone()))
-        }
+        Some(Some(names)) if !names.contains(&device.name) => Some(Missing::Device(device.clone())),
+        Some(_) => None,
     }
 }
 
-/// `path` may end in the middle of a name. For example, the prefix `devices/kit` matches the board
+/// A prefix may end in the middle of a name. For example, `devices/kit` matches the board
 /// `kitchen`.
-fn missing_in_prefix(path: &str, boards: &DevicesByBoard) -> Option<Missing> {
+fn missing_in_prefix(prefix: &str, boards: &DevicesByBoard) -> Option<Missing> {
+    let path = prefix.strip_prefix(DEVICES)?;
     let Some((board, rest)) = path.split_once('/') else {
-        return (!boards.keys().any(|board| board.starts_with(path)))
-            .then(|| Missing::Board(path.to_owned()));
-    };
-    let (name, is_complete) = rest.split_once('/').map_or((rest, false), |(name, _)| (name, true));
-    match boards.get(board) {
-        Some(Some(names)) if !name.is_empty() => {
-            let is_match =
-                |known: &String| if is_complete { known == name } else { known.starts_with(name) };
-            (!names.iter().any(is_match)).then(|| Missing::Device(DeviceName::new(board, name)))
+        if boards.keys().any(|board| board.starts_with(path)) {
+            return None;
         }
-        Some(_) => None,
-        None => Some(Missing::Board(board.to_owned())),
+        return Some(Missing::Board(path.to_owned()));
+    };
+
+    let Some(devices) = boards.get(board) else { return Some(Missing::Board(board.to_owned())) };
+    let devices = devices.as_ref()?;
+
+    // The device's name is complete only if a slash follows it.
+    let (name, exists) = match rest.split_once('/') {
+        Some((name, _)) => (name, devices.contains(name)),
+        None => (rest, devices.iter().any(|device| device.starts_with(rest))),
+    };
+    if exists || name.is_empty() {
+        return None;
     }
+    Some(Missing::Device(DeviceName::new(board, name)))
 }
 
 #[cfg(test)]
@@ -96,14 +106,28 @@ mod tests {
     use super::*;
 
     fn boards() -> DevicesByBoard {
-        let of = |names: &[&str]| Some(names.iter().map(|name| (*name).to_owned()).collect());
-        [("kitchen", of(&["lamp"])), ("hall", of(&["button"])), ("attic", None), ("shed", of(&[]))]
-            .map(|(board, names)| (board.to_owned(), names))
-            .into()
+        DevicesByBoard::from([
+            ("kitchen".to_owned(), Some(["lamp".to_owned()].into())),
+            ("hall".to_owned(), Some(["button".to_owned()].into())),
+            ("attic".to_owned(), None),
+            ("shed".to_owned(), Some(BTreeSet::new())),
+        ])
+    }
+
+    /// Expects one message with the problem and its fix, or no message if there is no problem.
+    #[track_caller]
+    fn assert_messages(messages: &[String], problem: Option<&str>, fix: &str) {
+        match (messages, problem) {
+            ([], None) => {}
+            ([message], Some(problem)) => {
+                assert!(message.contains(problem) && message.contains(fix), "{message}");
+            }
+            _ => panic!("expected {problem:?}, found {messages:?}"),
+        }
     }
 
     #[test]
-    fn wires_that_lead_nowhere() {
+    fn reports_wires_with_a_missing_end() {
         for (output, input, expected) in [
             ("kitchen/lamp", "hall/button", None),
             ("kitchen/light", "hall/button", Some("kitchen has no device light")),
@@ -111,22 +135,18 @@ mod tests {
             ("kitchen/lamp", "cellar/button", Some("no board named cellar has devices")),
             ("attic/lamp", "attic/button", None),
         ] {
-            let [output, input] =
-                [output, input].map(|name| DeviceName::parse(name).expect("a name"));
-            let found = wires([(&output, &input)], &boards());
-            assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
-            for (found, expected) in found.iter().zip(expected) {
-                assert!(found.contains(expected), "{found}");
-                assert!(
-                    found.contains(&format!("solder del 'devices/{output}/wire/{input}'")),
-                    "{found}"
-                );
-            }
+            let output = DeviceName::parse(output).expect("a name");
+            let input = DeviceName::parse(input).expect("a name");
+
+            let messages = wires([(&output, &input)], &boards());
+
+            let fix = format!("solder del 'devices/{output}/wire/{input}'");
+            assert_messages(&messages, expected, &fix);
         }
     }
 
     #[test]
-    fn accesses_to_nothing() {
+    fn reports_tokens_whose_prefix_matches_no_device() {
         for (prefix, expected) in [
             ("", None),
             ("lamp/", None),
@@ -142,14 +162,8 @@ mod tests {
             ("devices/cellar/", Some("no board named cellar has devices")),
             ("devices/x", Some("no board named x has devices")),
         ] {
-            let found = access_tokens([("phone", prefix)], &boards());
-            assert_eq!(found.len(), usize::from(expected.is_some()), "{prefix}: {found:?}");
-            for (found, expected) in found.iter().zip(expected) {
-                assert!(
-                    found.contains(expected) && found.contains("solder access revoke phone"),
-                    "{found}"
-                );
-            }
+            let messages = access_tokens([("phone", prefix)], &boards());
+            assert_messages(&messages, expected, "solder access revoke phone");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Drives outputs to their safe level while no agent controls them, for example after a crash.
+//! Drives outputs to their safe level while no server controls them, for example after a crash.
 //!
 //! An output's safe level is its `failsafe` level, or else "off". The server records the state of
 //! its outputs in the file `devices.live`, and marks that file as safe when it stops cleanly. In
@@ -21,7 +21,7 @@ use solder_control::device::{Level, LineMode};
 use super::hardware::{Hardware, HardwareError};
 use super::markers::Marker;
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
-use super::state_files::StateFiles;
+use super::state_files::{LiveFile, StateFiles};
 use crate::programs::ProgramRunner;
 
 /// It does not matter here which member has written the state files.
@@ -41,7 +41,9 @@ type Results = Vec<(String, Result<Level, HardwareError>)>;
 /// server has controlled the outputs again.
 pub fn drive_to_safe_levels(settings: &DeviceSettings, data_dir: &Path) -> Results {
     let results = drive_all(settings, &unsafe_outputs(settings, data_dir));
-    if !results.is_empty() && results.iter().all(|(_, result)| result.is_ok()) {
+
+    let all_succeeded = results.iter().all(|(_, result)| result.is_ok());
+    if !results.is_empty() && all_succeeded {
         StateFiles::new(data_dir, ANY_MEMBER).mark_safe();
     }
     results
@@ -67,19 +69,29 @@ pub fn retire_programs(
         }
     }
 
+    drive_all_with_retries(old, retired)
+}
+
+/// Drives the outputs, and retries those that fail for up to `RETIRE_RETRY_TIME`.
+fn drive_all_with_retries(
+    settings: &DeviceSettings,
+    mut outputs: BTreeMap<String, DeviceConfig>,
+) -> Results {
     let started_at = Instant::now();
     let mut results = BTreeMap::new();
+
     loop {
-        results.extend(drive_all(old, &retired));
-        retired.retain(|name, _| results[name].is_err());
-        if retired.is_empty() || started_at.elapsed() >= RETIRE_RETRY_TIME {
+        results.extend(drive_all(settings, &outputs));
+        outputs.retain(|name, _| results[name].is_err());
+
+        if outputs.is_empty() || started_at.elapsed() >= RETIRE_RETRY_TIME {
             return results.into_iter().collect();
         }
         thread::sleep(RETIRE_RETRY_DELAY);
     }
 }
 
-/// Applies the rules at the top of this file.
+/// Returns the outputs that must be driven to their safe level.
 fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String, DeviceConfig> {
     let recorded = StateFiles::new(data_dir, ANY_MEMBER).read_live().unwrap_or_default();
     if recorded.is_safe {
@@ -88,39 +100,44 @@ fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String
 
     // A recorded output that the config does not name is a *free line*: a GPIO line that a command
     // has made an output. It has the default rules.
-    let free_lines = recorded
-        .outputs
-        .keys()
-        .map(|name| (name.clone(), DeviceConfig::free_line(name, LineMode::Output)));
-    let mut devices = BTreeMap::from_iter(free_lines);
+    let mut devices = BTreeMap::new();
+    for name in recorded.outputs.keys() {
+        devices.insert(name.clone(), DeviceConfig::free_line(name, LineMode::Output));
+    }
     devices.extend(settings.devices.clone());
 
-    devices.retain(|name, device| {
-        let saved = recorded.outputs.get(name);
-        let is_timed = saved.is_some_and(|saved| saved.timed);
-        let is_on = saved.is_some_and(|saved| saved.level().is_on());
-        // The file records the end of a timer before the hardware has followed.
-        let was_timed = !is_on && Marker::timed(data_dir, name).is_set();
-
-        let is_at_safe_level =
-            saved.is_some_and(|saved| saved.level() == device.rules.safe_level());
-        let is_exempt =
-            !device.rules.runs_at_startup && is_at_safe_level && !recorded.failed.contains(name);
-        let needs_supervision = was_timed || device.rules.needs_supervision();
-        device.is_output() && (is_timed || (needs_supervision && !is_exempt))
-    });
     devices
+        .retain(|name, device| device.is_output() && is_unsafe(name, device, &recorded, data_dir));
+    devices
+}
+
+/// Applies the two rules at the top of this file to one output.
+fn is_unsafe(name: &str, output: &DeviceConfig, recorded: &LiveFile, data_dir: &Path) -> bool {
+    let saved = recorded.outputs.get(name);
+    if saved.is_some_and(|saved| saved.timed) {
+        return true;
+    }
+
+    // The file records the end of a timer before the hardware has followed.
+    let is_on = saved.is_some_and(|saved| saved.level().is_on());
+    let was_timed = !is_on && Marker::timed(data_dir, name).is_set();
+    let needs_supervision = was_timed || output.rules.needs_supervision();
+
+    let is_at_safe_level = saved.is_some_and(|saved| saved.level() == output.rules.safe_level());
+    let has_failed = recorded.failed.iter().any(|failed| failed == name);
+    let is_exempt = !output.rules.runs_at_startup && is_at_safe_level && !has_failed;
+
+    needs_supervision && !is_exempt
 }
 
 /// Uses one thread for each output, so that a program that hangs delays no other output.
 fn drive_all(settings: &DeviceSettings, outputs: &BTreeMap<String, DeviceConfig>) -> Results {
     thread::scope(|scope| {
-        let threads: Vec<_> = outputs
-            .iter()
-            .map(|(name, device)| {
-                scope.spawn(move || (name.clone(), drive(settings, name, device)))
-            })
-            .collect();
+        let mut threads = Vec::new();
+        for (name, device) in outputs {
+            threads.push(scope.spawn(move || (name.clone(), drive(settings, name, device))));
+        }
+
         threads
             .into_iter()
             .map(|thread| thread.join().expect("a panic aborts the process"))

@@ -7,6 +7,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -100,8 +101,18 @@ pub struct ReportStats {
 /// The receiving end of an `AgentHandle`.
 pub struct AgentInbox {
     pub(super) receiver: Receiver<AgentRequest>,
-    pub(super) reported: Rc<Cell<ReportStats>>,
+    pub(super) report_stats: Rc<Cell<ReportStats>>,
     pub(super) has_started: Rc<Cell<bool>>,
+}
+
+impl AgentInbox {
+    /// Waits for a request, or forever if all handles have been dropped.
+    pub(super) async fn next_request(&self) -> AgentRequest {
+        match self.receiver.recv().await {
+            Ok(request) => request,
+            Err(_) => pending().await,
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -114,14 +125,15 @@ pub struct AgentHandle {
 impl AgentHandle {
     pub fn new(bytes_per_day: u64) -> (AgentHandle, AgentInbox) {
         let (requests, receiver) = bounded(REQUESTS_MAX);
-        let reported = Rc::new(Cell::new(ReportStats { bytes: 0, bytes_per_day }));
+        let report_stats = Rc::new(Cell::new(ReportStats { bytes: 0, bytes_per_day }));
         let has_started = Rc::new(Cell::new(false));
+
         let handle = AgentHandle {
             requests,
-            report_stats: reported.clone(),
+            report_stats: report_stats.clone(),
             has_started: has_started.clone(),
         };
-        (handle, AgentInbox { receiver, reported, has_started })
+        (handle, AgentInbox { receiver, report_stats, has_started })
     }
 
     /// Until the agent has read the store, it drives no output and handles no request.
@@ -137,18 +149,27 @@ impl AgentHandle {
         command: LocalCommand,
         by: &CommandSender,
     ) -> Result<CommandReply, CommandError> {
-        let (name, by) = (name.to_owned(), by.clone());
-        let command = move |agent: &mut DeviceAgent, now, reply| {
-            agent.start_command(now, &name, command, &by, reply)
+        let name = name.to_owned();
+        let by = by.clone();
+        let start = move |agent: &mut DeviceAgent, now, reply| {
+            agent.start_command(now, &name, command, &by, reply);
         };
-        let done = self.call_with_channel(1, command).await.recv().await;
-        done.unwrap_or_else(|_| Err(Uncertainty::Device(Failure::ShuttingDown).into()))
+
+        let reply = self.call_with_channel(1, start).await;
+        match reply.recv().await {
+            Ok(result) => result,
+            Err(_) => Err(Uncertainty::Device(Failure::ShuttingDown).into()),
+        }
     }
 
     /// Rejects further commands, and waits until the outputs that need it are at their safe level.
     pub async fn stop(&self) {
-        let request = self.call_with_channel(1, |agent, _, stopped| agent.stop(stopped));
-        let stopped = async { _ = request.await.recv().await };
+        let stopped = async {
+            let channel = self.call_with_channel(1, |agent, _, sender| agent.stop(sender)).await;
+            // The agent responds by closing the channel.
+            let _ = channel.recv().await;
+        };
+
         if within(STOP_TIMEOUT, stopped).await.is_none() {
             log::error!("stopping, although some outputs have not confirmed their safe level");
         }
@@ -166,10 +187,10 @@ impl AgentHandle {
         self.call_with_channel(1, |agent, _, subscriber| agent.subscribe(subscriber)).await
     }
 
+    /// Executes a call of a pigpio client. A call that has no result returns 0.
     pub async fn pin_call(&self, call: PinCall) -> Result<u32, PinError> {
-        self.call(move |agent, now| agent.pin_call(now, call))
-            .await
-            .unwrap_or(Err(PinError::NotPermitted))
+        let response = self.call(move |agent, now| agent.pin_call(now, call)).await;
+        response.unwrap_or(Err(PinError::NotPermitted))
     }
 
     /// Returns a channel with the current levels and all later changes. A slow receiver loses the
@@ -191,9 +212,13 @@ impl AgentHandle {
         &self,
         work: impl FnOnce(&mut DeviceAgent, Duration) -> T + 'static,
     ) -> Option<T> {
-        let answer =
-            |agent: &mut DeviceAgent, now, reply: Sender<T>| _ = reply.try_send(work(agent, now));
-        self.call_with_channel(1, answer).await.recv().await.ok()
+        let respond = |agent: &mut DeviceAgent, now, reply: Sender<T>| {
+            let result = work(agent, now);
+            let _ = reply.try_send(result);
+        };
+
+        let reply = self.call_with_channel(1, respond).await;
+        reply.recv().await.ok()
     }
 
     /// Creates a channel and runs `work` on the agent with the sender. The channel closes when the

@@ -1,4 +1,5 @@
-//! Moves the keys of renamed devices to their new names.
+//! Moves the keys of renamed devices to their new names. The `rename` module plans the move, and
+//! this module does the I/O.
 //!
 //! At startup, the controller receives the keys as if they had already been moved. The board then
 //! moves them in the cluster before its first report. The order matters, because that report
@@ -8,13 +9,13 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use solder_base::types::{Error, KeyRange, ReservePurpose, Revision};
+use solder_base::types::{Error, KeyRange, ReservePurpose, Revision, TxnRequest};
 use solder_control::device::{DEVICES, DeviceName, KeyPart, KeyRow};
 use solder_node::member::Cluster;
 
 use super::rename::{BoardIdentity, RenamePlan, plan_renames};
 use super::settings::DeviceConfig;
-use super::sync::key_row;
+use super::sync::{LATEST_REVISION, key_row};
 
 /// Moves the keys in the cluster, once per start.
 #[derive(Clone)]
@@ -30,70 +31,88 @@ pub(super) async fn begin(
     cluster: &Cluster,
     devices: &BTreeMap<String, DeviceConfig>,
 ) -> (RenamePlan, KeyMigration) {
-    let read = read(cluster).await;
-    let failed = |error: &Error| {
-        log::info!("cannot read the device keys yet: {error}. Outputs start without them")
+    let (rows, revision) = match read_keys(cluster).await {
+        Ok(keys) => keys,
+        Err(error) => {
+            log::info!("cannot read the device keys yet: {error}. Outputs start without them");
+            // With this revision, every key counts as written before the start.
+            (Vec::new(), Revision(i64::MAX))
+        }
     };
-    let (rows, revision) = read.inspect_err(failed).unwrap_or((Vec::new(), Revision(i64::MAX)));
+
     let migration =
         KeyMigration { devices: Rc::new(devices.clone()), revision, is_done: Rc::default() };
-    let renaming = migration.plan(cluster, &rows);
-    renaming.messages.iter().for_each(|text| log::info!("{text}"));
-    renaming.warnings.iter().for_each(|text| log::warn!("{text}"));
-    (renaming, migration)
+    let plan = migration.plan(cluster, &rows);
+
+    for message in &plan.messages {
+        log::info!("{message}");
+    }
+    for warning in &plan.warnings {
+        log::warn!("{warning}");
+    }
+    (plan, migration)
 }
 
-/// Reads the lists and wires of all boards, and all keys of the names that this board has or had.
-async fn read(cluster: &Cluster) -> Result<(Vec<KeyRow>, Revision), Error> {
+/// Reads the lists, wires and commands of all boards, and all keys of the names that this board has
+/// or may have had.
+async fn read_keys(cluster: &Cluster) -> Result<(Vec<KeyRow>, Revision), Error> {
     let others = other_member_names(cluster);
     let is_needed = |key: &[u8]| match DeviceName::from_key(key) {
         None | Some((_, KeyPart::Wire(_) | KeyPart::Set)) => true,
         Some((device, _)) => device.board == cluster.name() || !others.contains(&device.board),
     };
 
-    let (records, revision) =
-        cluster.read_matching(KeyRange::prefix(DEVICES.as_bytes()), Revision(0), is_needed).await?;
+    let all_keys = KeyRange::prefix(DEVICES.as_bytes());
+    let (records, revision) = cluster.read_matching(all_keys, LATEST_REVISION, is_needed).await?;
     Ok((records.into_iter().map(key_row).collect(), revision))
 }
 
 fn other_member_names(cluster: &Cluster) -> BTreeSet<String> {
-    cluster
-        .named_members()
-        .into_iter()
-        .filter(|(id, _)| *id != cluster.id())
-        .map(|(_, name)| name)
-        .collect()
+    let mut members = cluster.named_members();
+    members.remove(&cluster.id());
+    members.into_values().collect()
 }
 
 impl KeyMigration {
     fn plan(&self, cluster: &Cluster, rows: &[KeyRow]) -> RenamePlan {
-        let (board, former_name, member) = (cluster.name(), cluster.former_name(), cluster.id());
-        let (former_name, devices, revision) =
-            (former_name.as_deref(), &*self.devices, self.revision);
-        let others = &other_member_names(cluster);
-        plan_renames(
-            &BoardIdentity { board: &board, member, former_name, others, devices, revision },
-            rows,
-        )
+        let former_name = cluster.former_name();
+        let identity = BoardIdentity {
+            board: &cluster.name(),
+            member: cluster.id(),
+            former_name: former_name.as_deref(),
+            others: &other_member_names(cluster),
+            devices: &self.devices,
+            revision: self.revision,
+        };
+        plan_renames(&identity, rows)
+    }
+
+    /// Plans from the cluster's current keys. Returns `None` if there is nothing to move.
+    async fn current_request(&self, cluster: &Cluster) -> Result<Option<TxnRequest>, Error> {
+        cluster.read_barrier().await?;
+        let (rows, _) = read_keys(cluster).await?;
+        Ok(self.plan(cluster, &rows).request)
     }
 
     /// Returns once the cluster has all keys under their current names.
     pub(super) async fn finish(&self, cluster: &Cluster) -> Result<(), Error> {
         // The transaction fails only if a client has changed one of the keys since they were read.
         while !self.is_done.get() {
-            cluster.read_barrier().await?;
-            let Some(request) = self.plan(cluster, &read(cluster).await?.0).request else { break };
+            let Some(request) = self.current_request(cluster).await? else { break };
+
             match cluster.txn_with_reserve(request, ReservePurpose::Report).await {
+                Ok(committed) => self.is_done.set(committed.succeeded),
                 Err(Error::TooManyOps | Error::KeyTooLong { .. } | Error::RequestTooLarge) => {
                     log::warn!(
-                        "the commands and wires of renamed devices keep their old names, because they are \
-                         too many or too long to move"
+                        "the commands and wires of renamed devices keep their old names, because \
+                         they are too many or too long to move"
                     );
                     break;
                 }
-                moved => self.is_done.set(moved?.succeeded),
+                Err(error) => return Err(error),
             }
         }
+
         cluster.forget_former_name();
         self.is_done.set(true);
         Ok(())

@@ -1,4 +1,7 @@
 //! The lines that the devices of this board have open.
+//!
+//! A *line* is a GPIO pin, or an LED or PWM channel that is driven like one. Lines are stored under
+//! the name of their device. Dropping a line releases it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +16,12 @@ pub(super) struct OpenLines {
     pub(super) hardware: Hardware,
     outputs: BTreeMap<String, Box<dyn OutputLine>>,
     /// In the order in which they are polled.
-    inputs: Vec<(String, Box<dyn InputLine>)>,
+    inputs: Vec<OpenInput>,
+}
+
+struct OpenInput {
+    name: String,
+    line: Box<dyn InputLine>,
 }
 
 impl OpenLines {
@@ -21,14 +29,17 @@ impl OpenLines {
         OpenLines { hardware: Hardware::new(chips), outputs: BTreeMap::new(), inputs: Vec::new() }
     }
 
-    /// Lists all lines of the board. A board whose devices are all LEDs or programs does not need
-    /// any.
+    /// Lists all GPIO lines of the board. A failure is a warning only if lines `are_needed`. A
+    /// board whose devices are all LEDs or programs does not need any.
     pub(super) fn list(&self, are_needed: bool) -> Vec<ListedLine> {
-        let level = if are_needed { log::Level::Warn } else { log::Level::Info };
-        let failed = |error: &HardwareError| {
-            log::log!(level, "cannot list the lines of this board: {error}")
-        };
-        self.hardware.lines().inspect_err(failed).unwrap_or_default()
+        match self.hardware.lines() {
+            Ok(lines) => lines,
+            Err(error) => {
+                let level = if are_needed { log::Level::Warn } else { log::Level::Info };
+                log::log!(level, "cannot list the lines of this board: {error}");
+                Vec::new()
+            }
+        }
     }
 
     /// Sets an output. If its line is not open or does not respond, this opens it with that level.
@@ -38,11 +49,16 @@ impl OpenLines {
         device: &DeviceConfig,
         level: Level,
     ) -> Result<(), HardwareError> {
-        if self.outputs.get_mut(name).is_some_and(|line| line.set(level).is_ok()) {
-            return Ok(());
+        if let Some(line) = self.outputs.get_mut(name) {
+            let result = line.set(level);
+            if result.is_ok() {
+                return Ok(());
+            }
         }
+
         self.release(name);
-        self.outputs.insert(name.to_owned(), self.hardware.open_output(name, device, level)?);
+        let line = self.hardware.open_output(name, device, level)?;
+        self.outputs.insert(name.to_owned(), line);
         Ok(())
     }
 
@@ -57,7 +73,8 @@ impl OpenLines {
         let is_on = line
             .is_on()
             .map_err(|error| HardwareError::ReadLine { line: device.line.clone(), error })?;
-        self.inputs.push((name.to_owned(), line));
+
+        self.inputs.push(OpenInput { name: name.to_owned(), line });
         Ok(is_on)
     }
 
@@ -66,7 +83,7 @@ impl OpenLines {
     }
 
     pub(super) fn is_open(&self, name: &str) -> bool {
-        self.outputs.contains_key(name) || self.inputs.iter().any(|(other, _)| other == name)
+        self.outputs.contains_key(name) || self.inputs.iter().any(|input| input.name == name)
     }
 
     /// Tells whether an output has levels between off and on. `None`: its line is not open.
@@ -76,7 +93,7 @@ impl OpenLines {
 
     pub(super) fn release(&mut self, name: &str) {
         self.outputs.remove(name);
-        self.inputs.retain(|(other, _)| other != name);
+        self.inputs.retain(|input| input.name != name);
     }
 
     /// Returns the next change of an input, or the next device that has lost its line.
@@ -84,19 +101,21 @@ impl OpenLines {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<(String, io::Result<EdgeChange>)> {
-        for index in 0..self.inputs.len() {
-            if let Poll::Ready(change) = self.inputs[index].1.poll_change(context) {
-                let name = self.inputs[index].0.clone();
+        for (index, input) in self.inputs.iter_mut().enumerate() {
+            if let Poll::Ready(change) = input.line.poll_change(context) {
+                let name = input.name.clone();
                 // This input is polled last next time, so that it cannot starve the others.
                 self.inputs.rotate_left(index + 1);
                 return Poll::Ready((name, change));
             }
         }
+
         for (name, output) in &mut self.outputs {
             if let Poll::Ready(error) = output.poll_lost(context) {
                 return Poll::Ready((name.clone(), Err(error)));
             }
         }
+
         Poll::Pending
     }
 }
@@ -112,48 +131,51 @@ mod tests {
     /// A line of an expander that was unplugged.
     struct Unplugged;
 
-    fn gone() -> io::Error {
+    fn no_such_device() -> io::Error {
         io::Error::other("no such device")
     }
 
     impl InputLine for Unplugged {
         fn is_on(&self) -> io::Result<bool> {
-            Err(gone())
+            Err(no_such_device())
         }
 
         fn poll_change(&mut self, _: &mut Context<'_>) -> Poll<io::Result<EdgeChange>> {
-            Poll::Ready(Err(gone()))
+            Poll::Ready(Err(no_such_device()))
         }
     }
 
     impl OutputLine for Unplugged {
         fn set(&mut self, _: Level) -> io::Result<()> {
-            Err(gone())
+            Err(no_such_device())
         }
     }
 
     #[test]
     fn inputs_take_turns() {
         let mut lines = OpenLines::new(&GpioBackend::Simulated(Vec::new()));
-        lines.inputs.extend(
-            ["a", "b"].map(|name| (name.to_owned(), Box::new(Unplugged) as Box<dyn InputLine>)),
-        );
-        let names = [(); 3]
-            .map(|()| lines.poll(&mut Context::from_waker(Waker::noop())).map(|(name, _)| name));
-        assert_eq!(names, ["a", "b", "a"].map(|name| Poll::Ready(name.to_owned())));
+        for name in ["a", "b"] {
+            lines.inputs.push(OpenInput { name: name.to_owned(), line: Box::new(Unplugged) });
+        }
+
+        let mut context = Context::from_waker(Waker::noop());
+        for expected in ["a", "b", "a"] {
+            let name = lines.poll(&mut context).map(|(name, _)| name);
+            assert_eq!(name, Poll::Ready(expected.to_owned()));
+        }
     }
 
     #[test]
     fn an_output_that_does_not_respond_is_opened_again() {
         let mut lines = OpenLines::new(&GpioBackend::Simulated(Vec::new()));
         lines.outputs.insert("lamp".to_owned(), Box::new(Unplugged));
-        lines
-            .drive("lamp", &DeviceConfig::free_line("GPIO28", LineMode::Output), Level::ON)
-            .expect_err("there is no such line");
+
+        let missing = DeviceConfig::free_line("GPIO28", LineMode::Output);
+        lines.drive("lamp", &missing, Level::ON).expect_err("there is no such line");
         assert!(!lines.is_open("lamp"));
-        lines
-            .drive("lamp", &DeviceConfig::free_line("GPIO6", LineMode::Output), Level::ON)
-            .expect("the line is free");
+
+        let free = DeviceConfig::free_line("GPIO6", LineMode::Output);
+        lines.drive("lamp", &free, Level::ON).expect("the line is free");
         assert!(lines.is_open("lamp"));
     }
 }

@@ -13,7 +13,7 @@ use solder_base::system::{create_private, sync_directory};
 
 use super::history::HISTORY_DIR;
 
-/// All methods block.
+/// One fact, which is true if its file exists. All methods block.
 pub struct Marker {
     dir: PathBuf,
     name: String,

@@ -3,8 +3,11 @@
 //!
 //! ```text
 //!   keys, edges, local commands, time --> agent --> Controller --> drivers, files, transactions
-//!   keys of all boards, the agent ------> View ---> the CLI, the web UI, MQTT and pigpio's protocol
+//!   keys of all boards, the agent ------> View ---> the CLI, the web UI, MQTT and pigpio
 //! ```
+//!
+//! The *agent* is the task that runs this board's devices. The *controller* is the state machine
+//! that tells the agent what to do. The [`View`] has the state of the devices of all boards.
 //!
 //! [`View::command`] is the entry point for commands, whichever board the device is on.
 

@@ -4,7 +4,7 @@
 //! A *free line* is a GPIO line that no device uses. A command can turn it into a device.
 
 use solder_base::input;
-use solder_control::device::{DEVICES, DeviceName, Overview};
+use solder_control::device::{DEVICES, DeviceName, DeviceState, Overview};
 
 /// A name that is invalid, or that refers to nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,8 +29,8 @@ pub(super) fn list_or(names: &[String], if_empty: &str) -> String {
 /// Parses `kitchen/lamp`.
 pub fn parse_device_name(raw: &str) -> Result<DeviceName, NameError> {
     let text = input::unquote(raw);
-    DeviceName::parse(text.strip_prefix(DEVICES).unwrap_or(text))
-        .ok_or_else(|| NameError::InvalidFullName(text.to_owned()))
+    let name = text.strip_prefix(DEVICES).unwrap_or(text);
+    DeviceName::parse(name).ok_or_else(|| NameError::InvalidFullName(text.to_owned()))
 }
 
 /// The pin numbers of GPIO0 to GPIO27 on the 40-pin header of a Raspberry Pi or a compatible board.
@@ -44,15 +44,24 @@ const HEADER_PINS: [u8; 28] = [
 /// returned unchanged.
 pub fn parse_line_name(name: &str) -> Result<String, NameError> {
     let name = input::unquote(name);
-    let lower = name.to_ascii_lowercase();
-    let number =
-        |prefix: &str| lower.strip_prefix(prefix).and_then(|rest| rest.trim().parse::<u8>().ok());
-    if let Some(pin) = number("pin") {
-        let line =
-            HEADER_PINS.iter().position(|known| *known == pin).map(|line| format!("GPIO{line}"));
-        return line.ok_or(NameError::NotAGpioPin(pin));
+    let lowercase = name.to_ascii_lowercase();
+
+    if let Some(pin) = number_after("pin", &lowercase) {
+        let line = HEADER_PINS
+            .iter()
+            .position(|&header_pin| header_pin == pin)
+            .ok_or(NameError::NotAGpioPin(pin))?;
+        return Ok(format!("GPIO{line}"));
     }
-    Ok(number("gpio").map_or_else(|| name.to_owned(), |line| format!("GPIO{line}")))
+
+    match number_after("gpio", &lowercase) {
+        Some(line) => Ok(format!("GPIO{line}")),
+        None => Ok(name.to_owned()),
+    }
+}
+
+fn number_after(prefix: &str, text: &str) -> Option<u8> {
+    text.strip_prefix(prefix)?.trim().parse().ok()
 }
 
 /// Checks the name of a device in a config file.
@@ -68,65 +77,94 @@ pub fn validate_name(name: &str) -> Result<String, NameError> {
 /// looks for a free line. A board can also be given by its hostname.
 pub fn resolve_device(raw: &str, overview: &Overview) -> Result<DeviceName, NameError> {
     let typed = parse_device_name(raw)?;
-    let board =
-        board(&typed.board, overview).ok_or_else(|| NameError::NoSuchBoard(typed.board.clone()))?;
+    let Some(board) = resolve_board(&typed.board, overview) else {
+        return Err(NameError::NoSuchBoard(typed.board));
+    };
     let line = parse_line_name(&typed.name)?;
-    let all =
-        overview.devices.iter().filter_map(|(name, state)| Some((DeviceName::parse(name)?, state)));
-    let on_board = || all.clone().filter(|(name, _)| name.board == board);
-    let lines = overview.boards.get(&board).map(|board| &*board.lines).unwrap_or_default();
-    let address = lines.iter().find(|known| known.name == line).map(|known| &known.address);
-    let exact = on_board().find(|(name, _)| name.name == typed.name);
-    let ignoring_case =
-        || on_board().find(|(name, _)| name.name.to_lowercase() == typed.name.to_lowercase());
-    let by_line =
-        || on_board().find(|(_, state)| state.line == line || address == Some(&state.line));
-    if let Some((name, _)) = exact.or_else(ignoring_case).or_else(by_line) {
-        return Ok(name);
+    let devices = || devices_of(board, overview);
+
+    if let Some((device, _)) = devices().find(|(device, _)| device.name == typed.name) {
+        return Ok(device);
     }
-    if let Some(free) = lines.iter().find(|free| free.name == line || free.address == line) {
-        return Ok(DeviceName::new(&board, &free.name));
+    if let Some((device, _)) =
+        devices().find(|(device, _)| eq_ignore_case(&device.name, &typed.name))
+    {
+        return Ok(device);
     }
-    let known = on_board().map(|(name, _)| name.to_string()).collect();
-    Err(NameError::NoSuchDevice { typed, board, known })
+
+    // The config may give a device's line by its name or by its address, `chip:offset`.
+    let lines = overview.boards.get(board).map(|board| &*board.lines).unwrap_or_default();
+    let address = lines.iter().find(|listed| listed.name == line).map(|listed| &listed.address);
+    for (device, state) in devices() {
+        if state.line == line || address == Some(&state.line) {
+            return Ok(device);
+        }
+    }
+
+    if let Some(free) = lines.iter().find(|listed| listed.name == line || listed.address == line) {
+        return Ok(DeviceName::new(board, &free.name));
+    }
+
+    let known = devices().map(|(device, _)| device.to_string()).collect();
+    Err(NameError::NoSuchDevice { typed, board: board.to_owned(), known })
 }
 
-fn board(raw: &str, overview: &Overview) -> Option<String> {
-    let device_boards =
+fn devices_of<'a>(
+    board: &str,
+    overview: &'a Overview,
+) -> impl Iterator<Item = (DeviceName, &'a DeviceState)> {
+    overview
+        .devices
+        .iter()
+        .filter_map(|(name, state)| Some((DeviceName::parse(name)?, state)))
+        .filter(move |(device, _)| device.board == board)
+}
+
+/// Looks for a board by exact name, then by name in any letter case, then by hostname.
+fn resolve_board<'a>(typed: &str, overview: &'a Overview) -> Option<&'a str> {
+    if let Some(name) = board_names(overview).find(|name| *name == typed) {
+        return Some(name);
+    }
+    if let Some(name) = board_names(overview).find(|name| eq_ignore_case(name, typed)) {
+        return Some(name);
+    }
+
+    let (name, _) = overview.boards.iter().find(|(_, board)| eq_ignore_case(&board.host, typed))?;
+    Some(name)
+}
+
+/// Returns the listed boards, and then the board of each device. Names may repeat.
+fn board_names(overview: &Overview) -> impl Iterator<Item = &str> {
+    let listed = overview.boards.keys().map(String::as_str);
+    let of_devices =
         overview.devices.keys().filter_map(|name| name.split_once('/')).map(|(board, _)| board);
-    let names = || overview.boards.keys().map(String::as_str).chain(device_boards.clone());
-    let exact = names().find(|name| *name == raw);
-    let ignoring_case = || names().find(|name| name.to_lowercase() == raw.to_lowercase());
-    let mut boards = overview.boards.iter();
-    let by_host =
-        || Some(&**boards.find(|(_, entry)| entry.host.to_lowercase() == raw.to_lowercase())?.0);
-    exact.or_else(ignoring_case).or_else(by_host).map(str::to_owned)
+    listed.chain(of_devices)
+}
+
+fn eq_ignore_case(left: &str, right: &str) -> bool {
+    left.to_lowercase() == right.to_lowercase()
 }
 
 #[cfg(test)]
 mod tests {
-    use solder_control::device::{BoardOverview, DeviceState, ListedLine};
+    use solder_control::device::{BoardOverview, ListedLine};
 
     use super::*;
 
     #[test]
-    fn names() {
+    fn device_names_need_a_board_and_a_name() {
         let lamp = DeviceName::new("kitchen", "lamp");
         for text in ["kitchen/lamp", " “kitchen/lamp” ", "devices/kitchen/lamp"] {
             assert_eq!(parse_device_name(text), Ok(lamp.clone()), "{text}");
         }
+
         for text in ["lamp", "", "kitchen/", "/lamp", "kitchen/lamp/set"] {
-            assert!(
-                parse_device_name(text)
-                    .is_err_and(|error| error.to_string().contains("kitchen/lamp")),
-                "{text}"
-            );
+            let error = parse_device_name(text).expect_err(text);
+            assert!(error.to_string().contains("kitchen/lamp"), "{text}");
         }
     }
 
-    #[test]
-    fn an_exact_name_wins() {
-        let state = |line: &str| DeviceState { line: line.into(), ..DeviceState::default() };
+    fn overview() -> Overview {
         let line = |name: &str, address: &str| ListedLine {
             name: name.into(),
             address: address.into(),
@@ -137,28 +175,33 @@ mod tests {
             line("GPIO5", "simulated:5"),
             line("GPIO6", "simulated:6"),
         ];
-        let overview = Overview {
-            devices: [
-                ("Kitchen/Lamp", "GPIO17"),
-                ("Kitchen/lamp", "simulated:6"),
-                ("Kitchen/GPIO4", "GPIO5"),
-                ("hall/bell", "GPIO17"),
-            ]
-            .map(|(name, line)| (name.to_owned(), state(line)))
-            .into(),
-            boards: [(
-                "Kitchen".to_owned(),
-                BoardOverview {
-                    host: "corridor".into(),
-                    lines,
-                    protocol: 1,
-                    ..BoardOverview::default()
-                },
-            )]
-            .into(),
-            notes: Vec::new(),
+        let kitchen = BoardOverview {
+            host: "corridor".into(),
+            lines,
+            protocol: 1,
+            ..BoardOverview::default()
         };
-        for (raw, found) in [
+
+        let device = |name: &str, line: &str| {
+            (name.to_owned(), DeviceState { line: line.into(), ..DeviceState::default() })
+        };
+        let devices = [
+            device("Kitchen/Lamp", "GPIO17"),
+            device("Kitchen/lamp", "simulated:6"),
+            device("Kitchen/GPIO4", "GPIO5"),
+            device("hall/bell", "GPIO17"),
+        ];
+
+        Overview {
+            devices: devices.into(),
+            boards: [("Kitchen".to_owned(), kitchen)].into(),
+            notes: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn an_exact_name_wins() {
+        for (raw, expected) in [
             ("Kitchen/lamp", "Kitchen/lamp"),
             ("Kitchen/Lamp", "Kitchen/Lamp"),
             ("kitchen/LAMP", "Kitchen/Lamp"),
@@ -169,24 +212,22 @@ mod tests {
             ("kitchen/GPIO4", "Kitchen/GPIO4"),
             ("hall/gpio17", "hall/bell"),
         ] {
-            assert_eq!(
-                resolve_device(raw, &overview).map(|name| name.to_string()).as_deref(),
-                Ok(found),
-                "{raw}"
-            );
+            let device = resolve_device(raw, &overview()).expect(raw);
+            assert_eq!(device.to_string(), expected, "{raw}");
         }
-        assert!(
-            resolve_device("attic/lamp", &overview)
-                .is_err_and(|error| error.to_string().contains("no board \"attic\""))
-        );
-        assert!(
-            resolve_device("hall/lamp", &overview)
-                .is_err_and(|error| error.to_string().contains("hall has hall/bell"))
-        );
     }
 
     #[test]
-    fn pins() {
+    fn errors_distinguish_a_missing_board_from_a_missing_device() {
+        let error = resolve_device("attic/lamp", &overview()).unwrap_err();
+        assert!(error.to_string().contains("no board \"attic\""), "{error}");
+
+        let error = resolve_device("hall/lamp", &overview()).unwrap_err();
+        assert!(error.to_string().contains("hall has hall/bell"), "{error}");
+    }
+
+    #[test]
+    fn converts_header_pins_to_line_names() {
         for (name, line) in [
             ("pin11", "GPIO17"),
             ("PIN 40", "GPIO21"),
@@ -196,6 +237,7 @@ mod tests {
         ] {
             assert_eq!(parse_line_name(name).as_deref(), Ok(line));
         }
+
         assert!(parse_line_name("pin6").is_err_and(|error| error.to_string().contains("ground")));
     }
 }

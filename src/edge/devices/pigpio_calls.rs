@@ -4,7 +4,7 @@
 //! config keeps its direction and its rules, regardless of what a client requests.
 //!
 //! pigpio is a GPIO daemon whose protocol Solder serves. A line is *free* if no device in the
-//! config uses it. A call that has no result returns `Ok(0)`.
+//! config uses it.
 
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -15,8 +15,8 @@ use super::agent::DeviceAgent;
 use super::handle::{LevelMask, PinCall, PinError};
 use super::settings::{DeviceConfig, Drive, HardwareKind};
 
-/// The number of bits in `LevelMask`.
-const LINES: u32 = 32;
+/// The response to a successful call that has no result.
+const NO_RESULT: u32 = 0;
 
 /// The maximum number of edges to process before a call returns. A line may change faster than its
 /// edges are processed.
@@ -35,14 +35,17 @@ impl DeviceAgent {
         let result = self.dispatch_call(now, call);
         self.run_controller();
         self.notify_listeners();
+
         // What the call has switched may have changed an input at the other end of a cable.
         for _ in 0..EDGES_MAX {
             let edge = self.lines.poll(&mut Context::from_waker(Waker::noop()));
             let Poll::Ready((name, change)) = edge else { break };
+
             self.line_changed(now, &name, change);
             self.run_controller();
             self.notify_listeners();
         }
+
         result
     }
 
@@ -50,33 +53,38 @@ impl DeviceAgent {
         match call {
             PinCall::IsOutput(line) => Ok(self.is_output(line).into()),
             PinCall::MakeInput(line) => {
-                let kind = HardwareKind::Input(Duration::ZERO);
-                self.configure_line(line, DeviceConfig::is_output, |device| device.kind = kind)?;
+                self.make_input(line)?;
                 Ok(self.is_output(line).into())
             }
-            PinCall::MakeOutput(line) => self.make_output(line),
+            PinCall::MakeOutput(line) => {
+                self.make_output(line)?;
+                Ok(NO_RESULT)
+            }
             PinCall::Pull(line, bias) => {
-                self.configure_line(line, |_| true, |device| device.bias = bias)
+                self.configure_line(line, |device| device.bias = bias)?;
+                Ok(NO_RESULT)
             }
             PinCall::Filter(line, microseconds) => {
-                let kind = HardwareKind::Input(Duration::from_micros(microseconds.into()));
-                self.configure_line(line, |device| !device.is_output(), |device| device.kind = kind)
+                self.set_debounce(line, Duration::from_micros(microseconds.into()))?;
+                Ok(NO_RESULT)
             }
-            PinCall::Read(line) => {
-                // Change nothing, but open a free line as an input.
-                self.configure_line(line, |_| false, |_| ())?;
-                let level = self.device_on_line(line).and_then(|name| self.controller.level(&name));
-                Ok(level.is_some_and(Level::is_on).into())
-            }
+            PinCall::Read(line) => Ok(self.read_line(line)?.into()),
             PinCall::Write(line, level) => {
                 let name = self.require_output(line)?;
                 self.write_level(now, &name, level)?;
-                self.end_pulses(now, line)
+                self.end_pulses(now, line)?;
+                Ok(NO_RESULT)
             }
             PinCall::LevelMask => Ok(self.level_mask()),
-            PinCall::SetDutyCycle(line, duty_cycle) => self.set_duty_cycle(now, line, duty_cycle),
+            PinCall::SetDutyCycle(line, duty_cycle) => {
+                self.set_duty_cycle(now, line, duty_cycle)?;
+                Ok(NO_RESULT)
+            }
             PinCall::DutyCycle(line) => self.duty_cycle(line),
-            PinCall::SetServo(line, pulse) => self.set_servo(now, line, pulse),
+            PinCall::SetServo(line, pulse) => {
+                self.set_servo(now, line, pulse)?;
+                Ok(NO_RESULT)
+            }
             PinCall::Servo(line) => self.servo(line),
             PinCall::SetFrequency(line, hertz) => self.set_frequency(now, line, hertz),
             PinCall::Frequency(line) => Ok(self.frequency(line)),
@@ -87,18 +95,50 @@ impl DeviceAgent {
         self.device_on_line(line).is_some_and(|name| self.devices[&name].is_output())
     }
 
-    fn make_output(&mut self, line: u32) -> Result<u32, PinError> {
-        let kind = HardwareKind::Output(Drive::default());
-        self.configure_line(line, |device| !device.is_output(), |device| device.kind = kind)
+    fn make_input(&mut self, line: u32) -> Result<(), PinError> {
+        self.configure_line(line, |device| {
+            if device.is_output() {
+                device.kind = HardwareKind::Input(Duration::ZERO);
+            }
+        })
+    }
+
+    fn make_output(&mut self, line: u32) -> Result<(), PinError> {
+        self.configure_line(line, |device| {
+            if !device.is_output() {
+                device.kind = HardwareKind::Output(Drive::default());
+            }
+        })
+    }
+
+    fn set_debounce(&mut self, line: u32, debounce: Duration) -> Result<(), PinError> {
+        self.configure_line(line, |device| {
+            if !device.is_output() {
+                device.kind = HardwareKind::Input(debounce);
+            }
+        })
+    }
+
+    /// Returns whether the line is on.
+    fn read_line(&mut self, line: u32) -> Result<bool, PinError> {
+        // Change nothing, but open a free line as an input.
+        self.configure_line(line, |_| ())?;
+
+        let level = self.device_on_line(line).and_then(|name| self.controller.level(&name));
+        Ok(level.is_some_and(Level::is_on))
     }
 
     /// Makes the line an output if the config allows that, and returns the name of its device.
     pub(super) fn require_output(&mut self, line: u32) -> Result<String, PinError> {
         self.make_output(line)?;
         let name = self.device_on_line(line).ok_or(PinError::NoSuchLine)?;
-        // The program may run on another machine.
-        let is_allowed = self.devices[&name].is_output() && !self.controller.is_wires_only(&name);
-        is_allowed.then_some(name).ok_or(PinError::NotPermitted)
+
+        // The client may run on another machine, so it cannot switch an output that only wires may
+        // switch while the board is cut off.
+        if !self.devices[&name].is_output() || self.controller.is_wires_only(&name) {
+            return Err(PinError::NotPermitted);
+        }
+        Ok(name)
     }
 
     /// Sets an output. The level is published to the cluster only once the client pauses.
@@ -113,44 +153,57 @@ impl DeviceAgent {
         Ok(())
     }
 
-    /// Creates a device if the line is free. Then runs `change` on the device if `applies` is true,
+    /// Creates an input device if the line has no device. Then applies `change` to the device,
     /// unless the config defines the device.
     fn configure_line(
         &mut self,
         line: u32,
-        applies: fn(&DeviceConfig) -> bool,
         change: impl FnOnce(&mut DeviceConfig),
-    ) -> Result<u32, PinError> {
+    ) -> Result<(), PinError> {
         let name = self.device_on_line(line).unwrap_or_else(|| format!("GPIO{line}"));
-        let before = self.devices.get(&name);
-        let mut updated = before
-            .cloned()
-            .unwrap_or_else(|| DeviceConfig::new(&name, HardwareKind::Input(Duration::ZERO)));
-        if applies(&updated) {
-            change(&mut updated);
+        if self.configured.contains(&name) {
+            return Ok(());
         }
-        if self.configured.contains(&name) || before == Some(&updated) {
-            return Ok(0);
+
+        let current = self.devices.get(&name);
+        let mut updated = match current {
+            Some(device) => device.clone(),
+            None => DeviceConfig::new(&name, HardwareKind::Input(Duration::ZERO)),
+        };
+        change(&mut updated);
+        if current == Some(&updated) {
+            return Ok(());
         }
-        self.lines.release(&name);
-        self.controller.add(self.now(), &name, updated.spec());
-        self.devices.insert(name.clone(), updated);
+
+        self.open_free_line(&name, updated)
+    }
+
+    /// Opens a free line with new settings. Removes its device if that fails.
+    fn open_free_line(&mut self, name: &str, device: DeviceConfig) -> Result<(), PinError> {
+        self.lines.release(name);
+        self.controller.add(self.now(), name, device.spec());
+        self.devices.insert(name.to_owned(), device);
         self.run_controller();
-        if !self.lines.is_open(&name) {
-            // Another program has it, or there is no such line.
-            self.controller.remove(&name);
-            self.devices.remove(&name);
-            let lines = self.lines.hardware.lines().unwrap_or_default();
-            let exists = lines.iter().any(|listed| listed.name == name);
-            return Err(if exists { PinError::NotPermitted } else { PinError::NoSuchLine });
+        if self.lines.is_open(name) {
+            return Ok(());
         }
-        Ok(0)
+
+        self.controller.remove(name);
+        self.devices.remove(name);
+
+        // If the line exists, another program holds it.
+        let lines = self.lines.hardware.lines().unwrap_or_default();
+        let exists = lines.iter().any(|listed| listed.name == name);
+        Err(if exists { PinError::NotPermitted } else { PinError::NoSuchLine })
     }
 
     /// Sends changed levels to the listeners. A slow listener loses the oldest changes.
     pub(super) fn notify_listeners(&mut self) {
-        let levels =
-            if self.pins.listeners.is_empty() { self.pins.mask } else { self.level_mask() };
+        if self.pins.listeners.is_empty() {
+            return;
+        }
+
+        let levels = self.level_mask();
         if levels != self.pins.mask {
             self.pins.mask = levels;
             self.pins.listeners.retain(|listener| listener.force_send(levels).is_ok());
@@ -158,10 +211,21 @@ impl DeviceAgent {
     }
 
     fn level_mask(&self) -> LevelMask {
-        let number = |device: &DeviceConfig| device.line.strip_prefix("GPIO")?.parse::<u32>().ok();
-        let on =
-            self.devices.iter().filter(|(name, _)| self.controller.level(name) > Some(Level::OFF));
-        let bits = on.filter_map(|(_, device)| number(device)).filter(|line| *line < LINES);
-        bits.fold(0, |levels, line| levels | 1 << line)
+        let mut mask = 0;
+        for (name, device) in &self.devices {
+            let is_on = self.controller.level(name).is_some_and(|level| level > Level::OFF);
+            if is_on
+                && let Some(line) = line_number(device)
+                && line < LevelMask::BITS
+            {
+                mask |= 1 << line;
+            }
+        }
+        mask
     }
+}
+
+/// Returns 17 for a device on `GPIO17`.
+fn line_number(device: &DeviceConfig) -> Option<u32> {
+    device.line.strip_prefix("GPIO")?.parse().ok()
 }

@@ -3,7 +3,7 @@
 //! The cluster sees only a device's level, while clients specify a duty cycle or a pulse width.
 //! The line's PWM channel converts between the two, using its period and its servo limits.
 //!
-//! pigpio is a GPIO daemon whose protocol Solder serves. A call that has no result returns `Ok(0)`.
+//! pigpio is a GPIO daemon whose protocol Solder serves.
 
 use std::time::Duration;
 
@@ -12,12 +12,17 @@ use solder_control::device::{EffectError, Level};
 
 use super::agent::DeviceAgent;
 use super::handle::PinError;
+use super::hardware::HardwareError;
 use super::settings::{DeviceConfig, HardwareKind, Pwm};
 
-/// pigpio's default PWM frequency, in hertz.
-const DEFAULT_FREQUENCY: u32 = 800;
+/// pigpio's default PWM frequency.
+const DEFAULT_FREQUENCY_HZ: u32 = 800;
+
 /// The lowest and the highest frequency that pigpio supports.
-const FREQUENCY_RANGE: (u32, u32) = (5, 40_000);
+const FREQUENCY_MIN_HZ: u32 = 5;
+const FREQUENCY_MAX_HZ: u32 = 40_000;
+
+const MICROS_PER_SECOND: f64 = 1e6;
 
 /// pigpio sends 50 pulses a second to a servo.
 const SERVO_PERIOD: Duration = Duration::from_millis(20);
@@ -28,6 +33,23 @@ pub(super) struct PulseConfig {
     mode: PulseMode,
     /// The period for `PulseMode::Pwm`. `None`: the configured period applies.
     period: Option<Duration>,
+}
+
+impl PulseConfig {
+    /// Returns the period that a configured channel gets with these choices.
+    fn period_for(self, channel: &Pwm) -> Duration {
+        // Only a channel that is configured as a servo keeps its period for servo pulses.
+        if self.mode == PulseMode::Servo {
+            return if channel.servo_range.is_some() { channel.period } else { SERVO_PERIOD };
+        }
+
+        let Some(period) = self.period else { return channel.period };
+        match channel.servo_range {
+            // The longest pulse has to fit.
+            Some((_, longest_pulse)) => period.max(longest_pulse),
+            None => period,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,20 +76,13 @@ impl DeviceAgent {
         let mut channel = match name.map(|name| &self.devices[&name].kind) {
             Some(HardwareKind::Pwm(pwm)) => pwm.clone(),
             _ if self.lines.is_simulated() => {
-                let period = period(DEFAULT_FREQUENCY);
+                let period = period(DEFAULT_FREQUENCY_HZ);
                 Pwm { chip: String::new(), channel: line, period, servo_range: None }
             }
             _ => return None,
         };
-        // A configured servo keeps its period for servo pulses, and any other channel gets
-        // `SERVO_PERIOD`. In the other modes, a period that a client has chosen replaces the
-        // configured period.
-        channel.period = match (config.mode, config.period, channel.servo_range) {
-            (PulseMode::Servo, _, None) => SERVO_PERIOD,
-            (PulseMode::Servo, ..) | (_, None, _) => channel.period,
-            // The longest pulse has to fit.
-            (_, Some(period), range) => period.max(range.unwrap_or_default().1),
-        };
+
+        channel.period = config.period_for(&channel);
         Some(channel)
     }
 
@@ -77,7 +92,7 @@ impl DeviceAgent {
         now: Duration,
         line: u32,
         duty: Level,
-    ) -> Result<u32, PinError> {
+    ) -> Result<(), PinError> {
         let config = PulseConfig { mode: PulseMode::Pwm, ..self.pulse_config(line) };
         let level = match self.pwm_channel(line, config) {
             Some(servo) if servo.servo_range.is_some() => {
@@ -88,15 +103,20 @@ impl DeviceAgent {
             None if duty == Level::OFF || duty == Level::ON => duty,
             None => return Err(PinError::NotPermitted),
         };
+
         self.start_pulses(now, line, config, level)
     }
 
     /// Returns the duty cycle in millionths.
     pub(super) fn duty_cycle(&self, line: u32) -> Result<u32, PinError> {
         let (config, level) = self.current_pulses(line, PulseMode::Pwm)?;
-        let servo = self.pwm_channel(line, config).filter(|channel| channel.servo_range.is_some());
-        let duty = servo
-            .map_or(level.fraction(), |servo| servo.pulse(level).div_duration_f64(servo.period));
+        let duty = match self.pwm_channel(line, config) {
+            Some(servo) if servo.servo_range.is_some() => {
+                servo.pulse(level).div_duration_f64(servo.period)
+            }
+            _ => level.fraction(),
+        };
+
         Ok((duty * f64::from(Level::ON.as_millionths())).round() as u32)
     }
 
@@ -107,7 +127,7 @@ impl DeviceAgent {
         now: Duration,
         line: u32,
         pulse: Duration,
-    ) -> Result<u32, PinError> {
+    ) -> Result<(), PinError> {
         let config = PulseConfig { mode: PulseMode::Servo, ..self.pulse_config(line) };
         let channel = self.pwm_channel(line, config).ok_or(PinError::NotPermitted)?;
         self.start_pulses(now, line, config, channel.level(pulse))
@@ -117,7 +137,7 @@ impl DeviceAgent {
     pub(super) fn servo(&self, line: u32) -> Result<u32, PinError> {
         let (config, level) = self.current_pulses(line, PulseMode::Servo)?;
         let channel = self.pwm_channel(line, config).ok_or(PinError::NotPermitted)?;
-        Ok((channel.pulse(level).as_secs_f64() * 1e6).round() as u32)
+        Ok((channel.pulse(level).as_secs_f64() * MICROS_PER_SECOND).round() as u32)
     }
 
     /// Sets the PWM frequency to the nearest supported value, and returns that value. The duty
@@ -128,62 +148,62 @@ impl DeviceAgent {
         line: u32,
         hertz: u32,
     ) -> Result<u32, PinError> {
-        let (lowest, highest) = FREQUENCY_RANGE;
-        let config = PulseConfig {
-            period: Some(period(hertz.clamp(lowest, highest))),
-            ..self.pulse_config(line)
-        };
+        let hertz = hertz.clamp(FREQUENCY_MIN_HZ, FREQUENCY_MAX_HZ);
+        let config = PulseConfig { period: Some(period(hertz)), ..self.pulse_config(line) };
+        if self.pwm_channel(line, config).is_none() {
+            return Err(PinError::NotPermitted);
+        }
+
+        // The line has a duty cycle only while PWM is running.
         let duty = self.duty_cycle(line);
-        self.pwm_channel(line, config).ok_or(PinError::NotPermitted)?;
         self.set_pulse_config(now, line, config)?;
         if let Ok(duty) = duty {
             self.set_duty_cycle(now, line, Level::from_millionths(duty))?;
         }
+
         Ok(self.frequency(line))
     }
 
     /// Returns the frequency that `set_duty_cycle` uses, even while the line is sending servo
     /// pulses.
     pub(super) fn frequency(&self, line: u32) -> u32 {
-        let channel =
-            self.pwm_channel(line, PulseConfig { mode: PulseMode::Pwm, ..self.pulse_config(line) });
-        channel.map_or(DEFAULT_FREQUENCY, |channel| {
-            (1.0 / channel.period.as_secs_f64()).round() as u32
-        })
+        let config = PulseConfig { mode: PulseMode::Pwm, ..self.pulse_config(line) };
+        match self.pwm_channel(line, config) {
+            Some(channel) => (1.0 / channel.period.as_secs_f64()).round() as u32,
+            None => DEFAULT_FREQUENCY_HZ,
+        }
     }
 
     /// Returns the line to plain on/off use.
-    pub(super) fn end_pulses(&mut self, now: Duration, line: u32) -> Result<u32, PinError> {
+    pub(super) fn end_pulses(&mut self, now: Duration, line: u32) -> Result<(), PinError> {
         let config = self.pulse_config(line);
         if config.mode == PulseMode::None {
-            return Ok(0);
+            return Ok(());
         }
+
         if let Some(name) = self.device_on_line(line) {
-            self.set_simulated_dimming(&name, false);
+            self.set_simulated_dimming(&name, Dimming::Unsupported);
         }
         self.set_pulse_config(now, line, PulseConfig { mode: PulseMode::None, ..config })
     }
 
     /// Marks a simulated line as dimmable while a client uses PWM or servo pulses on it.
-    fn set_simulated_dimming(&mut self, name: &str, is_dimmable: bool) {
+    fn set_simulated_dimming(&mut self, name: &str, dimming: Dimming) {
         if self.lines.is_dimmable(name) == Some(false) && self.lines.is_simulated() {
-            let dimming = if is_dimmable { Dimming::Supported } else { Dimming::Unsupported };
             self.controller.set_dimming(name, dimming);
         }
     }
 
     /// Returns a line's pulse config and its current level, which rules or other clients may have
     /// changed. Fails unless the line sends this kind of pulses.
-    fn current_pulses(
-        &self,
-        line: u32,
-        pulses: PulseMode,
-    ) -> Result<(PulseConfig, Level), PinError> {
+    fn current_pulses(&self, line: u32, mode: PulseMode) -> Result<(PulseConfig, Level), PinError> {
         let config = self.pulse_config(line);
-        let name = self
-            .device_on_line(line)
-            .filter(|name| self.devices[name].is_output() && config.mode == pulses);
-        let level = name.and_then(|name| self.controller.level(&name)).ok_or(PinError::NoPulses)?;
+        let name = self.device_on_line(line).ok_or(PinError::NoPulses)?;
+        if !self.devices[&name].is_output() || config.mode != mode {
+            return Err(PinError::NoPulses);
+        }
+
+        let level = self.controller.level(&name).ok_or(PinError::NoPulses)?;
         Ok((config, level))
     }
 
@@ -193,9 +213,10 @@ impl DeviceAgent {
         line: u32,
         config: PulseConfig,
         level: Level,
-    ) -> Result<u32, PinError> {
+    ) -> Result<(), PinError> {
         let name = self.require_output(line)?;
-        self.set_simulated_dimming(&name, true);
+        self.set_simulated_dimming(&name, Dimming::Supported);
+
         // Set the level before the period. A servo rests while its pulse is too short, but would
         // turn if it were too long.
         self.write_level(now, &name, level)?;
@@ -209,29 +230,34 @@ impl DeviceAgent {
         now: Duration,
         line: u32,
         config: PulseConfig,
-    ) -> Result<u32, PinError> {
-        let before = self.pulse_config(line);
-        let channels = (self.pwm_channel(line, before), self.pwm_channel(line, config));
+    ) -> Result<(), PinError> {
+        let old_config = self.pulse_config(line);
         self.pins.pulse_configs.insert(line, config);
-        let Some(name) = self.device_on_line(line) else { return Ok(0) };
-        let (Some(old), Some(new)) = channels else { return Ok(0) };
-        let device = self.devices[&name].clone();
-        if !matches!(device.kind, HardwareKind::Pwm(_)) || old.period == new.period {
-            return Ok(0);
+
+        let Some(name) = self.device_on_line(line) else { return Ok(()) };
+        let HardwareKind::Pwm(channel) = &self.devices[&name].kind else { return Ok(()) };
+        let old_channel = Pwm { period: old_config.period_for(channel), ..channel.clone() };
+        let new_channel = Pwm { period: config.period_for(channel), ..channel.clone() };
+        if old_channel.period == new_channel.period {
+            return Ok(());
         }
-        let with = |pwm| DeviceConfig { kind: HardwareKind::Pwm(pwm), ..device.clone() };
-        let level = self.controller.level(&name).unwrap_or_default();
+
         self.lines.release(&name);
-        let mut opened = self.lines.drive(&name, &with(new), level);
-        let is_refused = opened.is_err();
-        if let Err(error) = &opened {
-            log::warn!("cannot change the frequency of device {name}: {error}");
-            self.pins.pulse_configs.insert(line, before);
-            opened = self.lines.drive(&name, &with(old), level);
-        }
-        if let Err(error) = opened {
+        let Err(error) = self.open_channel(&name, new_channel) else { return Ok(()) };
+        log::warn!("cannot change the frequency of device {name}: {error}");
+
+        self.pins.pulse_configs.insert(line, old_config);
+        if let Err(error) = self.open_channel(&name, old_channel) {
             self.controller.line_lost(now, &name, EffectError::new(error));
         }
-        if is_refused { Err(PinError::NotPermitted) } else { Ok(0) }
+        Err(PinError::NotPermitted)
+    }
+
+    /// Opens a device at its current level, with `channel` in place of its configured channel.
+    fn open_channel(&mut self, name: &str, channel: Pwm) -> Result<(), HardwareError> {
+        let device =
+            DeviceConfig { kind: HardwareKind::Pwm(channel), ..self.devices[name].clone() };
+        let level = self.controller.level(name).unwrap_or_default();
+        self.lines.drive(name, &device, level)
     }
 }

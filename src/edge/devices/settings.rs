@@ -22,6 +22,7 @@ pub struct DeviceSettings {
     pub devices: BTreeMap<String, DeviceConfig>,
     /// The socket of the unit that runs programs. `None`: they are children of this process.
     pub command_socket: Option<PathBuf>,
+    /// The board's geographic position, for schedules that use sunrise or sunset.
     pub location: Option<Location>,
     /// Schedules use the clock even if neither NTP nor an RTC confirms it.
     pub trusts_clock: bool,
@@ -79,6 +80,7 @@ pub struct Pwm {
     pub servo_range: Option<(Duration, Duration)>,
 }
 
+/// The voltages that an output actively drives: both, only low, or only high.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Drive {
     #[default]
@@ -90,12 +92,11 @@ pub enum Drive {
 impl DeviceConfig {
     /// Returns a device with default settings.
     pub fn new(line: &str, kind: HardwareKind) -> DeviceConfig {
-        let (line, bias, rules) = (line.to_owned(), Bias::AsIs, OutputRules::default());
         DeviceConfig {
-            line,
+            line: line.to_owned(),
             is_active_low: false,
-            bias,
-            rules,
+            bias: Bias::AsIs,
+            rules: OutputRules::default(),
             kind,
             counter: None,
             class: String::new(),
@@ -113,22 +114,32 @@ impl DeviceConfig {
         }
     }
 
+    /// Describes the device to the controller, which does not know the kinds of hardware.
     pub(super) fn spec(&self) -> DeviceSpec {
-        let rules = self.rules.clone();
-        let (role, dimming) = match self.kind.clone() {
-            HardwareKind::Input(_) => (
-                self.counter.clone().map_or(Role::Input(self.bias), Role::Counter),
-                Dimming::Unsupported,
-            ),
-            HardwareKind::Output(_) => (Role::Output(rules), Dimming::Unsupported),
-            HardwareKind::Led(_) => (Role::Output(rules), Dimming::Unknown),
-            HardwareKind::Pwm(_) => (Role::Output(rules), Dimming::Supported),
-            HardwareKind::Program(_) => (Role::Program(rules), Dimming::Unknown),
-            HardwareKind::Sensor(sensor) => (Role::Sensor(sensor.spec()), Dimming::Unknown),
+        let role = match self.kind.clone() {
+            HardwareKind::Input(_) => match &self.counter {
+                Some(counter) => Role::Counter(counter.clone()),
+                None => Role::Input(self.bias),
+            },
+            HardwareKind::Output(_) | HardwareKind::Led(_) | HardwareKind::Pwm(_) => {
+                Role::Output(self.rules.clone())
+            }
+            HardwareKind::Program(_) => Role::Program(self.rules.clone()),
+            HardwareKind::Sensor(sensor) => Role::Sensor(sensor.spec()),
         };
+
+        let dimming = match self.kind {
+            HardwareKind::Input(_) | HardwareKind::Output(_) => Dimming::Unsupported,
+            HardwareKind::Pwm(_) => Dimming::Supported,
+            HardwareKind::Led(_) | HardwareKind::Program(_) | HardwareKind::Sensor(_) => {
+                Dimming::Unknown
+            }
+        };
+
         DeviceSpec { line: self.line.clone(), role, dimming, class: self.class.clone() }
     }
 
+    /// Returns the unit of a sensor or a counter. It is empty for other devices.
     pub fn unit(&self) -> &str {
         match (&self.kind, &self.counter) {
             (HardwareKind::Sensor(sensor), _) => &sensor.unit,

@@ -1,5 +1,5 @@
-//! The two files that hold the state of outputs. `device::controller::saved` explains when they are
-//! written.
+//! The two files that hold the state of outputs. `solder_control::device::controller::saved`
+//! explains when they are written.
 //!
 //! `devices.toml` in the data directory is synced. It exists only while the board has state that
 //! the cluster lacks:
@@ -24,6 +24,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
+use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 use solder_base::system::write_atomic;
 use solder_control::device::controller::SavedOutputs;
@@ -61,6 +62,7 @@ struct DurableFile {
 /// The content of `devices.live`.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct LiveFile {
+    /// The kernel's ID of the boot in which the file was written.
     boot: String,
     member: String,
     /// The server has stopped, and all outputs that need it are at their safe level.
@@ -72,44 +74,56 @@ pub(super) struct LiveFile {
     pub(super) outputs: SavedOutputs,
 }
 
+/// The state of the outputs, as read from both files at startup.
+pub(super) struct RestoredOutputs {
+    /// The newest state of each output, under its current name.
+    pub(super) newest: SavedOutputs,
+    /// The content of `devices.toml`.
+    pub(super) durable: SavedOutputs,
+}
+
 /// Reads and writes both files. All methods block.
 #[derive(Clone)]
 pub(super) struct StateFiles {
     data_dir: PathBuf,
-    live: PathBuf,
+    live_path: PathBuf,
     boot: String,
     member: String,
 }
 
 impl StateFiles {
     pub(super) fn new(data_dir: &Path, member: &str) -> StateFiles {
-        // The directory belongs to another service if systemd has started a program that has
-        // started this server.
-        let runtime = env::var_os("RUNTIME_DIRECTORY").map(PathBuf::from);
-        let live = runtime
-            .filter(|path| path.ends_with("solder"))
-            .unwrap_or(data_dir.to_owned())
-            .join(LIVE_FILE);
-        let boot = fs::read_to_string(BOOT_ID_PATH).unwrap_or_default().trim().to_owned();
-        StateFiles { data_dir: data_dir.to_owned(), live, boot, member: member.to_owned() }
+        // This process may have inherited the variable from another service that has started it.
+        let live_dir = match env::var_os("RUNTIME_DIRECTORY").map(PathBuf::from) {
+            Some(runtime_dir) if runtime_dir.ends_with("solder") => runtime_dir,
+            _ => data_dir.to_owned(),
+        };
+        let boot_id = fs::read_to_string(BOOT_ID_PATH).unwrap_or_default();
+
+        StateFiles {
+            data_dir: data_dir.to_owned(),
+            live_path: live_dir.join(LIVE_FILE),
+            boot: boot_id.trim().to_owned(),
+            member: member.to_owned(),
+        }
     }
 
-    /// Returns the newest state of each output under its current name, and the content of the
-    /// durable file.
-    pub(super) fn read(&self, renamed: &BTreeMap<String, String>) -> (SavedOutputs, SavedOutputs) {
+    /// Reads both files. `renamed` maps the old names of outputs to their current names.
+    pub(super) fn read(&self, renamed: &BTreeMap<String, String>) -> RestoredOutputs {
         let durable = self.read_durable().unwrap_or_else(|error| {
             log::warn!("{error}. Outputs start with the state stored in the cluster");
             SavedOutputs::new()
         });
         let live = self.read_live().filter(|live| live.member == self.member).unwrap_or_default();
+
         let mut newest = SavedOutputs::new();
         for (name, saved) in durable.clone().into_iter().chain(live.outputs) {
             let name = renamed.get(&name).cloned().unwrap_or(name);
-            if newest.get(&name).is_none_or(|known| known.version <= saved.version) {
+            if newest.get(&name).is_none_or(|other| other.version <= saved.version) {
                 newest.insert(name, saved);
             }
         }
-        (newest, durable)
+        RestoredOutputs { newest, durable }
     }
 
     fn read_durable(&self) -> Result<SavedOutputs, StateFileError> {
@@ -117,6 +131,7 @@ impl StateFiles {
         let Some(text) = file::read(&self.data_dir, DURABLE_FILE)? else {
             return Ok(SavedOutputs::new());
         };
+
         let durable: DurableFile = toml::from_str(&text).map_err(|error| {
             StateFileError::Damaged { path: path.clone(), message: error.message().to_owned() }
         })?;
@@ -128,9 +143,14 @@ impl StateFiles {
 
     /// Reads `devices.live`. `None`: it is missing, damaged, or from before the last reboot.
     pub(super) fn read_live(&self) -> Option<LiveFile> {
-        let live: LiveFile =
-            serde_json::from_str(fs::read_to_string(&self.live).ok()?.lines().next()?).ok()?;
-        (live.boot == self.boot && !live.boot.is_empty()).then_some(live)
+        let text = fs::read_to_string(&self.live_path).ok()?;
+        let first_line = text.lines().next()?;
+        let live: LiveFile = serde_json::from_str(first_line).ok()?;
+
+        if live.boot.is_empty() || live.boot != self.boot {
+            return None;
+        }
+        Some(live)
     }
 
     /// Writes `all` to `devices.live`, and `durable` to `devices.toml` if it is given. An empty
@@ -146,16 +166,10 @@ impl StateFiles {
 
         let Some(outputs) = durable else { return Ok(()) };
         let path = self.data_dir.join(DURABLE_FILE);
-        let written = if outputs.is_empty() {
-            if path.exists() { fs::remove_file(&path) } else { Ok(()) }
-        } else {
-            let text = toml::to_string(&DurableFile { format: FORMAT_VERSION, outputs })
-                .map_err(io::Error::other);
-            text.and_then(|text| write_atomic(&path, &text))
-        };
-        written.map_err(|error| StateFileError::Write { path, error })
+        write_durable(&path, outputs).map_err(|error| StateFileError::Write { path, error })
     }
 
+    /// Records that a server controls the outputs, so that they are not safe if it crashes.
     pub(super) fn mark_running(&self) {
         if let Some(live) = self.read_live() {
             self.write_live(&LiveFile { is_safe: false, ..live }, true);
@@ -173,17 +187,24 @@ impl StateFiles {
     /// Records that all outputs are safe, even if no server has written the file since the boot.
     pub(super) fn mark_safe(&self) {
         // The server could not write to a file that `sudo solder fail-safe` has created.
-        let dir = self.live.parent().and_then(|dir| fs::metadata(dir).ok());
-        if dir.is_some_and(|dir| dir.uid() == rustix::process::geteuid().as_raw()) {
-            let live = self.read_live().unwrap_or_else(|| self.empty_live());
-            self.write_live(&LiveFile { is_safe: true, ..live }, true);
+        let dir = self.live_path.parent().and_then(|dir| fs::metadata(dir).ok());
+        let owns_dir = dir.is_some_and(|dir| dir.uid() == geteuid().as_raw());
+        if !owns_dir {
+            return;
         }
+
+        let live = self.read_live().unwrap_or_else(|| self.empty_live());
+        self.write_live(&LiveFile { is_safe: true, ..live }, true);
     }
 
+    /// Updates the markers that tell after a power cut which outputs had a timer.
     fn mark_timed_outputs(&self, outputs: &SavedOutputs) {
-        for (name, saved) in
-            outputs.iter().filter(|(_, saved)| saved.timed || saved.level().is_on())
-        {
+        for (name, saved) in outputs {
+            // An output that is off keeps the marker of its last run.
+            if !saved.timed && !saved.level().is_on() {
+                continue;
+            }
+
             if let Err(error) = Marker::timed(&self.data_dir, name).set(saved.timed) {
                 static LOGGED: Once = Once::new();
                 LOGGED
@@ -196,10 +217,11 @@ impl StateFiles {
         LiveFile { boot: self.boot.clone(), member: self.member.clone(), ..LiveFile::default() }
     }
 
-    /// Creates the file only if it `is_needed`.
+    /// Writes `devices.live`. Creates the file only if it `is_needed`.
     fn write_live(&self, live: &LiveFile, is_needed: bool) {
         let line =
             serde_json::to_string(live).expect("strings and numbers always serialize") + "\n";
+
         // Truncating or renaming would make ext4 flush the file. Bytes after the first line are
         // ignored.
         let file = OpenOptions::new()
@@ -207,19 +229,34 @@ impl StateFiles {
             .create(is_needed)
             .truncate(false)
             .mode(0o600)
-            .open(&self.live);
-        if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes()))
-            && is_needed
-        {
+            .open(&self.live_path);
+        let result = file.and_then(|mut file| file.write_all(line.as_bytes()));
+
+        if is_needed && let Err(error) = result {
             static LOGGED: Once = Once::new();
-            let path = self.live.display();
+            let path = self.live_path.display();
             LOGGED.call_once(|| {
                 log::warn!("cannot write {path}: {error}. After a crash, timed outputs may stay on")
             });
+
             // An outdated file would hide a running deadline.
-            drop(fs::remove_file(&self.live));
+            let _ = fs::remove_file(&self.live_path);
         }
     }
+}
+
+/// Replaces `devices.toml`, or deletes it if there are no outputs.
+fn write_durable(path: &Path, outputs: SavedOutputs) -> io::Result<()> {
+    if outputs.is_empty() {
+        if path.exists() {
+            fs::remove_file(path)?;
+        }
+        return Ok(());
+    }
+
+    let file = DurableFile { format: FORMAT_VERSION, outputs };
+    let text = toml::to_string(&file).map_err(io::Error::other)?;
+    write_atomic(path, &text)
 }
 
 #[cfg(test)]
@@ -230,44 +267,55 @@ mod tests {
 
     fn lamp(version: u64) -> SavedOutputs {
         let wires = [("hall/switch".to_owned(), true)].into();
-        [(
-            "lamp".to_owned(),
-            SavedState { millionths: 1, seen: 17, version, wires, ..SavedState::default() },
-        )]
-        .into()
+        let state = SavedState { millionths: 1, seen: 17, version, wires, ..SavedState::default() };
+        [("lamp".to_owned(), state)].into()
+    }
+
+    fn read_durable_text(text: &str) -> Result<SavedOutputs, StateFileError> {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        fs::write(dir.path().join(DURABLE_FILE), text).expect("free space");
+        StateFiles::new(dir.path(), "a").read_durable()
     }
 
     #[test]
-    fn the_newest_state_is_read() {
+    fn reads_the_newest_valid_state() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let files = StateFiles::new(dir.path(), "a");
-        let read = |files: &StateFiles| files.read(&BTreeMap::new());
+        let no_renames = BTreeMap::new();
+
         files.write(lamp(1000), Some(lamp(3))).expect("free space");
         files.write(lamp(4), None).expect("free space");
-        assert_eq!(read(&files), (lamp(4), lamp(3)));
-        assert_eq!(read(&StateFiles { boot: "after a reboot".into(), ..files.clone() }).0, lamp(3));
-        assert_eq!(read(&StateFiles::new(dir.path(), "another member")).0, lamp(3));
+
+        let restored = files.read(&no_renames);
+        assert_eq!(restored.newest, lamp(4));
+        assert_eq!(restored.durable, lamp(3));
+
+        let rebooted = StateFiles { boot: "after a reboot".into(), ..files.clone() };
+        assert_eq!(rebooted.read(&no_renames).newest, lamp(3));
+
+        let other_member = StateFiles::new(dir.path(), "another member");
+        assert_eq!(other_member.read(&no_renames).newest, lamp(3));
+
         files.write(lamp(4), Some(SavedOutputs::new())).expect("free space");
         assert!(!dir.path().join(DURABLE_FILE).exists());
     }
 
     #[test]
-    fn a_file_of_an_older_version_is_read_and_a_damaged_one_is_named() {
-        let dir = tempfile::TempDir::new().expect("a temporary directory");
-        let read = |text: &str| {
-            fs::write(dir.path().join(DURABLE_FILE), text).expect("free space");
-            StateFiles::new(dir.path(), "a").read_durable()
-        };
-        let old = read("format = 1\n[outputs.lamp]\nmillionths = 1000000\nseen = 17\n")
-            .expect("format 1");
-        assert_eq!(
-            old["lamp"],
-            SavedState { millionths: 1_000_000, seen: 17, ..SavedState::default() }
-        );
+    fn reads_the_file_of_an_older_version() {
+        let text = "format = 1\n[outputs.lamp]\nmillionths = 1000000\nseen = 17\n";
+
+        let outputs = read_durable_text(text).expect("format 1");
+
+        let expected = SavedState { millionths: 1_000_000, seen: 17, ..SavedState::default() };
+        assert_eq!(outputs["lamp"], expected);
+    }
+
+    #[test]
+    fn errors_name_the_file() {
         for (text, expected) in
             [("format = ", "is damaged"), ("format = 2", "newer version"), ("", "is damaged")]
         {
-            let error = read(text).unwrap_err().to_string();
+            let error = read_durable_text(text).unwrap_err().to_string();
             assert!(error.contains(DURABLE_FILE) && error.contains(expected), "{text}");
         }
     }

@@ -1,4 +1,8 @@
 //! Reads the keys that the controller needs, and starts a watch at the same revision.
+//!
+//! The *controller* is the state machine that decides what this board's devices do. It needs the
+//! keys of those devices, and the *reports* (the key `info`) of the other boards' devices that
+//! switch them. A board's *list* is the key `devices/<board>`, which also identifies its author.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +13,7 @@ use solder_client::rpc::conditions::DEVICES_NOT_RUNNING;
 use solder_control::device::controller::{is_relevant, remote_inputs_of};
 use solder_control::device::{BoardList, DEVICES, KeyPart, KeyRow};
 use solder_core::store::RevRecord;
-use solder_node::member::{Cluster, WatchStream};
+use solder_node::member::{Cluster, StartedMember, WatchStream};
 
 use super::key_migration::KeyMigration;
 
@@ -17,7 +21,17 @@ use super::key_migration::KeyMigration;
 /// they last this long.
 const WARN_AFTER: Duration = Duration::from_secs(30);
 
-pub(super) type KeySnapshot = (Vec<KeyRow>, WatchStream);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
+
+/// As in etcd, a read at revision 0 returns the latest values.
+pub(super) const LATEST_REVISION: Revision = Revision(0);
+
+/// The keys at one revision, and a watch for all later changes.
+pub(super) struct KeySnapshot {
+    pub(super) rows: Vec<KeyRow>,
+    pub(super) watch: WatchStream,
+}
 
 /// Converts a record of the store for the controller and the registry.
 pub(super) fn key_row(record: RevRecord) -> KeyRow {
@@ -25,9 +39,9 @@ pub(super) fn key_row(record: RevRecord) -> KeyRow {
     KeyRow { rev, key, value, lease, tombstone }
 }
 
-/// Retries until it succeeds.
+/// Reads a snapshot. Retries until it succeeds.
 pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySnapshot {
-    let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+    let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
     let mut warnings =
         RateLimit::backing_off().not_before(Instant::now() + scaled_timeout(WARN_AFTER));
 
@@ -41,28 +55,35 @@ pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySn
             }
             Err(error) => error,
         };
-        if warnings.try_acquire_for(error.clone(), Instant::now()).is_some() {
+
+        let warning_permit = warnings.try_acquire_for(error.clone(), Instant::now());
+        if warning_permit.is_some() {
             let details = format!(
-                "remote commands and wires do not work, because Solder cannot read their keys: {error}"
+                "remote commands and wires do not work, because Solder cannot read their keys: \
+                 {error}"
             );
-            let fix = "Solder keeps retrying. If the keys are too large, delete unrelated keys under `devices/`";
+            let fix = "Solder keeps retrying. If the keys are too large, delete unrelated keys \
+                       under `devices/`";
             cluster.warn(DEVICES_NOT_RUNNING.with(details, fix));
         }
+
         Timer::after(backoff.next_pause()).await;
     }
 }
 
-/// Reads this board's keys at the latest revision (`Revision(0)`), and at the same revision the
-/// reports of the other boards' devices that its automations read. Keys of renamed devices are
-/// moved first.
+/// Reads this board's keys at the latest revision, and at the same revision the reports of the
+/// other boards' devices that its automations read. Keys of renamed devices are moved first.
 async fn read(cluster: &Cluster, migration: &KeyMigration) -> Result<KeySnapshot, Error> {
     // Until then, other boards would take this board's reports for reports from a backup.
     cluster.wait_listed_as_started().await;
     migration.finish(cluster).await?;
     cluster.read_barrier().await?;
-    let (board, all) = (cluster.name(), KeyRange::prefix(DEVICES.as_bytes()));
-    let (records, revision) =
-        cluster.read_matching(all.clone(), Revision(0), |key| is_relevant(&board, key)).await?;
+
+    let board = cluster.name();
+    let all_keys = KeyRange::prefix(DEVICES.as_bytes());
+    let (records, revision) = cluster
+        .read_matching(all_keys.clone(), LATEST_REVISION, |key| is_relevant(&board, key))
+        .await?;
     let mut rows: Vec<KeyRow> = records.into_iter().map(key_row).collect();
 
     for input in remote_inputs_of(&board, &rows) {
@@ -73,7 +94,9 @@ async fn read(cluster: &Cluster, migration: &KeyMigration) -> Result<KeySnapshot
         let (records, _) = cluster.read_matching(report, revision, |_| true).await?;
         rows.extend(records.into_iter().map(key_row));
     }
-    Ok((rows, cluster.watch_after(all, revision)?))
+
+    let watch = cluster.watch_after(all_keys, revision)?;
+    Ok(KeySnapshot { rows, watch })
 }
 
 /// Returns whether no current member wrote the reports of `board`. A restore brings back the
@@ -84,21 +107,24 @@ async fn has_orphaned_reports(
     board: &str,
     revision: Revision,
 ) -> Result<bool, Error> {
-    let (rows, _) =
-        cluster.read_matching(KeyRange::single(BoardList::key(board)), revision, |_| true).await?;
+    let list_key = KeyRange::single(BoardList::key(board));
+    let (rows, _) = cluster.read_matching(list_key, revision, |_| true).await?;
     let Some(list) = rows.first().and_then(|row| BoardList::parse(&row.value)) else {
         return Ok(false);
     };
 
-    // Older versions identify themselves less precisely.
-    let has_author = cluster.started_members().iter().any(|member| {
-        if !list.incarnation.is_empty() {
-            list.incarnation == format!("{:x}", member.incarnation)
-        } else if !list.member.is_empty() {
-            list.member == member.id.to_string()
-        } else {
-            member.name == board
-        }
-    });
+    let has_author = cluster.started_members().iter().any(|member| is_author(member, board, &list));
     Ok(!has_author)
+}
+
+/// Returns whether `member` wrote the list of `board`. Older versions identify themselves less
+/// precisely.
+fn is_author(member: &StartedMember, board: &str, list: &BoardList) -> bool {
+    if !list.incarnation.is_empty() {
+        list.incarnation == format!("{:x}", member.incarnation)
+    } else if !list.member.is_empty() {
+        list.member == member.id.to_string()
+    } else {
+        member.name == board
+    }
 }

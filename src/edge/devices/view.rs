@@ -15,17 +15,20 @@
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::rc::{Rc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::future::or;
+use smol::channel::Receiver;
 use solder_base::signal::{Signal, returning, within};
-use solder_base::types::{Error, KeyRange, LeaseId};
+use solder_base::types::{AlarmKind, Error, KeyRange, NodeId};
 use solder_control::device::{ChangeSet, DEVICES, DeviceRegistry, Report};
 use solder_core::store::RevRecord;
-use solder_node::member::{Cluster, into_events};
+use solder_node::member::{Cluster, WatchMessage, into_events};
 
+use super::command::CommandLease;
 use super::handle::AgentHandle;
 use super::history::HistoryRecorder;
 use super::sync::key_row;
@@ -35,6 +38,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long `read` waits for a quorum before it treats this server as cut off.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a new subscriber waits for the first read of all devices.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A handle to the view that all parts of the server share.
 #[derive(Clone)]
@@ -49,8 +55,41 @@ pub(super) struct ViewState {
     subscribers: RefCell<Vec<Weak<PendingChanges>>>,
     /// Raised when a subscriber is added or dropped.
     wake: Signal,
-    /// See `command`: the newest lease for commands, and when it was granted.
-    pub(super) command_lease: Cell<Option<(LeaseId, Instant)>>,
+    /// The newest lease for commands to other boards.
+    pub(super) command_lease: Cell<Option<CommandLease>>,
+}
+
+/// The facts about the cluster that the cached registry reflects.
+struct ClusterFacts {
+    is_current: bool,
+    members: BTreeMap<NodeId, String>,
+    alarm: Option<AlarmKind>,
+}
+
+impl ClusterFacts {
+    fn read(cluster: &Cluster) -> ClusterFacts {
+        ClusterFacts {
+            is_current: cluster.is_current(),
+            members: cluster.named_members(),
+            alarm: cluster.alarm(),
+        }
+    }
+
+    /// Waits until one of the facts is no longer true.
+    async fn outdated(&self, cluster: &Cluster) {
+        let quorum_changed = cluster.wait_current(!self.is_current);
+        let members_changed = cluster.members_changed(&self.members);
+        let alarm_changed = cluster.alarm_changed(self.alarm);
+        or(or(quorum_changed, members_changed), alarm_changed).await;
+    }
+}
+
+/// A reason to update the cached registry.
+enum CacheUpdate {
+    /// The watch has delivered changed keys.
+    Keys(WatchMessage),
+    /// The agent, the cluster or the subscribers have changed. These are the agent's reports.
+    Refresh(BTreeMap<String, Report>),
 }
 
 /// The changes that a subscriber has not consumed yet.
@@ -65,16 +104,14 @@ struct PendingChanges {
 impl View {
     /// `agent` is the agent of this board's devices, if the board has any.
     pub fn new(cluster: Cluster, agent: Option<AgentHandle>, history: HistoryRecorder) -> View {
-        let (registry, subscribers) = Default::default();
-        let (wake, command_lease) = (Signal::new(), Cell::new(None));
         View(Rc::new(ViewState {
             cluster,
             agent,
             history,
-            registry,
-            subscribers,
-            wake,
-            command_lease,
+            registry: RefCell::default(),
+            subscribers: RefCell::default(),
+            wake: Signal::new(),
+            command_lease: Cell::new(None),
         }))
     }
 
@@ -122,18 +159,25 @@ impl View {
         cached: Option<DeviceRegistry>,
         is_current: bool,
     ) -> DeviceRegistry {
-        let ViewState { cluster, agent, .. } = &*self.0;
-        let new = || DeviceRegistry::new(agent.as_ref().map(|_| cluster.name()).as_deref());
-        let mut registry = cached.map_or_else(new, DeviceRegistry::reset);
+        let mut registry = match cached {
+            Some(cached) => cached.reset(),
+            None if self.agent().is_some() => DeviceRegistry::new(Some(&self.cluster().name())),
+            None => DeviceRegistry::new(None),
+        };
         for record in rows {
             registry.apply(&key_row(record));
         }
-        self.refresh(&mut registry, self.local_reports().await, is_current);
+
+        let reports = self.local_reports().await;
+        self.refresh(&mut registry, reports, is_current);
         registry
     }
 
     async fn local_reports(&self) -> BTreeMap<String, Report> {
-        if let Some(agent) = self.agent() { agent.reports().await } else { BTreeMap::new() }
+        match self.agent() {
+            Some(agent) => agent.reports().await,
+            None => BTreeMap::new(),
+        }
     }
 
     /// Applies everything that does not come from keys.
@@ -157,6 +201,7 @@ impl View {
             *pending.changed.borrow_mut() = all_changed(registry);
             pending.signal.notify();
         }
+
         self.0.subscribers.borrow_mut().push(Rc::downgrade(&pending));
         self.0.wake.notify();
         Subscription { view: self.clone(), pending }
@@ -168,6 +213,7 @@ impl View {
             while !self.has_subscribers() {
                 self.0.wake.notified().await;
             }
+
             if let Err(error) = self.serve().await {
                 log::debug!("cannot watch the cluster's devices: {error}");
                 Timer::after(RETRY_INTERVAL).await;
@@ -175,6 +221,7 @@ impl View {
         }
     }
 
+    /// Forgets the subscribers that have been dropped, and returns whether any remain.
     fn has_subscribers(&self) -> bool {
         let mut subscribers = self.0.subscribers.borrow_mut();
         subscribers.retain(|subscriber| subscriber.strong_count() > 0);
@@ -184,55 +231,73 @@ impl View {
     /// Keeps the cache current. Returns when the last subscriber is dropped, or when all keys must
     /// be read again.
     async fn serve(&self) -> Result<(), Error> {
-        let ViewState { cluster, agent, registry, wake, .. } = &*self.0;
+        let cluster = self.cluster();
         cluster.wait_replayed().await;
-        let changes = if let Some(agent) = agent { Some(agent.subscribe().await) } else { None };
-        let (rows, mut stream) = cluster.follow(KeyRange::prefix(DEVICES.as_bytes())).await?;
-        let mut is_current = cluster.is_current();
-        let cached = registry.borrow_mut().take();
-        let mut fresh = self.build_registry(rows, cached, is_current).await;
-        let mut members = cluster.named_members();
-        let mut alarm = cluster.alarm();
-        fresh.take_changed();
-        let all = all_changed(&fresh);
-        *registry.borrow_mut() = Some(fresh);
-        self.notify(&all);
+
+        let agent_changes = match self.agent() {
+            Some(agent) => Some(agent.subscribe().await),
+            None => None,
+        };
+        let (rows, mut watch) = cluster.follow(KeyRange::prefix(DEVICES.as_bytes())).await?;
+        let mut facts = self.load_cache(rows).await;
+
         loop {
-            let agent_changed = async {
-                match &changes {
-                    Some(changes) if changes.recv().await.is_ok() => {}
-                    _ => std::future::pending().await,
-                }
+            let keys_changed = async { Some(watch.next().await) };
+            let needs_refresh = or(
+                agent_changed(agent_changes.as_ref()),
+                or(facts.outdated(cluster), self.0.wake.notified()),
+            );
+            let message = or(keys_changed, returning(needs_refresh, None)).await;
+            let update = match message {
+                Some(message) => CacheUpdate::Keys(message?),
+                None => CacheUpdate::Refresh(self.local_reports().await),
             };
-            let cluster_changed =
-                or(cluster.wait_current(!is_current), cluster.members_changed(&members));
-            let cluster_changed = or(cluster_changed, cluster.alarm_changed(alarm));
-            let other = returning(or(agent_changed, or(cluster_changed, wake.notified())), None);
-            // `Some`: the watch has delivered changed keys. `None`: the agent, the cluster or the
-            // subscribers have changed.
-            let message = or(async { Some(stream.next().await) }, other).await.transpose()?;
-            let reports =
-                if message.is_none() { self.local_reports().await } else { BTreeMap::new() };
-            let mut borrowed = registry.borrow_mut();
-            // Drop the cache and return if there are no subscribers.
-            borrowed.take_if(|_| !self.has_subscribers());
-            let Some(cached) = &mut *borrowed else { return Ok(()) };
-            if let Some(message) = message {
-                let Some(events) = into_events(message.payload) else { return Ok(()) };
-                for event in events.iter() {
-                    cached.apply(&key_row(event.record.clone()));
-                }
-            } else {
-                (is_current, members) = (cluster.is_current(), cluster.named_members());
-                alarm = cluster.alarm();
-                self.refresh(cached, reports, is_current);
+
+            if !self.has_subscribers() {
+                *self.0.registry.borrow_mut() = None;
+                return Ok(());
             }
-            let changed = cached.take_changed();
-            drop(borrowed);
+
+            let Some(changed) = self.update_cache(update, &mut facts) else { return Ok(()) };
             if !changed.is_empty() {
                 self.notify(&changed);
             }
         }
+    }
+
+    /// Rebuilds the cache from all keys, and notifies the subscribers of all devices.
+    async fn load_cache(&self, rows: Vec<RevRecord>) -> ClusterFacts {
+        let is_current = self.cluster().is_current();
+        let cached = self.0.registry.take();
+        let mut registry = self.build_registry(rows, cached, is_current).await;
+        let facts = ClusterFacts { is_current, ..ClusterFacts::read(self.cluster()) };
+
+        // Everything counts as changed, so discard the registry's own record of changes.
+        registry.take_changed();
+        let changed = all_changed(&registry);
+        *self.0.registry.borrow_mut() = Some(registry);
+        self.notify(&changed);
+
+        facts
+    }
+
+    /// Returns what the update has changed, or `None` if all keys must be read again.
+    fn update_cache(&self, update: CacheUpdate, facts: &mut ClusterFacts) -> Option<ChangeSet> {
+        let mut cache = self.0.registry.borrow_mut();
+        let registry = cache.as_mut()?;
+
+        match update {
+            CacheUpdate::Keys(message) => {
+                for event in into_events(message.payload)? {
+                    registry.apply(&key_row(event.record.clone()));
+                }
+            }
+            CacheUpdate::Refresh(reports) => {
+                *facts = ClusterFacts::read(self.cluster());
+                self.refresh(registry, reports, facts.is_current);
+            }
+        }
+        Some(registry.take_changed())
     }
 
     fn notify(&self, changed: &ChangeSet) {
@@ -240,6 +305,15 @@ impl View {
             subscriber.changed.borrow_mut().merge(changed.clone());
             subscriber.signal.notify();
         }
+    }
+}
+
+/// Waits for a change of this board's devices, or forever if no agent is running.
+async fn agent_changed(changes: Option<&Receiver<()>>) {
+    let Some(changes) = changes else { return pending().await };
+    let has_stopped = changes.recv().await.is_err();
+    if has_stopped {
+        pending().await
     }
 }
 
@@ -262,7 +336,13 @@ impl Subscription {
         loop {
             self.pending.signal.notified().await;
             let changed = self.take_changes();
-            if !changed.is_empty() || !self.pending.has_first_batch.replace(true) {
+            if !changed.is_empty() {
+                return changed;
+            }
+
+            // Return one empty batch, so that the caller does not wait if there are no devices.
+            if !self.pending.has_first_batch.get() {
+                self.pending.has_first_batch.set(true);
                 return changed;
             }
         }
@@ -271,7 +351,7 @@ impl Subscription {
     /// Waits for the first read of all devices. Gives up if their keys cannot be read, so that the
     /// caller can still report why.
     pub async fn loaded(&mut self) -> ChangeSet {
-        within(Duration::from_secs(2), self.changed()).await.unwrap_or_default()
+        within(LOAD_TIMEOUT, self.changed()).await.unwrap_or_default()
     }
 
     /// What has changed since the last call.

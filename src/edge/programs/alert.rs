@@ -17,6 +17,7 @@ pub const ALERTS: &str = "solder/alerts/";
 
 pub const TIME_LIMIT: Duration = Duration::from_secs(20);
 
+/// A notification that a problem in the cluster has appeared or has been resolved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Alert {
@@ -39,10 +40,12 @@ pub async fn run(program: &Program, json: &str) -> Result<String, ProgramError> 
 /// Runs the program for `alert` as a child of this process.
 pub(super) async fn send(program: &Program, alert: &Alert) -> Result<String, ProgramError> {
     let Alert { is_resolved, code, severity, subject, details, fix, board } = alert;
-    let (state, message) = match is_resolved {
-        true => ("resolved", format!("Resolved: {subject}: {details}")),
-        false => ("firing", format!("{subject}: {details}")),
+    let (state, message) = if *is_resolved {
+        ("resolved", format!("Resolved: {subject}: {details}"))
+    } else {
+        ("firing", format!("{subject}: {details}"))
     };
+
     let variables = [
         ("SOLDER_ALERT_STATE", state),
         ("SOLDER_ALERT_MESSAGE", &message),
@@ -53,6 +56,7 @@ pub(super) async fn send(program: &Program, alert: &Alert) -> Result<String, Pro
         ("SOLDER_ALERT_FIX", fix),
         ("SOLDER_ALERT_BOARD", board),
     ];
+
     // Replace control characters. Scripts put these values in mail and HTTP headers, where a line
     // break adds a header.
     let variables = variables.map(|(name, text)| (name, text.replace(char::is_control, " ")));

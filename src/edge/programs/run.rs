@@ -1,11 +1,15 @@
-//! Runs a program as a child of this process.
+//! Runs a program as a child of this process, with a time limit and a limit on its output.
+//!
+//! Each program runs in a separate process group, so that it can be killed together with its
+//! descendants.
 
 use std::os::unix::process::CommandExt as _;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 
 use futures_lite::future::zip;
 use futures_lite::{AsyncRead, AsyncReadExt as _, io};
 use rustix::process::{Pid, Signal, kill_process_group};
+use smol::process::{Child, Command};
 use solder_base::signal::within;
 
 use super::{Program, ProgramError};
@@ -13,17 +17,8 @@ use super::{Program, ProgramError};
 /// The number of bytes of a program's output to keep. The rest is read and discarded.
 const OUTPUT_BYTES_MAX: u64 = 4096;
 
-/// Starts a shell that kills its process group if this process dies. Without it, a slow "on" could
-/// outlive a crash, and finish after the "off" that follows the crash. Returns `None` on a system
-/// without a shell.
-fn start_group_killer() -> Option<smol::process::Child> {
-    let mut shell = std::process::Command::new("/bin/sh");
-    // The shell's stdin closes when this process exits. The shell ignores the signals that a
-    // supervisor sends to all processes of a service.
-    shell.args(["-c", "trap '' INT TERM HUP; read line; kill -KILL 0"]).process_group(0);
-    let mut shell = smol::process::Command::from(shell);
-    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()
-}
+/// The process group ID that makes a child the leader of a new group.
+const NEW_GROUP: i32 = 0;
 
 /// Runs a program without a shell, with `last_arg` as its final argument. Returns its output.
 pub async fn run(program: &Program, last_arg: Option<&str>) -> Result<String, ProgramError> {
@@ -40,34 +35,22 @@ pub(super) async fn run_with_env(
     let mut command = std::process::Command::new(name);
     command.args(args).args(last_arg).envs(variables.iter().cloned());
 
-    // Use a separate process group, so that the program can be killed together with its
-    // descendants. Only a program that switches an output has `last_arg` (the level), so only that
-    // needs a group killer. The killer then leads the group. Otherwise the ID 0 makes the program
-    // lead a new group.
-    let killer = last_arg.and_then(|_| start_group_killer());
-    let leader = killer.as_ref().map(smol::process::Child::id);
-    command.process_group(leader.and_then(|id| i32::try_from(id).ok()).unwrap_or(0));
+    // Only a program that switches an output has `last_arg` (the level), so only that needs a group
+    // killer. The killer then leads the group. Otherwise the program does.
+    let killer = if last_arg.is_some() { start_group_killer() } else { None };
+    let killer_id = killer.as_ref().map(Child::id);
+    command.process_group(killer_id.and_then(|id| i32::try_from(id).ok()).unwrap_or(NEW_GROUP));
 
-    let mut child = smol::process::Command::from(command)
+    let mut child = Command::from(command)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .map_err(|source| ProgramError::Start { program: name.clone(), source })?;
-    let group = i32::try_from(leader.unwrap_or(child.id())).ok().and_then(Pid::from_raw);
-    let output = child.stdout.take().expect("stdout is piped");
-    let errors = child.stderr.take().expect("stderr is piped");
+    let group_id = killer_id.unwrap_or(child.id());
 
-    let ended = within(program.time_limit, async {
-        let printed = zip(read_output(output), read_output(errors)).await;
-        (child.status().await, printed)
-    });
-    let Some((status, (output, errors))) = ended.await else {
-        if let Some(group) = group
-            && let Err(error) = kill_process_group(group, Signal::KILL)
-        {
-            log::warn!("{name} may still be running: {error}");
-        }
+    let Some(exit) = within(program.time_limit, wait_for_exit(&mut child)).await else {
+        kill_group(group_id, name);
         return Err(ProgramError::TimedOut {
             program: name.clone(),
             time_limit: program.time_limit,
@@ -77,20 +60,69 @@ pub(super) async fn run_with_env(
     // The program has exited normally, so let any background processes that it started keep
     // running.
     if let Some(mut killer) = killer {
-        drop(killer.kill());
+        let _ = killer.kill();
     }
 
-    let status = status.map_err(|source| ProgramError::Wait { program: name.clone(), source })?;
-    if !status.success() {
-        let errors = errors.unwrap_or_default();
-        let last_line = errors.lines().map(str::trim).rfind(|line| !line.is_empty());
-        let stderr = last_line.map(str::to_owned);
-        return Err(ProgramError::Failed { program: name.clone(), status, stderr });
-    }
+    exit.into_output(name)
+}
 
-    let output =
-        output.map_err(|source| ProgramError::ReadOutput { program: name.clone(), source })?;
-    Ok(output.trim().to_owned())
+/// Starts a shell that kills its process group if this process dies. Without it, a slow "on" could
+/// outlive a crash, and finish after the "off" that follows the crash. Returns `None` on a system
+/// without a shell.
+fn start_group_killer() -> Option<Child> {
+    // The shell's stdin closes when this process exits. The shell ignores the signals that a
+    // supervisor sends to all processes of a service.
+    let mut shell = std::process::Command::new("/bin/sh");
+    shell.args(["-c", "trap '' INT TERM HUP; read line; kill -KILL 0"]).process_group(NEW_GROUP);
+
+    let mut shell = Command::from(shell);
+    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    shell.spawn().ok()
+}
+
+/// Kills the program `name` and its descendants.
+fn kill_group(group_id: u32, name: &str) {
+    let Some(group) = i32::try_from(group_id).ok().and_then(Pid::from_raw) else { return };
+    if let Err(error) = kill_process_group(group, Signal::KILL) {
+        log::warn!("{name} may still be running: {error}");
+    }
+}
+
+/// How a program has exited, and what it has printed.
+struct ProgramExit {
+    status: io::Result<ExitStatus>,
+    stdout: io::Result<String>,
+    stderr: io::Result<String>,
+}
+
+impl ProgramExit {
+    /// Returns the standard output of the program `name` if the program has succeeded.
+    fn into_output(self, name: &str) -> Result<String, ProgramError> {
+        let status = self
+            .status
+            .map_err(|source| ProgramError::Wait { program: name.to_owned(), source })?;
+        if !status.success() {
+            let stderr = self.stderr.unwrap_or_default();
+            let last_line = stderr.lines().map(str::trim).rfind(|line| !line.is_empty());
+            let stderr = last_line.map(str::to_owned);
+            return Err(ProgramError::Failed { program: name.to_owned(), status, stderr });
+        }
+
+        match self.stdout {
+            Ok(stdout) => Ok(stdout.trim().to_owned()),
+            Err(source) => Err(ProgramError::ReadOutput { program: name.to_owned(), source }),
+        }
+    }
+}
+
+async fn wait_for_exit(child: &mut Child) -> ProgramExit {
+    let stdout = child.stdout.take().expect("stdout is piped");
+    let stderr = child.stderr.take().expect("stderr is piped");
+
+    // Read both pipes concurrently, because the program blocks if either is full.
+    let (stdout, stderr) = zip(read_output(stdout), read_output(stderr)).await;
+    let status = child.status().await;
+    ProgramExit { status, stdout, stderr }
 }
 
 /// Reads `source` to its end, and returns the first `OUTPUT_BYTES_MAX` bytes as text.
@@ -103,62 +135,81 @@ pub(super) async fn read_output(mut source: impl AsyncRead + Unpin) -> io::Resul
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::time::{Duration, Instant};
+    use std::{fs, thread};
 
     use super::*;
 
-    fn ran_within(
+    fn run_within(
         time_limit: Duration,
         args: &[&str],
         level: Option<&str>,
     ) -> Result<String, ProgramError> {
-        let args = args.iter().map(|word| (*word).to_owned()).collect();
-        smol::block_on(run(&Program { argv: args, time_limit }, level))
+        let argv = args.iter().map(|word| (*word).to_owned()).collect();
+        smol::block_on(run(&Program { argv, time_limit }, level))
     }
 
-    fn ran(args: &[&str], level: Option<&str>) -> Result<String, ProgramError> {
-        ran_within(Duration::from_secs(60), args, level)
+    fn run_with_level(args: &[&str], level: &str) -> Result<String, ProgramError> {
+        run_within(Duration::from_secs(60), args, Some(level))
     }
 
-    #[test]
-    fn programs() {
-        let output = ran(&["/bin/echo", "a  b", "$HOME;"], Some("40%")).unwrap();
-        assert_eq!(output, "a  b $HOME; 40%");
-
-        let failed = ran(&["/bin/sh", "-c", "echo no blinds >&2; exit 3"], Some("on")).unwrap_err();
-        assert_eq!(failed.to_string(), "/bin/sh failed with exit status: 3: no blinds");
-
-        // Under an emulator it starts, and ends with status 127.
-        let missing = ran(&["/bin/none"], Some("on")).unwrap_err();
-        assert!(missing.to_string().contains("/bin/none"), "{missing}");
-
-        let long = ran(&["/bin/sh", "-c", "head -c 100000 /dev/zero | tr '\\0' x"], Some("on"));
-        assert!(long.is_ok_and(|text| text.len() == 4096));
-    }
-
-    #[test]
-    fn a_program_that_hangs_is_killed_with_what_it_started() {
-        let file = tempfile::NamedTempFile::new().expect("a temporary file");
-        let script = format!("sleep 1000 & echo $! > {}; wait", file.path().display());
-        let mut limit = Duration::from_millis(200);
-        // A busy machine may need longer to start it.
-        let child = loop {
-            let ended = ran_within(limit, &["/bin/sh", "-c", &script], None);
-            assert!(matches!(ended, Err(ProgramError::TimedOut { .. })), "{ended:?}");
-            let child = std::fs::read_to_string(file.path()).expect("it is there");
-            if child.ends_with('\n') {
-                break child;
-            }
-            limit *= 2;
-        };
-        let status = format!("/proc/{}/stat", child.trim());
-        // The killed process may remain a zombie, because its parent is dead and cannot reap it.
-        let is_gone =
-            || std::fs::read_to_string(&status).map_or(true, |stat| stat.contains(") Z "));
-        let ends = std::time::Instant::now() + Duration::from_secs(30);
-        while !is_gone() && std::time::Instant::now() < ends {
-            std::thread::sleep(Duration::from_millis(5));
+    fn has_exited(pid: &str) -> bool {
+        match fs::read_to_string(format!("/proc/{pid}/stat")) {
+            // A killed process may remain a zombie, because its parent is dead and cannot reap it.
+            Ok(stat) => stat.contains(") Z "),
+            Err(_) => true,
         }
-        assert!(is_gone());
+    }
+
+    #[test]
+    fn passes_arguments_and_level_without_a_shell() {
+        let output = run_with_level(&["/bin/echo", "a  b", "$HOME;"], "40%").unwrap();
+        assert_eq!(output, "a  b $HOME; 40%");
+    }
+
+    #[test]
+    fn reports_exit_status_and_stderr() {
+        let error =
+            run_with_level(&["/bin/sh", "-c", "echo no blinds >&2; exit 3"], "on").unwrap_err();
+        assert_eq!(error.to_string(), "/bin/sh failed with exit status: 3: no blinds");
+    }
+
+    #[test]
+    fn names_a_missing_program() {
+        // Under an emulator it starts, and ends with status 127.
+        let error = run_with_level(&["/bin/none"], "on").unwrap_err();
+        assert!(error.to_string().contains("/bin/none"), "{error}");
+    }
+
+    #[test]
+    fn truncates_long_output() {
+        let script = "head -c 100000 /dev/zero | tr '\\0' x";
+        let output = run_with_level(&["/bin/sh", "-c", script], "on").unwrap();
+        assert_eq!(output.len(), 4096);
+    }
+
+    #[test]
+    fn kills_a_hanging_program_and_its_children() {
+        let pid_file = tempfile::NamedTempFile::new().expect("a temporary file");
+        let script = format!("sleep 1000 & echo $! > {}; wait", pid_file.path().display());
+
+        // A busy machine may need longer to start the child.
+        let mut time_limit = Duration::from_millis(200);
+        let child_pid = loop {
+            let result = run_within(time_limit, &["/bin/sh", "-c", &script], None);
+            assert!(matches!(result, Err(ProgramError::TimedOut { .. })), "{result:?}");
+
+            let text = fs::read_to_string(pid_file.path()).expect("the file exists");
+            if text.ends_with('\n') {
+                break text.trim().to_owned();
+            }
+            time_limit *= 2;
+        };
+
+        let deadline = Instant::now() + Duration::from_secs(30);
+        while !has_exited(&child_pid) && Instant::now() < deadline {
+            thread::sleep(Duration::from_millis(5));
+        }
+        assert!(has_exited(&child_pid));
     }
 }

@@ -4,7 +4,7 @@
 //! start programs in a separate unit, to which an operator can grant other privileges:
 //!
 //! ```text
-//!   solder serve --"blinds on"--> systemd socket --> solder run-device - --> the configured program
+//!   solder serve --"blinds on"--> systemd socket --> solder run-device - --> the program
 //!                <----"ok"-------
 //! ```
 //!
@@ -106,7 +106,8 @@ pub fn encode_response(result: &Result<String, impl fmt::Display>) -> String {
 }
 
 fn decode_response(response: &str) -> Result<String, ProgramError> {
-    match response.trim_end().split_once(' ').unwrap_or((response.trim_end(), "")) {
+    let response = response.trim_end();
+    match response.split_once(' ').unwrap_or((response, "")) {
         ("ok", text) => Ok(text.to_owned()),
         ("failed", message) => Err(ProgramError::UnitFailed { message: message.to_owned() }),
         _ => Err(ProgramError::UnitExited),

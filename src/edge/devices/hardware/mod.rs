@@ -1,10 +1,15 @@
 //! A common interface to a board's GPIO lines, LEDs, PWM channels and sensors, real or simulated.
+//!
+//! [`Hardware`] chooses the driver for a device's config, and opens the device as an [`OutputLine`]
+//! or an [`InputLine`]. Sensors are not kept open: [`SensorSource`] reads them on demand.
 
 mod error;
 mod kernel;
 mod line_names;
 mod sensor;
 mod sensor_channels;
+mod sensor_file;
+mod sensor_number;
 mod simulated;
 mod sysfs;
 
@@ -26,6 +31,7 @@ const SYSFS_ROOT: &str = "/sys";
 /// An open output. This process controls the output until the value is dropped.
 pub(super) trait OutputLine {
     fn set(&mut self, level: Level) -> io::Result<()>;
+
     /// Tells whether the output has levels between off and on.
     fn is_dimmable(&self) -> bool {
         false
@@ -44,6 +50,7 @@ pub(super) trait InputLine {
     fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<io::Result<EdgeChange>>;
 }
 
+/// The state of an input after one or more *edges*, which are changes between off and on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EdgeChange {
     pub(super) is_on: bool,
@@ -77,16 +84,25 @@ impl Hardware {
     /// Checks that a device's line, LED, PWM channel or sensor exists, without claiming it. For a
     /// GPIO line, returns its `chip:offset` name.
     pub(super) fn locate(&self, device: &DeviceConfig) -> Result<Option<String>, HardwareError> {
-        match (&device.kind, self) {
-            (HardwareKind::Sensor(sensor), _) => sensor.source.check().map(|()| None),
-            (HardwareKind::Led(_) | HardwareKind::Pwm(_), Hardware::Simulated(_)) => Ok(None),
-            (HardwareKind::Led(name), _) => sysfs::led(Path::new(SYSFS_ROOT), name).map(|_| None),
-            (HardwareKind::Pwm(pwm), _) => {
-                sysfs::check_channel(Path::new(SYSFS_ROOT), pwm).map(|()| None)
-            }
-            (_, Hardware::Kernel) => kernel::line_address(&device.line).map(Some),
-            (_, Hardware::Simulated(_)) => simulated::line_address(device).map(Some),
+        if device.has_line() {
+            let address = match self {
+                Hardware::Kernel => kernel::line_address(&device.line)?,
+                Hardware::Simulated(_) => simulated::line_address(device)?,
+            };
+            return Ok(Some(address));
         }
+
+        let sys = Path::new(SYSFS_ROOT);
+        match (&device.kind, self) {
+            (HardwareKind::Sensor(sensor), _) => sensor.source.check()?,
+            (HardwareKind::Led(name), Hardware::Kernel) => {
+                sysfs::find_led(sys, name)?;
+            }
+            (HardwareKind::Pwm(pwm), Hardware::Kernel) => sysfs::check_channel(sys, pwm)?,
+            // The simulation has every LED and PWM channel, and a program needs no hardware.
+            _ => {}
+        }
+        Ok(None)
     }
 
     /// Opens an output, which starts at `level`.

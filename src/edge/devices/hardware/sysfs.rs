@@ -1,6 +1,9 @@
 //! Controls LEDs and PWM channels through sysfs.
 //!
-//! They keep their state when the process ends.
+//! They keep their state when the process ends. A PWM channel sends one *pulse* in each *period*.
+//! The kernel takes both in nanoseconds, and calls the pulse width `duty_cycle`.
+//!
+//! The parameter `sys` is the root of sysfs, which is `/sys` except in tests.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,7 +11,7 @@ use std::{fs, io};
 
 use solder_control::device::Level;
 
-use super::sensor_channels::entries;
+use super::sensor_channels::list_dir;
 use super::{HardwareError, OutputLine};
 use crate::devices::settings::Pwm;
 
@@ -20,30 +23,39 @@ pub(super) struct Led {
 
 impl Led {
     pub(super) fn open(sys: &Path, name: &str, level: Level) -> Result<Led, HardwareError> {
-        let folder = led(sys, name)?;
-        let max_brightness = read_number(&folder.join("max_brightness"))?;
+        let dir = find_led(sys, name)?;
+        let max_brightness = read_number(&dir.join("max_brightness"))?;
+
         // The kernel controls the LED until its trigger is set to `none`.
-        let trigger = folder.join("trigger");
+        let trigger = dir.join("trigger");
         if trigger.exists() && !read(&trigger)?.contains("[none]") {
             write(&trigger, "none")?;
         }
-        let mut led = Led { brightness: folder.join("brightness"), max_brightness };
+
+        let mut led = Led { brightness: dir.join("brightness"), max_brightness };
         led.set(level).map_err(|error| write_error(&led.brightness, error))?;
         Ok(led)
     }
 }
 
-/// The folder of an LED.
-pub(super) fn led(sys: &Path, name: &str) -> Result<PathBuf, HardwareError> {
-    let all = sys.join("class/leds");
-    let folder = Some(all.join(name)).filter(|folder| !name.is_empty() && folder.is_dir());
-    folder.ok_or_else(|| HardwareError::NoSuchLed { name: name.to_owned(), known: names(&all) })
+/// Returns the directory of an LED.
+pub(super) fn find_led(sys: &Path, name: &str) -> Result<PathBuf, HardwareError> {
+    let class_dir = sys.join("class/leds");
+    let dir = class_dir.join(name);
+    if name.is_empty() || !dir.is_dir() {
+        return Err(HardwareError::NoSuchLed {
+            name: name.to_owned(),
+            known: file_names(&class_dir),
+        });
+    }
+    Ok(dir)
 }
 
 impl OutputLine for Led {
     fn set(&mut self, level: Level) -> io::Result<()> {
-        let fraction_of_max = u64::from(level.as_millionths()) * u64::from(self.max_brightness);
-        let brightness = fraction_of_max.div_ceil(u64::from(Level::ON.as_millionths()));
+        // Round up, so that the LED is lit at every level except off.
+        let millionths = u64::from(level.as_millionths()) * u64::from(self.max_brightness);
+        let brightness = millionths.div_ceil(u64::from(Level::ON.as_millionths()));
         fs::write(&self.brightness, brightness.to_string())
     }
 
@@ -66,19 +78,13 @@ impl PwmChannel {
         is_active_low: bool,
         level: Level,
     ) -> Result<Self, HardwareError> {
-        let chip = chip(sys, &pwm.chip)?;
+        let chip = find_chip(sys, &pwm.chip)?;
         let dir = chip.join(format!("pwm{}", pwm.channel));
         if !dir.is_dir() {
             write(&chip.join("export"), &pwm.channel.to_string())?;
         }
-        let (period, length) = (dir.join("period"), pwm.period.as_nanos().to_string());
-        if fs::write(&period, &length).is_err() {
-            // The period cannot be shorter than the current pulse, so clear the pulse first. The
-            // write also fails if udev has not yet set the permissions of a new channel. The
-            // controller then retries the device.
-            write(&dir.join("duty_cycle"), "0")?;
-            write(&period, &length)?;
-        }
+        set_period(&dir, pwm.period)?;
+
         let mut channel = PwmChannel { dir, pwm: pwm.clone(), is_active_low };
         channel.set(level).map_err(|error| write_error(&channel.dir, error))?;
         write(&channel.dir.join("enable"), "1")?;
@@ -86,9 +92,25 @@ impl PwmChannel {
     }
 }
 
+fn set_period(channel_dir: &Path, period: Duration) -> Result<(), HardwareError> {
+    let file = channel_dir.join("period");
+    let period_ns = period.as_nanos().to_string();
+
+    let first_attempt = fs::write(&file, &period_ns);
+    if first_attempt.is_ok() {
+        return Ok(());
+    }
+
+    // The period cannot be shorter than the current pulse, so clear the pulse first. The write also
+    // fails if udev has not yet set the permissions of a new channel. The controller then retries
+    // the device.
+    write(&channel_dir.join("duty_cycle"), "0")?;
+    write(&file, &period_ns)
+}
+
 impl OutputLine for PwmChannel {
     fn set(&mut self, level: Level) -> io::Result<()> {
-        // Not every chip supports the attribute `polarity`.
+        // Invert the pulse here, because not every chip supports the attribute `polarity`.
         let pulse = self.pwm.pulse(level);
         let high = if self.is_active_low { self.pwm.period.saturating_sub(pulse) } else { pulse };
         fs::write(self.dir.join("duty_cycle"), high.as_nanos().to_string())
@@ -111,6 +133,7 @@ impl Pwm {
         if !level.is_on() {
             return Duration::ZERO;
         }
+
         let (shortest, longest) = self.range();
         shortest + longest.saturating_sub(shortest).mul_f64(level.fraction())
     }
@@ -120,31 +143,37 @@ impl Pwm {
         if pulse.is_zero() {
             return Level::OFF;
         }
+
         let (shortest, longest) = self.range();
-        let fraction_of_max = pulse.saturating_sub(shortest).as_secs_f64()
-            / longest.saturating_sub(shortest).as_secs_f64();
+        let span = longest.saturating_sub(shortest);
+        let fraction = pulse.saturating_sub(shortest).as_secs_f64() / span.as_secs_f64();
+        let millionths = (fraction * f64::from(Level::ON.as_millionths())).round() as u32;
+
         // Zero is off, so the shortest pulse is one step longer, which is a few nanoseconds.
-        let millionths = (fraction_of_max * f64::from(Level::ON.as_millionths())).round() as u32;
         Level::from_millionths(millionths.max(1))
     }
 }
 
 /// Finds a chip by its name (`pwmchip0`), whose number may change, or by its parent device
 /// (`fe20c000.pwm`).
-fn chip(sys: &Path, name: &str) -> Result<PathBuf, HardwareError> {
-    let all = sys.join("class/pwm");
-    let is_match = |path: &PathBuf| {
-        let device = fs::read_link(path.join("device")).unwrap_or_default();
-        path.ends_with(name) || device.ends_with(name)
-    };
-    let found = entries(&all).into_iter().map(|(_, path)| path).find(is_match);
-    found.ok_or_else(|| HardwareError::NoSuchPwmChip { name: name.to_owned(), known: names(&all) })
+fn find_chip(sys: &Path, name: &str) -> Result<PathBuf, HardwareError> {
+    let class_dir = sys.join("class/pwm");
+    for (_, dir) in list_dir(&class_dir) {
+        let parent = fs::read_link(dir.join("device")).unwrap_or_default();
+        if dir.ends_with(name) || parent.ends_with(name) {
+            return Ok(dir);
+        }
+    }
+
+    Err(HardwareError::NoSuchPwmChip { name: name.to_owned(), known: file_names(&class_dir) })
 }
 
 /// Checks that the chip has this channel. It uses the channel count, because sysfs shows only
 /// exported channels.
 pub(super) fn check_channel(sys: &Path, pwm: &Pwm) -> Result<(), HardwareError> {
-    let channels = read_number(&chip(sys, &pwm.chip)?.join("npwm"))?;
+    let chip = find_chip(sys, &pwm.chip)?;
+    let channels = read_number(&chip.join("npwm"))?;
+
     if pwm.channel >= channels {
         return Err(HardwareError::NoSuchPwmChannel {
             chip: pwm.chip.clone(),
@@ -155,8 +184,8 @@ pub(super) fn check_channel(sys: &Path, pwm: &Pwm) -> Result<(), HardwareError> 
     Ok(())
 }
 
-fn names(folder: &Path) -> Vec<String> {
-    entries(folder).into_iter().map(|(name, _)| name).collect()
+fn file_names(dir: &Path) -> Vec<String> {
+    list_dir(dir).into_iter().map(|(name, _)| name).collect()
 }
 
 fn read_number(path: &Path) -> Result<u32, HardwareError> {
@@ -178,133 +207,127 @@ fn write_error(path: &Path, error: io::Error) -> HardwareError {
 
 #[cfg(test)]
 mod tests {
+    use tempfile::TempDir;
+
     use super::*;
 
     /// Creates a fake `/sys` with these files.
-    fn sys(files: &[(&str, &str)]) -> tempfile::TempDir {
-        let dir = tempfile::TempDir::new().expect("a temporary directory");
+    fn fake_sysfs(files: &[(&str, &str)]) -> TempDir {
+        let sys = TempDir::new().expect("a temporary directory");
         for (name, text) in files {
-            let path = dir.path().join(name);
-            fs::create_dir_all(path.parent().expect("it has one")).expect("free space");
+            let path = sys.path().join(name);
+            fs::create_dir_all(path.parent().expect("a parent directory")).expect("free space");
             fs::write(path, text).expect("free space");
         }
-        dir
+        sys
+    }
+
+    fn content(sys: &TempDir, file: &str) -> String {
+        fs::read_to_string(sys.path().join(file)).expect("the file exists")
+    }
+
+    fn pwm(chip: &str, channel: u32) -> Pwm {
+        Pwm { chip: chip.into(), channel, period: Duration::from_millis(20), servo_range: None }
     }
 
     #[test]
-    fn an_led_has_as_many_levels_as_the_kernel_says() {
-        let led = "class/leds/ACT";
-        let files =
-            [("trigger", "none [mmc0] timer"), ("max_brightness", "255\n"), ("brightness", "255")];
-        let files = files.map(|(name, text)| (format!("{led}/{name}"), text));
-        let dir = sys(&files.each_ref().map(|(name, text)| (name.as_str(), *text)));
-        let is =
-            |name: &str| fs::read_to_string(dir.path().join(led).join(name)).expect("it is there");
-        let mut act = Led::open(dir.path(), "ACT", Level::OFF).expect("it is there");
-        assert_eq!((is("trigger"), is("brightness")), ("none".into(), "0".into()));
+    fn scales_levels_to_the_max_brightness_of_an_led() {
+        let sys = fake_sysfs(&[
+            ("class/leds/ACT/trigger", "none [mmc0] timer"),
+            ("class/leds/ACT/max_brightness", "255\n"),
+            ("class/leds/ACT/brightness", "255"),
+        ]);
+
+        let mut led = Led::open(sys.path(), "ACT", Level::OFF).expect("the LED exists");
+        assert_eq!(content(&sys, "class/leds/ACT/trigger"), "none");
+        assert_eq!(content(&sys, "class/leds/ACT/brightness"), "0");
+
         for (millionths, brightness) in [(1_000_000, "255"), (500_000, "128"), (1, "1")] {
-            act.set(Level::from_millionths(millionths)).expect("free space");
-            assert_eq!(is("brightness"), brightness);
+            led.set(Level::from_millionths(millionths)).expect("free space");
+            assert_eq!(content(&sys, "class/leds/ACT/brightness"), brightness);
         }
-        let error = Led::open(dir.path(), "PWR", Level::OFF).map(drop).expect_err("another name");
+
+        let error = Led::open(sys.path(), "PWR", Level::OFF).err().expect("no such LED");
         assert!(error.to_string().contains("This board has ACT"), "{error}");
     }
 
     #[test]
     fn pulses_follow_the_level() {
-        let dir =
-            sys(&[("class/pwm/pwmchip0/pwm1/period", "0"), ("class/pwm/pwmchip0/export", "")]);
-        let is = |name: &str| {
-            fs::read_to_string(dir.path().join("class/pwm/pwmchip0/pwm1").join(name))
-                .expect("it is there")
-        };
+        let sys = fake_sysfs(&[
+            ("class/pwm/pwmchip0/pwm1/period", "0"),
+            ("class/pwm/pwmchip0/export", ""),
+        ]);
+        let attribute = |name: &str| content(&sys, &format!("class/pwm/pwmchip0/pwm1/{name}"));
         let ms = Duration::from_millis;
-        let pwm = Pwm { chip: "pwmchip0".into(), channel: 1, period: ms(20), servo_range: None };
-        let mut lamp = PwmChannel::open(dir.path(), &pwm, false, Level::OFF).expect("it is there");
-        assert_eq!(
-            (is("period"), is("duty_cycle"), is("enable")),
-            ("20000000".into(), "0".into(), "1".into())
-        );
-        lamp.set(Level::from_millionths(250_000)).expect("free space");
-        assert_eq!(is("duty_cycle"), "5000000");
+        let quarter = Level::from_millionths(250_000);
+        let config = pwm("pwmchip0", 1);
+
+        let mut lamp = PwmChannel::open(sys.path(), &config, false, Level::OFF).unwrap();
+        assert_eq!(attribute("period"), "20000000");
+        assert_eq!(attribute("duty_cycle"), "0");
+        assert_eq!(attribute("enable"), "1");
+        lamp.set(quarter).expect("free space");
+        assert_eq!(attribute("duty_cycle"), "5000000");
+
         // A program has set another frequency.
-        let faster = Pwm { period: ms(4), ..pwm.clone() };
-        PwmChannel::open(dir.path(), &faster, false, Level::from_millionths(250_000))
-            .expect("it is there");
-        assert_eq!((is("period"), is("duty_cycle")), ("4000000".into(), "1000000".into()));
-        let mut servo = PwmChannel::open(
-            dir.path(),
-            &Pwm { servo_range: Some((ms(1), ms(2))), ..pwm.clone() },
-            false,
-            Level::ON,
-        )
-        .expect("there");
-        assert_eq!(is("duty_cycle"), "2000000");
+        let faster = Pwm { period: ms(4), ..config.clone() };
+        PwmChannel::open(sys.path(), &faster, false, quarter).unwrap();
+        assert_eq!(attribute("period"), "4000000");
+        assert_eq!(attribute("duty_cycle"), "1000000");
+
+        let servo_config = Pwm { servo_range: Some((ms(1), ms(2))), ..config.clone() };
+        let mut servo = PwmChannel::open(sys.path(), &servo_config, false, Level::ON).unwrap();
+        assert_eq!(attribute("duty_cycle"), "2000000");
         servo.set(Level::from_millionths(500_000)).expect("free space");
-        assert_eq!(is("duty_cycle"), "1500000");
+        assert_eq!(attribute("duty_cycle"), "1500000");
         servo.set(Level::OFF).expect("free space");
-        assert_eq!(is("duty_cycle"), "0");
-        let mut inverted = PwmChannel::open(dir.path(), &pwm, true, Level::OFF).expect("there");
-        assert_eq!(is("duty_cycle"), "20000000");
-        inverted.set(Level::from_millionths(250_000)).expect("free space");
-        assert_eq!(is("duty_cycle"), "15000000");
-        let missing = PwmChannel::open(
-            dir.path(),
-            &Pwm { chip: "pwmchip1".into(), ..pwm },
-            false,
-            Level::OFF,
-        );
-        assert!(
-            missing
-                .map(drop)
-                .is_err_and(|error| error.to_string().contains("This board has pwmchip0"))
-        );
+        assert_eq!(attribute("duty_cycle"), "0");
+
+        let mut inverted = PwmChannel::open(sys.path(), &config, true, Level::OFF).unwrap();
+        assert_eq!(attribute("duty_cycle"), "20000000");
+        inverted.set(quarter).expect("free space");
+        assert_eq!(attribute("duty_cycle"), "15000000");
     }
 
     #[test]
-    fn what_is_there_can_be_found_without_taking_it() {
-        let dir = sys(&[
+    fn the_error_for_a_missing_chip_lists_the_existing_chips() {
+        let sys = fake_sysfs(&[("class/pwm/pwmchip0/export", "")]);
+
+        let result = PwmChannel::open(sys.path(), &pwm("pwmchip1", 1), false, Level::OFF);
+
+        let error = result.err().expect("no such chip");
+        assert!(error.to_string().contains("This board has pwmchip0"), "{error}");
+    }
+
+    #[test]
+    fn checks_hardware_without_claiming_it() {
+        let sys = fake_sysfs(&[
             ("class/pwm/pwmchip0/npwm", "2\n"),
             ("class/pwm/pwmchip0/export", ""),
             ("class/leds/ACT/trigger", "none [mmc0]"),
         ]);
-        let pwm = |chip: &str, channel| Pwm {
-            chip: chip.into(),
-            channel,
-            period: Duration::ZERO,
-            servo_range: None,
-        };
-        check_channel(dir.path(), &pwm("pwmchip0", 1)).expect("the channel exists");
-        let missing = check_channel(dir.path(), &pwm("pwmchip0", 2));
-        assert_eq!(
-            missing.unwrap_err().to_string(),
-            "pwmchip0 has no channel 2. It has 2, numbered from 0"
-        );
-        assert!(
-            check_channel(dir.path(), &pwm("pwmchip1", 0))
-                .is_err_and(|error| error.to_string().contains("has pwmchip0"))
-        );
-        assert!(led(dir.path(), "ACT").is_ok());
-        assert!(
-            led(dir.path(), "")
-                .is_err_and(|error| error.to_string().contains("This board has ACT"))
-        );
-        let file = |name: &str| {
-            fs::read_to_string(dir.path().join("class").join(name)).expect("it is there")
-        };
-        assert_eq!(
-            (file("pwm/pwmchip0/export"), file("leds/ACT/trigger")),
-            ("".into(), "none [mmc0]".into())
-        );
+
+        check_channel(sys.path(), &pwm("pwmchip0", 1)).expect("the channel exists");
+        find_led(sys.path(), "ACT").expect("the LED exists");
+
+        let error = check_channel(sys.path(), &pwm("pwmchip0", 2)).unwrap_err();
+        assert_eq!(error.to_string(), "pwmchip0 has no channel 2. It has 2, numbered from 0");
+        let error = check_channel(sys.path(), &pwm("pwmchip1", 0)).unwrap_err();
+        assert!(error.to_string().contains("has pwmchip0"), "{error}");
+        let error = find_led(sys.path(), "").unwrap_err();
+        assert!(error.to_string().contains("This board has ACT"), "{error}");
+
+        assert_eq!(content(&sys, "class/pwm/pwmchip0/export"), "");
+        assert_eq!(content(&sys, "class/leds/ACT/trigger"), "none [mmc0]");
     }
 
     #[test]
-    fn a_channel_gives_the_pulse_that_a_program_wants() {
+    fn pulse_widths_round_trip_within_the_range() {
         let us = Duration::from_micros;
-        let lamp =
-            Pwm { chip: "pwmchip0".into(), channel: 1, period: us(20_000), servo_range: None };
+        let lamp = pwm("pwmchip0", 1);
         let servo = Pwm { servo_range: Some((us(600), us(2400))), ..lamp.clone() };
-        for (pwm, wanted, given) in [
+
+        for (pwm, requested_us, expected_us) in [
             (&lamp, 0, 0),
             (&lamp, 1500, 1500),
             (&lamp, 1501, 1501),
@@ -315,11 +338,10 @@ mod tests {
             (&servo, 1701, 1701),
             (&servo, 2500, 2400),
         ] {
-            let pulse = pwm.pulse(pwm.level(us(wanted)));
-            assert!(
-                pulse.abs_diff(us(given)) < Duration::from_nanos(10),
-                "{wanted} of {pwm:?}: {pulse:?}"
-            );
+            let pulse = pwm.pulse(pwm.level(us(requested_us)));
+
+            let deviation = pulse.abs_diff(us(expected_us));
+            assert!(deviation < Duration::from_nanos(10), "{requested_us} of {pwm:?}: {pulse:?}");
         }
     }
 }

@@ -1,9 +1,12 @@
 //! Buffers the history entries that have not been written yet. This module does no I/O and reads no
 //! clock.
 //!
-//! Times are relative to the start of the process, because the board may not know the date yet.
+//! A sensor gets one *sample* for each 15-minute interval. Any other device gets an entry for each
+//! change of its state. Times are relative to the start of the process, because the board may not
+//! know the date yet.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::mem;
 use std::time::Duration;
 
 use solder_control::device::controller::STARTUP_CAUSE;
@@ -35,8 +38,8 @@ pub struct StateChange {
 impl StateChange {
     /// Tells whether this only repeats an earlier change, as it does after a restart.
     pub(super) fn repeats(&self, earlier: &StateChange) -> bool {
-        self.state == earlier.state
-            && (self.by == STARTUP_CAUSE || !self.by.is_empty() && self.by == earlier.by)
+        let has_same_cause = !self.by.is_empty() && self.by == earlier.by;
+        self.state == earlier.state && (self.by == STARTUP_CAUSE || has_same_cause)
     }
 }
 
@@ -77,176 +80,204 @@ impl HistoryBuffer {
     /// gets an entry if it has changed. A report without a line belongs to no real device. Devices
     /// without a report are forgotten.
     pub(super) fn record(&mut self, now: Duration, reports: &BTreeMap<String, Report>) {
-        let (sensors, states) =
-            (std::mem::take(&mut self.sensors), std::mem::take(&mut self.states));
+        let previous_samples = mem::take(&mut self.sensors);
+        let previous_states = mem::take(&mut self.states);
+
         for (name, report) in reports.iter().filter(|(_, report)| report.device.exists()) {
             if report.device.is_sensor() {
-                let value = report.state.parse::<f64>().ok().filter(|value| value.is_finite());
-                self.sensors.extend(
-                    value.map(|value| (name.clone(), Sample::including(sensors.get(name), value))),
-                );
-                continue;
-            }
-            self.states.insert(
-                name.clone(),
-                LastState {
-                    state: report.state.clone(),
-                    changes: report.changes,
-                    presses: report.presses,
-                },
-            );
-            if self.states.get(name) != states.get(name) {
-                let by = if report.state == UNKNOWN { &report.error } else { &report.by };
-                let change = StateChange { state: report.state.clone(), by: by.clone() };
-                self.add(now, name, HistoryEvent::Change(change));
+                self.record_value(name, report, previous_samples.get(name));
+            } else {
+                self.record_state(now, name, report, previous_states.get(name));
             }
         }
+    }
+
+    fn record_value(&mut self, name: &str, report: &Report, previous: Option<&Sample>) {
+        let Ok(value) = report.state.parse::<f64>() else { return };
+        if !value.is_finite() {
+            return;
+        }
+
+        let sample = match previous {
+            Some(previous) => previous.including(value),
+            None => Sample::starting_at(value),
+        };
+        self.sensors.insert(name.to_owned(), sample);
+    }
+
+    fn record_state(
+        &mut self,
+        now: Duration,
+        name: &str,
+        report: &Report,
+        previous: Option<&LastState>,
+    ) {
+        let current = LastState {
+            state: report.state.clone(),
+            changes: report.changes,
+            presses: report.presses,
+        };
+
+        if previous != Some(&current) {
+            let by = if report.state == UNKNOWN { &report.error } else { &report.by };
+            let change = StateChange { state: report.state.clone(), by: by.clone() };
+            self.add(now, name, HistoryEvent::Change(change));
+        }
+        self.states.insert(name.to_owned(), current);
     }
 
     fn add(&mut self, now: Duration, device: &str, event: HistoryEvent) {
         // Keep only the latest changes of each device, so that a blinking lamp cannot fill the
         // buffer.
-        let is_device_change = |point: &HistoryEntry| {
-            point.device == device && matches!(point.event, HistoryEvent::Change(_))
+        let is_device_change = |entry: &HistoryEntry| {
+            entry.device == device && matches!(entry.event, HistoryEvent::Change(_))
         };
-        if self.entries.iter().filter(|point| is_device_change(point)).count() >= CHANGES_MAX {
-            self.entries
-                .iter()
-                .position(is_device_change)
-                .map(|oldest| self.entries.remove(oldest));
+        let changes = self.entries.iter().filter(|entry| is_device_change(entry)).count();
+        if changes >= CHANGES_MAX
+            && let Some(oldest) = self.entries.iter().position(is_device_change)
+        {
+            self.entries.remove(oldest);
         }
+
         if self.entries.len() >= ENTRIES_MAX {
             self.entries.pop_front();
         }
-        self.entries.push_back(HistoryEntry {
-            at_s: now.as_secs() as i64,
-            device: device.to_owned(),
-            event,
-        });
+
+        let at_s = now.as_secs() as i64;
+        self.entries.push_back(HistoryEntry { at_s, device: device.to_owned(), event });
     }
 
     /// Ends a 15-minute interval. A sensor that is unreadable at this moment gets no entry for the
     /// interval.
     pub(super) fn end_interval(&mut self, now: Duration) {
-        for (name, measured) in std::mem::take(&mut self.sensors) {
-            self.add(now, &name, HistoryEvent::Sample(measured));
-            self.sensors.insert(name, Sample::including(None, measured.last));
+        for (name, sample) in mem::take(&mut self.sensors) {
+            self.add(now, &name, HistoryEvent::Sample(sample));
+            self.sensors.insert(name, Sample::starting_at(sample.last));
         }
     }
 
-    /// Removes all entries and converts their times. `zero_s` is the Unix time at which this
+    /// Removes all entries and converts their times. `started_at_s` is the Unix time at which this
     /// process started.
-    pub(super) fn take(&mut self, zero_s: i64) -> Vec<HistoryEntry> {
+    pub(super) fn take(&mut self, started_at_s: i64) -> Vec<HistoryEntry> {
         self.entries
             .drain(..)
-            .map(|point| HistoryEntry { at_s: zero_s + point.at_s, ..point })
+            .map(|entry| HistoryEntry { at_s: started_at_s + entry.at_s, ..entry })
             .collect()
     }
 
-    /// Adds the entries that are not written yet.
-    pub(super) fn copy_into(&self, device: &str, zero_s: i64, history: &mut DeviceHistory) {
-        let of_device = self.entries.iter().filter(|point| point.device == device);
-        of_device.for_each(|point| history.add(zero_s + point.at_s, point.event.clone()));
+    /// Adds the buffered entries of one device to `history`.
+    pub(super) fn copy_into(&self, device: &str, started_at_s: i64, history: &mut DeviceHistory) {
+        for entry in self.entries.iter().filter(|entry| entry.device == device) {
+            history.add(started_at_s + entry.at_s, entry.event.clone());
+        }
     }
 }
 
 impl Sample {
-    fn including(before: Option<&Sample>, value: f64) -> Sample {
-        let (low, high) = before.map_or((value, value), |before| (before.low, before.high));
-        Sample { last: value, low: low.min(value), high: high.max(value) }
+    fn starting_at(value: f64) -> Sample {
+        Sample { last: value, low: value, high: value }
     }
-}
 
-impl DeviceHistory {
-    pub(super) fn add(&mut self, at_s: i64, event: HistoryEvent) {
-        match event {
-            HistoryEvent::Sample(measured) => self.samples.push((at_s, measured)),
-            HistoryEvent::Change(change) => self.changes.push((at_s, change)),
-        }
+    fn including(self, value: f64) -> Sample {
+        Sample { last: value, low: self.low.min(value), high: self.high.max(value) }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use solder_control::device::ListedDevice;
+
     use super::*;
 
-    fn s(seconds: u64) -> Duration {
+    fn secs(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
     }
 
-    fn report(kind: &str, state: &str, by: &str) -> Report {
-        let [kind, state, by, line] = [kind, state, by, "GPIO17"].map(str::to_owned);
-        Report {
-            state,
-            by,
-            device: solder_control::device::ListedDevice { kind, line, ..Default::default() },
-            ..Report::default()
-        }
+    fn report(state: &str, by: &str) -> Report {
+        let device = ListedDevice { line: "GPIO17".to_owned(), ..ListedDevice::default() };
+        Report { state: state.to_owned(), by: by.to_owned(), device, ..Report::default() }
+    }
+
+    fn sensor_report(value: &str) -> Report {
+        let mut report = report(value, "");
+        report.device.kind = "sensor".to_owned();
+        report
     }
 
     fn reports<const N: usize>(reports: [(&str, Report); N]) -> BTreeMap<String, Report> {
         reports.into_iter().map(|(name, report)| (name.to_owned(), report)).collect()
     }
 
-    #[test]
-    fn a_quarter_has_its_lowest_and_highest_value() {
-        let mut series = HistoryBuffer::default();
-        for (second, value) in [(0, "21.5"), (100, "20.9"), (200, "22"), (300, "21.6")] {
-            series.record(s(second), &reports([("t", report("sensor", value, ""))]));
-        }
-        series.end_interval(s(900));
-        series.end_interval(s(1800));
-        series.record(s(1900), &reports([("t", report("sensor", UNKNOWN, ""))]));
-        series.end_interval(s(2700));
+    /// Formats each change of a device as its time, its state and its cause.
+    fn changes_of(buffer: &HistoryBuffer, device: &str) -> Vec<String> {
         let mut history = DeviceHistory::default();
-        series.copy_into("t", 1_000_000, &mut history);
-        let measured = |last, low, high| Sample { last, low, high };
-        let expected =
-            [(1_000_900, measured(21.6, 20.9, 22.0)), (1_001_800, measured(21.6, 21.6, 21.6))];
-        assert_eq!(history.samples, expected, "a sensor that cannot be read has a gap");
-        assert_eq!(series.take(0).len(), 2);
-        assert!(series.take(0).is_empty());
+        buffer.copy_into(device, 0, &mut history);
+
+        let changes = history.changes.iter();
+        changes.map(|(at_s, change)| format!("{at_s} {} {}", change.state, change.by)).collect()
     }
 
     #[test]
-    fn changes_have_their_causes() {
-        let mut series = HistoryBuffer::default();
+    fn a_sample_has_the_lowest_and_highest_value_of_its_interval() {
+        let mut buffer = HistoryBuffer::default();
+
+        for (second, value) in [(0, "21.5"), (100, "20.9"), (200, "22"), (300, "21.6")] {
+            buffer.record(secs(second), &reports([("t", sensor_report(value))]));
+        }
+        buffer.end_interval(secs(900));
+        buffer.end_interval(secs(1800));
+        buffer.record(secs(1900), &reports([("t", sensor_report(UNKNOWN))]));
+        buffer.end_interval(secs(2700));
+
+        let mut history = DeviceHistory::default();
+        buffer.copy_into("t", 1_000_000, &mut history);
+        let expected = [
+            (1_000_900, Sample { last: 21.6, low: 20.9, high: 22.0 }),
+            (1_001_800, Sample { last: 21.6, low: 21.6, high: 21.6 }),
+        ];
+        assert_eq!(history.samples, expected, "a sensor that cannot be read has a gap");
+
+        assert_eq!(buffer.take(0).len(), 2);
+        assert!(buffer.take(0).is_empty());
+    }
+
+    #[test]
+    fn records_each_change_with_its_cause() {
+        let mut buffer = HistoryBuffer::default();
+
         for (second, state, by) in [
             (0, "off", STARTUP_CAUSE),
             (5, "on", "phone"),
             (6, "on", "phone"),
             (9, "off", "hall/motion"),
         ] {
-            series.record(s(second), &reports([("lamp", report("", state, by))]));
+            buffer.record(secs(second), &reports([("lamp", report(state, by))]));
         }
-        let pressed = Report { presses: 1, ..report("", "off", "") };
-        series.record(s(10), &reports([("button", report("", "off", ""))]));
-        series.record(s(11), &reports([("button", pressed)]));
-        let changes = |device| {
-            let mut history = DeviceHistory::default();
-            series.copy_into(device, 0, &mut history);
-            let text =
-                |(at, change): &(i64, StateChange)| format!("{at} {} {}", change.state, change.by);
-            history.changes.iter().map(text).collect::<Vec<_>>().join(", ")
-        };
-        assert_eq!(
-            changes("lamp"),
-            format!("0 off {STARTUP_CAUSE}, 5 on phone, 9 off hall/motion")
-        );
-        assert_eq!(changes("button"), "10 off , 11 off ", "a short press is a change");
+        let pressed = Report { presses: 1, ..report("off", "") };
+        buffer.record(secs(10), &reports([("button", report("off", ""))]));
+        buffer.record(secs(11), &reports([("button", pressed)]));
+
+        let at_startup = format!("0 off {STARTUP_CAUSE}");
+        assert_eq!(changes_of(&buffer, "lamp"), [&*at_startup, "5 on phone", "9 off hall/motion"]);
+        // A short press is a change, although the state is the same.
+        assert_eq!(changes_of(&buffer, "button"), ["10 off ", "11 off "]);
     }
 
     #[test]
-    fn a_lamp_that_blinks_takes_no_room_from_others() {
-        let mut series = HistoryBuffer::default();
-        series.record(s(0), &reports([("fan", report("", "on", "phone"))]));
+    fn a_blinking_lamp_does_not_evict_other_devices() {
+        let mut buffer = HistoryBuffer::default();
+        let fan = report("on", "phone");
+        buffer.record(secs(0), &reports([("fan", fan.clone())]));
+
         for second in 0..1000 {
-            let lamp = report("", if second % 2 == 0 { "on" } else { "off" }, "program");
-            series
-                .record(s(second), &reports([("fan", report("", "on", "phone")), ("lamp", lamp)]));
+            let lamp = report(if second % 2 == 0 { "on" } else { "off" }, "program");
+            buffer.record(secs(second), &reports([("fan", fan.clone()), ("lamp", lamp)]));
         }
-        let points = series.take(0);
-        assert_eq!(points.len(), 1 + CHANGES_MAX);
-        assert_eq!((&*points[0].device, points[1].at_s, points[20].at_s), ("fan", 980, 999));
+
+        let entries = buffer.take(0);
+        assert_eq!(entries.len(), 1 + CHANGES_MAX);
+        assert_eq!(entries[0].device, "fan");
+        assert_eq!(entries[1].at_s, 980);
+        assert_eq!(entries[20].at_s, 999);
     }
 }

@@ -9,12 +9,17 @@
 //! The history is not worth wearing out an SD card. Its files are not synced, so a power cut may
 //! lose the last hour. One hour of twenty sensors takes 4 KB, which is one or two blocks on the
 //! card.
+//!
+//! The *agent* is the task that runs this board's devices. The system clock is *confirmed* once NTP
+//! or an RTC has set it. Until then it may *step* (jump), and saved entries are moved along with
+//! it.
 
 mod buffer;
 mod files;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -23,6 +28,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future::or;
+use smol::channel::Receiver;
 use solder_base::signal::within;
 use solder_node::clock;
 
@@ -57,6 +63,24 @@ pub struct DeviceHistory {
     pub changes: Vec<(i64, StateChange)>,
 }
 
+impl DeviceHistory {
+    fn add(&mut self, at_s: i64, event: HistoryEvent) {
+        match event {
+            HistoryEvent::Sample(sample) => self.samples.push((at_s, sample)),
+            HistoryEvent::Change(change) => self.changes.push((at_s, change)),
+        }
+    }
+
+    /// Removes the duplicate changes that restarts cause, and keeps only the latest `CHANGES_MAX`
+    /// changes.
+    fn compact(&mut self) {
+        self.changes.dedup_by(|(_, later), (_, earlier)| later.repeats(earlier));
+
+        let excess = self.changes.len().saturating_sub(CHANGES_MAX);
+        self.changes.drain(..excess);
+    }
+}
+
 /// Records and reads the history of this board's devices.
 #[derive(Clone)]
 pub struct HistoryRecorder(Rc<RecorderState>);
@@ -65,6 +89,12 @@ struct RecorderState {
     files: Arc<Mutex<HistoryFiles>>,
     started: Instant,
     buffer: RefCell<HistoryBuffer>,
+}
+
+enum RecorderEvent {
+    DeviceChanged,
+    IntervalEnded,
+    AgentStopped,
 }
 
 /// The history directory. All its methods block.
@@ -81,6 +111,7 @@ impl HistoryFiles {
         if self.booted_at_s.is_some_and(|before_s| !clock::is_step(before_s, booted_at_s)) {
             return;
         }
+
         match files::correct_times(&self.dir, &ClockHeader::current()) {
             Ok(()) => self.booted_at_s = Some(booted_at_s),
             Err(error) => {
@@ -94,9 +125,9 @@ impl RecorderState {
     /// Takes the buffered entries, and returns the blocking work that saves them. They stay in
     /// memory until the system clock has been set.
     fn prepare_flush(&self) -> Option<impl FnOnce(&mut HistoryFiles) + Send + use<>> {
-        let header = (!clock::is_confirmed()).then(ClockHeader::current);
-        let zero_s = unix_time_of_zero(self.started.elapsed())?;
-        let entries = self.buffer.borrow_mut().take(zero_s);
+        let header = if clock::is_confirmed() { None } else { Some(ClockHeader::current()) };
+        let started_at_s = unix_time_of_zero(self.started.elapsed())?;
+        let entries = self.buffer.borrow_mut().take(started_at_s);
 
         Some(move |history: &mut HistoryFiles| {
             if let Err(error) = files::append_with_header(&history.dir, &entries, header.as_ref()) {
@@ -108,12 +139,10 @@ impl RecorderState {
 }
 
 impl HistoryRecorder {
-    /// `dir` is the data directory.
-    pub fn new(dir: &Path) -> HistoryRecorder {
-        let files =
-            Arc::new(Mutex::new(HistoryFiles { dir: dir.join(HISTORY_DIR), booted_at_s: None }));
+    pub fn new(data_dir: &Path) -> HistoryRecorder {
+        let files = HistoryFiles { dir: data_dir.join(HISTORY_DIR), booted_at_s: None };
         HistoryRecorder(Rc::new(RecorderState {
-            files,
+            files: Arc::new(Mutex::new(files)),
             started: Instant::now(),
             buffer: RefCell::default(),
         }))
@@ -125,7 +154,7 @@ impl HistoryRecorder {
     }
 
     /// Corrects the files soon after the clock, because that is no longer possible after a power
-    /// cut.
+    /// cut. Never returns.
     async fn watch_clock(&self) {
         loop {
             // Not worth starting systemd-timedated: an unconfirmed clock only costs a header per
@@ -134,7 +163,7 @@ impl HistoryRecorder {
             let is_confirmed = clock::is_confirmed();
             self.with_files(HistoryFiles::follow_clock).await;
             if is_confirmed {
-                return std::future::pending().await;
+                return pending().await;
             }
 
             // Until the clock is set, an occasional check is enough.
@@ -148,6 +177,7 @@ impl HistoryRecorder {
         }
     }
 
+    /// Runs `work` on a thread that may block.
     async fn with_files<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut HistoryFiles) -> T + Send + 'static,
@@ -158,30 +188,42 @@ impl HistoryRecorder {
 
     async fn record(&self, agent: AgentHandle) {
         let changes = agent.subscribe().await;
-        let (mut intervals, mut next) = (0, SAMPLE_INTERVAL);
+        let mut intervals = 0;
+        let mut interval_end = SAMPLE_INTERVAL;
+
         loop {
             let reports = agent.reports().await;
             self.0.buffer.borrow_mut().record(self.now(), &reports);
-            let changed = match next.checked_sub(self.now()) {
-                Some(remaining) => within(remaining, changes.recv()).await,
-                None => None,
-            };
-            // `Err`: the agent, which runs the devices, has stopped. `Ok`: a device has changed.
-            // `None`: the interval is over.
-            match changed {
-                Some(Err(_)) => return,
-                Some(Ok(())) => drop(Timer::after(BATCH_DELAY).await),
-                None => {
+
+            match self.next_event(&changes, interval_end).await {
+                RecorderEvent::AgentStopped => return,
+                RecorderEvent::DeviceChanged => {
+                    Timer::after(BATCH_DELAY).await;
+                }
+                RecorderEvent::IntervalEnded => {
                     self.0.buffer.borrow_mut().end_interval(self.now());
                     // Count from now, because a board that was suspended has no values for the
                     // missed intervals.
-                    next = self.now() + SAMPLE_INTERVAL;
+                    interval_end = self.now() + SAMPLE_INTERVAL;
+
                     intervals += 1;
                     if intervals % SAMPLES_PER_FLUSH == 0 {
                         self.flush().await;
                     }
                 }
             }
+        }
+    }
+
+    async fn next_event(&self, changes: &Receiver<()>, interval_end: Duration) -> RecorderEvent {
+        let Some(remaining) = interval_end.checked_sub(self.now()) else {
+            return RecorderEvent::IntervalEnded;
+        };
+
+        match within(remaining, changes.recv()).await {
+            Some(Ok(())) => RecorderEvent::DeviceChanged,
+            Some(Err(_)) => RecorderEvent::AgentStopped,
+            None => RecorderEvent::IntervalEnded,
         }
     }
 
@@ -206,11 +248,13 @@ impl HistoryRecorder {
             files::read(&history.dir, &name)
         };
         let mut history = self.with_files(read).await;
-        if let Some(zero_s) = unix_time_of_zero(self.now()) {
-            self.0.buffer.borrow().copy_into(device, zero_s, &mut history);
-            let now_s = zero_s + i64::try_from(self.now().as_secs()).unwrap_or_default();
+
+        if let Some(started_at_s) = unix_time_of_zero(self.now()) {
+            self.0.buffer.borrow().copy_into(device, started_at_s, &mut history);
+            let now_s = started_at_s + i64::try_from(self.now().as_secs()).unwrap_or_default();
             history.samples.retain(|(at_s, _)| *at_s >= now_s - max_age_s);
         }
+
         history.compact();
         history
     }
@@ -229,30 +273,22 @@ impl Drop for RecorderState {
 /// Imports history for a device. The board that owns `data_dir` must not be running. This function
 /// blocks.
 pub fn import_history(data_dir: &Path, device: &str, history: DeviceHistory) -> io::Result<()> {
-    let measured =
-        history.samples.into_iter().map(|(at_s, measured)| (at_s, HistoryEvent::Sample(measured)));
-    let changes =
-        history.changes.into_iter().map(|(at_s, change)| (at_s, HistoryEvent::Change(change)));
-    let point = |(at_s, event)| HistoryEntry { at_s, device: device.to_owned(), event };
-    files::append(
-        &data_dir.join(HISTORY_DIR),
-        &measured.chain(changes).map(point).collect::<Vec<_>>(),
-    )
+    let entry = |at_s, event| HistoryEntry { at_s, device: device.to_owned(), event };
+
+    let mut entries = Vec::new();
+    for (at_s, sample) in history.samples {
+        entries.push(entry(at_s, HistoryEvent::Sample(sample)));
+    }
+    for (at_s, change) in history.changes {
+        entries.push(entry(at_s, HistoryEvent::Change(change)));
+    }
+
+    files::append(&data_dir.join(HISTORY_DIR), &entries)
 }
 
 /// Moves the history of renamed devices to their new names. This function blocks.
-pub(super) fn rename(dir: &Path, names: &BTreeMap<String, String>) {
-    if let Err(error) = files::rename(&dir.join(HISTORY_DIR), names) {
+pub(super) fn rename(data_dir: &Path, names: &BTreeMap<String, String>) {
+    if let Err(error) = files::rename(&data_dir.join(HISTORY_DIR), names) {
         log::warn!("cannot move the history of renamed devices to their new names: {error}");
-    }
-}
-
-impl DeviceHistory {
-    /// Removes the duplicate changes that restarts cause, and keeps only the latest `CHANGES_MAX`
-    /// changes.
-    fn compact(&mut self) {
-        self.changes.dedup_by(|later, earlier| later.1.repeats(&earlier.1));
-        let old = self.changes.len().saturating_sub(CHANGES_MAX);
-        self.changes.drain(..old);
     }
 }

@@ -1,5 +1,5 @@
-//! Sends commands to devices of any board, and waits for the result. `device::remote` explains the
-//! protocol.
+//! Sends commands to devices of any board, and waits for the result.
+//! `solder_control::device::remote` explains the protocol.
 //!
 //! A command for this board goes to the *agent*, the task that runs its devices. A command for
 //! another board is written to the device's key `set`, with the client's name in `asked`. That
@@ -8,24 +8,28 @@
 //! the previous value of `set`.
 //!
 //! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
+//! A *reserve* is space beyond the store's quota. It lets a command put an output at its safe level
+//! even if the store is full.
 
-use std::collections::BTreeMap;
+mod withdraw;
+
+use std::future::pending;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::signal::within;
 use solder_base::types::{
-    AlarmKind, Bytes, Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnOp, TxnRequest,
+    AlarmKind, Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnRequest,
 };
 use solder_control::device::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
-use solder_control::device::txn::{delete, if_unchanged, put};
+use solder_control::device::txn::put;
 use solder_control::device::{
-    Action, Command, DEVICES, DeviceKind, DeviceName, DeviceRegistry, Health, KeyPart, Level,
-    Outcome, Report, StoredCommand, UNKNOWN,
+    Action, Command, DEVICES, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Health, KeyPart,
+    Level, Outcome, Report, StoredCommand, UNKNOWN,
 };
-use solder_core::store::RevRecord;
 use solder_node::member::{WatchStream, into_events};
 
+use self::withdraw::{restore_previous, withdraw_command, withdraw_press};
 use super::command_result::{
     CommandError, CommandReply, OfflineError, Rejection, ReplyState, Uncertainty,
 };
@@ -36,8 +40,12 @@ use super::view::View;
 /// If its server dies, a command expires after between half of this time and all of it.
 const LEASE_TTL: Duration = Duration::from_secs(20);
 
-/// How many leased commands in a row are skipped to find the command before them.
-const LOOKBACK_MAX: usize = 8;
+/// The lease that this server's recent commands share.
+#[derive(Clone, Copy)]
+pub(super) struct CommandLease {
+    id: LeaseId,
+    granted_at: Instant,
+}
 
 /// What happens to a command if its board is offline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,20 +82,60 @@ enum Delivery {
     Unleased,
     /// Without a lease, and left for the board if it does not respond.
     Queued,
-
     /// A command for the safe level while the store is full: without a lease, and never withdrawn.
     Reserved(ReservePurpose),
+}
+
+impl Delivery {
+    /// Chooses the best delivery that the board's version supports.
+    fn choose(
+        registry: &DeviceRegistry,
+        board: &str,
+        command: &Command,
+        if_offline: IfOffline,
+    ) -> Delivery {
+        let may_lease = !matches!(command, Command::Input(_));
+        if may_lease && registry.claims_commands(board) {
+            return Delivery::Claimed;
+        }
+
+        match if_offline {
+            // Version 0.1 does not acknowledge. It forgets the level of an output when the lease of
+            // its command expires.
+            IfOffline::Fail if may_lease && registry.acknowledges(board) => Delivery::Leased,
+            IfOffline::Fail => Delivery::Unleased,
+            IfOffline::Wait => Delivery::Queued,
+        }
+    }
 }
 
 impl OutgoingCommand<'_> {
     /// A board that claims commands answers them explicitly. Otherwise the result is inferred from
     /// the reported state.
     fn confirmation(&self) -> Confirmation {
+        if self.delivery == Delivery::Claimed {
+            return Confirmation::Answer;
+        }
+
         match self.payload {
-            _ if self.delivery == Delivery::Claimed => Confirmation::Answer,
             Payload::Set(StoredCommand::Action(Action::Level(level))) => Confirmation::Level(level),
             Payload::Set(_) | Payload::Press(_) => Confirmation::KnownState,
         }
+    }
+
+    /// Returns the transaction that writes the command.
+    fn request(&self, lease: LeaseId) -> TxnRequest {
+        let put_part = |part, value: &str| put(self.device.key(&part), value, lease);
+        let success = match self.payload {
+            Payload::Set(command) => {
+                vec![
+                    put_part(KeyPart::Asked, self.by),
+                    put_part(KeyPart::Set, &command.to_string()),
+                ]
+            }
+            Payload::Press(level) => vec![put_part(KeyPart::Press, &level.to_string())],
+        };
+        TxnRequest { success, ..TxnRequest::default() }
     }
 }
 
@@ -103,32 +151,38 @@ impl View {
         by: &CommandSender,
         if_offline: IfOffline,
     ) -> Result<CommandReply, CommandError> {
-        let agent = self.agent().filter(|_| device.board == self.cluster().name());
-        let (agent, step) = match (agent, command) {
+        let agent = match self.agent() {
+            Some(agent) if device.board == self.cluster().name() => agent,
+            _ => return self.send_through_cluster(device, command, &by.name, if_offline).await,
+        };
+
+        let name = &device.name;
+        match command {
+            Command::Action(action) => agent.execute(name, LocalCommand::Action(*action), by).await,
+            Command::Toggle => agent.execute(name, LocalCommand::Toggle, by).await,
+            Command::Press(duration) => {
+                agent.execute(name, LocalCommand::Press(true), by).await?;
+                Timer::after(*duration).await;
+                agent.execute(name, LocalCommand::Press(false), by).await
+            }
             // After a restart, the board reads a free line's direction from `set`. So `Input`
             // always goes through the cluster.
-            (None, _) | (_, Command::Input(_)) => {
-                return self.send_through_cluster(device, command, &by.name, if_offline).await;
+            Command::Input(_) => {
+                self.send_through_cluster(device, command, &by.name, if_offline).await
             }
-            (Some(agent), Command::Action(action)) => (agent, LocalCommand::Action(*action)),
-            (Some(agent), Command::Toggle) => (agent, LocalCommand::Toggle),
-            (Some(agent), Command::Press(duration)) => {
-                agent.execute(&device.name, LocalCommand::Press(true), by).await?;
-                Timer::after(*duration).await;
-                (agent, LocalCommand::Press(false))
-            }
-        };
-        agent.execute(&device.name, step, by).await
+        }
     }
 
     /// Withdraws a command that its board has not seen yet. Returns false if there is none.
     pub async fn cancel(&self, device: &DeviceName) -> Result<bool, CommandError> {
-        let (registry, set) = self.read_board(device).await?;
-        let waits = registry
-            .state(device)
-            .and_then(|state| state.wanted)
-            .is_some_and(|wanted| wanted.waits);
-        Ok(waits && self.restore_previous(device, set).await?)
+        let (registry, set_revision) = self.read_board(device).await?;
+
+        let wanted = registry.state(device).and_then(|state| state.wanted);
+        if !wanted.is_some_and(|wanted| wanted.waits) {
+            return Ok(false);
+        }
+
+        Ok(restore_previous(self.cluster(), device, set_revision).await?)
     }
 
     /// Returns the reserve that a command may use while the store is full, if it is known to be a
@@ -142,20 +196,25 @@ impl View {
     /// Reads the keys of a device's board. Also returns the revision of the device's `set`.
     async fn read_board(&self, device: &DeviceName) -> Result<(DeviceRegistry, Revision), Error> {
         self.cluster().read_barrier().await?;
-        let (mut registry, mut set) = (DeviceRegistry::new(None), Revision(0));
-        let key = format!("{DEVICES}{}", device.board);
-        for range in
-            [KeyRange::single(key.as_bytes()), KeyRange::prefix(format!("{key}/").as_bytes())]
-        {
-            for row in self.cluster().read_local(range).await?.0 {
-                let row = key_row(row);
+
+        let list_key = format!("{DEVICES}{}", device.board);
+        let list_range = KeyRange::single(list_key.as_bytes());
+        let device_range = KeyRange::prefix(format!("{list_key}/").as_bytes());
+        let set_key = device.key(&KeyPart::Set);
+
+        let mut registry = DeviceRegistry::new(None);
+        let mut set_revision = Revision(0);
+        for range in [list_range, device_range] {
+            let (records, _) = self.cluster().read_local(range).await?;
+            for record in records {
+                let row = key_row(record);
                 registry.apply(&row);
-                if row.key == device.key(&KeyPart::Set) {
-                    set = row.rev.main;
+                if row.key == set_key {
+                    set_revision = row.rev.main;
                 }
             }
         }
-        Ok((registry, set))
+        Ok((registry, set_revision))
     }
 
     /// Sends a command through the keys. If the store is full, only the safe level is accepted.
@@ -179,11 +238,23 @@ impl View {
             }
         }
 
-        let (action, purpose) = safe_action(&registry, device, command).ok_or(Error::NoSpace)?;
+        self.send_from_reserve(&registry, device, command, by).await
+    }
+
+    /// Sends a command although the store is full. Fails unless it is for the safe level.
+    async fn send_from_reserve(
+        &self,
+        registry: &DeviceRegistry,
+        device: &DeviceName,
+        command: &Command,
+        by: &str,
+    ) -> Result<CommandReply, CommandError> {
+        let (action, purpose) = safe_action(registry, device, command).ok_or(Error::NoSpace)?;
         let payload = Payload::Set(StoredCommand::Action(action));
         let outgoing =
             OutgoingCommand { device, payload, by, delivery: Delivery::Reserved(purpose) };
         let mut reply = self.send(&outgoing).await?;
+
         // A board without a lease confirms the command, but does not publish the output's state.
         if let ReplyState::Reported(state) = &mut reply.state
             && state == UNKNOWN
@@ -204,7 +275,8 @@ impl View {
         by: &str,
         if_offline: IfOffline,
     ) -> Result<CommandReply, CommandError> {
-        let (board, state) = (&device.board, registry.state(device));
+        let board = &device.board;
+        let state = registry.state(device);
         let is_offline = match &state {
             Some(state) => state.health == Health::Away,
             // A free line.
@@ -213,41 +285,24 @@ impl View {
         if is_offline && if_offline == IfOffline::Fail {
             return Err(OfflineError::NotSent { board: board.clone() }.into());
         }
-        let is_momentary = state.as_ref().is_some_and(|state| state.momentary);
-        let is_pulse =
-            |action: &Action| *action == Action::Pulse || is_momentary && action.level().is_on();
-        let is_member = || self.cluster().named_members().values().any(|name| name == board);
-        let claims = registry.claims_commands(board);
 
         let stored = match command {
             Command::Press(duration) => return self.send_press(device, *duration, by).await,
-            _ if registry.boards().next().is_none() && !is_member() => {
+            _ if !self.board_exists(registry, board) => {
                 return Err(Rejection::NoSuchBoard { board: board.clone() }.into());
             }
-            Command::Action(Action::Timed(..) | Action::Pulse) if !claims => {
-                return Err(Rejection::TimersUnsupported { board: board.clone() }.into());
+            Command::Action(action) => {
+                check_action(*action, registry, board, state.as_ref(), if_offline)?;
+                StoredCommand::Action(*action)
             }
-            Command::Action(action) if if_offline == IfOffline::Wait && is_pulse(action) => {
-                return Err(Rejection::PulseCannotWait.into());
+            Command::Toggle => {
+                let action = state.as_ref().and_then(toggle_action);
+                StoredCommand::Action(action.ok_or(Rejection::ToggleOfUnknownState)?)
             }
-            Command::Action(action) => StoredCommand::Action(*action),
-            Command::Toggle => match state.and_then(|state| state.is_wanted_on()) {
-                Some(is_on) => StoredCommand::Action(Action::Level(Level::from(!is_on))),
-                None => return Err(Rejection::ToggleOfUnknownState.into()),
-            },
             Command::Input(bias) => StoredCommand::Input(*bias),
         };
 
-        let may_lease = !matches!(command, Command::Input(_));
-        let delivery = match if_offline {
-            _ if may_lease && claims => Delivery::Claimed,
-            // Version 0.1 does not acknowledge. It forgets the level of an output when the lease of
-            // its command expires.
-            IfOffline::Fail if may_lease && registry.acknowledges(board) => Delivery::Leased,
-            IfOffline::Fail => Delivery::Unleased,
-            IfOffline::Wait => Delivery::Queued,
-        };
-
+        let delivery = Delivery::choose(registry, board, command, if_offline);
         let outgoing = OutgoingCommand { device, payload: Payload::Set(stored), by, delivery };
         if !is_offline {
             match self.send(&outgoing).await {
@@ -255,9 +310,16 @@ impl View {
                 result => return result,
             }
         }
+
         self.write_command(&OutgoingCommand { delivery: Delivery::Queued, ..outgoing }).await?;
         let state = ReplyState::Waiting { command: stored, board: board.clone() };
         Ok(CommandReply { state, is_replicated: true })
+    }
+
+    /// Returns whether `board` has keys or is a member. `registry` has only the keys of that board.
+    fn board_exists(&self, registry: &DeviceRegistry, board: &str) -> bool {
+        registry.boards().next().is_some()
+            || self.cluster().named_members().values().any(|name| name == board)
     }
 
     /// Presses a simulated input of another board, and releases it after `duration`.
@@ -288,11 +350,13 @@ impl View {
         if matches!(result, Ok((Outcome::Late, _))) {
             result = self.try_send(outgoing).await;
         }
+
         let (outcome, state) = result?;
         CommandReply { state, is_replicated: true }.with_outcome(outcome)
     }
 
-    /// Returns the outcome of the command with the state of the device.
+    /// Makes one attempt: writes the command, and then does what `RemoteCommand` decides. Returns
+    /// the outcome of the command with the state of the device.
     async fn try_send(
         &self,
         outgoing: &OutgoingCommand<'_>,
@@ -305,23 +369,26 @@ impl View {
             Delivery::Reserved(_) => RemoteCommand::safe(revision),
             _ => RemoteCommand::new(revision, outgoing.confirmation()),
         };
-        let mut reports =
-            self.cluster().watch_after(KeyRange::single(device.key(&KeyPart::Info)), revision).ok();
+        let report_key = KeyRange::single(device.key(&KeyPart::Info));
+        let mut reports = self.cluster().watch_after(report_key, revision).ok();
+
         loop {
             step = match step {
-                NextStep::Wait(time) => {
-                    match within(time, next_outcome(&command, &mut reports)).await {
-                        Some((outcome, state)) => {
-                            return Ok((outcome, ReplyState::Reported(state)));
-                        }
-                        None => command.timed_out(),
+                NextStep::Wait(timeout) => {
+                    let answer = within(timeout, next_outcome(&command, &mut reports)).await;
+                    if let Some((outcome, state)) = answer {
+                        return Ok((outcome, ReplyState::Reported(state)));
                     }
+                    command.timed_out()
                 }
                 NextStep::Withdraw => {
-                    if let (Delivery::Queued, Payload::Set(command)) = (delivery, payload) {
-                        return Ok((Outcome::Done, ReplyState::Waiting { command, board }));
-                    }
-                    let withdrawal = self.withdraw(outgoing, revision).await;
+                    let withdrawal = match payload {
+                        Payload::Set(command) if delivery == Delivery::Queued => {
+                            return Ok((Outcome::Done, ReplyState::Waiting { command, board }));
+                        }
+                        Payload::Set(_) => withdraw_command(self.cluster(), device, revision).await,
+                        Payload::Press(_) => withdraw_press(self.cluster(), device, revision).await,
+                    };
                     command.withdrawn(withdrawal.unwrap_or(Withdrawal::Failed))
                 }
                 NextStep::ReportWithdrawn => return Err(OfflineError::Withdrawn { board }.into()),
@@ -330,32 +397,29 @@ impl View {
         }
     }
 
-    /// Returns the revision of the command.
+    /// Writes a command to the device's keys, and returns its revision.
     async fn write_command(
         &self,
-        &OutgoingCommand { device, payload, by, delivery }: &OutgoingCommand<'_>,
+        outgoing: &OutgoingCommand<'_>,
     ) -> Result<Revision, CommandError> {
-        let is_plain =
-            matches!(delivery, Delivery::Unleased | Delivery::Queued | Delivery::Reserved(_));
-        let lease = if is_plain { LeaseId::NONE } else { self.shared_lease().await? };
-        let put = |part, value: &str| put(device.key(&part), value, lease);
-        let success = match payload {
-            Payload::Set(command) => {
-                vec![put(KeyPart::Asked, by), put(KeyPart::Set, &command.to_string())]
-            }
-            Payload::Press(level) => vec![put(KeyPart::Press, &level.to_string())],
+        let lease = match outgoing.delivery {
+            Delivery::Claimed | Delivery::Leased => self.shared_lease().await?,
+            Delivery::Unleased | Delivery::Queued | Delivery::Reserved(_) => LeaseId::NONE,
         };
-        let request = TxnRequest { success, ..TxnRequest::default() };
-        let result = match delivery {
+
+        let request = outgoing.request(lease);
+        let result = match outgoing.delivery {
             Delivery::Reserved(purpose) => self.cluster().txn_with_reserve(request, purpose).await,
             _ => self.cluster().txn(request).await,
         };
+
         match result {
             Ok(committed) => Ok(committed.revision),
             Err(
                 error @ (Error::Timeout | Error::LeaderChanged | Error::NoLeader | Error::NotReady),
             ) => Err(Uncertainty::UnconfirmedWrite(error).into()),
             Err(error) => {
+                // The lease may be the cause, so the next command gets a new lease.
                 self.0.command_lease.set(None);
                 Err(error.into())
             }
@@ -365,99 +429,44 @@ impl View {
     /// Commands that follow each other share a lease, because granting one is a write on every
     /// board.
     async fn shared_lease(&self) -> Result<LeaseId, Error> {
-        if let Some((lease, _)) =
-            self.0.command_lease.get().filter(|(_, at)| at.elapsed() < LEASE_TTL / 2)
+        if let Some(lease) = self.0.command_lease.get()
+            && lease.granted_at.elapsed() < LEASE_TTL / 2
         {
-            return Ok(lease);
+            return Ok(lease.id);
         }
-        let lease = self.cluster().ensure_lease(None, LEASE_TTL).await?;
-        self.0.command_lease.set(Some((lease, Instant::now())));
-        Ok(lease)
+
+        let id = self.cluster().ensure_lease(None, LEASE_TTL).await?;
+        self.0.command_lease.set(Some(CommandLease { id, granted_at: Instant::now() }));
+        Ok(id)
+    }
+}
+
+/// Rejects an action that the board's version lacks, and a pulse that could be executed much later.
+fn check_action(
+    action: Action,
+    registry: &DeviceRegistry,
+    board: &str,
+    state: Option<&DeviceState>,
+    if_offline: IfOffline,
+) -> Result<(), Rejection> {
+    let needs_timer = matches!(action, Action::Timed(..) | Action::Pulse);
+    if needs_timer && !registry.claims_commands(board) {
+        return Err(Rejection::TimersUnsupported { board: board.to_owned() });
     }
 
-    /// Takes back the command of this revision, and tells whether the board may have claimed it
-    /// first.
-    async fn withdraw(
-        &self,
-        command: &OutgoingCommand<'_>,
-        revision: Revision,
-    ) -> Result<Withdrawal, Error> {
-        let (device, key) = (command.device, command.device.key(&KeyPart::Press));
-        if let Payload::Press(_) = command.payload {
-            self.txn_if_unchanged(&key, revision, vec![delete(KeyRange::single(key.clone()))])
-                .await?;
-            return Ok(Withdrawal::Unclaimed);
-        }
-        if self.restore_previous(device, revision).await? {
-            return Ok(Withdrawal::Unclaimed);
-        }
-        let (reason, _) =
-            self.cluster().read_local(KeyRange::single(device.key(&KeyPart::Reason))).await?;
-        let is_claimed = reason.iter().any(|row| row.rev.main > revision);
-        Ok(if is_claimed { Withdrawal::TooLate } else { Withdrawal::Unclaimed })
+    let is_momentary = state.is_some_and(|state| state.momentary);
+    let is_pulse = action == Action::Pulse || (is_momentary && action.level().is_on());
+    if is_pulse && if_offline == IfOffline::Wait {
+        return Err(Rejection::PulseCannotWait);
     }
 
-    /// Replaces the command of this revision with the one before it. Returns false if `set` has
-    /// changed since.
-    async fn restore_previous(
-        &self,
-        device: &DeviceName,
-        revision: Revision,
-    ) -> Result<bool, Error> {
-        let previous = self.previous_command(device, revision).await?;
-        let operation = |part: &KeyPart| match (previous.get(part), part) {
-            (Some(value), _) => Some(put(device.key(part), value.clone(), LeaseId::NONE)),
-            (None, KeyPart::Reason) => None,
-            (None, _) => Some(delete(KeyRange::single(device.key(part)))),
-        };
-        // `reason` is written too, and first, so that the board does not mistake an executed
-        // command for a new one.
-        let ops =
-            [KeyPart::Reason, KeyPart::Asked, KeyPart::Set].iter().filter_map(operation).collect();
-        self.txn_if_unchanged(&device.key(&KeyPart::Set), revision, ops).await
-    }
+    Ok(())
+}
 
-    /// Returns the keys of the last unleased command before this revision. They include `reason` if
-    /// the board acknowledged it.
-    async fn previous_command(
-        &self,
-        device: &DeviceName,
-        revision: Revision,
-    ) -> Result<BTreeMap<KeyPart, Bytes>, Error> {
-        let mut at = revision;
-        for _ in 0..LOOKBACK_MAX {
-            let range = KeyRange::prefix(&[&device.key(&KeyPart::State)[..], b"/"].concat());
-            let rows = match self.cluster().read_matching(range, Revision(at.0 - 1), |_| true).await
-            {
-                Err(Error::Compacted(_)) => break,
-                read => read?.0,
-            };
-            let Some(set) = rows.iter().find(|row| row.key == device.key(&KeyPart::Set)) else {
-                break;
-            };
-            at = set.rev.main;
-            if set.lease.is_none() {
-                let value =
-                    |row: &RevRecord| Some((DeviceName::from_key(&row.key)?.1, row.value.clone()));
-                return Ok(rows
-                    .iter()
-                    .filter(|row| row.rev.main >= at)
-                    .filter_map(value)
-                    .collect());
-            }
-        }
-        Ok(BTreeMap::new())
-    }
-
-    async fn txn_if_unchanged(
-        &self,
-        key: &Bytes,
-        rev: Revision,
-        ops: Vec<TxnOp>,
-    ) -> Result<bool, Error> {
-        let request = if_unchanged(key.clone(), rev, ops);
-        Ok(self.cluster().txn_with_reserve(request, ReservePurpose::SafeCommand).await?.succeeded)
-    }
+/// Returns the action that toggles a device, or `None` if its state is unknown.
+fn toggle_action(state: &DeviceState) -> Option<Action> {
+    let is_on = state.is_wanted_on()?;
+    Some(Action::Level(Level::from(!is_on)))
 }
 
 /// Returns the action of a command that puts an output at its safe level, and the reserve to use.
@@ -472,14 +481,17 @@ fn safe_action(
             return None;
         }
         Command::Action(action) => *action,
-        Command::Toggle => Action::Level(Level::from(!state.is_wanted_on()?)),
+        Command::Toggle => toggle_action(&state)?,
         Command::Input(_) | Command::Press(_) => return None,
     };
+    if !action.is_safe(registry.safe_level(device)) {
+        return None;
+    }
 
     let is_repeated = state.health == Health::Healthy && state.level() == Some(action.level());
     let purpose =
         if is_repeated { ReservePurpose::RepeatedCommand } else { ReservePurpose::SafeCommand };
-    action.is_safe(registry.safe_level(device)).then_some((action, purpose))
+    Some((action, purpose))
 }
 
 /// Waits for the report that answers a command. It waits forever if the watch has failed, so the
@@ -489,17 +501,18 @@ async fn next_outcome(
     reports: &mut Option<WatchStream>,
 ) -> (Outcome, String) {
     while let Some(watch) = reports {
-        let Some(events) = watch.next().await.ok().and_then(|next| into_events(next.payload))
-        else {
-            break;
-        };
-        let mut reports = events.iter().filter_map(|event| Report::parse(&event.record.value));
-        if let Some(outcome) =
-            reports.find_map(|report| Some((command.outcome_in(&report)?, report.state)))
-        {
-            return outcome;
+        let Ok(message) = watch.next().await else { break };
+        let Some(events) = into_events(message.payload) else { break };
+
+        for event in &events {
+            if let Some(report) = Report::parse(&event.record.value)
+                && let Some(outcome) = command.outcome_in(&report)
+            {
+                return (outcome, report.state);
+            }
         }
     }
+
     *reports = None;
-    std::future::pending().await
+    pending().await
 }
