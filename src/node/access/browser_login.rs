@@ -1,12 +1,13 @@
 //! Browser login: a phone scans a one-time code and exchanges it for its own secret, which is tied
 //! to an access token.
 //!
-//! ```text
-//!   https://10.0.0.5:2379/#phone.CODE   shown by `solder access new phone`; single use, valid for ten minutes
-//!        code  -->  secret              the browser stores it in a cookie that scripts cannot read
+//! `solder access new phone` shows the code in a URL, `https://10.0.0.5:2379/#phone.CODE`. The code
+//! works once, within ten minutes. The browser stores its secret in a cookie that scripts cannot
+//! read. The secret has the rights and the lifetime of the token `phone`.
 //!
+//! ```text
 //!   /_solder/access/~code.phone         the hash of the code
-//!   /_solder/access/~browser.phone      the hash of the secret; it has the rights and lifetime of the token `phone`
+//!   /_solder/access/~browser.phone      the hash of the secret
 //! ```
 //!
 //! Both are stored like access tokens. Early builds of 0.1.0 grant no rights to a name that starts
@@ -14,7 +15,7 @@
 
 use std::time::Duration;
 
-use solder_base::types::{CompareValue, LeaseId, TxnOp};
+use solder_base::types::{CompareValue, Error, LeaseId, TxnOp};
 
 use super::token_cache::TokenRecord;
 use super::{Access, AccessError};
@@ -32,85 +33,105 @@ const CODE_PREFIX: &str = "~code.";
 /// The longest wait for this board's cache of access tokens to reflect its own write.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(2);
 
-fn browser_key(kind: &str, token_name: &str) -> String {
-    format!("{ACCESS_PREFIX}{kind}{token_name}")
+/// The name under which an access token's one-time code is stored.
+fn code_name(token_name: &str) -> String {
+    format!("{CODE_PREFIX}{token_name}")
 }
 
-/// Returns operations that delete an access token's browser secret and unused code.
-pub(super) fn delete_browser_ops(token_name: &str) -> [TxnOp; 2] {
-    [BROWSER_PREFIX, CODE_PREFIX].map(|kind| delete_key(&browser_key(kind, token_name)))
+/// The key that holds the hash of an access token's unused code.
+pub(super) fn code_key(token_name: &str) -> String {
+    format!("{ACCESS_PREFIX}{CODE_PREFIX}{token_name}")
+}
+
+/// The key that holds the hash of an access token's browser secret.
+pub(super) fn browser_key(token_name: &str) -> String {
+    format!("{ACCESS_PREFIX}{BROWSER_PREFIX}{token_name}")
 }
 
 impl Access {
     /// Returns the lease of an unused code. Revoke it when deleting the code, because clients would
     /// see a lease without keys.
     pub(super) fn code_lease(&self, token_name: &str) -> LeaseId {
-        let code = format!("{CODE_PREFIX}{token_name}");
-        self.cache.borrow().tokens().get(&code).map_or(LeaseId::NONE, |code| code.lease)
+        match self.cache.borrow().tokens().get(&code_name(token_name)) {
+            Some(code) => code.lease,
+            None => LeaseId::NONE,
+        }
     }
 
     /// Creates a one-time code for an access token, and the operation that stores it.
     pub(super) fn new_code(&self, token_name: &str, lease: LeaseId) -> (Credential, TxnOp) {
         let secret = Secret(random_secret());
-        let value = self.secret_record(&secret);
+        let record = self.secret_record(&secret);
+        let put_code = put(code_key(token_name), record.encode(), lease);
+
         let code = Credential { name: token_name.to_owned(), secret };
-        (code, put(browser_key(CODE_PREFIX, token_name), value.encode(), lease))
+        (code, put_code)
     }
 
     /// Builds the stored value for a code or browser secret. Its rights are a placeholder that is
     /// never used.
     fn secret_record(&self, secret: &Secret) -> TokenRecord {
         let rights = Rights { read_only: true, ..Rights::default() };
-        TokenRecord::new(
-            &AccessToken { hash: secret.hash(), rights },
-            self.engine.identity().cluster,
-        )
+        let token = AccessToken { hash: secret.hash(), rights };
+        TokenRecord::new(&token, self.engine.identity().cluster)
     }
 
     /// Waits until this board would accept a code that it has just stored.
     pub(super) async fn wait_for_code(&self, token_name: &str) {
-        let code = format!("{CODE_PREFIX}{token_name}");
-        self.engine
-            .wait_with_timeout(CACHE_TIMEOUT, || self.cache.borrow().tokens().contains_key(&code))
-            .await;
+        let name = code_name(token_name);
+        let is_cached = || self.cache.borrow().tokens().contains_key(&name);
+        self.engine.wait_with_timeout(CACHE_TIMEOUT, is_cached).await;
     }
 
     /// Exchanges a one-time code for a browser secret. Fails if the code is wrong, used or expired.
     pub async fn redeem_browser_code(&self, code: &Credential) -> Result<Credential, AccessError> {
         let token_name = &code.name;
+        let invalid_code = || AccessError::InvalidCode { name: token_name.clone() };
+
         // Check locally first, so that a wrong code causes no write. The board that created a code
         // knows it immediately.
-        let invalid_code = || AccessError::InvalidCode { name: token_name.clone() };
-        let lease = self.token_lease_for_code(code).ok_or_else(invalid_code)?;
+        let token_lease = self.token_lease_for_code(code).ok_or_else(invalid_code)?;
+        let code_lease = self.code_lease(token_name);
 
-        let (secret, code_lease) = (Secret(random_secret()), self.code_lease(token_name));
-        let code_record = self.secret_record(&code.secret).encode();
-        let is_unused =
-            compare(&browser_key(CODE_PREFIX, token_name), CompareValue::Value(code_record));
-        let [_, delete_code] = delete_browser_ops(token_name);
-        let browser = put(
-            browser_key(BROWSER_PREFIX, token_name),
-            self.secret_record(&secret).encode(),
-            lease,
-        );
-        if !self.engine.internal_txn(vec![is_unused], vec![delete_code, browser]).await? {
+        let secret = Secret(random_secret());
+        let is_redeemed = self.replace_code(code, &secret, token_lease).await?;
+        if !is_redeemed {
             return Err(invalid_code());
         }
         self.discard_lease(code_lease).await;
         log::info!("a browser has logged in with the access token {token_name}");
+
         let credential = Credential { name: format!("{BROWSER_PREFIX}{token_name}"), secret };
         self.engine.wait_with_timeout(CACHE_TIMEOUT, || self.rights(&credential).is_some()).await;
         Ok(credential)
+    }
+
+    /// Deletes a code and stores a browser secret in one transaction, so that only one browser can
+    /// use the code. Returns false if the code is no longer stored.
+    async fn replace_code(
+        &self,
+        code: &Credential,
+        secret: &Secret,
+        token_lease: LeaseId,
+    ) -> Result<bool, Error> {
+        let code_key = code_key(&code.name);
+        let code_record = self.secret_record(&code.secret).encode();
+        let is_unused = compare(&code_key, CompareValue::Value(code_record));
+
+        let browser_record = self.secret_record(secret).encode();
+        let put_secret = put(browser_key(&code.name), browser_record, token_lease);
+        self.engine.internal_txn(vec![is_unused], vec![delete_key(&code_key), put_secret]).await
     }
 
     /// Returns the lease of the access token that `code` belongs to, or `None` if the code is
     /// wrong.
     fn token_lease_for_code(&self, code: &Credential) -> Option<LeaseId> {
         let cache = self.cache.borrow();
-        let stored = cache.tokens().get(&format!("{CODE_PREFIX}{}", code.name))?;
+        let stored = cache.tokens().get(&code_name(&code.name))?;
         if stored.access.hash != code.secret.hash() {
             return None;
         }
+
         cache.tokens().get(&code.name).map(|token| token.lease)
     }
 }

@@ -28,18 +28,23 @@ impl Access {
     /// Returns whether `digits` match the file in the data directory. On a match, the file is
     /// deleted.
     pub async fn verify_console_proof(&self, digits: &[u8]) -> bool {
-        let (path, digits) = (self.engine.options().data_dir.join(FILE), digits.to_vec());
-        smol::unblock(move || {
-            let mut stored = Vec::new();
-            let read = File::open(&path)
-                .and_then(|file| file.take(PROOF_BYTES as u64 + 1).read_to_end(&mut stored));
-            read.is_ok()
-                && stored.len() == PROOF_BYTES
-                && stored == digits
-                && fs::remove_file(&path).is_ok()
-        })
-        .await
+        let path = self.engine.options().data_dir.join(FILE);
+        let digits = digits.to_vec();
+        smol::unblock(move || consume_proof(&path, &digits)).await.unwrap_or(false)
     }
+}
+
+/// Deletes the file at `path` if it contains exactly `digits`. Returns whether it did.
+fn consume_proof(path: &Path, digits: &[u8]) -> io::Result<bool> {
+    // One extra byte reveals a file that is too long.
+    let mut stored = Vec::new();
+    File::open(path)?.take(PROOF_BYTES as u64 + 1).read_to_end(&mut stored)?;
+    if stored.len() != PROOF_BYTES || stored != digits {
+        return Ok(false);
+    }
+
+    fs::remove_file(path)?;
+    Ok(true)
 }
 
 /// Writes new digits to a file that only the data directory's owner can read, and returns them.
@@ -47,11 +52,14 @@ impl Access {
 pub fn prove(data_dir: &Path) -> io::Result<String> {
     let owner = fs::metadata(data_dir)?;
     let path = data_dir.join(FILE);
+
     // A leftover file may have different permissions.
     if_exists(fs::remove_file(&path))?;
+
     let digits = hex(random_secret());
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
     file.write_all(digits.as_bytes())?;
+
     // Use the descriptor, not the path. The service could swap in a symlink, and root would then
     // chown its target.
     fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
@@ -70,10 +78,14 @@ mod tests {
     #[test]
     fn the_digits_are_new_each_time() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
-        let first = prove(dir.path()).expect("it is ours");
-        let second = prove(dir.path()).expect("it is ours");
-        assert!(first.len() == PROOF_BYTES && first != second);
-        assert_eq!(fs::read_to_string(dir.path().join(FILE)).expect("it is there"), second);
+
+        let first = prove(dir.path()).expect("the directory is writable");
+        let second = prove(dir.path()).expect("the directory is writable");
+
+        assert_eq!(first.len(), PROOF_BYTES);
+        assert_ne!(first, second);
+        assert_eq!(fs::read_to_string(dir.path().join(FILE)).expect("the file exists"), second);
+
         withdraw(dir.path());
         assert!(!dir.path().join(FILE).exists());
     }

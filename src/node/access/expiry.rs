@@ -16,6 +16,7 @@
 //! ```
 
 use std::fs::{self, DirBuilder};
+use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::time::Duration;
 
@@ -25,11 +26,10 @@ use solder_base::system::{if_exists, write_atomic};
 use solder_base::types::{CompareValue, Error, from_hex, hex, scaled_timeout};
 
 use super::Access;
-use super::browser_login::delete_browser_ops;
-use super::token_cache::{BOARD_PREFIX, CachedToken};
+use super::token_cache::{CachedToken, is_client_token};
+use super::tokens::{delete_token_ops, token_key};
 use crate::clock;
-use crate::engine::internal_keys::{compare, delete_key, put};
-use crate::threads::token_feed::ACCESS_PREFIX;
+use crate::engine::internal_keys::{compare, put};
 
 const EXPIRED_FILE: &str = "expired-tokens";
 
@@ -37,7 +37,7 @@ const EXPIRED_FILE: &str = "expired-tokens";
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Followers wait a random time before they write, so that usually only one board does.
-const FOLLOWER_DELAY_MS: std::ops::Range<u64> = 500..3000;
+const FOLLOWER_DELAY_MS: Range<u64> = 500..3000;
 
 impl Access {
     /// Background task that dates and deletes access tokens.
@@ -47,12 +47,8 @@ impl Access {
         clock::confirm_locally();
 
         loop {
-            self.waiters
-                .wait_until(|| {
-                    self.cache.borrow().tokens().iter().any(|(name, token)| expires(name, token))
-                })
-                .await;
-            let count = self.cache.borrow().tokens().len();
+            self.waiters.wait_until(|| self.has_expiring_tokens()).await;
+            let token_count = self.cache.borrow().tokens().len();
 
             self.record_expired().await;
             clock::confirm_with_backoff().await;
@@ -61,17 +57,30 @@ impl Access {
             }
             self.record_expired().await;
 
-            let pause = self
-                .expiring_tokens()
-                .iter()
-                .filter_map(|(_, token)| token.remaining())
-                .filter(|remaining| !remaining.is_zero())
-                .fold(scaled_timeout(CHECK_INTERVAL), Duration::min);
-            within(pause, self.waiters.wait_until(|| self.cache.borrow().tokens().len() != count))
-                .await;
+            // A new token may expire before the next check.
+            let has_count_changed = || self.cache.borrow().tokens().len() != token_count;
+            within(self.next_check_delay(), self.waiters.wait_until(has_count_changed)).await;
         }
     }
 
+    /// The time until the next token expires, but at most `CHECK_INTERVAL`.
+    fn next_check_delay(&self) -> Duration {
+        let mut delay = scaled_timeout(CHECK_INTERVAL);
+        for (_, token) in self.expiring_tokens() {
+            if let Some(remaining) = token.remaining()
+                && !remaining.is_zero()
+            {
+                delay = delay.min(remaining);
+            }
+        }
+        delay
+    }
+
+    fn has_expiring_tokens(&self) -> bool {
+        self.cache.borrow().tokens().iter().any(|(name, token)| expires(name, token))
+    }
+
+    /// Copies the tokens that have a limited lifetime, with their names.
     fn expiring_tokens(&self) -> Vec<(String, CachedToken)> {
         let cache = self.cache.borrow();
         let expiring = cache.tokens().iter().filter(|(name, token)| expires(name, token));
@@ -100,10 +109,14 @@ impl Access {
 
     /// Makes the expiry of tokens final on this board, whatever its clock shows later.
     async fn record_expired(&self) {
-        let tokens = self.expiring_tokens().into_iter().map(|(_, token)| token);
-        let hashes =
-            tokens.filter(CachedToken::is_expired).map(|token| token.access.hash).collect();
-        if !self.mark_expired(hashes) {
+        let hashes = self
+            .expiring_tokens()
+            .into_iter()
+            .filter(|(_, token)| token.is_expired())
+            .map(|(_, token)| token.access.hash)
+            .collect();
+        let has_changed = self.mark_expired(hashes);
+        if !has_changed {
             return;
         }
 
@@ -118,6 +131,7 @@ impl Access {
         }
     }
 
+    /// Deletes the expired tokens from the store, and stores the missing expiry dates.
     async fn update_tokens(&self) -> Result<(), Error> {
         let has_work = self
             .expiring_tokens()
@@ -126,6 +140,7 @@ impl Access {
         if !has_work || !self.engine.has_leader() {
             return Ok(());
         }
+
         if !self.engine.is_leader() {
             Timer::after(Duration::from_millis(fastrand::u64(FOLLOWER_DELAY_MS))).await;
         }
@@ -136,6 +151,7 @@ impl Access {
                 self.delete_expired(&name, token).await?;
             }
         }
+
         for (name, token) in self.expiring_tokens() {
             if token.needs_date() {
                 self.store_date(&name, token).await?;
@@ -146,12 +162,11 @@ impl Access {
 
     async fn delete_expired(&self, name: &str, token: CachedToken) -> Result<(), Error> {
         // The name may belong to a new token by now.
-        let key = format!("{ACCESS_PREFIX}{name}");
-        let unchanged = compare(&key, CompareValue::Value(token.stored));
+        let unchanged = compare(&token_key(name), CompareValue::Value(token.stored));
         let code_lease = self.code_lease(name);
-        let [browser, code] = delete_browser_ops(name);
 
-        if self.engine.internal_txn(vec![unchanged], vec![delete_key(&key), browser, code]).await? {
+        let is_deleted = self.engine.internal_txn(vec![unchanged], delete_token_ops(name)).await?;
+        if is_deleted {
             self.discard_lease(token.lease).await;
             self.discard_lease(code_lease).await;
             log::info!("the access token {name} has expired");
@@ -168,26 +183,27 @@ impl Access {
             return Ok(());
         }
 
-        // The remaining time is rounded down.
-        let value = token.record.with_date(Duration::from_secs(remaining_s + 1)).encode();
-        let key = format!("{ACCESS_PREFIX}{name}");
+        // Add a second, because the remaining time was rounded down.
+        let record = token.record.with_date(Duration::from_secs(remaining_s + 1));
+
+        let key = token_key(name);
         let unchanged = compare(&key, CompareValue::Value(token.stored));
-        self.engine
-            .internal_txn(vec![unchanged], vec![put(key, value, token.lease)])
-            .await
-            .map(drop)
+        let put_token = put(key, record.encode(), token.lease);
+        self.engine.internal_txn(vec![unchanged], vec![put_token]).await?;
+        Ok(())
     }
 
     /// The time until the earliest limit of a token that has a lease.
     pub(super) async fn token_remaining_s(&self, token: &CachedToken) -> Result<i64, Error> {
         let lease_s = self.engine.lease_remaining_s(token.lease).await?;
-        let local_s =
-            token.remaining().and_then(|remaining| i64::try_from(remaining.as_secs()).ok());
-        Ok(local_s.map_or(lease_s, |local_s| local_s.min(lease_s)))
+        let Some(local_remaining) = token.remaining() else { return Ok(lease_s) };
+
+        let local_s = i64::try_from(local_remaining.as_secs()).unwrap_or(i64::MAX);
+        Ok(local_s.min(lease_s))
     }
 }
 
 /// Returns whether this is a client's token with a limited lifetime.
 fn expires(name: &str, token: &CachedToken) -> bool {
-    !name.starts_with(BOARD_PREFIX) && !token.lease.is_none()
+    is_client_token(name) && !token.lease.is_none()
 }

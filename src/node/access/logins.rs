@@ -39,6 +39,7 @@ struct LoginSession {
     expires_at: Instant,
 }
 
+/// The logins that this member knows, by token.
 #[derive(Default)]
 pub(super) struct Logins {
     sessions: HashMap<String, LoginSession>,
@@ -50,14 +51,19 @@ impl Logins {
         if self.sessions.len() >= SESSIONS_MAX {
             self.sessions.retain(|_, session| now < session.expires_at);
         }
-        if self.sessions.len() >= SESSIONS_MAX
-            && let Some((next, _)) =
-                self.sessions.iter().min_by_key(|(_, session)| session.expires_at)
-        {
-            let next = next.clone();
-            self.sessions.remove(&next);
+        if self.sessions.len() >= SESSIONS_MAX {
+            self.evict_next_to_expire();
         }
+
         self.sessions.insert(token, LoginSession { login, ttl, expires_at: now + ttl });
+    }
+
+    fn evict_next_to_expire(&mut self) {
+        let next = self.sessions.iter().min_by_key(|(_, session)| session.expires_at);
+        if let Some((token, _)) = next {
+            let token = token.clone();
+            self.sessions.remove(&token);
+        }
     }
 
     /// Returns the token's login and extends its lifetime.
@@ -67,6 +73,7 @@ impl Logins {
             self.sessions.remove(token);
             return None;
         }
+
         session.expires_at = now + session.ttl;
         Some(session.login.clone())
     }
@@ -75,6 +82,7 @@ impl Logins {
 /// Generates a new token that is issued by `member`.
 pub(super) fn generate_token(member: NodeId) -> String {
     const LETTERS: &[u8; 64] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijkl";
+
     let letters = random_secret().map(|byte| char::from(LETTERS[usize::from(byte % 64)]));
     format!("{}.{member}", String::from_iter(letters))
 }
@@ -95,9 +103,13 @@ mod tests {
 
     #[test]
     fn a_token_lasts_as_long_as_it_is_used() {
-        let (mut logins, now, ttl) = (Logins::default(), Instant::now(), Duration::from_secs(300));
+        let mut logins = Logins::default();
+        let now = Instant::now();
+        let ttl = Duration::from_secs(300);
         let after = |seconds| now + Duration::from_secs(seconds);
+
         logins.add("t.1".into(), login("a"), ttl, now);
+
         assert_eq!(logins.touch("t.1", after(299)), Some(login("a")));
         assert_eq!(logins.touch("t.1", after(598)), Some(login("a")));
         assert_eq!(logins.touch("t.1", after(898)), None);
@@ -106,23 +118,33 @@ mod tests {
 
     #[test]
     fn memory_is_bounded() {
-        let (mut logins, now) = (Logins::default(), Instant::now());
+        let mut logins = Logins::default();
+        let now = Instant::now();
+
         for number in 0..SESSIONS_MAX as u64 + 10 {
             let ttl = Duration::from_secs(10 + number);
             logins.add(number.to_string(), login("a"), ttl, now);
         }
+
         assert_eq!(logins.sessions.len(), SESSIONS_MAX);
-        assert!(logins.touch("0", now).is_none() && logins.touch("10", now).is_some());
+        assert!(logins.touch("0", now).is_none());
+        assert!(logins.touch("10", now).is_some());
     }
 
     #[test]
-    fn tokens() {
+    fn a_token_is_random_and_names_its_issuer() {
         let token = generate_token(NodeId(0x1f));
-        assert!(
-            token.len() == 19 && token.ends_with(".1f") && token != generate_token(NodeId(0x1f)),
-            "{token}"
-        );
+
+        assert_eq!(token.len(), 19, "{token}");
+        assert!(token.ends_with(".1f"), "{token}");
+        assert_ne!(token, generate_token(NodeId(0x1f)));
         assert_eq!(issuer(&token), Some(NodeId(0x1f)));
-        assert_eq!((issuer("x"), issuer("x.y"), issuer("")), (None, None, None));
+    }
+
+    #[test]
+    fn a_malformed_token_has_no_issuer() {
+        for token in ["x", "x.y", ""] {
+            assert_eq!(issuer(token), None, "{token}");
+        }
     }
 }

@@ -1,6 +1,13 @@
 //! Identifies clients. Users log in with a password and receive a login token. Laptops, phones and
 //! programs on other machines present an access token.
+//!
+//! - `users`, `logins`: users, roles and login tokens.
+//! - `tokens`, `url`, `expiry`: creating, revoking and expiring access tokens.
+//! - `token_cache`: the copy in memory against which each request is checked.
+//! - `browser_login`, `board_token`: the credentials of browsers and of the boards themselves.
+//! - `console`: proof that a client has administrator rights on this board.
 
+mod board_token;
 mod browser_login;
 mod console;
 mod error;

@@ -21,10 +21,10 @@ use crate::threads::token_feed::TokenRow;
 /// The number of expired tokens to remember: as many as can exist at one time.
 const EXPIRED_MAX: usize = 1000;
 
-/// An access token as it is stored under its key.
+/// An access token as it is stored under its key, such as `/_solder/access/laptop`.
 ///
 /// ```text
-///   /_solder/access/laptop      {"hash":"9f86..","read_only":false,"prefix":"","cluster":"8e9e05c52164694d"}
+///   {"hash":"9f86..","read_only":false,"prefix":"","cluster":"8e9e05c52164694d"}
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TokenRecord {
@@ -60,9 +60,13 @@ fn is_zero(value: &u64) -> bool {
 
 impl TokenRecord {
     pub(super) fn new(access: &AccessToken, cluster: ClusterId) -> TokenRecord {
-        let AccessToken { hash, rights: Rights { read_only, prefix } } = access;
-        let (hash, prefix, cluster) = (hex(hash), hex(prefix), cluster.to_string());
-        TokenRecord { hash, read_only: *read_only, prefix, cluster, ..TokenRecord::default() }
+        TokenRecord {
+            hash: hex(access.hash),
+            read_only: access.rights.read_only,
+            prefix: hex(&access.rights.prefix),
+            cluster: cluster.to_string(),
+            ..TokenRecord::default()
+        }
     }
 
     pub(super) fn with_https_key(self, https_key: &str) -> TokenRecord {
@@ -72,6 +76,7 @@ impl TokenRecord {
     /// Sets the expiry time. A `ttl_s` of 0 means that the token never expires.
     pub(super) fn with_ttl(self, ttl_s: i64) -> TokenRecord {
         let Ok(ttl_s @ 1..) = u64::try_from(ttl_s) else { return self };
+
         let ttl = Duration::from_secs(ttl_s);
         let record = TokenRecord { ttl_s, ends: Some(BootInstant::after(ttl)), ..self };
         if clock::is_confirmed() { record.with_date(ttl) } else { record }
@@ -79,7 +84,9 @@ impl TokenRecord {
 
     /// Sets the expiry date by this board's clock, which must be confirmed.
     pub(super) fn with_date(self, remaining: Duration) -> TokenRecord {
-        let until_s = clock::unix_time().saturating_add(remaining).as_secs().saturating_add(1);
+        let expires_at = clock::unix_time().saturating_add(remaining);
+        // Round up, so that the token does not expire early.
+        let until_s = expires_at.as_secs().saturating_add(1);
         TokenRecord { until_s, ..self }
     }
 
@@ -90,15 +97,22 @@ impl TokenRecord {
 
     /// The uptime by which the token has certainly ended.
     fn latest_deadline(&self) -> Option<Duration> {
-        let whole_ttl = (self.ttl_s > 0)
-            .then(|| clock::uptime().saturating_add(Duration::from_secs(self.ttl_s)));
-        self.exact_deadline().or(whole_ttl)
+        if let Some(deadline) = self.exact_deadline() {
+            return Some(deadline);
+        }
+        if self.ttl_s == 0 {
+            return None;
+        }
+
+        // The token's age is unknown, so assume that it is new.
+        Some(clock::uptime().saturating_add(Duration::from_secs(self.ttl_s)))
     }
 
     pub(super) fn encode(&self) -> Bytes {
         serde_json::to_vec(self).expect("a token record serializes").into()
     }
 
+    /// Decodes the hash and the rights. Returns `None` if they are not valid hexadecimal.
     fn access(&self) -> Option<AccessToken> {
         let rights = Rights { read_only: self.read_only, prefix: decode_hex(&self.prefix)?.into() };
         Some(AccessToken { hash: from_hex(&self.hash)?, rights })
@@ -108,6 +122,11 @@ impl TokenRecord {
 /// The name prefix of the boards' own tokens. It is reserved: a client's token cannot have such a
 /// name.
 pub(crate) const BOARD_PREFIX: &str = "~";
+
+/// Returns whether `name` belongs to a token that an operator has created.
+pub(super) fn is_client_token(name: &str) -> bool {
+    !name.starts_with(BOARD_PREFIX)
+}
 
 /// A decoded access token, with its lease and expiry time.
 #[derive(Clone, Debug)]
@@ -125,12 +144,22 @@ impl CachedToken {
     /// The longest time that the token can have left, or `None` if this board knows no limit.
     pub(super) fn remaining(&self) -> Option<Duration> {
         let by_uptime = self.deadline.map(|deadline| deadline.saturating_sub(clock::uptime()));
-        let by_date = match self.record.until_s {
-            0 => None,
-            until_s => clock::earliest_now_s()
-                .map(|now_s| Duration::from_secs(until_s.saturating_sub(now_s))),
-        };
-        by_uptime.into_iter().chain(by_date).min()
+        let by_date = self.remaining_by_date();
+
+        match (by_uptime, by_date) {
+            (Some(by_uptime), Some(by_date)) => Some(by_uptime.min(by_date)),
+            _ => by_uptime.or(by_date),
+        }
+    }
+
+    /// The time until the expiry date, if the token has a date and this board knows the time.
+    fn remaining_by_date(&self) -> Option<Duration> {
+        if self.record.until_s == 0 {
+            return None;
+        }
+
+        let now_s = clock::earliest_now_s()?;
+        Some(Duration::from_secs(self.record.until_s.saturating_sub(now_s)))
     }
 
     pub(super) fn is_expired(&self) -> bool {
@@ -149,7 +178,8 @@ impl CachedToken {
         let Some(deadline) = self.record.exact_deadline() else { return false };
         let exact_s = clock::booted_at_s().saturating_add(deadline.as_secs());
         let has_stepped = clock::is_step(earliest_now_s, clock::unix_time().as_secs());
-        has_stepped && exact_s > until_s && clock::is_step(until_s, exact_s)
+        let is_too_early = exact_s > until_s && clock::is_step(until_s, exact_s);
+        has_stepped && is_too_early
     }
 }
 
@@ -165,22 +195,32 @@ impl TokenCache {
     /// Replaces the contents with the rows from the store. `cluster_ids` holds the ids of this
     /// cluster and of the cluster it was restored from.
     pub(super) fn update(&mut self, rows: &[TokenRow], cluster_ids: [ClusterId; 2]) {
-        let tokens = rows.iter().filter_map(|TokenRow { name, value, lease }| {
-            // Other modules store rows under the same prefix. Those do not decode as tokens.
-            let record: TokenRecord = serde_json::from_slice(value).ok()?;
-            let is_ours = cluster_ids.iter().any(|cluster| cluster.to_string() == record.cluster);
-            let access = record.access().filter(|_| is_ours)?;
+        let mut tokens = BTreeMap::new();
+        for row in rows {
+            if let Some(token) = self.decode_row(row, cluster_ids) {
+                tokens.insert(row.name.clone(), token);
+            }
+        }
+        self.tokens = tokens;
+    }
 
-            let deadline = match self.tokens.get(name) {
-                Some(known) if known.access.hash == access.hash => known.deadline,
-                _ if self.expired.contains(&access.hash) => Some(Duration::ZERO),
-                _ => record.latest_deadline(),
-            };
-            let token =
-                CachedToken { access, lease: *lease, record, stored: value.clone(), deadline };
-            Some((name.clone(), token))
-        });
-        self.tokens = tokens.collect();
+    /// Returns `None` if the row is not a token of one of these clusters.
+    fn decode_row(&self, row: &TokenRow, cluster_ids: [ClusterId; 2]) -> Option<CachedToken> {
+        // Other modules store rows under the same prefix. Those do not decode as tokens.
+        let record: TokenRecord = serde_json::from_slice(&row.value).ok()?;
+        let is_ours = cluster_ids.iter().any(|cluster| cluster.to_string() == record.cluster);
+        if !is_ours {
+            return None;
+        }
+        let access = record.access()?;
+
+        // Loading a token again must not extend its life.
+        let deadline = match self.tokens.get(&row.name) {
+            Some(known) if known.access.hash == access.hash => known.deadline,
+            _ if self.expired.contains(&access.hash) => Some(Duration::ZERO),
+            _ => record.latest_deadline(),
+        };
+        Some(CachedToken { access, lease: row.lease, record, stored: row.value.clone(), deadline })
     }
 
     /// Rejects the tokens with these hashes from now on. Returns whether any hash is new.
@@ -190,11 +230,15 @@ impl TokenCache {
             return false;
         }
 
-        for token in self.tokens.values_mut().filter(|token| hashes.contains(&token.access.hash)) {
-            token.deadline = Some(Duration::ZERO);
+        for token in self.tokens.values_mut() {
+            if hashes.contains(&token.access.hash) {
+                token.deadline = Some(Duration::ZERO);
+            }
         }
+
         self.expired.extend(hashes);
-        self.expired.drain(..self.expired.len().saturating_sub(EXPIRED_MAX));
+        let excess = self.expired.len().saturating_sub(EXPIRED_MAX);
+        self.expired.drain(..excess);
         true
     }
 
@@ -203,26 +247,34 @@ impl TokenCache {
     }
 
     pub(super) fn has_client_tokens(&self) -> bool {
-        self.tokens.keys().any(|name| !name.starts_with(BOARD_PREFIX))
+        self.tokens.keys().any(|name| is_client_token(name))
     }
 
     /// The hash of the HTTPS key that `member` has published, or an empty string if it has
     /// published none.
     pub(super) fn https_key(&self, member: NodeId) -> &str {
-        self.tokens
-            .get(&format!("{BOARD_PREFIX}{member}"))
-            .map_or("", |token| &token.record.https_key)
+        match self.tokens.get(&format!("{BOARD_PREFIX}{member}")) {
+            Some(token) => &token.record.https_key,
+            None => "",
+        }
     }
 
     pub(super) fn tokens(&self) -> &BTreeMap<String, CachedToken> {
         &self.tokens
     }
 
+    fn unexpired_token(&self, name: &str) -> Option<&CachedToken> {
+        self.tokens.get(name).filter(|token| !token.is_expired())
+    }
+
     /// The rights of a client with this credential. The comparison need not be constant-time,
     /// because a client cannot choose a secret that has a given hash.
     fn rights(&self, credential: &Credential) -> Option<&Rights> {
-        let token = self.tokens.get(&credential.name).filter(|token| !token.is_expired())?;
-        (token.access.hash == credential.secret.hash()).then_some(&token.access.rights)
+        let token = self.unexpired_token(&credential.name)?;
+        if token.access.hash != credential.secret.hash() {
+            return None;
+        }
+        Some(&token.access.rights)
     }
 
     /// The rights of this credential. A board's token is valid only while the board is a member. A
@@ -232,17 +284,21 @@ impl TokenCache {
         credential: &Credential,
         membership: &Membership,
     ) -> Option<&Rights> {
+        let rights = self.rights(credential)?;
+
+        // This comes first, because `BROWSER_PREFIX` starts with `BOARD_PREFIX`.
         if let Some(parent_name) = credential.name.strip_prefix(BROWSER_PREFIX) {
-            let parent = self.rights(credential).and_then(|_| self.tokens.get(parent_name));
-            return parent
-                .filter(|parent| !parent.is_expired())
-                .map(|parent| &parent.access.rights);
+            let parent = self.unexpired_token(parent_name)?;
+            return Some(&parent.access.rights);
         }
-        let is_valid = match credential.name.strip_prefix(BOARD_PREFIX) {
-            None => true,
-            Some(id) => u64::from_str_radix(id, 16).is_ok_and(|id| membership.contains(NodeId(id))),
-        };
-        self.rights(credential).filter(|_| is_valid)
+
+        if let Some(id) = credential.name.strip_prefix(BOARD_PREFIX) {
+            let id = u64::from_str_radix(id, 16).ok()?;
+            if !membership.contains(NodeId(id)) {
+                return None;
+            }
+        }
+        Some(rights)
     }
 }
 
@@ -259,44 +315,51 @@ mod tests {
         }
     }
 
-    #[test]
-    fn an_access_as_it_is_stored() {
+    fn restricted_token() -> AccessToken {
         let rights = Rights { read_only: true, prefix: b"\xffhall/".into() };
-        let access = AccessToken { hash: [0x0f; 32], rights: rights.clone() };
-        let text = format!(
-            r#"{{"hash":"{}","read_only":true,"prefix":"ff68616c6c2f","cluster":"7"}}"#,
-            "0f".repeat(32)
-        );
-        assert_eq!(stored("a", &access, 7).value[..], *text.as_bytes());
-        let mut cache = TokenCache::default();
-        cache.update(
-            &[stored("a", &access, 7), stored("b", &access, 8)],
-            [ClusterId(7), ClusterId(0)],
-        );
-        assert_eq!(
-            cache.tokens().keys().collect::<Vec<_>>(),
-            ["a"],
-            "the other is of another cluster"
-        );
-        assert_eq!(cache.tokens()["a"].access, access);
+        AccessToken { hash: [0x0f; 32], rights }
     }
 
     #[test]
-    fn an_access_is_over_whatever_its_lease_says() {
+    fn a_token_is_stored_as_json() {
+        let row = stored("a", &restricted_token(), 7);
+
+        let expected = format!(
+            r#"{{"hash":"{}","read_only":true,"prefix":"ff68616c6c2f","cluster":"7"}}"#,
+            "0f".repeat(32)
+        );
+        assert_eq!(row.value[..], *expected.as_bytes());
+    }
+
+    #[test]
+    fn loads_only_the_tokens_of_this_cluster() {
+        let token = restricted_token();
+        let rows = [stored("a", &token, 7), stored("b", &token, 8)];
+        let mut cache = TokenCache::default();
+
+        cache.update(&rows, [ClusterId(7), ClusterId(0)]);
+
+        assert_eq!(cache.tokens().keys().collect::<Vec<_>>(), ["a"]);
+        assert_eq!(cache.tokens()["a"].access, token);
+    }
+
+    #[test]
+    fn a_token_expires_even_if_its_lease_remains() {
         let secret = Secret([5; 16]);
-        let access = AccessToken { hash: secret.hash(), rights: Rights::default() };
-        let is_good = |value: TokenRecord| {
+        let is_accepted = |record: TokenRecord| {
+            let row = TokenRow { name: "a".into(), value: record.encode(), lease: LeaseId(1) };
             let mut cache = TokenCache::default();
-            let value = value.encode();
-            cache.update(
-                &[TokenRow { name: "a".into(), value, lease: LeaseId(1) }],
-                [ClusterId(7); 2],
-            );
+            cache.update(&[row], [ClusterId(7); 2]);
             cache.rights(&Credential { name: "a".into(), secret }).is_some()
         };
-        let value = TokenRecord::new(&access, ClusterId(7));
-        assert!(is_good(value.clone()) && is_good(value.clone().with_ttl(60)));
-        assert!(!is_good(TokenRecord { ends: Some(BootInstant::after(Duration::ZERO)), ..value }));
+        let token = AccessToken { hash: secret.hash(), rights: Rights::default() };
+        let record = TokenRecord::new(&token, ClusterId(7));
+
+        assert!(is_accepted(record.clone()));
+        assert!(is_accepted(record.clone().with_ttl(60)));
+
+        let expired = TokenRecord { ends: Some(BootInstant::after(Duration::ZERO)), ..record };
+        assert!(!is_accepted(expired));
     }
 
     #[test]
@@ -305,11 +368,12 @@ mod tests {
         let access = AccessToken { hash: secret.hash(), rights: Rights::default() };
         let mut cache = TokenCache::default();
         cache.update(&[stored("laptop", &access, 7)], [ClusterId(7); 2]);
-        let rights =
+        let has_rights =
             |name: &str, secret| cache.rights(&Credential { name: name.into(), secret }).is_some();
-        assert!(rights("laptop", secret));
-        assert!(
-            !rights("laptop", Secret([6; 16])) && !rights("phone", secret) && !rights("", secret)
-        );
+
+        assert!(has_rights("laptop", secret));
+        assert!(!has_rights("laptop", Secret([6; 16])));
+        assert!(!has_rights("phone", secret));
+        assert!(!has_rights("", secret));
     }
 }

@@ -12,22 +12,20 @@
 //!
 //! A token is a key under `ACCESS_PREFIX`, with a lease if it expires. It comes with a single-use
 //! *code* that logs a browser in to the web UI (see `browser_login`). Each board also has its own
-//! token, whose name starts with `BOARD_PREFIX`. This file contains the background task that
-//! publishes that token.
+//! token (see `board_token`).
 
-use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use async_io::Timer;
 use futures_lite::future::or;
 use solder_base::input::Url;
 use solder_base::signal::within;
 use solder_base::types::{
-    Bytes, Command, CompareValue, Error, LeaseId, LeaseRemaining, MemberRow, NodeId, Revision, hex,
+    Bytes, Command, CompareValue, Error, LeaseId, LeaseRemaining, MemberRow, Revision, TxnOp, hex,
 };
 
-use super::browser_login::{CODE_TTL_S, delete_browser_ops};
-use super::token_cache::{BOARD_PREFIX, TokenRecord};
+use super::browser_login::{CODE_TTL_S, browser_key, code_key};
+use super::token_cache::{TokenRecord, is_client_token};
 use super::url::is_valid_name;
 use super::{Access, AccessError};
 use crate::auth::{AccessToken, Credential, Rights, Secret};
@@ -45,9 +43,6 @@ const HTTPS_READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long shutdown waits for the checkpoint of the tokens' remaining lifetimes.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The delay after each attempt to publish this board's own access token.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Hosts in one URL. The client learns the others from the first that answers.
 const HOSTS_MAX: usize = 4;
@@ -83,71 +78,102 @@ impl Access {
             return Err(AccessError::InvalidName { name: name.to_owned() });
         }
 
-        let pin = match self.engine.options().https.pin {
-            Some(pin) => hex(pin),
-            None => {
-                self.check_ca()?;
-                self.joining.enable_joining().await?;
-                self.certificates.https_ca_fingerprint()?
-            }
-        };
-        let is_client_token = |name: &&String| !name.starts_with(BOARD_PREFIX);
-        let count = self.cache.borrow().tokens().keys().filter(is_client_token).count();
+        let pin = self.ensure_https_ca().await?;
+        let count =
+            self.cache.borrow().tokens().keys().filter(|name| is_client_token(name)).count();
         if count >= ACCESS_TOKENS_MAX {
             return Err(AccessError::TooManyTokens);
         }
+
         let (lease, ttl_s) = self.engine.grant_internal_lease(ttl_s).await?;
         let secret = Secret(random_secret());
         let token = AccessToken { hash: secret.hash(), rights };
-        let value = TokenRecord::new(&token, self.engine.identity().cluster).with_ttl(ttl_s);
-        let key = format!("{ACCESS_PREFIX}{name}");
-        // A create revision of 0 means that the key does not exist, so the transaction fails if the
-        // name is taken.
-        let absent = compare(&key, CompareValue::Create(Revision(0)));
+        let record = TokenRecord::new(&token, self.engine.identity().cluster).with_ttl(ttl_s);
+        let code = self.store_token(name, &record, lease).await?;
+        log::info!("created the access token {name}");
+
+        self.wait_for_https().await;
+        let hosts = self.client_hosts();
+        Ok(NewAccessToken {
+            url: format!("https://{}/access/{name}#{secret}.{pin}", hosts.join(",")),
+            web_ui_url: format!("https://{}/#{}", hosts[0], code.to_token()),
+            credential: Credential { name: name.to_owned(), secret },
+            ttl_s,
+        })
+    }
+
+    /// Returns the fingerprint that clients must pin. Creates the cluster's CA if necessary.
+    async fn ensure_https_ca(&self) -> Result<String, AccessError> {
+        if let Some(pin) = self.engine.options().https.pin {
+            return Ok(hex(pin));
+        }
+
+        self.check_ca()?;
+        self.joining.enable_joining().await?;
+        Ok(self.certificates.https_ca_fingerprint()?)
+    }
+
+    /// Stores a new token together with a one-time code for a browser, and returns the code.
+    async fn store_token(
+        &self,
+        name: &str,
+        record: &TokenRecord,
+        lease: LeaseId,
+    ) -> Result<Credential, AccessError> {
         let old_code_lease = self.code_lease(name);
         let (code_lease, _) = self.engine.grant_internal_lease(CODE_TTL_S).await?;
         let (code, put_code) = self.new_code(name, code_lease);
-        // An expired token with this name may have left its browser secret behind.
-        let [old_browser, _] = delete_browser_ops(name);
-        let changes = vec![put(key, value.encode(), lease), put_code, old_browser];
-        if !self.engine.internal_txn(vec![absent], changes).await? {
+
+        // A create revision of 0 means that the key does not exist, so the transaction fails if the
+        // name is taken.
+        let key = token_key(name);
+        let is_absent = compare(&key, CompareValue::Create(Revision(0)));
+        let changes = vec![
+            put(key, record.encode(), lease),
+            put_code,
+            // An expired token with this name may have left its browser secret behind.
+            delete_key(&browser_key(name)),
+        ];
+
+        let is_stored = self.engine.internal_txn(vec![is_absent], changes).await?;
+        if !is_stored {
             self.discard_lease(code_lease).await;
             self.discard_lease(lease).await;
             return Err(AccessError::NameTaken { name: name.to_owned() });
         }
+
         self.discard_lease(old_code_lease).await;
         self.wait_for_code(name).await;
-        log::info!("created the access token {name}");
-        // The first token makes all boards serve HTTPS. Wait for them, so that the URL lists other
-        // boards to fail over to. A board publishes its URL before it has a certificate, and the
-        // client connects to this board first.
-        let has_cert = || {
-            self.engine.options().https.pin.is_some() || !self.certificates.https_key().is_empty()
-        };
-        within(
-            HTTPS_READY_TIMEOUT,
-            self.wait_on_tokens_and_key(|| has_cert() && self.all_serve_https()),
-        )
-        .await;
-        let hosts = self.client_hosts();
-        let url = format!("https://{}/access/{name}#{secret}.{pin}", hosts.join(","));
-        let web_ui_url = format!("https://{}/#{}", hosts[0], code.to_token());
-        let credential = Credential { name: name.to_owned(), secret };
-        Ok(NewAccessToken { url, web_ui_url, credential, ttl_s })
+        Ok(code)
+    }
+
+    /// The first token makes all boards serve HTTPS. Waits briefly for them, so that the token's
+    /// URL lists other boards to fail over to.
+    async fn wait_for_https(&self) {
+        // A board publishes its URL before it has a certificate, and the client connects to this
+        // board first.
+        let is_ready = || self.has_https_certificate() && self.all_serve_https();
+        within(HTTPS_READY_TIMEOUT, self.wait_on_tokens_and_key(is_ready)).await;
+    }
+
+    fn has_https_certificate(&self) -> bool {
+        let is_configured = self.engine.options().https.pin.is_some();
+        is_configured || !self.certificates.https_key().is_empty()
     }
 
     /// Waits for a condition that also depends on this board's HTTPS key.
-    async fn wait_on_tokens_and_key(&self, condition: impl Fn() -> bool) {
+    pub(super) async fn wait_on_tokens_and_key(&self, condition: impl Fn() -> bool) {
         or(self.waiters.wait_until(&condition), self.certificates.wait_on_https_key(&condition))
             .await;
     }
 
     /// Returns whether all members have published that they serve clients over HTTPS.
     fn all_serve_https(&self) -> bool {
-        let serves =
+        let serves_https =
             |row: &MemberRow| row.client_urls.iter().any(|url| Url::https_host(url).is_some());
+
         let table = self.engine.member_table();
-        self.engine.membership().members().all(|id| table.row(id).is_some_and(serves))
+        self.engine.membership().members().all(|id| table.row(id).is_some_and(serves_https))
     }
 
     /// Checks that the cluster has a CA or can create one. A cluster set up with
@@ -159,12 +185,17 @@ impl Access {
         if self.certificates.has_ca() || can_create { Ok(()) } else { Err(AccessError::NoCa) }
     }
 
+    /// Lists the clients' access tokens. The read is linearizable.
     pub async fn list_tokens(&self) -> Result<Vec<AccessTokenInfo>, Error> {
         self.engine.read_barrier().await?;
         let tokens = self.cache.borrow().tokens().clone();
+
         let mut infos = Vec::new();
-        for (name, token) in tokens.into_iter().filter(|(name, _)| !name.starts_with(BOARD_PREFIX))
-        {
+        for (name, token) in tokens {
+            if !is_client_token(&name) {
+                continue;
+            }
+
             let remaining_s = match token.lease {
                 LeaseId::NONE => None,
                 _ => Some(self.token_remaining_s(&token).await?),
@@ -176,14 +207,19 @@ impl Access {
 
     /// Returns the name and key prefix of each access token that this member knows.
     pub fn token_prefixes(&self) -> Vec<(String, Bytes)> {
-        let tokens = self.cache.borrow().tokens().clone();
-        let tokens = tokens.into_iter().filter(|(name, _)| !name.starts_with(BOARD_PREFIX));
-        tokens.map(|(name, token)| (name, token.access.rights.prefix)).collect()
+        let cache = self.cache.borrow();
+        cache
+            .tokens()
+            .iter()
+            .filter(|(name, _)| is_client_token(name))
+            .map(|(name, token)| (name.clone(), token.access.rights.prefix.clone()))
+            .collect()
     }
 
     /// Returns the rights of an access token, or `None` if there is no token with this name.
     pub async fn token_rights(&self, name: &str) -> Result<Option<Rights>, Error> {
         self.engine.read_barrier().await?;
+
         let token = self.cache.borrow().tokens().get(name).cloned();
         Ok(token.map(|token| token.access.rights))
     }
@@ -194,12 +230,12 @@ impl Access {
         let Some(token) = self.cache.borrow().tokens().get(name).cloned() else {
             return Ok(false);
         };
-        let key = format!("{ACCESS_PREFIX}{name}");
         let code_lease = self.code_lease(name);
-        let [browser, code] = delete_browser_ops(name);
-        self.engine.internal_write(vec![delete_key(&key), browser, code]).await?;
+
+        self.engine.internal_write(delete_token_ops(name)).await?;
         self.discard_lease(token.lease).await;
         self.discard_lease(code_lease).await;
+
         log::info!("revoked the access token {name}");
         Ok(true)
     }
@@ -210,25 +246,6 @@ impl Access {
         if !lease.is_none() {
             let _ = self.engine.propose(&Command::LeaseRevoke { id: lease, only_in: None }).await;
         }
-    }
-
-    /// Returns the URL of this board's own access token, which local commands use to reach the
-    /// other boards. Returns `None` if the token is not published yet.
-    ///
-    /// The secret is derived from the board's key, so it need not be stored, and using it needs no
-    /// leader.
-    pub fn own_token_url(&self) -> Option<String> {
-        let credential = self.own_credential()?;
-        self.rights(&credential)?;
-        let Credential { name, secret } = credential;
-        let hosts = self.client_hosts().join(",");
-        let pin = self.certificates.https_ca_fingerprint().ok()?;
-        Some(format!("https://{hosts}/access/{name}#{secret}.{pin}"))
-    }
-
-    fn own_credential(&self) -> Option<Credential> {
-        let secret = self.certificates.derive_secret(b"access to the other boards")?;
-        Some(Credential { name: format!("{BOARD_PREFIX}{}", self.engine.id()), secret })
     }
 
     /// Checkpoints the remaining lifetimes of access tokens before the leader stops. Boards without
@@ -254,59 +271,33 @@ impl Access {
         }
     }
 
-    /// Background task that publishes this board's own access token to the other boards. It does so
-    /// once a client token exists, and again when this board's HTTPS key changes.
-    pub(super) async fn publish_own_token(&self) {
-        let me = self.engine.id();
-        loop {
-            let needs_publishing = || {
-                // A board without a key has no token to publish.
-                let is_published =
-                    self.own_credential().is_none_or(|own| self.rights(&own).is_some());
-                let has_current_key =
-                    self.cache.borrow().https_key(me) == self.certificates.https_key();
-                self.has_client_tokens() && !(is_published && has_current_key)
-            };
-            self.wait_on_tokens_and_key(needs_publishing).await;
-
-            if let Some(own) = self.own_credential() {
-                let access = AccessToken { hash: own.secret.hash(), rights: Rights::default() };
-                let value = TokenRecord::new(&access, self.engine.identity().cluster);
-                let value = value.with_https_key(&self.certificates.https_key());
-                let key = format!("{ACCESS_PREFIX}{}", own.name);
-                let result =
-                    self.engine.internal_write(vec![put(key, value.encode(), LeaseId::NONE)]).await;
-                if let Err(error) = result {
-                    log::debug!("cannot publish this board's access token yet: {error}");
-                }
-            }
-            Timer::after(RETRY_DELAY).await;
-        }
-    }
-
-    /// Returns the hash of each board's HTTPS key in hexadecimal. Omits boards whose key is
-    /// unknown.
-    pub fn https_keys(&self) -> BTreeMap<NodeId, String> {
-        let cache = self.cache.borrow();
-        let membership = self.engine.membership();
-        let keys = membership.members().map(|id| (id, cache.https_key(id).to_owned()));
-        keys.filter(|(_, key)| !key.is_empty()).collect()
-    }
-
     /// Returns the HTTPS addresses of this board, followed by those of other boards.
-    fn client_hosts(&self) -> Vec<String> {
+    pub(super) fn client_hosts(&self) -> Vec<String> {
         let port = self.engine.options().https.port;
-        let own = addresses()
+        let own_hosts = addresses()
             .into_iter()
-            .map(|address| std::net::SocketAddr::new(address, port).to_string());
-        let others =
-            MembershipHandle::internal(&self.engine).others().flat_map(|info| info.client_urls);
-        let others = others.filter_map(|url| Url::https_host(&url));
-        let mut hosts = distinct(own.take(HOSTS_MAX / 2).chain(others));
+            .take(HOSTS_MAX / 2)
+            .map(|address| SocketAddr::new(address, port).to_string());
+        let other_hosts = MembershipHandle::internal(&self.engine)
+            .others()
+            .flat_map(|member| member.client_urls)
+            .filter_map(|url| Url::https_host(&url));
+        let mut hosts = distinct(own_hosts.chain(other_hosts));
+
         if hosts.is_empty() {
             hosts.push(format!("localhost:{port}"));
         }
         hosts.truncate(HOSTS_MAX);
         hosts
     }
+}
+
+/// The key under which an access token is stored.
+pub(super) fn token_key(name: &str) -> String {
+    format!("{ACCESS_PREFIX}{name}")
+}
+
+/// Returns operations that delete an access token, its browser secret and its unused code.
+pub(super) fn delete_token_ops(name: &str) -> Vec<TxnOp> {
+    vec![delete_key(&token_key(name)), delete_key(&browser_key(name)), delete_key(&code_key(name))]
 }

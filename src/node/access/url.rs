@@ -1,5 +1,7 @@
-//! Parses the URL of an access token. `tokens` describes the format.
+//! Parses the URL of an access token: `https://HOST:PORT,HOST:PORT/access/NAME#SECRET.PIN`.
+//! `tokens` creates these URLs.
 
+use solder_base::input::clean_url;
 use solder_base::types::from_hex;
 
 use super::BOARD_PREFIX;
@@ -43,12 +45,14 @@ pub struct AccessUrl {
     /// `host:port` of boards.
     pub hosts: Vec<String>,
     pub credential: Credential,
+    /// The SHA-256 of the CA certificate that the client must trust.
     pub pin: [u8; 32],
 }
 
 impl AccessUrl {
+    /// Parses a URL as a user has pasted it, possibly with quotes or spaces around it.
     pub fn parse(text: &str) -> Result<AccessUrl, AccessUrlError> {
-        let url = solder_base::input::clean_url(text);
+        let url = clean_url(text);
         if url.contains("/join/") {
             return Err(AccessUrlError::Invitation);
         }
@@ -63,7 +67,8 @@ impl AccessUrl {
 
         let hosts: Vec<_> =
             hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect();
-        if hosts.is_empty() || !is_valid_name(name.strip_prefix(BOARD_PREFIX).unwrap_or(name)) {
+        let bare_name = name.strip_prefix(BOARD_PREFIX).unwrap_or(name);
+        if hosts.is_empty() || !is_valid_name(bare_name) {
             return Err(AccessUrlError::MissingHostOrName);
         }
 
@@ -83,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names() {
+    fn names_are_short_and_safe_in_urls() {
         for good in ["laptop", "my.phone-2_b", &"a".repeat(64)] {
             assert!(is_valid_name(good), "{good}");
         }
@@ -92,19 +97,30 @@ mod tests {
         }
     }
 
+    fn valid_url() -> String {
+        let secret = "0f".repeat(16);
+        let pin = "a0".repeat(32);
+        format!("https://10.0.0.5:2379,[fd00::5]:2379/access/laptop#{secret}.{pin}")
+    }
+
     #[test]
-    fn urls_as_people_paste_them() {
-        let (secret, pin) = ("0f".repeat(16), "a0".repeat(32));
-        let url = format!("https://10.0.0.5:2379,[fd00::5]:2379/access/laptop#{secret}.{pin}");
-        let parsed = AccessUrl::parse(&url).expect("a good one");
+    fn parses_urls_as_people_paste_them() {
+        let url = valid_url();
+
+        let parsed = AccessUrl::parse(&url).expect("a valid URL");
         assert_eq!(parsed.hosts, ["10.0.0.5:2379", "[fd00::5]:2379"]);
-        assert_eq!(
-            (parsed.credential.to_token(), parsed.pin),
-            (format!("laptop.{secret}"), [0xa0; 32])
-        );
+        assert_eq!(parsed.credential.to_token(), format!("laptop.{}", "0f".repeat(16)));
+        assert_eq!(parsed.pin, [0xa0; 32]);
+
         for typed in [format!(" <{url}>\n"), url.replace('#', "%23"), format!("\"{url}\".")] {
             assert_eq!(AccessUrl::parse(&typed), Ok(parsed.clone()), "{typed}");
         }
+    }
+
+    #[test]
+    fn errors_name_the_problem_and_the_fix() {
+        let url = valid_url();
+
         for (typed, reason) in [
             (url.replace("https", "http"), "https://"),
             (url.split('#').next().unwrap_or_default().into(), "from # on"),
@@ -114,10 +130,8 @@ mod tests {
             ("laptop".into(), "https://"),
         ] {
             let error = AccessUrl::parse(&typed).expect_err(&typed).to_string();
-            assert!(
-                error.contains(reason) && error.contains("solder access new"),
-                "{typed}: {error}"
-            );
+            assert!(error.contains(reason), "{typed}: {error}");
+            assert!(error.contains("solder access new"), "{typed}: {error}");
         }
     }
 }

@@ -44,32 +44,38 @@ impl Access {
         if let Some(login) = self.local_login(token) {
             return Some(login);
         }
-        let issuer_id = issuer(token).filter(|issuer_id| *issuer_id != self.engine.id())?;
-        if !self.engine.membership().contains(issuer_id) {
+
+        let issuer_id = issuer(token)?;
+        if issuer_id == self.engine.id() || !self.engine.membership().contains(issuer_id) {
             return None;
         }
+
         let reply = self.engine.call_peer(issuer_id, PeerRequest::Login(token.to_owned())).await?;
         let PeerResponse::Login(Some((user, auth_revision))) = reply else { return None };
+
         let login = Login { user, auth_revision };
         self.logins.borrow_mut().add(token.to_owned(), login.clone(), ttl, Instant::now());
         Some(login)
     }
 
-    /// Is this the key or the name of a member? Members whose keys are not known here are
+    /// Returns whether this is the key of a member. Members whose keys are not known here are
     /// recognized by name.
     pub fn is_member_identity(&self, key: &[u8; 32], name: &str) -> bool {
         let table = self.engine.member_table();
         let membership = self.engine.membership();
+
         let mut rows = membership.members().filter_map(|id| table.row(id));
         rows.any(|row| row.key[..] == key[..] || (row.key.is_empty() && row.name == name))
     }
 
+    /// Looks up a token in this member's memory, and extends its lifetime.
     fn local_login(&self, token: &str) -> Option<Login> {
         self.logins.borrow_mut().touch(token, Instant::now())
     }
 
     /// The response to another member that wants to verify a token issued by this member.
     pub(crate) fn login_reply(&self, token: &str) -> PeerResponse {
-        PeerResponse::Login(self.local_login(token).map(|login| (login.user, login.auth_revision)))
+        let login = self.local_login(token);
+        PeerResponse::Login(login.map(|login| (login.user, login.auth_revision)))
     }
 }

@@ -40,15 +40,24 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
+/// The start of a Basic authentication header. Case does not matter.
+const BASIC_PREFIX: &[u8] = b"basic ";
+
 /// Returns whether the header uses HTTP Basic authentication, as `curl -u` and browsers do.
 pub fn is_basic(header: &[u8]) -> bool {
-    header.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"basic "))
+    header.get(..BASIC_PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(BASIC_PREFIX))
 }
 
 /// Decodes the name and the password from a Basic authentication header.
 pub fn parse_basic(header: &[u8]) -> Option<(String, String)> {
-    let encoded = header.get(6..).filter(|_| is_basic(header))?;
-    let pair = String::from_utf8(BASE64.decode(encoded.trim_ascii()).ok()?).ok()?;
+    if !is_basic(header) {
+        return None;
+    }
+
+    let encoded = header[BASIC_PREFIX.len()..].trim_ascii();
+    let decoded = BASE64.decode(encoded).ok()?;
+    let pair = String::from_utf8(decoded).ok()?;
+
     let (name, password) = pair.split_once(':')?;
     Some((name.to_owned(), password.to_owned()))
 }
@@ -77,13 +86,15 @@ impl Credential {
         if let Some((name, secret)) = parse_basic(text.as_bytes()) {
             return Credential::from_parts(name, &secret);
         }
+
         let (name, secret) = parse_bearer(text.as_bytes())?.rsplit_once('.')?;
         Credential::from_parts(name.to_owned(), secret)
     }
 
     /// Returns `None` if `secret` does not have the format of an access token's secret.
     pub fn from_parts(name: String, secret: &str) -> Option<Credential> {
-        Some(Credential { name, secret: Secret(from_hex(&secret.trim().to_ascii_lowercase())?) })
+        let bytes = from_hex(&secret.trim().to_ascii_lowercase())?;
+        Some(Credential { name, secret: Secret(bytes) })
     }
 
     /// Returns the name of the access token that the secret belongs to.
@@ -94,13 +105,14 @@ impl Credential {
     /// Returns whether this is the credential of another board, whose name is `~` followed by
     /// hexadecimal digits.
     pub fn is_board(&self) -> bool {
-        let id = self.name.strip_prefix('~').unwrap_or_default();
+        let Some(id) = self.name.strip_prefix('~') else { return false };
         !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit())
     }
 
     /// Returns the value for the browser's cookie, or `None` if this is not a browser's credential.
     pub fn cookie_value(&self) -> Option<String> {
-        Some(format!("{}.{}", self.name.strip_prefix(BROWSER_PREFIX)?, self.secret))
+        let token_name = self.name.strip_prefix(BROWSER_PREFIX)?;
+        Some(format!("{token_name}.{}", self.secret))
     }
 
     /// The form for `Authorization: Bearer` and for etcd's clients.
@@ -113,27 +125,38 @@ impl Credential {
 mod tests {
     use super::*;
 
+    fn basic(pair: &str) -> String {
+        format!("Basic {}", BASE64.encode(pair))
+    }
+
     #[test]
-    fn forms_of_a_credential() {
+    fn accepts_basic_bearer_and_bare_credentials() {
         let secret = "0f".repeat(16);
-        let good = Some(Credential { name: "my.laptop".into(), secret: Secret([15; 16]) });
-        let encode = |text: String| format!("Basic {}", BASE64.encode(text));
+        let expected = Credential { name: "my.laptop".into(), secret: Secret([15; 16]) };
+
         for header in [
-            encode(format!("my.laptop:{secret}")),
-            encode(format!("my.laptop:{secret}")).replace('=', ""),
-            encode(format!("my.laptop:{}", secret.to_uppercase())).replace("Basic", "basic"),
+            basic(&format!("my.laptop:{secret}")),
+            basic(&format!("my.laptop:{secret}")).replace('=', ""),
+            basic(&format!("my.laptop:{}", secret.to_uppercase())).replace("Basic", "basic"),
             format!("Bearer my.laptop.{secret}"),
             format!("my.laptop.{secret}"),
         ] {
-            assert_eq!(Credential::from_header(header.as_bytes()), good, "{header}");
+            let parsed = Credential::from_header(header.as_bytes());
+            assert_eq!(parsed.as_ref(), Some(&expected), "{header}");
         }
-        assert_eq!(good.map(|good| good.to_token()), Some(format!("my.laptop.{secret}")));
+        assert_eq!(expected.to_token(), format!("my.laptop.{secret}"));
+    }
+
+    #[test]
+    fn rejects_malformed_credentials() {
+        let secret = "0f".repeat(16);
         let short = &secret[1..];
+
         for header in [
             String::new(),
             secret.clone(),
-            encode("my.laptop".into()),
-            encode(format!("my.laptop:{short}")),
+            basic("my.laptop"),
+            basic(&format!("my.laptop:{short}")),
             format!("Bearer my.laptop.{short}x"),
             format!("Digest my.laptop.{secret}"),
             "Basic %%%".into(),
@@ -144,11 +167,12 @@ mod tests {
     }
 
     #[test]
-    fn passwords_and_tokens_of_users() {
+    fn parses_passwords_and_login_tokens() {
         let header = format!("basic  {}", BASE64.encode("al:a:b "));
         assert_eq!(parse_basic(header.as_bytes()), Some(("al".into(), "a:b ".into())));
         assert_eq!(parse_basic(b"Basic %"), None);
         assert_eq!(parse_basic(b"abc.1"), None);
+
         assert_eq!(parse_bearer(b" abc.1 "), Some("abc.1"));
         assert_eq!(parse_bearer(b"bearer abc.1"), Some("abc.1"));
         assert_eq!(parse_bearer(b"Digest abc.1"), None);

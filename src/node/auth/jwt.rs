@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use ring::error::KeyRejected;
+use ring::error::{KeyRejected, Unspecified};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use ring::signature::{self as sig, EcdsaKeyPair, KeyPair as _, RsaKeyPair, UnparsedPublicKey};
@@ -41,6 +41,7 @@ pub struct Jwt {
     verifying_key: Vec<u8>,
 }
 
+/// A signature algorithm. The asymmetric algorithms have parameters for signing and for verifying.
 #[derive(Clone, Copy)]
 enum Method {
     Hmac(hmac::Algorithm),
@@ -55,8 +56,24 @@ struct Claims {
     revision: u64,
     /// Unix seconds.
     exp: u64,
+    /// The expiry time by the uptime of the issuing board.
     #[serde(default)]
     solder_ends: Option<BootInstant>,
+}
+
+impl Claims {
+    /// This board's uptime at which the token expires. `now` is the Unix time.
+    fn ends_at_uptime(&self, now: Duration) -> Duration {
+        // The issuing board does not need its clock, unless it has rebooted.
+        if let Some(ends) = &self.solder_ends
+            && let Some(uptime) = ends.uptime()
+        {
+            return uptime;
+        }
+
+        let expires_at = Duration::from_secs(self.exp);
+        clock::uptime().saturating_add(expires_at).saturating_sub(now)
+    }
 }
 
 /// The claims of a token with a valid signature. The token may have expired.
@@ -66,6 +83,8 @@ pub struct VerifiedJwt {
     pub auth_revision: u64,
     pub ends_at_uptime: Duration,
 }
+
+const METHOD_ADVICE: &str = "Use ES256, ES384, or RS, PS or HS followed by 256, 384 or 512";
 
 /// Why the keys are unusable, or a token cannot be issued.
 #[derive(Debug, thiserror::Error)]
@@ -106,31 +125,28 @@ impl Jwt {
     /// Checks the keys. With a private key, this includes signing and verifying a test token.
     pub fn new(keys: &JwtKeys) -> Result<Jwt, JwtError> {
         let method = Method::parse(&keys.method)?;
-        let private = keys.private.as_deref();
-        let verifying_key = if let Method::Hmac(_) = method {
-            let secret = private.ok_or(JwtError::MissingSecret)?;
-            if secret.is_empty() {
-                return Err(JwtError::EmptySecret);
-            }
-            secret.to_vec()
-        } else {
-            let derived = private.map(|private| method.public_key(private)).transpose()?;
-            let public = keys.public.clone().or(derived);
-            public.ok_or(JwtError::MissingPublicKey)?
-        };
+        let verifying_key = method.verifying_key(keys)?;
         let jwt = Jwt { keys: keys.clone(), method, verifying_key };
-        if private.is_some() {
-            let token = jwt
-                .issue("", 0, Duration::ZERO)
-                .map_err(|error| JwtError::SelfTest(Box::new(error)))?;
-            jwt.verify(&token, Duration::ZERO).ok_or(JwtError::KeyMismatch)?;
+
+        if keys.private.is_some() {
+            jwt.self_test()?;
         }
         Ok(jwt)
+    }
+
+    /// Checks that a token signed with the private key is accepted.
+    fn self_test(&self) -> Result<(), JwtError> {
+        let token = self
+            .issue("", 0, Duration::ZERO)
+            .map_err(|error| JwtError::SelfTest(Box::new(error)))?;
+        self.verify(&token, Duration::ZERO).ok_or(JwtError::KeyMismatch)?;
+        Ok(())
     }
 
     /// Issues a token. `now` is the Unix time. With an RSA key, this is slow on a small board.
     pub fn issue(&self, user: &str, revision: u64, now: Duration) -> Result<String, JwtError> {
         let key = self.keys.private.as_ref().ok_or(JwtError::MissingPrivateKey)?;
+
         let claims = Claims {
             username: user.to_owned(),
             revision,
@@ -139,6 +155,7 @@ impl Jwt {
         };
         let claims = serde_json::to_vec(&claims)?;
         let header = format!(r#"{{"typ":"JWT","alg":"{}"}}"#, self.keys.method);
+
         let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
         let signature = self.method.sign(key, message.as_bytes())?;
         Ok(format!("{message}.{}", BASE64.encode(signature)))
@@ -147,23 +164,17 @@ impl Jwt {
     /// Verifies a token's signature and returns its claims. `now` is the Unix time.
     pub fn verify(&self, token: &str, now: Duration) -> Option<VerifiedJwt> {
         let (message, signature) = token.rsplit_once('.')?;
-        self.method
-            .verify(&self.verifying_key, message.as_bytes(), &BASE64.decode(signature).ok()?)
-            .ok()?;
+        let signature = BASE64.decode(signature).ok()?;
+        self.method.verify(&self.verifying_key, message.as_bytes(), &signature).ok()?;
 
-        let (_header, claims) = message.split_once('.')?;
-        let claims: Claims = serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()?;
-        let ends_at_uptime = match claims.solder_ends.and_then(|ends| ends.uptime()) {
-            Some(uptime) => uptime,
-            None => {
-                clock::uptime().saturating_add(Duration::from_secs(claims.exp)).saturating_sub(now)
-            }
-        };
+        let (_header, encoded_claims) = message.split_once('.')?;
+        let json = BASE64.decode(encoded_claims).ok()?;
+        let claims: Claims = serde_json::from_slice(&json).ok()?;
+
+        let ends_at_uptime = claims.ends_at_uptime(now);
         Some(VerifiedJwt { user: claims.username, auth_revision: claims.revision, ends_at_uptime })
     }
 }
-
-const METHOD_ADVICE: &str = "Use ES256, ES384, or RS, PS or HS followed by 256, 384 or 512";
 
 impl Method {
     fn parse(name: &str) -> Result<Method, JwtError> {
@@ -188,24 +199,46 @@ impl Method {
         })
     }
 
+    /// Returns the shared secret or the public key, whichever this method verifies with.
+    fn verifying_key(self, keys: &JwtKeys) -> Result<Vec<u8>, JwtError> {
+        if let Method::Hmac(_) = self {
+            return match &keys.private {
+                None => Err(JwtError::MissingSecret),
+                Some(secret) if secret.is_empty() => Err(JwtError::EmptySecret),
+                Some(secret) => Ok(secret.clone()),
+            };
+        }
+
+        // An invalid private key is an error even if the public key is configured.
+        let derived = match &keys.private {
+            Some(private) => Some(self.public_key(private)?),
+            None => None,
+        };
+        keys.public.clone().or(derived).ok_or(JwtError::MissingPublicKey)
+    }
+
+    /// Derives the public key from an ECDSA or RSA private key.
     fn public_key(self, private: &[u8]) -> Result<Vec<u8>, JwtError> {
-        Ok(match self {
-            Method::Ecdsa(algorithm, _) => {
-                ecdsa_key_pair(algorithm, private)?.public_key().as_ref().to_vec()
-            }
-            _ => rsa_key_pair(private)?.public_key().as_ref().to_vec(),
-        })
+        if let Method::Ecdsa(algorithm, _) = self {
+            let key_pair = ecdsa_key_pair(algorithm, private)?;
+            return Ok(key_pair.public_key().as_ref().to_vec());
+        }
+
+        let key_pair = rsa_key_pair(private)?;
+        Ok(key_pair.public_key().as_ref().to_vec())
     }
 
     fn sign(self, key: &[u8], message: &[u8]) -> Result<Vec<u8>, JwtError> {
         let random = SystemRandom::new();
         match self {
             Method::Hmac(algorithm) => {
-                Ok(hmac::sign(&hmac::Key::new(algorithm, key), message).as_ref().to_vec())
+                let key = hmac::Key::new(algorithm, key);
+                Ok(hmac::sign(&key, message).as_ref().to_vec())
             }
             Method::Ecdsa(algorithm, _) => {
-                let signature = ecdsa_key_pair(algorithm, key)?.sign(&random, message);
-                Ok(signature.map_err(|_| JwtError::Random)?.as_ref().to_vec())
+                let key = ecdsa_key_pair(algorithm, key)?;
+                let signature = key.sign(&random, message).map_err(|_| JwtError::Random)?;
+                Ok(signature.as_ref().to_vec())
             }
             Method::Rsa(padding, _) => {
                 let key = rsa_key_pair(key)?;
@@ -217,12 +250,7 @@ impl Method {
         }
     }
 
-    fn verify(
-        self,
-        key: &[u8],
-        message: &[u8],
-        signature: &[u8],
-    ) -> Result<(), ring::error::Unspecified> {
+    fn verify(self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), Unspecified> {
         match self {
             Method::Hmac(algorithm) => {
                 hmac::verify(&hmac::Key::new(algorithm, key), message, signature)
@@ -259,8 +287,10 @@ mod tests {
     impl Jwt {
         fn login_at(&self, token: &str, now: Duration) -> Option<(String, u64)> {
             let verified = self.verify(token, now)?;
-            (verified.ends_at_uptime > clock::uptime())
-                .then_some((verified.user, verified.auth_revision))
+            if verified.ends_at_uptime <= clock::uptime() {
+                return None;
+            }
+            Some((verified.user, verified.auth_revision))
         }
 
         fn login(&self, token: &str) -> Option<(String, u64)> {
@@ -273,37 +303,55 @@ mod tests {
         JwtKeys { method: method.into(), private, public, ttl: Duration::from_secs(60) }
     }
 
-    #[test]
-    fn the_public_key_verifies_a_token() {
+    /// Returns an issuer with a new private key, and a verifier that has only the public key.
+    fn issuer_and_verifier() -> (Jwt, Jwt) {
         let algorithm = &sig::ECDSA_P256_SHA256_FIXED_SIGNING;
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(algorithm, &SystemRandom::new());
         let private = pkcs8.expect("a key").as_ref().to_vec();
-        let issuer = Jwt::new(&keys("ES256", Some(&private), None)).expect("a good key");
-        let token = issuer.issue("alice", 7, NOW).expect("a token");
-        let public = issuer.method.public_key(&private).expect("it follows");
-        let verifier = Jwt::new(&keys("ES256", None, Some(public))).expect("a good key");
-        assert_eq!(verifier.login(&token), Some(("alice".into(), 7)));
-        assert!(verifier.issue("alice", 7, NOW).is_err(), "it has no private key");
-        let brief = Jwt::new(&JwtKeys { ttl: Duration::ZERO, ..issuer.keys }).expect("a good key");
-        let expired = brief.issue("alice", 7, NOW * 2).expect("a token");
-        assert_eq!(verifier.login(&expired), None, "it has expired");
-        let (body, _) = token.rsplit_once('.').expect("three parts");
-        assert_eq!(verifier.login(&format!("{body}.AAAA")), None);
-        assert_eq!(verifier.login(""), None);
-        assert!(
-            verifier.login_at(&token, NOW * 2).is_some(),
-            "the issuing board ignores its clock"
-        );
+        let issuer = Jwt::new(&keys("ES256", Some(&private), None)).expect("a valid key");
+
+        let public = issuer.method.public_key(&private).expect("a valid key");
+        let verifier = Jwt::new(&keys("ES256", None, Some(public))).expect("a valid key");
+        (issuer, verifier)
     }
 
     #[test]
-    fn a_secret_shared_by_all_members() {
+    fn the_public_key_verifies_a_token() {
+        let (issuer, verifier) = issuer_and_verifier();
+
+        let token = issuer.issue("alice", 7, NOW).expect("a token");
+        assert_eq!(verifier.login(&token), Some(("alice".into(), 7)));
+        assert!(verifier.issue("alice", 7, NOW).is_err(), "the verifier has no private key");
+
+        let (body, _) = token.rsplit_once('.').expect("three parts");
+        assert_eq!(verifier.login(&format!("{body}.AAAA")), None);
+        assert_eq!(verifier.login(""), None);
+    }
+
+    #[test]
+    fn the_issuing_board_ignores_its_clock() {
+        let (issuer, verifier) = issuer_and_verifier();
+
+        let token = issuer.issue("alice", 7, NOW).expect("a token");
+        assert!(verifier.login_at(&token, NOW * 2).is_some());
+
+        let without_ttl = JwtKeys { ttl: Duration::ZERO, ..issuer.keys };
+        let issuer = Jwt::new(&without_ttl).expect("a valid key");
+        let expired = issuer.issue("alice", 7, NOW * 2).expect("a token");
+        assert_eq!(verifier.login(&expired), None);
+    }
+
+    #[test]
+    fn hmac_requires_the_same_secret_and_method() {
         let jwt = Jwt::new(&keys("HS256", Some(b"secret"), None)).expect("a secret");
-        assert_eq!(jwt.login(&jwt.issue("a", 1, NOW).expect("a token")), Some(("a".into(), 1)));
-        let other = Jwt::new(&keys("HS256", Some(b"other"), None)).expect("a secret");
-        assert_eq!(other.login(&jwt.issue("a", 1, NOW).expect("a token")), None);
-        let more = Jwt::new(&keys("HS512", Some(b"secret"), None)).expect("a secret");
-        assert_eq!(more.login(&jwt.issue("a", 1, NOW).expect("a token")), None, "another method");
+        let other_secret = Jwt::new(&keys("HS256", Some(b"other"), None)).expect("a secret");
+        let other_method = Jwt::new(&keys("HS512", Some(b"secret"), None)).expect("a secret");
+
+        let token = jwt.issue("a", 1, NOW).expect("a token");
+
+        assert_eq!(jwt.login(&token), Some(("a".into(), 1)));
+        assert_eq!(other_secret.login(&token), None);
+        assert_eq!(other_method.login(&token), None);
     }
 
     /// PyJWT issued this token.
@@ -313,19 +361,22 @@ mod tests {
         let header = "eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9";
         let claims = "eyJleHAiOjQwMDAwMDAwMDAsInJldmlzaW9uIjo3LCJ1c2VybmFtZSI6ImFsaWNlIn0";
         let token = format!("{header}.{claims}.zZkOhntXpsSD-EGqARdfTSr7WQpwgeesIEGap1woZJM");
+
         assert_eq!(jwt.login(&token), Some(("alice".into(), 7)));
-        assert_eq!(
-            jwt.login_at(&token, Duration::from_secs(4_000_000_000)),
-            None,
-            "it has expired"
-        );
-        for at in 0..token.len() {
-            let (before, after) = (&token[..at], &token[at + 1..]);
-            assert_eq!(jwt.login(before), None, "cut at {at}");
-            for other in ["", ".", "A", "N"].map(|other| format!("{before}{other}{after}")) {
-                assert!(other == token || jwt.login(&other).is_none(), "{other}");
+        let expires_at = Duration::from_secs(4_000_000_000);
+        assert_eq!(jwt.login_at(&token, expires_at), None);
+
+        for index in 0..token.len() {
+            let before = &token[..index];
+            let after = &token[index + 1..];
+            assert_eq!(jwt.login(before), None, "cut at {index}");
+
+            for replacement in ["", ".", "A", "N"] {
+                let changed = format!("{before}{replacement}{after}");
+                assert!(changed == token || jwt.login(&changed).is_none(), "{changed}");
             }
         }
+
         let unsigned = format!("{}.{claims}.", BASE64.encode(r#"{"alg":"none"}"#));
         assert_eq!(jwt.login(&unsigned), None);
     }
@@ -333,6 +384,7 @@ mod tests {
     #[test]
     fn invalid_keys_are_rejected() {
         let error = |keys: JwtKeys| Jwt::new(&keys).err().expect("invalid keys").to_string();
+
         assert!(error(keys("none", None, None)).contains("sign-method"));
         assert!(error(keys("HS256", None, None)).contains("priv-key"));
         assert!(error(keys("HS256", Some(b""), None)).contains("empty"));

@@ -7,7 +7,7 @@ use solder_base::tls::sha256;
 
 use super::jwt::VerifiedJwt;
 
-/// At about 100 bytes each. A full cache evicts the token that ends first.
+/// The maximum number of entries, at about 100 bytes each.
 const ENTRIES_MAX: usize = 1024;
 
 #[derive(Default)]
@@ -29,13 +29,17 @@ impl JwtCache {
         }
 
         let verified = verify()?;
-        if self.entries.len() >= ENTRIES_MAX
-            && let Some((&first, _)) =
-                self.entries.iter().min_by_key(|(_, entry)| entry.ends_at_uptime)
-        {
-            self.entries.remove(&first);
+        if self.entries.len() >= ENTRIES_MAX {
+            self.evict_next_to_expire();
         }
         self.entries.insert(hash, verified.clone());
         Some(verified)
+    }
+
+    fn evict_next_to_expire(&mut self) {
+        let next = self.entries.iter().min_by_key(|(_, entry)| entry.ends_at_uptime);
+        if let Some((&hash, _)) = next {
+            self.entries.remove(&hash);
+        }
     }
 }

@@ -2,9 +2,10 @@
 //! does no I/O.
 //!
 //! ```text
-//!   Authorization header --+--> access token: name, secret --> AccessToken (hash, rights) --allows--> Need
-//!                          +--> Basic: name, password -------> User --roles--> permissions on ranges
-//!                          '--> bearer token ----------------> a user's login
+//!   Authorization header
+//!     +--> access token: name, secret --> AccessToken (hash, rights) --allows--> Need
+//!     +--> Basic: name, password -------> User --roles--> permissions on ranges
+//!     '--> bearer token ----------------> a user's login
 //! ```
 //!
 //! An access token (`AccessToken`) belongs to one laptop, phone or program. `Rights` can limit it

@@ -44,15 +44,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_and_its_hash() {
-        let made = hash("päss", COST_MIN).expect("short enough");
-        assert!(verify("päss", Some(&made), COST_MIN));
-        assert!(!verify("pass", Some(&made), COST_MIN) && !verify("", Some(&made), COST_MIN));
+    fn only_the_hashed_password_is_accepted() {
+        let hashed = hash("päss", COST_MIN).expect("short enough");
+
+        assert!(verify("päss", Some(&hashed), COST_MIN));
+        assert!(!verify("pass", Some(&hashed), COST_MIN));
+        assert!(!verify("", Some(&hashed), COST_MIN));
+    }
+
+    #[test]
+    fn a_missing_or_invalid_hash_matches_nothing() {
         assert!(!verify("päss", None, COST_MIN));
-        assert_ne!(hash("päss", COST_MIN).expect("short enough"), made, "each has its own salt");
-        // The length limit of etcd 3.5.30.
+        assert!(!verify("x", Some(&PasswordHash("no hash".into())), COST_MIN));
+    }
+
+    #[test]
+    fn each_hash_has_its_own_salt() {
+        let first = hash("päss", COST_MIN).expect("short enough");
+        let second = hash("päss", COST_MIN).expect("short enough");
+
+        assert_ne!(first, second);
+    }
+
+    /// The length limit of etcd 3.5.30.
+    #[test]
+    fn rejects_passwords_over_71_bytes() {
         assert!(hash(&"x".repeat(71), COST_MIN).is_ok());
         assert!(matches!(hash(&"x".repeat(72), COST_MIN), Err(HashError::TooLong)));
-        assert!(!verify("x", Some(&PasswordHash("no hash".into())), COST_MIN));
     }
 }

@@ -19,9 +19,20 @@ const ENTRIES_MAX: usize = 256;
 pub struct PasswordCache {
     /// A random key for each process. The cache stores only HMACs, never passwords.
     key: hmac::Key,
-    /// For each HMAC of a name and password: the auth revision at which it was verified, and when
-    /// the entry expires.
-    entries: HashMap<[u8; 32], (u64, Instant)>,
+    /// By the HMAC of the name and the password.
+    entries: HashMap<[u8; 32], Verification>,
+}
+
+/// A successful password check.
+struct Verification {
+    auth_revision: u64,
+    expires_at: Instant,
+}
+
+impl Verification {
+    fn is_valid(&self, auth_revision: u64, now: Instant) -> bool {
+        self.auth_revision == auth_revision && now < self.expires_at
+    }
 }
 
 impl PasswordCache {
@@ -32,25 +43,35 @@ impl PasswordCache {
 
     fn digest(&self, user: &str, password: &str) -> [u8; 32] {
         // The length keeps "a", "bc" and "ab", "c" apart.
-        let text =
-            [&(user.len() as u64).to_le_bytes(), user.as_bytes(), password.as_bytes()].concat();
-        hmac::sign(&self.key, &text).as_ref().try_into().expect("HMAC-SHA256 has 32 bytes")
+        let user_length = (user.len() as u64).to_le_bytes();
+        let message = [&user_length, user.as_bytes(), password.as_bytes()].concat();
+
+        let tag = hmac::sign(&self.key, &message);
+        tag.as_ref().try_into().expect("HMAC-SHA256 has 32 bytes")
     }
 
     /// Returns whether the password was recently verified at exactly this auth revision.
     pub fn contains(&self, user: &str, password: &str, revision: u64, now: Instant) -> bool {
         let entry = self.entries.get(&self.digest(user, password));
-        entry.is_some_and(|(at, expiry)| *at == revision && now < *expiry)
+        entry.is_some_and(|entry| entry.is_valid(revision, now))
     }
 
+    /// Remembers that the password is correct at this auth revision.
     pub fn insert(&mut self, user: &str, password: &str, revision: u64, now: Instant) {
-        self.entries.retain(|_, (at, expiry)| *at == revision && now < *expiry);
-        if self.entries.len() >= ENTRIES_MAX
-            && let Some((&next, _)) = self.entries.iter().min_by_key(|(_, (_, expiry))| *expiry)
-        {
-            self.entries.remove(&next);
+        self.entries.retain(|_, entry| entry.is_valid(revision, now));
+        if self.entries.len() >= ENTRIES_MAX {
+            self.evict_next_to_expire();
         }
-        self.entries.insert(self.digest(user, password), (revision, now + TTL));
+
+        let entry = Verification { auth_revision: revision, expires_at: now + TTL };
+        self.entries.insert(self.digest(user, password), entry);
+    }
+
+    fn evict_next_to_expire(&mut self) {
+        let next = self.entries.iter().min_by_key(|(_, entry)| entry.expires_at);
+        if let Some((&digest, _)) = next {
+            self.entries.remove(&digest);
+        }
     }
 }
 
@@ -59,16 +80,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn for_minutes_and_one_revision() {
-        let (mut cache, now) = (PasswordCache::new([1; 16]), Instant::now());
+    fn an_entry_is_valid_for_its_ttl_and_one_revision() {
+        let mut cache = PasswordCache::new([1; 16]);
+        let now = Instant::now();
+
         cache.insert("ab", "c", 7, now);
+
         assert!(cache.contains("ab", "c", 7, now));
-        assert!(!cache.contains("a", "bc", 7, now) && !cache.contains("ab", "d", 7, now));
+        assert!(!cache.contains("a", "bc", 7, now));
+        assert!(!cache.contains("ab", "d", 7, now));
         assert!(!cache.contains("ab", "c", 8, now), "users have changed");
         assert!(!cache.contains("ab", "c", 7, now + TTL));
+    }
+
+    #[test]
+    fn memory_is_bounded() {
+        let mut cache = PasswordCache::new([1; 16]);
+        let now = Instant::now();
+
         for user in 0..1000 {
             cache.insert(&user.to_string(), "", 7, now + Duration::from_secs(user));
         }
+
         assert!(cache.entries.len() <= ENTRIES_MAX);
     }
 }

@@ -60,20 +60,23 @@ impl Rights {
     }
 
     fn covers(&self, range: &KeyRange) -> bool {
-        self.prefix.is_empty()
-            || is_within_prefix(range, &self.prefix)
-            || is_within_prefix(range, &[MIRROR_PREFIX.as_bytes(), &self.prefix].concat())
+        if self.prefix.is_empty() || is_within_prefix(range, &self.prefix) {
+            return true;
+        }
+
+        let mirror_prefix = [MIRROR_PREFIX.as_bytes(), &self.prefix].concat();
+        is_within_prefix(range, &mirror_prefix)
     }
 }
 
 /// Returns whether every possible key in `range` starts with `prefix`, including keys that do not
 /// exist yet.
 fn is_within_prefix(range: &KeyRange, prefix: &[u8]) -> bool {
-    let all = KeyRange::prefix(prefix);
-    let ends_within = match (range.end(), all.end()) {
+    let allowed = KeyRange::prefix(prefix);
+    let ends_within = match (range.end(), allowed.end()) {
         (RangeEnd::Single, _) | (_, RangeEnd::Open) => true,
         (RangeEnd::Open, _) => false,
-        (RangeEnd::Before(end), RangeEnd::Before(last)) => end <= last,
+        (RangeEnd::Before(end), RangeEnd::Before(allowed_end)) => end <= allowed_end,
         (RangeEnd::Before(_), RangeEnd::Single) => false,
     };
     range.key.starts_with(prefix) && ends_within
@@ -90,9 +93,7 @@ mod tests {
     #[test]
     fn a_prefix_covers_what_begins_with_it() {
         let rights = Rights { prefix: b"hall/".into(), ..Rights::default() };
-        let allowed = |key: &str, end: &str| {
-            [Need::Read, Need::Write].map(|need| rights.allows(&need(range(key, end))))
-        };
+
         for (key, end) in [
             ("hall/", ""),
             ("hall/lamp", ""),
@@ -100,8 +101,10 @@ mod tests {
             ("hall/a", "hall/b"),
             ("hall/b", "hall/a"),
         ] {
-            assert_eq!(allowed(key, end), [true, true], "{key} {end}");
+            assert!(rights.allows(&Need::Read(range(key, end))), "{key} {end}");
+            assert!(rights.allows(&Need::Write(range(key, end))), "{key} {end}");
         }
+
         for (key, end) in [
             ("hall", ""),
             ("attic/", ""),
@@ -113,29 +116,38 @@ mod tests {
             ("\0", "\0"),
             ("", ""),
         ] {
-            assert_eq!(allowed(key, end), [false, false], "{key} {end}");
+            assert!(!rights.allows(&Need::Read(range(key, end))), "{key} {end}");
+            assert!(!rights.allows(&Need::Write(range(key, end))), "{key} {end}");
         }
-        assert!(rights.allows(&Need::Authenticated) && !rights.allows(&Need::Admin));
+
+        assert!(rights.allows(&Need::Authenticated));
+        assert!(!rights.allows(&Need::Admin));
     }
 
     /// No key sorts after the keys that start with 0xff.
     #[test]
-    fn the_last_prefix_of_all() {
+    fn the_highest_prefix_covers_an_open_range() {
         let rights = Rights { prefix: b"\xff".into(), ..Rights::default() };
+
         assert!(rights.allows(&Need::Read(KeyRange::new(b"\xff", b"\0"))));
         assert!(!rights.allows(&Need::Read(KeyRange::new(b"\xfe", b"\0"))));
     }
 
     #[test]
-    fn reading_only() {
+    fn read_only_rights_allow_no_changes() {
         let rights = Rights { read_only: true, ..Rights::default() };
-        assert!(rights.allows(&Need::Read(KeyRange::all())) && rights.allows(&Need::Authenticated));
-        assert!(!rights.allows(&Need::Write(range("a", ""))) && !rights.allows(&Need::Mutate));
-        let full = Rights::default();
-        assert!(
-            [Need::Admin, Need::Write(KeyRange::all())]
-                .iter()
-                .all(|required| full.allows(required))
-        );
+
+        assert!(rights.allows(&Need::Read(KeyRange::all())));
+        assert!(rights.allows(&Need::Authenticated));
+        assert!(!rights.allows(&Need::Write(range("a", ""))));
+        assert!(!rights.allows(&Need::Mutate));
+    }
+
+    #[test]
+    fn default_rights_are_unrestricted() {
+        let rights = Rights::default();
+
+        assert!(rights.allows(&Need::Admin));
+        assert!(rights.allows(&Need::Write(KeyRange::all())));
     }
 }

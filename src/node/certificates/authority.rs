@@ -1,4 +1,5 @@
-//! Creates the cluster's CA, and uses it to certify the keys of new members.
+//! Creates the cluster's certificate authority (CA), and uses it to certify the keys of new
+//! members.
 
 use smol::lock::MutexGuardArc;
 use solder_base::signal::within;
@@ -24,6 +25,7 @@ impl Certificates {
         let dir = self.engine.tls_dir();
         let hardware = self.engine.options().hardware.clone();
         let on_keys_created = self.engine.options().membership.on_keys_created;
+
         let created = smol::unblock(move || {
             let mut tls = TlsIdentity::open_or_create(&dir)?;
             if let Some(on_keys_created) = on_keys_created {
@@ -79,7 +81,9 @@ impl Certificates {
     async fn probe_signer(&self) -> Result<(), CertificateError> {
         let key = self.board_tls.borrow().as_ref().map(TlsIdentity::public_key);
         let key = key.ok_or(CertificateError::NoKeys)?;
-        self.engine.with_peers(|peers| peers.request_certificate(key))?.await?;
+
+        let request = self.engine.with_peers(|peers| peers.request_certificate(key))?;
+        request.await?;
         Ok(())
     }
 

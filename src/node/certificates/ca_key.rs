@@ -1,11 +1,12 @@
 //! Distributes the CA key. Every voter holds it, so that boards can join as long as one voter is
 //! left. The key is sent only over mutually authenticated connections (`peer`).
 //!
-//! ```text
-//!   leader wants to promote a learner --> CaKey request   --> the learner fetches the key from the leader
-//!   leader promotes the learner       <-- CaKey response  <-- and stores it
-//!   a voter without the key (promoted manually, or its disk was full) asks the other voters until it has it
-//! ```
+//! 1. Before the leader promotes a learner, it sends the learner a `CaKey` request.
+//! 2. The learner fetches the key from the leader, stores it, and responds.
+//! 3. The leader promotes the learner.
+//!
+//! A voter may still lack the key, if it was promoted manually or its disk was full. It asks the
+//! other voters until it has the key.
 
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The delay before the next learner is asked, after a learner failed to fetch the key.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
+/// The delay after a learner has fetched the key. The next learner follows almost immediately.
+const SUCCESS_DELAY: Duration = Duration::from_millis(10);
+
 /// A new voter usually has the key by then, so nothing is logged before.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
@@ -35,9 +39,12 @@ impl Certificates {
         let mut warnings = None;
         loop {
             within(CHECK_INTERVAL, self.wait_until_voter()).await;
+
             if self.lacks_ca_key() {
-                let new_limit = || RateLimit::backing_off().not_before(Instant::now() + WARN_AFTER);
-                self.fetch_or_warn(warnings.get_or_insert_with(new_limit)).await;
+                let warnings = warnings.get_or_insert_with(|| {
+                    RateLimit::backing_off().not_before(Instant::now() + WARN_AFTER)
+                });
+                self.fetch_or_warn(warnings).await;
             } else {
                 warnings = None;
             }
@@ -54,8 +61,8 @@ impl Certificates {
             let has_key = matches!(reply, Some(PeerResponse::CaKey(true)));
             self.engine.record_key_result(id, has_key);
 
-            // After a success, continue almost immediately with the next learner.
-            Timer::after(RETRY_DELAY / if has_key { 50 } else { 1 }).await;
+            let delay = if has_key { SUCCESS_DELAY } else { RETRY_DELAY };
+            Timer::after(delay).await;
         }
     }
 
@@ -65,28 +72,30 @@ impl Certificates {
     /// Never completes if this member is a voter already, so that the caller waits for its full
     /// `CHECK_INTERVAL`.
     async fn wait_until_voter(&self) {
-        let me = self.engine.id();
-        let is_voter = || self.engine.is_voter(me);
-        if is_voter() { future::pending().await } else { self.engine.wait_until(is_voter).await }
+        let is_voter = || self.engine.is_voter(self.engine.id());
+        if is_voter() {
+            future::pending::<()>().await;
+        }
+        self.engine.wait_until(is_voter).await;
     }
 
     fn can_receive_ca_key(&self) -> bool {
         self.has_certificate() && !self.has_ca_key()
     }
 
+    /// Returns whether this member is a voter that has not received the key yet.
     pub(super) fn lacks_ca_key(&self) -> bool {
         self.can_receive_ca_key() && self.engine.is_voter(self.engine.id())
     }
 
     /// Tries to fetch the key, and logs a failure as often as `warnings` allows.
     async fn fetch_or_warn(&self, warnings: &mut RateLimit<String>) {
-        if let Err(error) = self.fetch_ca_key(None).await {
-            log::debug!("no member has sent the CA key: {error}");
-            if warnings.try_acquire_for(error.to_string(), Instant::now()).is_some() {
-                log::warn!(
-                    "this voter cannot admit boards: it has no CA key yet; retrying: {error}"
-                );
-            }
+        let Err(error) = self.fetch_ca_key(None).await else { return };
+        log::debug!("no member has sent the CA key: {error}");
+
+        let may_warn = warnings.try_acquire_for(error.to_string(), Instant::now()).is_some();
+        if may_warn {
+            log::warn!("this voter cannot admit boards: it has no CA key yet; retrying: {error}");
         }
     }
 
@@ -103,12 +112,18 @@ impl Certificates {
 
     /// Fetches the key from the member `from`, or from any voter if it is `None`.
     pub(super) async fn fetch_ca_key(&self, from: Option<NodeId>) -> Result<(), CertificateError> {
-        let (key, for_https) = self.engine.with_peers(|peers| peers.request_ca_key(from))?.await?;
+        let request = self.engine.with_peers(|peers| peers.request_ca_key(from))?;
+        let (ca_key, https_ca_key) = request.await?;
+
         let save = move |tls: &mut TlsIdentity| {
-            tls.install_ca_key(&key)?;
-            for_https.map_or(Ok(()), |key| tls.install_https_ca_key(&key))
+            tls.install_ca_key(&ca_key)?;
+            if let Some(https_ca_key) = https_ca_key {
+                tls.install_https_ca_key(&https_ca_key)?;
+            }
+            Ok(())
         };
         self.with_board_tls(save).await?;
+
         log::info!("this board has received the CA key: it can admit boards from now on");
         Ok(())
     }

@@ -4,7 +4,8 @@
 //!   an operator runs `member remove --stolen`  --> row ~ca: wanted
 //!   each member that supports this agrees      --> row ~ca.MEMBER: agreed
 //!   all have agreed: the leader creates the CA --> row ~ca: the certificate
-//!   each member installs the CA and gets a new HTTPS certificate; voters also fetch the key (`ca_key`)
+//!   each member installs the CA and gets a new HTTPS certificate
+//!   voters also fetch the CA key (`ca_key`)
 //! ```
 //!
 //! The rows are stored with the access tokens, so all members see changes immediately. Version 0.1
@@ -27,7 +28,9 @@ const STEP_DELAY: Duration = Duration::from_secs(1);
 
 /// What this member has to do next.
 enum CaRotationStep {
+    /// Agree to the request with this id.
     Agree(String),
+    /// Create the new CA and publish its certificate.
     Create,
     /// Install this certificate of a new CA that another member created.
     Install(Bytes),
@@ -51,54 +54,64 @@ impl Certificates {
         if !self.has_ca() {
             return Ok(false);
         }
+
         let row = HttpsCaRow { wanted: hex(random_secret()), ..self.https_ca_row() };
-        self.write_row(&row, Vec::new()).await.map(|()| true)
+        self.write_row(&row, Vec::new()).await?;
+        Ok(true)
     }
 
+    /// The current `~ca` row, labelled with this cluster's id.
     fn https_ca_row(&self) -> HttpsCaRow {
         let row = self.https_ca.borrow().row.clone();
         HttpsCaRow { cluster: self.engine.identity().cluster.to_string(), ..row }
     }
 
-    async fn write_row(&self, row: &HttpsCaRow, others: Vec<TxnOp>) -> Result<(), Error> {
-        let value: Bytes = serde_json::to_vec(row).expect("text").into();
-        let put = put(format!("{ACCESS_PREFIX}{CA_ROW}"), value, LeaseId::NONE);
-        self.engine.internal_write([others, vec![put]].concat()).await
+    /// Runs `ops` and stores the `~ca` row in one transaction.
+    async fn write_row(&self, row: &HttpsCaRow, mut ops: Vec<TxnOp>) -> Result<(), Error> {
+        let value = serde_json::to_vec(row).expect("a row of strings serializes");
+        ops.push(put(format!("{ACCESS_PREFIX}{CA_ROW}"), value.into(), LeaseId::NONE));
+        self.engine.internal_write(ops).await
     }
 
-    /// Returns this member's next step. `row.wanted` is the id of an open request for a new CA, or
-    /// empty. `certificate` is the published CA, or empty. `tls.https_ca()` is the CA installed on
-    /// this board. The first rule that applies decides:
-    ///
-    /// 1. A request is open, and this member has not agreed: agree.
-    /// 2. A request is open: the leader creates the CA once all members have agreed. The others
-    ///    wait.
-    /// 3. A CA is published: install it, unless this board already has it.
-    /// 4. None is published, but the leader has one: publish it.
+    /// Returns this member's next step, or `None` if it has nothing to do.
     fn next_rotation_step(&self) -> Option<CaRotationStep> {
         let state = self.https_ca.borrow();
-        let HttpsCa { row, certificate, .. } = &*state;
-        if row.wanted.is_empty() && certificate.is_empty() && !self.engine.is_leader() {
-            return None;
-        }
         let board_tls = self.board_tls.borrow();
         let tls = board_tls.as_ref().filter(|tls| tls.has_certificate())?;
-        let membership = self.engine.membership();
-        let mut members = membership.members();
-        match tls.https_ca() {
-            _ if !row.wanted.is_empty() && !state.has_agreed(self.engine.id()) => {
-                Some(CaRotationStep::Agree(row.wanted.clone()))
-            }
-            _ if !row.wanted.is_empty() => {
-                let can_create = self.engine.is_leader() && tls.ca_fingerprint().is_some();
-                (can_create && members.all(|id| state.has_agreed(id)))
-                    .then_some(CaRotationStep::Create)
-            }
-            own if !certificate.is_empty() => (own.as_ref() != Some(certificate))
-                .then(|| CaRotationStep::Install(certificate.clone())),
-            Some(own) if self.engine.is_leader() => Some(CaRotationStep::Publish(own)),
-            _ => None,
+
+        let is_requested = !state.row.wanted.is_empty();
+        if is_requested {
+            return self.step_for_request(&state, tls);
         }
+
+        let is_published = !state.certificate.is_empty();
+        if is_published {
+            let is_installed = tls.https_ca().as_ref() == Some(&state.certificate);
+            if is_installed {
+                return None;
+            }
+            return Some(CaRotationStep::Install(state.certificate.clone()));
+        }
+
+        if !self.engine.is_leader() {
+            return None;
+        }
+        tls.https_ca().map(CaRotationStep::Publish)
+    }
+
+    /// While a request is open, each member agrees to it. Then the leader creates the CA.
+    fn step_for_request(&self, state: &HttpsCa, tls: &TlsIdentity) -> Option<CaRotationStep> {
+        if !state.has_agreed(self.engine.id()) {
+            return Some(CaRotationStep::Agree(state.row.wanted.clone()));
+        }
+
+        let can_create = self.engine.is_leader() && tls.ca_fingerprint().is_some();
+        if !can_create {
+            return None;
+        }
+
+        let all_agreed = self.engine.membership().members().all(|id| state.has_agreed(id));
+        if all_agreed { Some(CaRotationStep::Create) } else { None }
     }
 
     /// Background task that performs this member's steps in replacing the CA.
@@ -113,32 +126,33 @@ impl Certificates {
     }
 
     async fn run_rotation_step(&self, step: CaRotationStep) -> Result<(), RotationError> {
-        let result = match step {
+        match step {
             CaRotationStep::Agree(request_id) => {
                 let key = format!("{ACCESS_PREFIX}{CA_ROW}.{}", self.engine.id());
                 let row = put(key, request_id.into_bytes().into(), LeaseId::NONE);
-                self.engine.internal_write(vec![row]).await
+                self.engine.internal_write(vec![row]).await?;
             }
             CaRotationStep::Create => {
                 let ca = self.with_board_tls(TlsIdentity::renew_https_ca).await?;
                 log::info!(
-                    "created a new HTTPS CA. Clients that trust only the old CA need a new access token"
+                    "created a new HTTPS CA. Clients that trust only the old CA need a new access \
+                     token"
                 );
-                self.publish_https_ca(&ca).await
+                self.publish_https_ca(&ca).await?;
             }
             CaRotationStep::Install(ca) => {
                 self.with_board_tls(move |tls| tls.install_https_ca(&ca)).await?;
                 log::info!("this board now serves HTTPS with a certificate from the new CA");
-                Ok(())
             }
-            CaRotationStep::Publish(ca) => self.publish_https_ca(&ca).await,
-        };
-        result.map_err(RotationError::Write)
+            CaRotationStep::Publish(ca) => self.publish_https_ca(&ca).await?,
+        }
+        Ok(())
     }
 
+    /// Stores the CA certificate, closes the request and deletes the members' agreements.
     async fn publish_https_ca(&self, ca: &[u8]) -> Result<(), Error> {
-        let agreed = delete(KeyRange::prefix(format!("{ACCESS_PREFIX}{CA_ROW}.").as_bytes()));
+        let agreements = KeyRange::prefix(format!("{ACCESS_PREFIX}{CA_ROW}.").as_bytes());
         let row = HttpsCaRow { wanted: String::new(), certificate: hex(ca), ..self.https_ca_row() };
-        self.write_row(&row, vec![agreed]).await
+        self.write_row(&row, vec![delete(agreements)]).await
     }
 }

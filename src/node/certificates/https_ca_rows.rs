@@ -23,36 +23,53 @@ pub(super) struct HttpsCaRow {
     pub(super) certificate: String,
 }
 
+impl HttpsCaRow {
+    /// Ignores a `~ca` row that was copied along with another cluster's data.
+    fn find(rows: &[TokenRow], cluster_ids: &[String]) -> Option<HttpsCaRow> {
+        let stored = rows.iter().find(|row| row.name == CA_ROW)?;
+        let row: HttpsCaRow = serde_json::from_slice(&stored.value).ok()?;
+        if cluster_ids.contains(&row.cluster) { Some(row) } else { None }
+    }
+}
+
+/// A row `~ca.MEMBER`, with which a member agrees to a request.
+#[derive(Clone, Debug)]
+struct Agreement {
+    member: String,
+    /// The value of `HttpsCaRow::wanted` that the member has seen.
+    request_id: Bytes,
+}
+
+impl Agreement {
+    fn from_row(row: &TokenRow) -> Option<Agreement> {
+        let member = row.name.strip_prefix(CA_ROW)?.strip_prefix('.')?;
+        Some(Agreement { member: member.to_owned(), request_id: row.value.clone() })
+    }
+}
+
 /// The decoded state of all `~ca` rows.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HttpsCa {
     pub(super) row: HttpsCaRow,
+    /// `row.certificate` as DER.
     pub(super) certificate: Bytes,
-    /// For each member id, the request number (`HttpsCaRow::wanted`) that the member has agreed to.
-    agreed: Vec<(String, Bytes)>,
+    agreements: Vec<Agreement>,
 }
 
 impl HttpsCa {
-    /// Ignores a `~ca` row that was copied along with another cluster's data.
     pub(super) fn read(rows: &[TokenRow], cluster_ids: &[String]) -> HttpsCa {
-        let row = rows.iter().find(|row| row.name == CA_ROW);
-        let row = row.and_then(|row| serde_json::from_slice::<HttpsCaRow>(&row.value).ok());
-        let row = row.filter(|row| cluster_ids.contains(&row.cluster)).unwrap_or_default();
-        let certificate = decode_hex(&row.certificate);
-        let agreed = rows.iter().filter_map(|row| {
-            Some((row.name.strip_prefix(CA_ROW)?.strip_prefix('.')?.to_owned(), row.value.clone()))
-        });
-        HttpsCa {
-            certificate: certificate.unwrap_or_default().into(),
-            agreed: agreed.collect(),
-            row,
-        }
+        let row = HttpsCaRow::find(rows, cluster_ids).unwrap_or_default();
+        let certificate = decode_hex(&row.certificate).unwrap_or_default().into();
+        let agreements = rows.iter().filter_map(Agreement::from_row).collect();
+        HttpsCa { row, certificate, agreements }
     }
 
+    /// Returns whether `member` has agreed to the pending request.
     pub(super) fn has_agreed(&self, member: NodeId) -> bool {
         let member = member.to_string();
-        self.agreed
+        let request_id = self.row.wanted.as_bytes();
+        self.agreements
             .iter()
-            .any(|(id, wanted)| *id == member && wanted[..] == *self.row.wanted.as_bytes())
+            .any(|agreement| agreement.member == member && agreement.request_id[..] == *request_id)
     }
 }

@@ -1,6 +1,7 @@
 //! Obtains this board's HTTPS certificate from the cluster's CA, and renews it before it expires.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -23,6 +24,25 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The signing voter may run version 0.1, which would issue the same kind again.
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(600);
 
+/// The keys and the HTTPS certificate on this board's disk.
+struct StoredKeys {
+    https: HttpsIdentity,
+    /// Whether the certificate is current for this board's names and the time.
+    is_valid: bool,
+    /// The board's own keys, if they include the CA key.
+    signer: Option<TlsIdentity>,
+}
+
+impl StoredKeys {
+    /// Blocks on the disk.
+    fn load(dir: &Path, names: &[String], now_s: u64) -> Result<StoredKeys, CertificateError> {
+        let https = HttpsIdentity::open(dir)?;
+        let is_valid = https.is_current_for(names, now_s);
+        let signer = TlsIdentity::open(dir)?.filter(TlsIdentity::has_ca_key);
+        Ok(StoredKeys { https, is_valid, signer })
+    }
+}
+
 impl Certificates {
     /// Keeps the HTTPS certificate up to date, and calls `install` with each new TLS configuration.
     pub async fn maintain_https_certificate<T>(
@@ -33,35 +53,40 @@ impl Certificates {
         let mut installed_names: Option<Vec<String>> = None;
         let mut requested_at = None;
         let mut last_warning = None;
+
         loop {
-            let (names, now_s) = (self.certificate_names(), clock.now().as_secs());
-            let found = if self.has_certificate() {
-                let is_installed = installed_names.as_ref() == Some(&names);
-                self.refresh_certificate(names.clone(), now_s, is_installed, &mut requested_at)
-                    .await
-            } else {
-                Err(CertificateError::ClusterWithoutCa)
-            };
-            match found {
+            let names = self.certificate_names();
+            let now_s = clock.now().as_secs();
+            let is_installed = installed_names.as_ref() == Some(&names);
+
+            match self.refresh_certificate(&names, now_s, is_installed, &mut requested_at).await {
                 Ok(Some(config)) => {
                     install(config);
                     installed_names = Some(names);
                     self.health.clear(HTTPS_NO_CERTIFICATE);
                 }
                 Ok(None) => {}
-                Err(why) => {
-                    let text = format!("this board has no HTTPS certificate: {why}");
-                    if last_warning.as_ref() != Some(&text) {
-                        log::warn!("{text}");
-                        last_warning = Some(text.clone());
-                    }
-                    let fix =
-                        "check that a voter is online, and that this board's disk is not full";
-                    self.health.report(HTTPS_NO_CERTIFICATE.with(text, fix));
-                }
+                Err(error) => self.report_missing_certificate(&error, &mut last_warning),
             }
+
             Timer::after(CHECK_INTERVAL).await;
         }
+    }
+
+    /// Reports a health condition, and logs it unless it repeats `last_warning`.
+    fn report_missing_certificate(
+        &self,
+        error: &CertificateError,
+        last_warning: &mut Option<String>,
+    ) {
+        let text = format!("this board has no HTTPS certificate: {error}");
+        if last_warning.as_ref() != Some(&text) {
+            log::warn!("{text}");
+            *last_warning = Some(text.clone());
+        }
+
+        let fix = "check that a voter is online, and that this board's disk is not full";
+        self.health.report(HTTPS_NO_CERTIFICATE.with(text, fix));
     }
 
     /// Returns the names and addresses that clients may use to reach this board.
@@ -71,6 +96,8 @@ impl Certificates {
         addresses.sort_by_key(|address| !preferred.contains(address));
 
         let names = https_names::by_usefulness(&host_name(), &self.engine.name(), &addresses);
+
+        // Without the CA key, the request has to travel to a voter.
         if self.has_ca_key() { names } else { https_names::fit_into_frame(names) }
     }
 
@@ -78,12 +105,20 @@ impl Certificates {
     /// lead to the other members, or that are on a default route.
     fn preferred_addresses(&self) -> Vec<IpAddr> {
         let row = self.engine.member_row(self.engine.id()).unwrap_or_default();
-        let urls = row.client_urls.iter().chain(&row.peer_urls);
-        let advertised = urls.filter_map(|url| PeerUrl::parse(url).ok()?.host.parse().ok());
-        advertised
-            .chain(MembershipHandle::internal(&self.engine).own_address())
-            .chain(default_route_addresses())
-            .collect()
+        let mut preferred = Vec::new();
+        for url in row.client_urls.iter().chain(&row.peer_urls) {
+            if let Ok(url) = PeerUrl::parse(url)
+                && let Ok(address) = url.host.parse::<IpAddr>()
+            {
+                preferred.push(address);
+            }
+        }
+
+        if let Some(address) = MembershipHandle::internal(&self.engine).own_address() {
+            preferred.push(address);
+        }
+        preferred.extend(default_route_addresses());
+        preferred
     }
 
     /// Returns a new TLS configuration, or `None` if the one in use is still good. `requested_at`
@@ -95,43 +130,51 @@ impl Certificates {
     /// strict clients require. If only that upgrade fails, the old certificate stays in use.
     async fn refresh_certificate(
         &self,
-        names: Vec<String>,
+        names: &[String],
         now_s: u64,
         is_installed: bool,
         requested_at: &mut Option<Instant>,
     ) -> Result<Option<Arc<ServerConfig>>, CertificateError> {
+        if !self.has_certificate() {
+            return Err(CertificateError::ClusterWithoutCa);
+        }
+
         let dir = self.engine.tls_dir();
-        let opened = smol::unblock(move || {
-            let https = HttpsIdentity::open(&dir)?;
-            let is_valid = https.is_current_for(&names, now_s);
-            let board = TlsIdentity::open(&dir)?.filter(TlsIdentity::has_ca_key);
-            Ok::<_, CertificateError>((https, is_valid, board, names))
-        });
-        let (mut https, is_valid, board, names) = opened.await?;
+        let wanted_names = names.to_vec();
+        let StoredKeys { https, is_valid, signer } =
+            smol::unblock(move || StoredKeys::load(&dir, &wanted_names, now_s)).await?;
+
         let may_upgrade = requested_at.is_none_or(|at| at.elapsed() >= UPGRADE_INTERVAL);
         let is_up_to_date = is_valid && (https.has_authority_key_id() || !may_upgrade);
-        if is_up_to_date && is_installed {
-            return Ok(None);
-        }
         if !is_up_to_date {
             // A board whose clock is behind must not lose HTTPS while no voter can sign.
-            let is_usable = is_valid || https.is_ahead_of_clock(&names, now_s);
+            let is_usable = is_valid || https.is_ahead_of_clock(names, now_s);
+
             *requested_at = Some(Instant::now());
-            match self.sign_certificate(board, https.request(names, now_s)).await {
+            let request = https.request(names.to_vec(), now_s);
+            match self.sign_certificate(signer, request).await {
                 Ok(certificate) => {
-                    let install = move || https.install_certificate(&certificate).map(|()| https);
-                    https = smol::unblock(install).await?;
+                    let https = save_certificate(https, certificate).await?;
+                    return Ok(Some(self.activate_certificate(&https)?));
                 }
-                Err(why) if is_usable => {
-                    log::debug!("cannot replace the HTTPS certificate yet: {why}");
-                    if is_installed {
-                        return Ok(None);
-                    }
+                Err(error) if is_usable => {
+                    log::debug!("cannot replace the HTTPS certificate yet: {error}");
                 }
-                Err(why) => return Err(why),
+                Err(error) => return Err(error),
             }
         }
 
+        if is_installed {
+            return Ok(None);
+        }
+        Ok(Some(self.activate_certificate(&https)?))
+    }
+
+    /// Records the key of `https` as this board's HTTPS key, and builds the server configuration.
+    fn activate_certificate(
+        &self,
+        https: &HttpsIdentity,
+    ) -> Result<Arc<ServerConfig>, CertificateError> {
         let (chain, key) =
             https.chain_and_key().ok_or(CertificateError::MissingHttpsCertificate)?;
         self.https_key.replace(hex(https.key_hash()));
@@ -139,22 +182,33 @@ impl Certificates {
 
         let policy = self.engine.options().https.policy;
         let settings = ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy };
-        Ok(Some(settings.config(Clock(SystemTime::now))?))
+        Ok(settings.config(Clock(SystemTime::now))?)
     }
 
-    /// Signs locally with `board`, which is set if this board holds the CA key. Otherwise asks a
+    /// Signs locally with `signer`, which is set if this board holds the CA key. Otherwise asks a
     /// voter.
     async fn sign_certificate(
         &self,
-        board: Option<TlsIdentity>,
+        signer: Option<TlsIdentity>,
         request: HttpsCertRequest,
     ) -> Result<Bytes, CertificateError> {
-        let certificate = match board {
-            Some(board) => smol::unblock(move || board.issue_https_certificate(&request)).await?,
-            None => {
-                self.engine.with_peers(|peers| peers.request_https_certificate(request))?.await?
-            }
-        };
-        Ok(certificate)
+        if let Some(signer) = signer {
+            return Ok(smol::unblock(move || signer.issue_https_certificate(&request)).await?);
+        }
+
+        let response = self.engine.with_peers(|peers| peers.request_https_certificate(request))?;
+        Ok(response.await?)
     }
+}
+
+/// Writes a new certificate to disk on another thread, and returns the updated identity.
+async fn save_certificate(
+    mut https: HttpsIdentity,
+    certificate: Bytes,
+) -> Result<HttpsIdentity, CertificateError> {
+    smol::unblock(move || {
+        https.install_certificate(&certificate)?;
+        Ok(https)
+    })
+    .await
 }

@@ -19,21 +19,33 @@ const REQUEST_NAME_BYTES_MAX: usize = 900;
 /// What remains of a frame for the names in a certificate, next to the other fields.
 const CERTIFICATE_NAME_BYTES_MAX: usize = 500;
 
+/// Both encodings put up to two bytes before a name of this length.
+const NAME_HEADER_BYTES: usize = 2;
+
 /// Returns the valid names, the most useful first. `addresses` must be in that order too.
 pub(super) fn by_usefulness(host: &str, member: &str, addresses: &[IpAddr]) -> Vec<String> {
-    let short = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
     let mut addresses = addresses.iter().map(IpAddr::to_string);
 
-    let mut names = vec![short(host), format!("{}.local", short(host))];
-    names.extend(addresses.next());
+    let mut names = Vec::from(short_names(host));
+    if let Some(best_address) = addresses.next() {
+        names.push(best_address);
+    }
     names.extend(LOOPBACK_NAMES.map(str::to_owned));
-    names.extend([host.to_ascii_lowercase(), short(member), format!("{}.local", short(member))]);
+    names.push(host.to_ascii_lowercase());
+    names.extend(short_names(member));
     names.extend(addresses);
 
-    let mut names =
-        distinct(names.into_iter().filter(|name| ServerName::try_from(name.as_str()).is_ok()));
+    let valid = names.into_iter().filter(|name| ServerName::try_from(name.as_str()).is_ok());
+    let mut names = distinct(valid);
     names.truncate(HttpsCertRequest::NAMES_MAX);
     names
+}
+
+/// Returns `pi` and `pi.local` for `Pi.example.org`.
+fn short_names(name: &str) -> [String; 2] {
+    let label = name.split('.').next().unwrap_or_default().to_ascii_lowercase();
+    let mdns_name = format!("{label}.local");
+    [label, mdns_name]
 }
 
 /// Keeps the names for which another board can receive the request and return the certificate.
@@ -44,22 +56,27 @@ pub(super) fn fit_into_frame(names: Vec<String>) -> Vec<String> {
 
     let mut kept = Vec::new();
     for name in names {
-        // Both encodings put up to two bytes before a name of this length.
-        let in_request = 2 + name.len();
-        let in_certificate = 2 + match name.parse() {
-            Ok(IpAddr::V4(_)) => 4,
-            Ok(IpAddr::V6(_)) => 16,
-            Err(_) => name.len(),
-        };
-        if request_bytes + in_request <= REQUEST_NAME_BYTES_MAX
-            && certificate_bytes + in_certificate <= CERTIFICATE_NAME_BYTES_MAX
-        {
+        let in_request = NAME_HEADER_BYTES + name.len();
+        let in_certificate = NAME_HEADER_BYTES + bytes_in_certificate(&name);
+
+        let fits_request = request_bytes + in_request <= REQUEST_NAME_BYTES_MAX;
+        let fits_certificate = certificate_bytes + in_certificate <= CERTIFICATE_NAME_BYTES_MAX;
+        if fits_request && fits_certificate {
             request_bytes += in_request;
             certificate_bytes += in_certificate;
             kept.push(name);
         }
     }
     kept
+}
+
+/// A certificate stores addresses in binary, and host names as text.
+fn bytes_in_certificate(name: &str) -> usize {
+    match name.parse() {
+        Ok(IpAddr::V4(address)) => address.octets().len(),
+        Ok(IpAddr::V6(address)) => address.octets().len(),
+        Err(_) => name.len(),
+    }
 }
 
 #[cfg(test)]
@@ -86,9 +103,10 @@ mod tests {
             for length in 1..=60 {
                 let host = format!("{}.lan", "h".repeat(length));
                 let names = fit_into_frame(by_usefulness(&host, &"m".repeat(length), &addresses));
-                for needed in
-                    [host, addresses[0].to_string(), addresses[1].to_string(), "localhost".into()]
-                {
+
+                let essential =
+                    [host, addresses[0].to_string(), addresses[1].to_string(), "localhost".into()];
+                for needed in essential {
                     assert!(names.contains(&needed), "{needed} is not in {names:?}");
                 }
 

@@ -1,10 +1,9 @@
 //! Renewal of this member's TLS key.
 //!
-//! ```text
-//!   a quorum responds  --> create a new key --> get it signed with the CA key, locally or by another voter
-//!                      --> it replaces the old key on disk; new connections use it from now on
-//!                      --> Identify: the member table has the new key, and the old one is revoked
-//! ```
+//! 1. The member checks that a quorum responds, and creates a new key.
+//! 2. The key is signed with the CA key, locally or by another voter.
+//! 3. The key replaces the old key on disk. New connections use it from now on.
+//! 4. An `Identify` command stores the key in the member table, which revokes the old key.
 //!
 //! A renewal that is interrupted before the new key is installed changes nothing. After that point
 //! it always completes. A peer that does not know the new key yet accepts it because the old key
@@ -31,13 +30,14 @@ use crate::threads::token_feed::{ACCESS_PREFIX, TokenRow};
 /// immediately. Version 0.1 skips these rows.
 ///
 /// ```text
-///   /_solder/access/~renew.8e9e05c52164694d      empty, or why that member has not renewed its key
+///   /_solder/access/~renew.8e9e05c52164694d    empty, or why that member has not renewed its key
 /// ```
 const RENEWAL_PREFIX: &str = "~renew.";
 
 /// How long to wait for another member to renew its key. It is below the CLI's timeout of 5 s.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// The pause after the result of a requested renewal could not be written.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Why a member's key was not renewed.
@@ -78,15 +78,19 @@ impl Certificates {
     pub async fn renew_key(&self) -> Result<Bytes, RenewalError> {
         let key_guard = self.lock_keys().await;
         self.check_renewal()?;
+
         // A member that was removed, or cannot reach the others, fails here, before anything has
         // changed.
         self.engine.read_barrier().await?;
 
+        // The guard moves to each thread, so the keys stay locked if this future is dropped.
         let dir = self.engine.tls_dir();
         let started = smol::unblock(move || {
-            TlsIdentity::begin_renewal(&dir).map(|started| (started, key_guard))
+            let (current, next) = TlsIdentity::begin_renewal(&dir)?;
+            Ok::<_, CertificateError>((current, next, key_guard))
         });
-        let ((current, next), key_guard) = started.await.map_err(CertificateError::Identity)?;
+        let (current, next, key_guard) = started.await?;
+
         let CertifiedKey { mut current, next, certificate } =
             self.certify_key(current, next).await?;
 
@@ -111,43 +115,43 @@ impl Certificates {
             return self.renew_key().await;
         }
 
-        let listed_key = || self.engine.member_table().row(id).map(|row| row.key.clone());
-        let before = listed_key().ok_or(Error::MemberNotFound)?;
-        let row = renewal_key(id);
-        self.engine.internal_write(vec![put(row.clone(), Bytes::new(), LeaseId::NONE)]).await?;
+        let old_key = self.listed_key(id).ok_or(Error::MemberNotFound)?;
+        self.write_renewal_row(id, Bytes::new()).await?;
 
-        let refusal = || self.renewal_request(id).filter(|why| !why.is_empty());
-        let is_finished = || listed_key().as_ref() != Some(&before) || refusal().is_some();
+        let has_key_changed = || self.listed_key(id).as_ref() != Some(&old_key);
+        let is_finished = || has_key_changed() || self.renewal_failure(id).is_some();
         self.engine.wait_with_timeout(RENEWAL_TIMEOUT, is_finished).await;
-        let key = listed_key();
-        let why = refusal();
+        let new_key = self.listed_key(id).filter(|key| *key != old_key);
+        let failure = self.renewal_failure(id);
 
         // Delete the request, so that an offline member does not act on it when it returns much
         // later.
-        self.engine.internal_write(vec![delete_key(&row)]).await?;
-        match (key, why) {
-            (Some(key), _) if key != before => Ok(key),
-            (_, Some(why)) => Err(RenewalError::Remote(String::from_utf8_lossy(&why).into_owned())),
-            _ => Err(RenewalError::NoResponse {
-                name: self.engine.member_table().name(id).to_owned(),
-            }),
+        self.delete_renewal_row(id).await?;
+
+        if let Some(new_key) = new_key {
+            return Ok(new_key);
         }
+        if let Some(reason) = failure {
+            return Err(RenewalError::Remote(String::from_utf8_lossy(&reason).into_owned()));
+        }
+        let name = self.engine.member_table().name(id).to_owned();
+        Err(RenewalError::NoResponse { name })
     }
 
     /// Background task that renews the key when another member requests it.
     pub(super) async fn renew_on_request(&self) {
-        let me = self.engine.id();
+        let own_id = self.engine.id();
+        let is_requested = || self.renewal_request(own_id).is_some_and(|value| value.is_empty());
+
         loop {
-            let is_requested = || self.renewal_request(me).is_some_and(|why| why.is_empty());
             self.renewal_waiters.wait_until(is_requested).await;
 
             let result = match self.renew_key().await {
-                Ok(_) => self.engine.internal_write(vec![delete_key(&renewal_key(me))]).await,
+                Ok(_) => self.delete_renewal_row(own_id).await,
                 Err(error) => {
-                    let why = error.to_string();
-                    log::warn!("cannot renew this board's key as another board requested: {why}");
-                    let why = put(renewal_key(me), why.into_bytes().into(), LeaseId::NONE);
-                    self.engine.internal_write(vec![why]).await
+                    log::warn!("cannot renew this board's key as another board requested: {error}");
+                    let reason = error.to_string().into_bytes();
+                    self.write_renewal_row(own_id, reason.into()).await
                 }
             };
             if let Err(error) = result {
@@ -163,6 +167,25 @@ impl Certificates {
         self.renewals.borrow().get(&member.to_string()).cloned()
     }
 
+    /// The reason that `member` has given for not renewing its key.
+    fn renewal_failure(&self, member: NodeId) -> Option<Bytes> {
+        self.renewal_request(member).filter(|reason| !reason.is_empty())
+    }
+
+    async fn write_renewal_row(&self, member: NodeId, value: Bytes) -> Result<(), Error> {
+        self.engine.internal_write(vec![put(renewal_key(member), value, LeaseId::NONE)]).await
+    }
+
+    async fn delete_renewal_row(&self, member: NodeId) -> Result<(), Error> {
+        self.engine.internal_write(vec![delete_key(&renewal_key(member))]).await
+    }
+
+    /// The hash of a member's key according to the member table.
+    fn listed_key(&self, member: NodeId) -> Option<Bytes> {
+        self.engine.member_table().row(member).map(|row| row.key.clone())
+    }
+
+    /// Checks that this member has a key, and that the cluster can register a new key.
     fn check_renewal(&self) -> Result<(), RenewalError> {
         if !self.has_certificate() {
             return Err(RenewalError::NoKey);
@@ -173,8 +196,10 @@ impl Certificates {
 
         // Only the kind of command matters for this check, so the key is empty.
         let command = self.identify_command(Bytes::new());
-        let is_supported = self.engine.is_supported_by_all(&command);
-        if is_supported { Ok(()) } else { Err(Error::NotCapable.into()) }
+        if !self.engine.is_supported_by_all(&command) {
+            return Err(Error::NotCapable.into());
+        }
+        Ok(())
     }
 
     /// Signs the new key locally if this board has the CA key. Otherwise asks a voter to sign it.
@@ -190,9 +215,9 @@ impl Certificates {
             return Ok(CertifiedKey { current, next, certificate });
         }
 
-        let me = self.engine.id();
+        let own_id = self.engine.id();
         let signed = smol::unblock(move || {
-            let certificate = current.issue_certificate(&next.public_key(), me)?;
+            let certificate = current.issue_certificate(&next.public_key(), own_id)?;
             Ok(CertifiedKey { current, next, certificate })
         });
         signed.await
@@ -200,7 +225,9 @@ impl Certificates {
 
     /// Finishes an interrupted renewal.
     pub(super) async fn resume_renewal(&self) {
+        // If the keys are locked, a renewal may still be running.
         let Some(_key_guard) = self.key_lock.try_lock_arc() else { return };
+
         self.install_renewed_key();
         if self.engine.has_leader()
             && let Err(error) = self.publish_key().await
@@ -211,16 +238,19 @@ impl Certificates {
 
     /// Puts this board's key into the member table.
     async fn publish_key(&self) -> Result<(), Error> {
-        let me = self.engine.id();
         let Some(key) = self.own_key() else { return Ok(()) };
-        let listed = self.engine.member_table().row(me).map(|row| row.key.clone());
-        let Some(old) = listed.filter(|listed| *listed != key) else { return Ok(()) };
+        let Some(old_key) = self.listed_key(self.engine.id()) else { return Ok(()) };
+        if old_key == key {
+            return Ok(());
+        }
+
         self.engine.propose(&self.identify_command(key.clone())).await?;
+
         let hash = hex(&key);
-        if old.is_empty() {
-            log::info!("this board's TLS key is registered with the cluster: SHA-256 {hash}")
+        if old_key.is_empty() {
+            log::info!("this board's TLS key is registered with the cluster: SHA-256 {hash}");
         } else {
-            log::info!("TLS key renewed, old key revoked: new SHA-256 {hash}")
+            log::info!("TLS key renewed, old key revoked: new SHA-256 {hash}");
         }
         Ok(())
     }
@@ -229,14 +259,19 @@ impl Certificates {
     /// ID is kept as it is. An ID that was cleared because another board has the same one must not
     /// be restored.
     pub(crate) fn identify_command(&self, key: Bytes) -> Command {
-        let me = self.engine.id();
-        let stored =
-            self.engine.member_row(me).filter(|row| !row.key.is_empty()).map(|row| row.board);
+        let member = self.engine.id();
+        if let Some(row) = self.engine.member_row(member)
+            && !row.key.is_empty()
+        {
+            return Command::Identify { member, key, board: row.board };
+        }
+
         let options = self.engine.options();
-        let detect =
-            || Some(options.hardware.fingerprint(options.membership.peer_network.as_ref()?.port()));
-        let board = stored.or_else(detect).unwrap_or_default();
-        Command::Identify { member: me, key, board }
+        let board = match &options.membership.peer_network {
+            Some(network) => options.hardware.fingerprint(network.port()),
+            None => Bytes::new(),
+        };
+        Command::Identify { member, key, board }
     }
 
     /// Starts using a renewed key that another thread has written to disk.
@@ -250,11 +285,7 @@ impl Certificates {
     /// Returns the key hash that belongs in the member table, or `None` if this board has no
     /// certified key.
     fn own_key(&self) -> Option<Bytes> {
-        self.board_tls
-            .borrow()
-            .as_ref()
-            .filter(|tls| tls.has_certificate())
-            .map(TlsIdentity::key_hash)
+        if self.has_certificate() { self.key_hash() } else { None }
     }
 }
 
@@ -264,9 +295,11 @@ fn renewal_key(member: NodeId) -> String {
 
 /// Picks the renewal requests from the rows under `ACCESS_PREFIX`, and returns them by member id.
 pub(super) fn read_requests(rows: &[TokenRow]) -> BTreeMap<String, Bytes> {
-    let requests = rows.iter().filter_map(|row| {
-        let member = row.name.strip_prefix(RENEWAL_PREFIX)?;
-        Some((member.to_owned(), row.value.clone()))
-    });
-    requests.collect()
+    let mut requests = BTreeMap::new();
+    for row in rows {
+        if let Some(member) = row.name.strip_prefix(RENEWAL_PREFIX) {
+            requests.insert(member.to_owned(), row.value.clone());
+        }
+    }
+    requests
 }

@@ -1,5 +1,9 @@
 //! Manages a member's keys and certificates: distribution of the CA key, key renewal, and the HTTPS
 //! certificate and CA.
+//!
+//! The cluster's certificate authority (*CA*) signs two certificates for each board: one with which
+//! members authenticate each other, and one for serving clients over HTTPS. After a voter's SD card
+//! was stolen, a separate *HTTPS CA* signs the second kind.
 
 mod authority;
 mod ca_key;
@@ -76,8 +80,11 @@ pub struct Certificates {
     renewed_tls: Arc<std::sync::Mutex<Option<TlsIdentity>>>,
     /// The open requests to renew a key, by member id. See `key_renewal`.
     renewals: RefCell<BTreeMap<String, Bytes>>,
+    /// The progress of replacing the HTTPS CA.
     https_ca: RefCell<HttpsCa>,
+    /// Woken when `renewals` may have changed.
     renewal_waiters: Waiters,
+    /// Woken when `https_key` may have changed.
     https_key_waiters: Waiters,
 }
 
@@ -113,11 +120,13 @@ impl Certificates {
     }
 
     pub(crate) fn handle_event(&self, event: &EngineEvent) {
-        if let EngineEvent::AccessRows { rows, cluster_ids } = event {
-            self.https_ca.replace(HttpsCa::read(rows, &cluster_ids.map(|id| id.to_string())));
-            self.renewals.replace(key_renewal::read_requests(rows));
-            self.renewal_waiters.wake_all();
-        }
+        let EngineEvent::AccessRows { rows, cluster_ids } = event else { return };
+
+        let cluster_ids = cluster_ids.map(|id| id.to_string());
+        self.https_ca.replace(HttpsCa::read(rows, &cluster_ids));
+
+        self.renewals.replace(key_renewal::read_requests(rows));
+        self.renewal_waiters.wake_all();
     }
 
     /// The SHA-256 of this board's key, or `None` if it has no key.
@@ -165,7 +174,9 @@ impl Certificates {
 
     /// Derives a secret from this board's key. Returns `None` if the board has no key.
     pub(crate) fn derive_secret(&self, purpose: &[u8]) -> Option<Secret> {
-        Some(Secret(self.board_tls.borrow().as_ref()?.derive_secret(purpose)))
+        let board_tls = self.board_tls.borrow();
+        let tls = board_tls.as_ref()?;
+        Some(Secret(tls.derive_secret(purpose)))
     }
 
     /// Keeps other tasks from creating or changing the keys until the guard is dropped.
@@ -179,6 +190,7 @@ impl Certificates {
         change: impl FnOnce(&mut TlsIdentity) -> Result<T, IdentityError> + Send + 'static,
     ) -> Result<T, CertificateError> {
         let _key_guard = self.lock_keys().await;
+
         let dir = self.engine.tls_dir();
         let changed = smol::unblock(move || {
             let mut tls = TlsIdentity::open(&dir)?.ok_or(CertificateError::MissingKeyFiles)?;

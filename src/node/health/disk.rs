@@ -20,6 +20,9 @@ const SLOW_SYNC: Duration = Duration::from_millis(250);
 /// occasionally, so a single slow sync is ignored.
 const SLOW_SCORE: u32 = 4;
 
+/// Caps the score, so that a few fast syncs clear the condition.
+const SLOW_SCORE_MAX: u32 = 2 * SLOW_SCORE;
+
 /// An idle board does not sync, so its last measurement expires.
 const SLOW_DISK_TTL: Duration = Duration::from_secs(600);
 
@@ -30,30 +33,38 @@ pub struct DiskUsage {
     pub size_bytes: u64,
 }
 
+#[derive(Clone, Copy)]
+struct SlowSync {
+    ended_at: Instant,
+    duration: Duration,
+}
+
 #[derive(Default)]
 pub(super) struct DiskMonitor {
     /// Rises with each slow sync and falls with each fast one. See `SLOW_SCORE`.
     slow_score: u32,
-    last_slow_sync: Option<(Instant, Duration)>,
+    last_slow_sync: Option<SlowSync>,
     /// On the leader: the members that are sent no entries because their disks are nearly full.
     paused_members: BTreeSet<NodeId>,
 }
 
 impl DiskMonitor {
-    pub(super) fn record_sync(&mut self, took: Duration) {
-        if took < SLOW_SYNC {
+    pub(super) fn record_sync(&mut self, duration: Duration) {
+        if duration < SLOW_SYNC {
             self.slow_score = self.slow_score.saturating_sub(1);
         } else {
-            self.slow_score = (self.slow_score + 1).min(2 * SLOW_SCORE);
-            self.last_slow_sync = Some((Instant::now(), took));
+            self.slow_score = (self.slow_score + 1).min(SLOW_SCORE_MAX);
+            self.last_slow_sync = Some(SlowSync { ended_at: Instant::now(), duration });
         }
     }
 
     pub(super) fn slow_disk_condition(&self) -> Option<Condition> {
-        let is_slow = self.slow_score >= SLOW_SCORE;
-        let (_, took) =
-            self.last_slow_sync.filter(|(at, _)| is_slow && at.elapsed() < SLOW_DISK_TTL)?;
-        let details = format!("the disk is slow (a sync takes {} ms)", took.as_millis());
+        let sync = self.last_slow_sync?;
+        if self.slow_score < SLOW_SCORE || sync.ended_at.elapsed() >= SLOW_DISK_TTL {
+            return None;
+        }
+
+        let details = format!("the disk is slow (a sync takes {} ms)", sync.duration.as_millis());
         let fix = "stop other programs that write to the disk, or replace the SD card";
         Some(conditions::DISK_SLOW.with(details, fix))
     }
@@ -68,6 +79,7 @@ impl DiskMonitor {
         let node = engine.raft();
         let paused: BTreeSet<NodeId> =
             node.membership().members().filter(|id| node.is_peer_paused(*id)).collect();
+
         for id in paused.difference(&self.paused_members) {
             log::warn!("{}", paused_condition(engine, *id));
         }
@@ -101,15 +113,18 @@ pub(super) fn full_condition(engine: &Engine) -> Option<Condition> {
     let details =
         format!("the disk of this board ({name}) is full, so it rejects puts and may miss changes");
     let alternative = if engine.has_others() { ", or use another member" } else { "" };
-    Some(conditions::DISK_FULL.with(details, format!("free some space on this board{alternative}")))
+    let fix = format!("free some space on this board{alternative}");
+    Some(conditions::DISK_FULL.with(details, fix))
 }
 
 impl Health {
     /// The size and free space of the data directory's file system, or `None` if `statvfs` fails.
     pub fn disk_usage(&self) -> Option<DiskUsage> {
-        let found = rustix::fs::statvfs(&self.engine.options().data_dir).ok()?;
-        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-        Some(DiskUsage { free_bytes: bytes(found.f_bavail), size_bytes: bytes(found.f_blocks) })
+        let stats = rustix::fs::statvfs(&self.engine.options().data_dir).ok()?;
+        Some(DiskUsage {
+            free_bytes: stats.f_bavail.saturating_mul(stats.f_frsize),
+            size_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
+        })
     }
 
     /// Explains a NOSPACE error: which member's disk is full, or which store has reached its quota.
@@ -118,7 +133,7 @@ impl Health {
         let mut alarms = self.engine.active_alarms();
         alarms.retain(|(_, kind)| *kind == AlarmKind::NoSpace);
         if alarms.is_empty() {
-            return Some(full_condition(&self.engine)?.to_string());
+            return full_condition(&self.engine).map(|condition| condition.to_string());
         }
 
         let explanations: Vec<String> = alarms

@@ -114,12 +114,16 @@ impl Health {
     /// space, is not stalled, is not receiving a copy of the store (catching up), and has not lost
     /// acknowledged writes (rolled back).
     pub fn is_current(&self) -> bool {
+        if self.engine.is_leader() {
+            return true;
+        }
+
         let node = self.engine.raft();
         let is_stale = !self.engine.has_disk_space()
             || self.stall.borrow().is_stalled()
             || node.is_catching_up()
             || node.is_rolled_back();
-        self.engine.is_leader() || (self.has_leader() && !is_stale)
+        self.has_leader() && !is_stale
     }
 
     /// Adds a condition of this board, or replaces the one with the same code.
@@ -133,40 +137,43 @@ impl Health {
         self.report(condition);
     }
 
+    /// Withdraws the condition with this code, if it was reported.
     pub fn clear(&self, code: Code) {
         self.reported.borrow_mut().retain(|_, condition| !condition.is(code));
     }
 
     /// The conditions that this member knows of locally.
     pub fn conditions(&self) -> Vec<Condition> {
-        let voters = self.explain_no_leader().or_else(|| self.missing_voters());
-        let named = |mut condition: Condition| {
-            condition.details = with_member_names(condition.details);
-            condition.fix = with_member_names(condition.fix);
-            condition
-        };
-        voters.into_iter().chain(self.detected_conditions()).map(named).collect()
+        let mut all = Vec::new();
+        if let Some(condition) = self.explain_no_leader().or_else(|| self.missing_voters()) {
+            all.push(condition);
+        }
+        all.extend(self.detected_conditions());
+
+        all.into_iter().map(name_members).collect()
     }
 
     /// All conditions that do not depend on the connections to the voters.
     fn detected_conditions(&self) -> Vec<Condition> {
         let engine = &self.engine;
-        let alarms = engine.active_alarms().into_iter();
-        let mut all: Vec<Condition> = alarms.map(|alarm| engine.alarm_condition(alarm)).collect();
+        let mut all = Vec::new();
+
+        for alarm in engine.active_alarms() {
+            all.push(engine.alarm_condition(alarm));
+        }
         all.extend(self.disk.borrow().paused_conditions(engine));
         all.extend(self.own_conditions());
+        all.extend(self.split.borrow().conditions(engine));
 
-        let split = self.split.borrow();
-        if engine.has_leader() {
-            all.extend(split.departure_condition(engine));
+        if let Some(condition) = engine.formation_condition() {
+            all.push(condition);
         }
-        all.extend(split.former_peer_condition());
-
-        all.extend(engine.formation_condition());
         all.extend(engine.link_conditions());
         all.extend(engine.transfer_conditions());
-        if engine.is_leader() && engine.has_others() {
-            all.extend(self.timeouts.borrow().condition(engine));
+
+        let leads_others = engine.is_leader() && engine.has_others();
+        if leads_others && let Some(condition) = self.timeouts.borrow().condition(engine) {
+            all.push(condition);
         }
         all
     }
@@ -183,10 +190,10 @@ impl Health {
             engine.profile_timeouts_condition(),
         ];
 
-        let me = engine.id();
+        let own_id = engine.id();
         let reported = self.reported.borrow();
         let all = detected.into_iter().flatten().chain(reported.values().cloned());
-        all.map(|condition| condition.about_board(me, engine.display_name(me))).collect()
+        all.map(|condition| condition.about_board(own_id, engine.display_name(own_id))).collect()
     }
 
     /// Explains why requests are blocked: there is no leader, the cluster is still forming, or this
@@ -199,9 +206,10 @@ impl Health {
 
     /// Why this board misses changes even if it has a leader.
     pub fn explain_stale(&self) -> Option<Condition> {
-        let me = self.engine.id().to_string();
-        let conditions = self.detected_conditions();
-        conditions.into_iter().find(|condition| condition.makes_stale() && condition.member == me)
+        let own_id = self.engine.id().to_string();
+        self.detected_conditions()
+            .into_iter()
+            .find(|condition| condition.makes_stale() && condition.member == own_id)
     }
 
     /// This member's conditions, followed by those of all members that the leader reaches, possibly
@@ -214,14 +222,19 @@ impl Health {
             }
             _ => self.collect_from_followers().await,
         };
-        [self.conditions(), others].concat()
+
+        let mut all = self.conditions();
+        all.extend(others);
+        all
     }
 
+    /// The response to another member's request for conditions.
     pub(crate) async fn reply_with_conditions(&self, include_followers: bool) -> PeerResponse {
         let mut all = self.conditions();
         if include_followers {
             all.extend(self.collect_from_followers().await);
         }
+
         all.truncate(CONDITIONS_MAX);
         PeerResponse::Conditions(serde_json::to_string(&all).expect("conditions are text"))
     }
@@ -235,12 +248,16 @@ impl Health {
         let requests = online
             .into_iter()
             .map(|id| within(COLLECT_TIMEOUT, self.conditions_of(id, include_followers)));
-        join_all(requests).await.into_iter().flatten().flatten().collect()
+
+        // A member that has timed out contributes nothing.
+        let responses = join_all(requests).await;
+        responses.into_iter().flat_map(Option::unwrap_or_default).collect()
     }
 
+    /// Asks another member for its conditions. Returns nothing if the request fails.
     async fn conditions_of(&self, id: NodeId, include_followers: bool) -> Vec<Condition> {
-        match self.engine.call_peer(id, PeerRequest::Conditions { of_all: include_followers }).await
-        {
+        let request = PeerRequest::Conditions { of_all: include_followers };
+        match self.engine.call_peer(id, request).await {
             Some(PeerResponse::Conditions(json)) => serde_json::from_str(&json).unwrap_or_default(),
             _ => Vec::new(),
         }
@@ -270,7 +287,8 @@ impl Health {
         self.engine.liveness()
     }
 
-    /// Does this member's data differ from the majority's, so that it refuses all requests?
+    /// Returns whether this member's data differs from the majority's. It then rejects all
+    /// requests.
     pub fn is_corrupt(&self) -> bool {
         self.engine.is_corrupt()
     }
@@ -283,10 +301,14 @@ impl Health {
     /// Waits until this member has not been current for three election timeouts, as etcd does for
     /// streams that require a leader. It polls, because thousands of streams may wait.
     pub async fn wait_leader_lost(&self) {
-        let mut missed = 0;
-        while missed < LEADERLESS_ELECTIONS {
+        let mut stale_periods = 0;
+        while stale_periods < LEADERLESS_ELECTIONS {
             Timer::after(self.engine.election_timeout()).await;
-            missed = if self.is_current() { 0 } else { missed + 1 };
+            if self.is_current() {
+                stale_periods = 0;
+            } else {
+                stale_periods += 1;
+            }
         }
     }
 
@@ -294,4 +316,11 @@ impl Health {
     pub fn peer_metrics(&self) -> Vec<PeerMetrics> {
         self.engine.peer_metrics()
     }
+}
+
+/// Applies `with_member_names` to the texts of a condition.
+fn name_members(mut condition: Condition) -> Condition {
+    condition.details = with_member_names(condition.details);
+    condition.fix = with_member_names(condition.fix);
+    condition
 }

@@ -7,7 +7,6 @@
 //! A `Condition` is a problem with its fix, as shown by `solder status`. Storage is *rolled back*
 //! if it has lost writes that it had acknowledged.
 
-use std::mem;
 use std::time::{Duration, Instant};
 
 use solder_base::types::notes::{MISSING_VOTERS, NO_LEADER};
@@ -22,6 +21,9 @@ const WARN_AFTER: Duration = Duration::from_secs(20);
 /// The advice mentions `solder recover` only after this time, because recovering too early splits
 /// the cluster in two.
 const RECOVER_ADVICE_AFTER: Duration = Duration::from_secs(REPLACE_AFTER_S as u64);
+
+/// An election is overdue after this many election timeouts, which allows for several split votes.
+const OVERDUE_ELECTIONS: u32 = 10;
 
 /// Tracks the current period without a leader, if there is one.
 #[derive(Default)]
@@ -40,12 +42,17 @@ impl LeaderOutage {
         }
 
         let since = *self.since.get_or_insert(now);
-        now - since >= WARN_AFTER && !mem::replace(&mut self.is_logged, true)
+        if self.is_logged || now - since < WARN_AFTER {
+            return false;
+        }
+
+        self.is_logged = true;
+        true
     }
 
     /// Tells whether this member has had no leader for much longer than an election takes.
     fn is_overdue(&self, election_timeout: Duration) -> bool {
-        self.since.is_some_and(|since| since.elapsed() >= 10 * election_timeout)
+        self.since.is_some_and(|since| since.elapsed() >= OVERDUE_ELECTIONS * election_timeout)
     }
 }
 
@@ -53,16 +60,22 @@ impl LeaderOutage {
 struct VoterConnectivity {
     /// This board is a voter.
     is_voter: bool,
-    /// The names of the voters that are reached, this board included if it is one.
+    /// The names of the reachable voters. Includes this board if it is a voter.
     reachable: Vec<String>,
     missing: Vec<MissingVoter>,
-    /// The number of voters that cannot vote because their storage was rolled back, and advice for
-    /// the operator.
-    rolled_back: Option<(usize, String)>,
+    rolled_back: Option<RolledBackVoters>,
     /// An election would have ended long ago.
     is_overdue: bool,
 }
 
+/// The voters that cannot vote because their storage was rolled back.
+struct RolledBackVoters {
+    count: usize,
+    /// Includes advice for the operator.
+    explanation: String,
+}
+
+#[derive(Default)]
 struct MissingVoter {
     name: String,
     unreachable_for: Duration,
@@ -103,115 +116,159 @@ impl Health {
             return Some(departure);
         }
 
-        let knows_voters = !self.engine.voters().is_empty();
-        knows_voters.then(|| self.voter_connectivity().condition())
+        if self.engine.voters().is_empty() {
+            return None;
+        }
+        Some(self.voter_connectivity().condition())
     }
 
     /// Reports the voters that this member cannot reach, and what to do. Returns `None` if it
     /// reaches all of them, or if it is a learner, which needs no connections to them.
     pub fn missing_voters(&self) -> Option<Condition> {
         let VoterConnectivity { is_voter, missing, .. } = self.voter_connectivity();
-        (is_voter && !missing.is_empty()).then(|| {
-            let fix =
-                "start the missing boards. If a board is lost for good, run `solder member remove NAME`";
-            conditions::BOARD_OFFLINE.with(format!("{MISSING_VOTERS}: {}", format_missing(&missing)), fix)
-        })
+        if !is_voter || missing.is_empty() {
+            return None;
+        }
+
+        let details = format!("{MISSING_VOTERS}: {}", format_missing(&missing));
+        let fix = "start the missing boards. If a board is lost for good, run `solder member \
+                   remove NAME`";
+        Some(conditions::BOARD_OFFLINE.with(details, fix))
     }
 
     fn voter_connectivity(&self) -> VoterConnectivity {
         let engine = &self.engine;
         let links = engine.peer_links();
-        let me = engine.id();
 
         let mut reachable = Vec::new();
         let mut missing = Vec::new();
         for id in engine.voters() {
             let name = engine.display_name(id);
-            let link = links.iter().find(|link| link.id == id);
-            if id == me || link.is_some_and(|link| link.disconnected_for.is_none()) {
-                reachable.push(name)
+            if id == engine.id() {
+                reachable.push(name);
+                continue;
+            }
+            let Some(link) = links.iter().find(|link| link.id == id) else {
+                missing.push(MissingVoter { name, ..MissingVoter::default() });
+                continue;
+            };
+
+            if let Some(unreachable_for) = link.disconnected_for {
+                let details = engine.describe_unreachable(link);
+                missing.push(MissingVoter { name, unreachable_for, details });
             } else {
-                missing.push(MissingVoter {
-                    name,
-                    unreachable_for: link
-                        .and_then(|link| link.disconnected_for)
-                        .unwrap_or_default(),
-                    details: link.map(|link| engine.describe_unreachable(link)).unwrap_or_default(),
-                })
+                reachable.push(name);
             }
         }
         reachable.sort();
-        missing.sort_by(|one, other| one.name.cmp(&other.name));
+        missing.sort_by(|a, b| a.name.cmp(&b.name));
 
-        let rolled_back_count = rollback::rolled_back_voters(engine).len();
+        let rolled_back = rollback::explain(engine).map(|explanation| RolledBackVoters {
+            count: rollback::rolled_back_voters(engine).len(),
+            explanation,
+        });
         VoterConnectivity {
-            is_voter: engine.is_voter(me),
+            is_voter: engine.is_voter(engine.id()),
             reachable,
             missing,
-            rolled_back: rollback::explain(engine).map(|why| (rolled_back_count, why)),
+            rolled_back,
             is_overdue: self.outage.borrow().is_overdue(engine.election_timeout()),
         }
     }
 }
 
 impl VoterConnectivity {
-    /// Explains why there is no leader. If a quorum is reachable, the first of these that applies
-    /// is reported:
-    ///
-    /// 1. Too many of the reachable voters are rolled back and cannot vote.
-    /// 2. An election is probably in progress.
-    /// 3. The election is overdue although all voters are reachable.
-    /// 4. The election is overdue and some voters are unreachable, so the leader is probably among
-    ///    those.
-    ///
-    /// Without a quorum, it lists the missing voters. It suggests recovery only once all of them
-    /// have been unreachable for `RECOVER_ADVICE_AFTER`.
+    fn voter_count(&self) -> usize {
+        self.reachable.len() + self.missing.len()
+    }
+
+    fn quorum_size(&self) -> usize {
+        self.voter_count() / 2 + 1
+    }
+
+    /// Explains why there is no leader.
     fn condition(&self) -> Condition {
-        let (count, names, missing) =
-            (self.reachable.len(), self.reachable.join(", "), format_missing(&self.missing));
-        let voters = count + self.missing.len();
-        let needed = voters / 2 + 1;
-        if count >= needed {
-            let start =
-                format!("{NO_LEADER}: {count} of {voters} voters are reachable ({names}), ");
-            return match &self.rolled_back {
-                Some((rolled_back, why)) if count.saturating_sub(*rolled_back) < needed => conditions::NO_LEADER.with(format!("{start}but {why}"), ""),
-                _ if !self.is_overdue => conditions::NO_LEADER
-                    .with(start + "which is a quorum. A leader should be elected within seconds", ""),
-                _ if self.missing.is_empty() => conditions::NO_LEADER.with(
-                    start + "but they have not elected a leader",
-                    "check the disks and logs of these boards, and the network between them",
-                ),
-                _ => conditions::LEADER_UNREACHABLE.with(
-                    format!("{start}but they follow a leader that this board cannot reach. Unreachable: {missing}"),
-                    "start the unreachable boards, or repair the network to them. If that does not help, check the reachable boards",
-                ),
-            };
+        if self.reachable.len() >= self.quorum_size() {
+            self.condition_with_quorum()
+        } else {
+            self.condition_without_quorum()
         }
-        let names = if count == 0 { names } else { format!(" ({names})") };
+    }
+
+    /// Explains why there is no leader although enough voters are reachable.
+    fn condition_with_quorum(&self) -> Condition {
+        let count = self.reachable.len();
+        let voters = self.voter_count();
+        let names = self.reachable.join(", ");
+        let summary = format!("{NO_LEADER}: {count} of {voters} voters are reachable ({names})");
+
+        if let Some(rolled_back) = &self.rolled_back
+            && count.saturating_sub(rolled_back.count) < self.quorum_size()
+        {
+            let details = format!("{summary}, but {}", rolled_back.explanation);
+            return conditions::NO_LEADER.with(details, "");
+        }
+
+        if !self.is_overdue {
+            let details =
+                format!("{summary}, which is a quorum. A leader should be elected within seconds");
+            return conditions::NO_LEADER.with(details, "");
+        }
+
+        if self.missing.is_empty() {
+            let details = format!("{summary}, but they have not elected a leader");
+            let fix = "check the disks and logs of these boards, and the network between them";
+            return conditions::NO_LEADER.with(details, fix);
+        }
+
+        // The election is overdue, so the leader is probably among the unreachable voters.
+        let details = format!(
+            "{summary}, but they follow a leader that this board cannot reach. Unreachable: {}",
+            format_missing(&self.missing)
+        );
+        let fix = "start the unreachable boards, or repair the network to them. If that does not \
+                   help, check the reachable boards";
+        conditions::LEADER_UNREACHABLE.with(details, fix)
+    }
+
+    /// Lists the missing voters. Suggests recovery only once all of them have been unreachable for
+    /// `RECOVER_ADVICE_AFTER`.
+    fn condition_without_quorum(&self) -> Condition {
+        let count = self.reachable.len();
+        let names =
+            if count == 0 { String::new() } else { format!(" ({})", self.reachable.join(", ")) };
         let learner = if self.is_voter { "" } else { "this board is a learner. " };
         let details = format!(
-            "{NO_LEADER}: {learner}{count} of {voters} voters reachable{names}. Unreachable: {missing}. \
-             Writes and linearizable reads need a quorum of {needed}"
+            "{NO_LEADER}: {learner}{count} of {voters} voters reachable{names}. Unreachable: \
+             {missing}. Writes and linearizable reads need a quorum of {needed}",
+            voters = self.voter_count(),
+            missing = format_missing(&self.missing),
+            needed = self.quorum_size(),
         );
-        let mut fix = "start the missing boards, or repair the network. Until then, `solder get \
-            --consistency=s KEY` reads this board's local data"
-            .to_owned();
-        if self.missing.iter().all(|missing| missing.unreachable_for >= RECOVER_ADVICE_AFTER) {
-            fix += ". If the boards are lost for good, run `sudo solder recover`. Without the service, start \
-                this board once with --force-new-cluster";
+
+        let mut fix = String::from(
+            "start the missing boards, or repair the network. Until then, `solder get \
+             --consistency=s KEY` reads this board's local data",
+        );
+        if self.missing.iter().all(|voter| voter.unreachable_for >= RECOVER_ADVICE_AFTER) {
+            fix += ". If the boards are lost for good, run `sudo solder recover`. Without the \
+                    service, start this board once with --force-new-cluster";
         }
         conditions::NO_QUORUM.with(details, fix)
     }
 }
 
-/// `hall (10.0.0.2:2380, connection refused, for 40 s), attic`.
+/// Returns a list such as `hall (10.0.0.2:2380, connection refused, for 40 s), attic`.
 fn format_missing(missing: &[MissingVoter]) -> String {
-    let one = |MissingVoter { name, details, .. }: &MissingVoter| match &**details {
-        "" => name.clone(),
-        details => format!("{name} ({details})"),
-    };
-    missing.iter().map(one).collect::<Vec<_>>().join(", ")
+    let mut descriptions = Vec::new();
+    for voter in missing {
+        if voter.details.is_empty() {
+            descriptions.push(voter.name.clone());
+        } else {
+            descriptions.push(format!("{} ({})", voter.name, voter.details));
+        }
+    }
+    descriptions.join(", ")
 }
 
 #[cfg(test)]
@@ -262,25 +319,28 @@ mod tests {
     }
 
     #[test]
-    fn two_of_three_are_missing() {
+    fn lists_missing_voters_with_their_errors() {
         let hall = missing("hall", &[("http://10.0.0.2:2380", Some("connection refused"))], 40);
         let attempts = [("https://[fe80::1]:2380", None), ("https://attic:1", Some("timed out"))];
         let voters = as_voter(&["kitchen"], vec![hall, missing("attic", &attempts, 200)]);
+
         assert_eq!(
             voters.condition().to_string(),
-            "no leader: 1 of 3 voters reachable (kitchen). Unreachable: hall (10.0.0.2:2380, connection refused, for 40 s), \
-             attic ([fe80::1]:2380, attic:1, timed out, for 3 min). Writes and linearizable reads need a \
-             quorum of 2. Fix: start the missing boards, or repair the network. Until then, \
-             `solder get --consistency=s KEY` reads this board's local data"
+            "no leader: 1 of 3 voters reachable (kitchen). Unreachable: hall (10.0.0.2:2380, \
+             connection refused, for 40 s), attic ([fe80::1]:2380, attic:1, timed out, for 3 \
+             min). Writes and linearizable reads need a quorum of 2. Fix: start the missing \
+             boards, or repair the network. Until then, `solder get --consistency=s KEY` reads \
+             this board's local data"
         );
     }
 
     #[test]
     fn recovery_is_advised_only_after_a_delay() {
         let text = |seconds| {
-            let missing = [601, seconds].map(|seconds| missing("hall", &[], seconds));
-            as_voter(&["kitchen"], missing.into()).condition().to_string()
+            let voters = vec![missing("hall", &[], 601), missing("hall", &[], seconds)];
+            as_voter(&["kitchen"], voters).condition().to_string()
         };
+
         assert!(!text(599).contains("--force-new-cluster"));
         assert!(text(600).contains("start this board once with --force-new-cluster"));
     }
@@ -289,22 +349,26 @@ mod tests {
     fn a_learner_may_have_the_only_data() {
         let voters =
             VoterConnectivity { is_voter: false, ..as_voter(&[], vec![missing("hall", &[], 600)]) };
+
         let text = voters.condition().to_string();
         assert!(text.contains("start this board once with --force-new-cluster"), "{text}");
     }
 
     #[test]
-    fn a_learner_that_is_cut_off() {
+    fn an_isolated_learner_reports_its_role() {
         let voters =
             VoterConnectivity { is_voter: false, ..as_voter(&[], vec![missing("hall", &[], 3)]) };
+
         let text = voters.condition().to_string();
-        let begin = "no leader: this board is a learner. 0 of 1 voters reachable. Unreachable: hall (for 3 s)";
-        assert!(text.starts_with(begin), "{text}");
+        let expected = "no leader: this board is a learner. 0 of 1 voters reachable. Unreachable: \
+                        hall (for 3 s)";
+        assert!(text.starts_with(expected), "{text}");
     }
 
     #[test]
-    fn an_election_is_under_way() {
+    fn a_reachable_quorum_is_expected_to_elect_a_leader() {
         let voters = as_voter(&["kitchen", "hall"], vec![missing("attic", &[], 3)]);
+
         let expected = "no leader: 2 of 3 voters are reachable (kitchen, hall), which is a quorum. \
             A leader should be elected within seconds";
         assert_eq!(voters.condition().to_string(), expected);
@@ -314,6 +378,7 @@ mod tests {
     fn an_election_is_not_promised_forever() {
         let mut voters = as_voter(&["kitchen", "hall"], vec![missing("attic", &[], 60)]);
         voters.is_overdue = true;
+
         assert!(voters.condition().is(conditions::LEADER_UNREACHABLE));
         assert!(!voters.condition().details.contains("within seconds"));
     }
@@ -321,8 +386,9 @@ mod tests {
     #[test]
     fn rolled_back_voters_cannot_elect() {
         let mut voters = as_voter(&["kitchen", "hall"], Vec::new());
-        voters.rolled_back = Some((1, "hall is old".into()));
+        voters.rolled_back = Some(RolledBackVoters { count: 1, explanation: "hall is old".into() });
         voters.is_overdue = true;
+
         let text = voters.condition().to_string();
         assert_eq!(text, "no leader: 2 of 2 voters are reachable (kitchen, hall), but hall is old");
     }

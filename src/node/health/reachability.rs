@@ -15,48 +15,61 @@ impl Health {
     /// `roles`. On the leader, without a report or without autopilot, also includes those that this
     /// member should be connected to but cannot reach.
     pub fn unreachable_members(&self, roles: &[MemberRole]) -> Vec<NodeId> {
-        let me = self.engine.id();
-        let trusts_report = !roles.is_empty() && self.engine.cluster_settings().voters_max > 0;
-
-        // The leader connects to all members. On other members, autopilot's report takes
-        // precedence. Otherwise, a voter checks the other voters, and a learner checks only the
-        // leader.
-        let expected_peers: Vec<NodeId> = if self.engine.is_leader() {
-            self.engine.membership().members().collect()
-        } else if trusts_report {
-            Vec::new()
-        } else if self.engine.is_voter(me) {
-            self.engine.voters()
-        } else {
-            self.engine.leader().into_iter().collect()
-        };
+        let mut unreachable = members_with_contact(roles, Contact::Unreachable);
 
         let untried = self.untried_learners();
-        let is_missing =
-            |id: &NodeId| *id != me && !self.engine.is_reachable(*id) && !untried.contains(id);
-        let reported =
-            roles.iter().filter(|role| role.contact == Contact::Unreachable).map(|role| role.id);
-        let mut unreachable: Vec<_> =
-            expected_peers.into_iter().filter(is_missing).chain(reported).collect();
+        for id in self.expected_peers(roles) {
+            let is_reachable = id == self.engine.id() || self.engine.is_reachable(id);
+            if !is_reachable && !untried.contains(&id) {
+                unreachable.push(id);
+            }
+        }
+
         unreachable.sort();
         unreachable.dedup();
         unreachable
     }
 
+    /// The members that this member judges by its own connections.
+    fn expected_peers(&self, roles: &[MemberRole]) -> Vec<NodeId> {
+        // The leader connects to all members.
+        if self.engine.is_leader() {
+            return self.engine.membership().members().collect();
+        }
+
+        // On other members, autopilot's report takes precedence.
+        let has_autopilot = self.engine.cluster_settings().voters_max > 0;
+        if has_autopilot && !roles.is_empty() {
+            return Vec::new();
+        }
+
+        // A voter checks the other voters, and a learner checks only the leader.
+        if self.engine.is_voter(self.engine.id()) {
+            self.engine.voters()
+        } else if let Some(leader) = self.engine.leader() {
+            vec![leader]
+        } else {
+            Vec::new()
+        }
+    }
+
     /// The members whose state is not known yet, because the leader was just elected.
     pub fn undecided(&self, roles: &[MemberRole]) -> Vec<NodeId> {
-        let reported =
-            roles.iter().filter(|role| role.contact == Contact::Pending).map(|role| role.id);
-        reported.chain(self.untried_learners()).collect()
+        let mut undecided = members_with_contact(roles, Contact::Pending);
+        undecided.extend(self.untried_learners());
+        undecided
     }
 
     /// Returns whether a command can select this member by its name.
     pub fn has_unique_name(&self, id: NodeId) -> bool {
         let table = self.engine.member_table();
         let name = table.name(id);
-        let namesakes =
-            self.engine.membership().members().filter(|other| table.name(*other) == name).count();
-        !name.is_empty() && namesakes == 1
+        if name.is_empty() {
+            return false;
+        }
+
+        let membership = self.engine.membership();
+        membership.members().filter(|other| table.name(*other) == name).count() == 1
     }
 
     /// Describes the failed connection attempts to a member: the address, the error and the
@@ -68,7 +81,10 @@ impl Health {
 
         // Only a leader needs connections to learners.
         let is_needed = self.engine.is_leader() || link.tried_for.is_some();
-        is_needed.then(|| self.engine.describe_unreachable(link))
+        if !is_needed {
+            return None;
+        }
+        Some(self.engine.describe_unreachable(link))
     }
 
     /// The learners that a newly elected leader has not tried to connect to yet. Voters are always
@@ -77,9 +93,16 @@ impl Health {
         if !self.engine.is_new_leader() {
             return Vec::new();
         }
-        let links = self.engine.peer_links().into_iter();
-        let untried =
-            links.filter(|link| link.disconnected_for.is_some() && link.tried_for.is_none());
-        untried.map(|link| link.id).collect()
+
+        self.engine
+            .peer_links()
+            .into_iter()
+            .filter(|link| link.disconnected_for.is_some() && link.tried_for.is_none())
+            .map(|link| link.id)
+            .collect()
     }
+}
+
+fn members_with_contact(roles: &[MemberRole], contact: Contact) -> Vec<NodeId> {
+    roles.iter().filter(|role| role.contact == contact).map(|role| role.id).collect()
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use solder_base::logging::RateLimit;
 use solder_base::types::notes::NO_LEADER;
-use solder_base::types::{EntryId, NodeId};
+use solder_base::types::{EntryId, Index, NodeId};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::STORAGE_ROLLED_BACK;
 use solder_core::raft::Notice;
@@ -47,62 +47,60 @@ impl RollbackLog {
         }
     }
 
-    /// Logs a notice from Raft. `StorageIsWhole` also ends the reminder. The *source* in
-    /// `SourceDiffers` is a member that relays entries to this learner.
+    /// Logs a notice from Raft. `StorageIsWhole` also ends the reminder.
     pub(super) fn log_notice(&mut self, engine: &Engine, notice: &Notice) {
-        let now = Instant::now();
         match *notice {
-            Notice::StorageIsOld { by, last, votes } => log::warn!(
-                "this board's storage was rolled back. Its WAL ends at entry {last}, but {} knows that it \
-                 had more data. Possible causes are an older image of the SD card, an SD card that loses \
-                 writes, or a system that keeps changes only in memory. {}",
-                engine.display_name(by),
-                if votes {
-                    "The other voter will send the missing data"
-                } else {
-                    "Until the leader has sent the missing data, this board does not vote or serve \
-                     linearizable reads. Serializable reads return its old data"
-                }
-            ),
+            Notice::StorageIsOld { by, last, votes } => {
+                log_own_rollback(&engine.display_name(by), last, votes);
+            }
             Notice::StorageIsWhole { last } => {
                 self.rolled_back_since = None;
                 log::info!("this board has all data again, up to entry {last}, and can vote");
             }
             Notice::PeerIsOld { peer, acknowledged } => {
-                let peer = engine.display_name(peer);
-                if let Some(suppressed) = self.peer_rollbacks.try_acquire(now) {
-                    log::warn!(
-                        "the storage of {peer} was rolled back, and has lost acknowledged entries up to \
-                         {acknowledged}. Sending the entries again{suppressed}"
-                    );
-                }
+                self.log_peer_rollback(&engine.display_name(peer), acknowledged);
             }
             Notice::SourceDiffers { source, entry } => {
-                let source = engine.display_name(source);
-                if let Some(suppressed) = self.contradictions.try_acquire(now) {
-                    log::error!(
-                        "{source} and this board have committed different entries at index {entry}, so the \
-                         storage of a majority was rolled back. This board ignores entries from {source} and \
-                         asks the leader instead. Compare the boards with `solder endpoint hashkv \
-                         --cluster`{suppressed}"
-                    );
-                }
+                self.log_source_conflict(&engine.display_name(source), entry);
             }
             Notice::Contradiction { leader, commit } => {
-                let leader = engine.display_name(leader);
-                if let Some(suppressed) = self.contradictions.try_acquire(now) {
-                    log::error!(
-                        "the leader {leader} contradicts this board's committed entry {commit}, so the \
-                         storage of one of the two boards was rolled back. This board ignores entries from \
-                         {leader}. If this board has the newest data, stop the other boards, run `sudo \
-                         solder recover` here (without the service, start once with --force-new-cluster), \
-                         and join the other boards again. Otherwise stop this board, empty its data \
-                         directory, and {}{suppressed}",
-                        engine.rejoin_advice()
-                    );
-                }
+                self.log_leader_conflict(engine, leader, commit);
             }
         }
+    }
+
+    fn log_peer_rollback(&mut self, peer: &str, acknowledged: Index) {
+        let Some(suppressed) = self.peer_rollbacks.try_acquire(Instant::now()) else { return };
+        log::warn!(
+            "the storage of {peer} was rolled back, and has lost acknowledged entries up to \
+             {acknowledged}. Sending the entries again{suppressed}"
+        );
+    }
+
+    /// `source` is the member that relays entries to this learner.
+    fn log_source_conflict(&mut self, source: &str, entry: EntryId) {
+        let Some(suppressed) = self.contradictions.try_acquire(Instant::now()) else { return };
+        log::error!(
+            "{source} and this board have committed different entries at index {entry}, so the \
+             storage of a majority was rolled back. This board ignores entries from {source} and \
+             asks the leader instead. Compare the boards with `solder endpoint hashkv \
+             --cluster`{suppressed}"
+        );
+    }
+
+    fn log_leader_conflict(&mut self, engine: &Engine, leader: NodeId, commit: EntryId) {
+        let Some(suppressed) = self.contradictions.try_acquire(Instant::now()) else { return };
+
+        let leader = engine.display_name(leader);
+        log::error!(
+            "the leader {leader} contradicts this board's committed entry {commit}, so the \
+             storage of one of the two boards was rolled back. This board ignores entries from \
+             {leader}. If this board has the newest data, stop the other boards, run `sudo \
+             solder recover` here (without the service, start once with --force-new-cluster), \
+             and join the other boards again. Otherwise stop this board, empty its data \
+             directory, and {}{suppressed}",
+            engine.rejoin_advice()
+        );
     }
 
     /// Rolled-back storage that no leader is repairing needs an operator, so every member that
@@ -114,16 +112,37 @@ impl RollbackLog {
         self.checked_at = now;
 
         let has_leader = engine.has_leader() && engine.raft().is_leader_confirmed();
-        let Some(why) = explain(engine).filter(|_| !has_leader) else {
+        let problem = if has_leader { None } else { explain(engine) };
+        let Some(problem) = problem else {
             self.rolled_back_since = None;
             return;
         };
 
         let since = *self.rolled_back_since.get_or_insert(now);
-        if now - since >= WARN_AFTER && self.reminders.try_acquire(now).is_some() {
-            log::warn!("{NO_LEADER}: {why}");
+        if now - since < WARN_AFTER {
+            return;
+        }
+
+        let may_remind = self.reminders.try_acquire(now).is_some();
+        if may_remind {
+            log::warn!("{NO_LEADER}: {problem}");
         }
     }
+}
+
+/// `reporter` is the member that knows that this board's WAL once went beyond `last`.
+fn log_own_rollback(reporter: &str, last: EntryId, still_votes: bool) {
+    let consequence = if still_votes {
+        "The other voter will send the missing data"
+    } else {
+        "Until the leader has sent the missing data, this board does not vote or serve \
+         linearizable reads. Serializable reads return its old data"
+    };
+    log::warn!(
+        "this board's storage was rolled back. Its WAL ends at entry {last}, but {reporter} knows \
+         that it had more data. Possible causes are an older image of the SD card, an SD card \
+         that loses writes, or a system that keeps changes only in memory. {consequence}"
+    );
 }
 
 /// Why this member is not ready, for its status and `/readyz`.
@@ -132,6 +151,7 @@ pub(super) fn condition(engine: &Engine) -> Option<Condition> {
     if !node.is_rolled_back() {
         return None;
     }
+
     let state = if node.is_leader_confirmed() {
         "The leader is sending the missing data"
     } else {
@@ -143,20 +163,18 @@ pub(super) fn condition(engine: &Engine) -> Option<Condition> {
 /// The names of the voters whose storage was rolled back.
 pub(super) fn rolled_back_voters(engine: &Engine) -> Vec<String> {
     let node = engine.raft();
-    let is_rolled_back = |id: &&NodeId| {
-        if **id == node.id() {
+    let mut names = Vec::new();
+    for &id in &node.membership().voters {
+        let is_rolled_back = if id == node.id() {
             node.is_rolled_back()
         } else {
-            node.rolled_back_peers().contains(*id)
+            node.rolled_back_peers().contains(&id)
+        };
+        if is_rolled_back {
+            names.push(engine.display_name(id));
         }
-    };
-    let mut names: Vec<String> = node
-        .membership()
-        .voters
-        .iter()
-        .filter(is_rolled_back)
-        .map(|id| engine.display_name(*id))
-        .collect();
+    }
+
     names.sort();
     names
 }
@@ -165,50 +183,80 @@ pub(super) fn rolled_back_voters(engine: &Engine) -> Vec<String> {
 /// what an operator can do.
 pub(super) fn explain(engine: &Engine) -> Option<String> {
     let rolled_back = rolled_back_voters(engine);
-    let voters = engine.membership().voters.len();
-    let needed = engine.membership().quorum_size();
+    if rolled_back.is_empty() {
+        return None;
+    }
+
+    if engine.membership().voters.len() == 1 {
+        Some(explain_only_voter(engine, &rolled_back[0]))
+    } else {
+        Some(explain_several_voters(engine, &rolled_back))
+    }
+}
+
+fn explain_only_voter(engine: &Engine, voter: &str) -> String {
+    let problem =
+        format!("the only voter, {voter}, rejects writes because its storage was rolled back");
+
     let (last, newest) = newest_log(engine);
+    let knows_newer_data = newest != voter;
+    if knows_newer_data {
+        format!(
+            "{problem}. {newest} has newer data, up to entry {last}. To keep the newer data, stop \
+             {voter} and run `sudo solder recover` on {newest} (without the service, start it \
+             once with --force-new-cluster). To keep the older data, start {voter} with \
+             --force-new-cluster. Then join the other boards again with empty data directories"
+        )
+    } else {
+        format!(
+            "{problem}. Start the learner that has newer data. To keep the older data instead, \
+             start {voter} with --force-new-cluster"
+        )
+    }
+}
+
+fn explain_several_voters(engine: &Engine, rolled_back: &[String]) -> String {
+    let voters = engine.membership().voters.len();
+    let count = rolled_back.len();
     let names = rolled_back.join(", ");
-    let restart = "(without the service, start it once with --force-new-cluster). Then join the other \
-            boards again with empty data directories";
-    // The cases, in order: no voter is rolled back; the only voter is, and no known member has
-    // newer data; the only voter is, and a learner has newer data; too few intact voters remain
-    // for a quorum; enough remain, but they must be online.
-    Some(match rolled_back.len() {
-        0 => return None,
-        _ if voters == 1 && rolled_back.contains(&newest) => format!(
-            "the only voter, {names}, rejects writes because its storage was rolled back. Start the \
-                 learner that has newer data. To keep the older data instead, start {names} with \
-                 --force-new-cluster"
-        ),
-        _ if voters == 1 => format!(
-            "the only voter, {names}, rejects writes because its storage was rolled back. {newest} has \
-                 newer data, up to entry {last}. To keep the newer data, stop {names} and run `sudo solder \
-                 recover` on {newest} (without the service, start it once with --force-new-cluster). To keep \
-                 the older data, start {names} with --force-new-cluster. Then join the other boards again \
-                 with empty data directories"
-        ),
-        count if voters - count < needed => format!(
-            "the storage of {count} of {voters} voters was rolled back ({names}). These voters cannot \
-                 vote until a leader sends them the missing data, and no leader can be elected without them. \
-                 {newest} has the newest known data, up to entry {last}. To keep that data, stop the other \
-                 boards and run `sudo solder recover` on {newest} {restart}"
-        ),
-        count => format!(
-            "the storage of {count} of {voters} voters was rolled back ({names}). These voters cannot \
-                 vote until a leader sends them the missing data, so {needed} other voters must be online. \
-                 Start the missing voters. {newest} has the newest known data, up to entry {last}. If the \
-                 missing voters are lost for good, stop the other boards and run `sudo solder recover` on \
-                 {newest} {restart}"
-        ),
-    })
+    let problem = format!(
+        "the storage of {count} of {voters} voters was rolled back ({names}). These voters cannot \
+         vote until a leader sends them the missing data"
+    );
+
+    let (last, newest) = newest_log(engine);
+    let newest_data = format!("{newest} has the newest known data, up to entry {last}");
+    let recovery = format!(
+        "stop the other boards and run `sudo solder recover` on {newest} (without the service, \
+         start it once with --force-new-cluster). Then join the other boards again with empty \
+         data directories"
+    );
+
+    let needed = engine.membership().quorum_size();
+    let intact = voters - count;
+    if intact < needed {
+        format!(
+            "{problem}, and no leader can be elected without them. {newest_data}. To keep that \
+             data, {recovery}"
+        )
+    } else {
+        format!(
+            "{problem}, so {needed} other voters must be online. Start the missing voters. \
+             {newest_data}. If the missing voters are lost for good, {recovery}"
+        )
+    }
 }
 
 /// The end of the longest log, and the name of the member that has it.
 fn newest_log(engine: &Engine) -> (EntryId, String) {
     let node = engine.raft();
-    let own = (node.last(), node.id());
-    let (last, id) =
-        node.peer_log_ends().map(|(id, last)| (last, id)).chain([own]).max().unwrap_or(own);
+
+    // The higher id wins a tie, so that all boards name the same member.
+    let mut newest = (node.last(), node.id());
+    for (id, last) in node.peer_log_ends() {
+        newest = newest.max((last, id));
+    }
+
+    let (last, id) = newest;
     (last, engine.display_name(id))
 }

@@ -12,10 +12,16 @@ use crate::engine::Engine;
 /// card pauses for a few seconds at most.
 const STALLED_AFTER: Duration = Duration::from_secs(15);
 
+/// A result of `awaited_position`, and since when it has been unchanged.
+#[derive(Clone, Copy)]
+struct Progress {
+    position: u64,
+    since: Instant,
+}
+
 #[derive(Default)]
 pub(super) struct StallDetector {
-    /// The last result of `awaited_position`, and since when it has been unchanged.
-    last_progress: Option<(u64, Instant)>,
+    last_progress: Option<Progress>,
     is_stalled: bool,
 }
 
@@ -32,10 +38,10 @@ impl StallDetector {
         };
 
         let since = match self.last_progress {
-            Some((last, since)) if last == position => since,
+            Some(last) if last.position == position => last.since,
             _ => now,
         };
-        self.last_progress = Some((position, since));
+        self.last_progress = Some(Progress { position, since });
         self.is_stalled = now - since >= scaled_timeout(STALLED_AFTER);
     }
 
@@ -45,13 +51,11 @@ impl StallDetector {
             return None;
         }
 
-        let (_, since) = self.last_progress?;
-        let stalled_for = span(since.elapsed());
+        let progress = self.last_progress?;
+        let stalled_for = span(progress.since.elapsed());
         let details = format!("this board has not applied the cluster's changes for {stalled_for}");
-        Some(
-            conditions::BOARD_STALLED
-                .with(details, "check its disk and its log: `journalctl -u solder`"),
-        )
+        let fix = "check its disk and its log: `journalctl -u solder`";
+        Some(conditions::BOARD_STALLED.with(details, fix))
     }
 }
 
@@ -61,9 +65,12 @@ fn awaited_position(engine: &Engine) -> Option<u64> {
     if !engine.has_leader() {
         return None;
     }
+    if let Some(records) = engine.received_records() {
+        return Some(records);
+    }
 
     let node = engine.raft();
     let applied = engine.applied_index();
     let is_behind = applied < node.leader_commit() && !node.is_catching_up();
-    engine.received_records().or(is_behind.then_some(applied.0))
+    if is_behind { Some(applied.0) } else { None }
 }

@@ -30,6 +30,7 @@ const FILE_NAME: &str = "compaction.toml";
 
 #[derive(Deserialize, Serialize)]
 struct SavedSamples {
+    /// Identifies the store to which the revisions belong.
     store: String,
     samples: Vec<Sample>,
 }
@@ -37,7 +38,7 @@ struct SavedSamples {
 #[derive(Debug, thiserror::Error)]
 enum SampleFileError {
     #[error(transparent)]
-    Unreadable(FileError),
+    Unreadable(#[from] FileError),
     #[error("{} is damaged", .0.display())]
     Damaged(PathBuf),
 }
@@ -51,27 +52,33 @@ struct SampleFile {
 
 impl SampleFile {
     fn new(engine: &Engine) -> SampleFile {
-        let store = format!("{}-{:x}", engine.identity().cluster, engine.identity().incarnation);
+        let identity = engine.identity();
+        let store = format!("{}-{:x}", identity.cluster, identity.incarnation);
         SampleFile { dir: engine.db_dir(), store }
     }
 
     async fn read(&self) -> Vec<Sample> {
-        let dir = self.dir.clone();
-        let saved = match smol::unblock(move || file::read(&dir, FILE_NAME)).await {
-            Ok(None) => return Vec::new(),
-            Ok(Some(text)) => toml::from_str::<SavedSamples>(&text)
-                .map_err(|_| SampleFileError::Damaged(self.dir.join(FILE_NAME))),
-            Err(error) => Err(SampleFileError::Unreadable(error)),
-        };
-
-        match saved {
-            Ok(saved) if saved.store == self.store => saved.samples,
-            Ok(_) => Vec::new(),
+        match self.try_read().await {
+            Ok(samples) => samples,
             Err(error) => {
                 log::warn!("{error}. Automatic compaction starts a new retention period");
                 Vec::new()
             }
         }
+    }
+
+    /// Returns no samples if the file is missing or belongs to another store.
+    async fn try_read(&self) -> Result<Vec<Sample>, SampleFileError> {
+        let dir = self.dir.clone();
+        let text = smol::unblock(move || file::read(&dir, FILE_NAME)).await?;
+        let Some(text) = text else { return Ok(Vec::new()) };
+
+        let saved: SavedSamples = toml::from_str(&text)
+            .map_err(|_| SampleFileError::Damaged(self.dir.join(FILE_NAME)))?;
+        if saved.store != self.store {
+            return Ok(Vec::new());
+        }
+        Ok(saved.samples)
     }
 
     async fn write(&self, samples: Vec<Sample>) {
@@ -85,8 +92,8 @@ impl SampleFile {
 
 /// Compacts the store according to this member's setting. Never returns.
 pub(super) async fn run(engine: &Engine) {
-    let Some(mut compactor) = engine.options().storage.auto_compaction.and_then(Compactor::new)
-    else {
+    let setting = engine.options().storage.auto_compaction;
+    let Some(mut compactor) = setting.and_then(Compactor::new) else {
         return pending().await;
     };
 
@@ -102,11 +109,13 @@ pub(super) async fn run(engine: &Engine) {
         if let Some(samples) = compactor.take_unsaved() {
             file.write(samples).await;
         }
-        if let Some(revision) = due
-            && try_compact(engine, revision).await
-        {
-            compactor.finish();
+        if let Some(revision) = due {
+            let is_compacted = try_compact(engine, revision).await;
+            if is_compacted {
+                compactor.finish();
+            }
         }
+
         Timer::at(started + uptime + compactor.tick_interval()).await;
     }
 }
@@ -134,6 +143,6 @@ async fn is_responsible(engine: &Engine) -> bool {
         return true;
     }
 
-    engine.call_peer(leader, PeerRequest::HasRetention).await
-        == Some(PeerResponse::HasRetention(false))
+    let response = engine.call_peer(leader, PeerRequest::HasRetention).await;
+    response == Some(PeerResponse::HasRetention(false))
 }

@@ -28,13 +28,23 @@ pub fn client_urls(configured: &[String]) -> Vec<String> {
 /// to this board. A restart then writes nothing to the Raft log, even if the board has several
 /// addresses.
 fn initial_urls(configured: &[String], current: &[String]) -> Vec<String> {
-    let address = current.iter().find_map(|url| Url::parse(url).ok()?.host.parse().ok());
-    let is_local = |address: &IpAddr| !address.is_unspecified() && is_own_address(*address);
-    let v4 = |address| if let IpAddr::V4(address) = address { Some(address) } else { None };
-    let resolved = address
-        .filter(is_local)
-        .map(|address| resolve_wildcards(configured, Some(address), v4(address)));
-    resolved.filter(|resolved| resolved == current).unwrap_or_else(|| client_urls(configured))
+    if is_still_valid(configured, current) { current.to_vec() } else { client_urls(configured) }
+}
+
+/// Returns whether `published` is `configured`, resolved with an address that this board still has.
+fn is_still_valid(configured: &[String], published: &[String]) -> bool {
+    let Some(address) = published.iter().find_map(|url| host_address(url)) else { return false };
+    if address.is_unspecified() || !is_own_address(address) {
+        return false;
+    }
+
+    resolve_wildcards(configured, Some(address), None) == published
+}
+
+/// The host of `url`, if it is an IP address.
+fn host_address(url: &str) -> Option<IpAddr> {
+    let url = Url::parse(url).ok()?;
+    url.host.parse().ok()
 }
 
 /// Resolves wildcard URLs. `primary` is this board's preferred address, and `v4` its IPv4 address.
@@ -44,20 +54,26 @@ fn resolve_wildcards(
     primary: Option<IpAddr>,
     v4: Option<Ipv4Addr>,
 ) -> Vec<String> {
-    let v4 = primary.filter(IpAddr::is_ipv4).or(v4.map(IpAddr::V4));
-    distinct(configured.iter().map(|url| match parse_wildcard(url) {
-        Some(url) if url.host == "0.0.0.0" => with_host(url, v4),
-        Some(url) => with_host(url, primary),
+    // A listener on 0.0.0.0 accepts only IPv4.
+    let v4 = match primary {
+        Some(IpAddr::V4(_)) => primary,
+        _ => v4.map(IpAddr::V4),
+    };
+
+    let resolved = configured.iter().map(|url| match parse_wildcard(url) {
+        Some(wildcard) if wildcard.host == "0.0.0.0" => with_host(wildcard, v4),
+        Some(wildcard) => with_host(wildcard, primary),
         None => url.clone(),
-    }))
+    });
+    distinct(resolved)
 }
 
 fn with_host(url: Url, address: Option<IpAddr>) -> String {
-    Url {
-        host: address.map_or_else(|| "localhost".to_owned(), |address| address.to_string()),
-        ..url
-    }
-    .to_string()
+    let host = match address {
+        Some(address) => address.to_string(),
+        None => "localhost".to_owned(),
+    };
+    Url { host, ..url }.to_string()
 }
 
 /// Parses `url` if its host is a wildcard address.
@@ -89,28 +105,36 @@ pub(super) fn initialize(member: &Member) {
 /// Without a wildcard, the URLs depend only on whether clients have access tokens, so the task
 /// sleeps until that changes. With a wildcard, it also checks the address every `CHECK_INTERVAL`.
 pub(super) async fn publish(member: &Member) {
-    let (mut last_address, mut last_configured) = (None, None);
+    let mut last_address = None;
+    let mut last_configured = None;
+
     loop {
         let has_client_tokens = member.auth().has_client_tokens();
         let configured = configured_urls(member.engine.options(), has_client_tokens);
-        if !configured.iter().any(|url| parse_wildcard(url).is_some()) {
-            last_configured = Some(configured.clone());
+        let is_reconfigured = last_configured.as_ref().is_some_and(|last| *last != configured);
+        last_configured = Some(configured.clone());
+
+        let has_wildcard = configured.iter().any(|url| parse_wildcard(url).is_some());
+        if !has_wildcard {
             member.engine.publish_client_urls(configured);
             member.auth().wait_client_tokens(!has_client_tokens).await;
             continue;
         }
-        if last_configured.replace(configured.clone()).is_some_and(|before| before != configured) {
+
+        if is_reconfigured {
             // The URLs to publish have changed, although the address has not.
             member.engine.publish_client_urls(client_urls(&configured));
         }
-        let address = member.membership().own_address();
+
         // Require the same address in two consecutive checks, so that a briefly unplugged cable is
         // ignored.
+        let address = member.membership().own_address();
         if address.is_some() && address == last_address {
             let urls = resolve_wildcards(&configured, address, primary_ipv4());
             member.engine.publish_client_urls(urls);
         }
         last_address = address;
+
         within(CHECK_INTERVAL, member.auth().wait_client_tokens(!has_client_tokens)).await;
     }
 }
@@ -119,52 +143,50 @@ pub(super) async fn publish(member: &Member) {
 mod tests {
     use super::*;
 
-    #[test]
-    fn all_addresses_are_published_as_one_that_leads_here() {
-        let (v4, v6) = (Ipv4Addr::new(10, 0, 0, 5), "fd00::5".parse().expect("an address"));
-        let of = |configured: &[&str], primary: Option<IpAddr>, v4| {
-            resolve_wildcards(
-                &configured.iter().map(ToString::to_string).collect::<Vec<_>>(),
-                primary,
-                v4,
-            )
-            .join(" ")
-        };
-        let all = ["http://0.0.0.0:2379", "http://[::]:2379"];
-        assert_eq!(of(&all, Some(v4.into()), Some(v4)), "http://10.0.0.5:2379");
-        assert_eq!(
-            of(&all[..1], Some(v6), Some(v4)),
-            "http://10.0.0.5:2379",
-            "it listens by IPv4 alone"
-        );
-        assert_eq!(of(&all[1..], Some(v6), None), "http://[fd00::5]:2379");
-        assert_eq!(of(&all, None, None), "http://localhost:2379");
-        let configured = ["http://localhost:2379", "http://kitchen.lan:80"];
-        assert_eq!(
-            of(&configured, Some(v4.into()), Some(v4)),
-            configured.join(" "),
-            "kept as configured"
-        );
+    const V4: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 5);
+
+    fn resolve(configured: &[&str], primary: Option<IpAddr>, v4: Option<Ipv4Addr>) -> Vec<String> {
+        let configured: Vec<String> = configured.iter().map(ToString::to_string).collect();
+        resolve_wildcards(&configured, primary, v4)
     }
 
     #[test]
-    fn what_is_known_stays_as_long_as_it_leads_here() {
+    fn wildcards_resolve_to_an_address_that_the_listener_accepts() {
+        let v6 = "fd00::5".parse().expect("an address");
+        let any_v4 = "http://0.0.0.0:2379";
+        let any_v6 = "http://[::]:2379";
+
+        assert_eq!(resolve(&[any_v4, any_v6], Some(V4.into()), Some(V4)), ["http://10.0.0.5:2379"]);
+        assert_eq!(resolve(&[any_v4], Some(v6), Some(V4)), ["http://10.0.0.5:2379"]);
+        assert_eq!(resolve(&[any_v6], Some(v6), None), ["http://[fd00::5]:2379"]);
+        assert_eq!(resolve(&[any_v4, any_v6], None, None), ["http://localhost:2379"]);
+    }
+
+    #[test]
+    fn other_urls_stay_as_configured() {
+        let configured = ["http://localhost:2379", "http://kitchen.lan:80"];
+
+        assert_eq!(resolve(&configured, Some(V4.into()), Some(V4)), configured);
+    }
+
+    #[test]
+    fn published_urls_are_kept_while_they_point_to_this_board() {
         let urls = |text: &str| vec![text.to_owned()];
         let configured = urls("http://0.0.0.0:2379");
-        let home = urls("http://127.0.0.2:2379");
-        assert_eq!(initial_urls(&configured, &home), home);
+        let own = urls("http://127.0.0.2:2379");
+
+        assert_eq!(initial_urls(&configured, &own), own);
+
         for other in [
             "http://192.0.2.7:2379",
             "http://127.0.0.2:80",
             "http://kitchen:2379",
             "http://0.0.0.0:2379",
         ] {
-            assert_eq!(
-                initial_urls(&configured, &urls(other)),
-                client_urls(&configured),
-                "{other}"
-            );
+            let initial = initial_urls(&configured, &urls(other));
+            assert_eq!(initial, client_urls(&configured), "{other}");
         }
-        assert_eq!(initial_urls(&home, &urls("http://127.0.0.3:2379")), home, "another URL is set");
+
+        assert_eq!(initial_urls(&own, &urls("http://127.0.0.3:2379")), own, "another URL is set");
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use solder_base::types::{
-    AlarmKind, Command, Error, KeyRange, LeaseId, NodeId, ReservePurpose, Revision, TxnOp,
+    AlarmKind, Command, Error, KeyRange, LeaseId, NodeId, Outcome, ReservePurpose, Revision, TxnOp,
     TxnRequest,
 };
 use solder_client::rpc::Condition;
@@ -20,13 +20,22 @@ const WATCH_ID: WatchId = WatchId(0);
 
 /// Methods that only forward a call are documented on [`Member`] and its handles.
 #[derive(Clone)]
-pub struct Cluster(Member);
+pub struct Cluster {
+    member: Member,
+}
 
 /// The outcome of a transaction.
 #[derive(Clone, Copy, Debug)]
 pub struct Committed {
     pub revision: Revision,
     pub succeeded: bool,
+}
+
+impl Committed {
+    fn from_outcome(outcome: Outcome) -> Committed {
+        let txn = expect_txn(outcome);
+        Committed { revision: txn.revision, succeeded: txn.succeeded }
+    }
 }
 
 /// A member that has run at least once.
@@ -40,41 +49,48 @@ pub struct StartedMember {
 
 impl Cluster {
     pub fn new(member: &Member) -> Cluster {
-        Cluster(member.clone())
+        Cluster { member: member.clone() }
     }
 
     pub fn id(&self) -> NodeId {
-        self.0.id()
+        self.member.id()
     }
 
     /// A counter that increases each time this member starts.
     pub fn start_number(&self) -> u64 {
-        self.0.engine.identity().starts.last().number
+        self.member.engine.identity().starts.last().number
     }
 
     /// The random ID of this member's data directory.
     pub fn incarnation(&self) -> u64 {
-        self.0.engine.identity().incarnation
+        self.member.engine.identity().incarnation
     }
 
     /// Returns whether all device state saved from this data directory carries its incarnation.
     pub fn has_always_stamped(&self) -> bool {
-        self.0.engine.identity().has_always_stamped
+        self.member.engine.identity().has_always_stamped
     }
 
     /// The members that have started in this cluster.
     pub fn started_members(&self) -> Vec<StartedMember> {
-        let table = self.0.engine.member_table();
-        let started = |id| {
-            let row = table.row(id).filter(|row| row.has_served())?;
-            Some(StartedMember { id, name: row.name.clone(), incarnation: row.incarnation })
-        };
-        self.0.engine.membership().members().filter_map(started).collect()
+        let engine = &self.member.engine;
+        let table = engine.member_table();
+
+        let mut started = Vec::new();
+        for id in engine.membership().members() {
+            if let Some(row) = table.row(id)
+                && row.has_served()
+            {
+                let name = row.name.clone();
+                started.push(StartedMember { id, name, incarnation: row.incarnation });
+            }
+        }
+        started
     }
 
     /// Waits, with a timeout, until other members can find this member in `started_members`.
     pub async fn wait_listed_as_started(&self) {
-        let engine = &self.0.engine;
+        let engine = &self.member.engine;
         let is_listed =
             || engine.member_table().row(engine.id()).is_some_and(|row| row.has_served());
         if is_listed() || engine.is_alone() {
@@ -89,112 +105,119 @@ impl Cluster {
     }
 
     pub fn name(&self) -> String {
-        self.0.name()
+        self.member.name()
     }
 
     /// The current host name, if it has changed and the board has kept its old name. See
     /// `startup::board_name`.
     pub fn host_alias(&self) -> Option<String> {
-        let before = self.0.engine.saved_identity(|identity| identity.host_name.clone())?;
-        self.0.engine.options().naming.host_name.clone().filter(|now| *now != before)
+        let engine = &self.member.engine;
+        let saved = engine.saved_identity(|identity| identity.host_name.clone())?;
+        let current = engine.options().naming.host_name.clone()?;
+        if current == saved { None } else { Some(current) }
     }
 
     /// The board's previous name, if its device keys may not have been moved to the new name yet.
     /// The value survives restarts until `forget_former_name` is called.
     pub fn former_name(&self) -> Option<String> {
-        self.0.engine.saved_identity(|identity| identity.former_name.clone())
+        self.member.engine.saved_identity(|identity| identity.former_name.clone())
     }
 
     /// Call this once the board's device keys have been moved to its current name.
     pub fn forget_former_name(&self) {
-        if self.former_name().is_some()
-            && let Err(error) =
-                self.0.engine.update_identity(|identity| identity.former_name = None)
+        if self.former_name().is_none() {
+            return;
+        }
+
+        if let Err(error) =
+            self.member.engine.update_identity(|identity| identity.former_name = None)
         {
             log::warn!(
-                "cannot clear this board's former name: {error}. The board will look for keys under that \
-                 name again at the next start"
+                "cannot clear this board's former name: {error}. The board will look for keys \
+                 under that name again at the next start"
             );
         }
     }
 
     pub fn named_members(&self) -> BTreeMap<NodeId, String> {
-        self.0.membership().names_by_id()
+        self.member.membership().names_by_id()
     }
 
     /// Waits until the members or their names differ from `known`. Checks once per tick.
     pub async fn members_changed(&self, known: &BTreeMap<NodeId, String>) {
         let has_changed = || {
-            let table = self.0.engine.member_table();
-            let membership = self.0.engine.membership();
+            let table = self.member.engine.member_table();
+            let membership = self.member.engine.membership();
             let current = membership.members().map(|id| (id, table.name(id)));
-            !current.eq(known.iter().map(|(id, name)| (*id, name.as_str())))
+            let known = known.iter().map(|(id, name)| (*id, name.as_str()));
+            !current.eq(known)
         };
-        self.0.engine.wait_on_ticks(has_changed).await;
+        self.member.engine.wait_on_ticks(has_changed).await;
     }
 
     /// The name and the peer URLs of each member.
     pub async fn peer_urls(&self) -> Result<Vec<(String, Vec<String>)>, Error> {
-        let members = self.0.membership().list(false).await?;
+        let linearizable = false;
+        let members = self.member.membership().list(linearizable).await?;
         Ok(members.into_iter().map(|member| (member.name, member.peer_urls)).collect())
     }
 
     /// Waits until this member loses its leader (`had_leader` is true) or learns of a leader
     /// (`had_leader` is false).
     pub async fn wait_leader_changed(&self, had_leader: bool) {
-        self.0.engine.wait_until(|| self.0.engine.has_leader() != had_leader).await;
+        self.member.engine.wait_until(|| self.member.engine.has_leader() != had_leader).await;
     }
 
     pub fn is_current(&self) -> bool {
-        self.0.health().is_current()
+        self.member.health().is_current()
     }
 
     /// Waits until `is_current` returns `wanted`.
     pub async fn wait_current(&self, wanted: bool) {
-        self.0.engine.wait_until(|| self.is_current() == wanted).await;
+        self.member.engine.wait_until(|| self.is_current() == wanted).await;
     }
 
     /// The most severe alarm that this member has applied.
     pub fn alarm(&self) -> Option<AlarmKind> {
-        self.0.engine.worst_alarm()
+        self.member.engine.worst_alarm()
     }
 
     /// Waits until `alarm` differs from `known`.
     pub async fn alarm_changed(&self, known: Option<AlarmKind>) {
-        self.0.engine.wait_until(|| self.alarm() != known).await;
+        self.member.engine.wait_until(|| self.alarm() != known).await;
     }
 
     pub fn report(&self, condition: Condition) {
-        self.0.health().report(condition);
+        self.member.health().report(condition);
     }
 
     pub fn warn(&self, condition: Condition) {
-        self.0.health().warn(condition);
+        self.member.health().warn(condition);
     }
 
     pub fn clear(&self, code: Code) {
-        self.0.health().clear(code);
+        self.member.health().clear(code);
     }
 
     pub async fn read_hidden(&self, range: KeyRange) -> Result<Vec<RevRecord>, Error> {
-        self.0.engine.read_hidden(range).await
+        self.member.engine.read_hidden(range).await
     }
 
     /// Applies the operations atomically. They may change keys that are hidden from clients.
     pub async fn write_hidden(&self, operations: Vec<TxnOp>) -> Result<(), Error> {
-        self.0.engine.internal_write(operations).await
+        self.member.engine.internal_write(operations).await
     }
 
     pub async fn wait_replayed(&self) {
-        self.0.wait_replayed().await;
+        self.member.wait_replayed().await;
     }
 
     pub async fn read_barrier(&self) -> Result<(), Error> {
-        self.0.read_barrier().await
+        self.member.read_barrier().await
     }
 
     pub async fn read_local(&self, range: KeyRange) -> Result<(Vec<RevRecord>, Revision), Error> {
-        self.0.read_local(range).await
+        self.member.read_local(range).await
     }
 
     pub async fn read_matching(
@@ -203,18 +226,19 @@ impl Cluster {
         revision: Revision,
         matches: impl Fn(&[u8]) -> bool,
     ) -> Result<(Vec<RevRecord>, Revision), Error> {
-        self.0.read_matching(range, revision, matches).await
+        self.member.read_matching(range, revision, matches).await
     }
 
     /// Like `read_local`, but also returns a stream of all later changes.
     pub async fn follow(&self, range: KeyRange) -> Result<(Vec<RevRecord>, WatchStream), Error> {
         let (rows, revision) = self.read_local(range.clone()).await?;
-        Ok((rows, self.watch_after(range, revision)?))
+        let changes = self.watch_after(range, revision)?;
+        Ok((rows, changes))
     }
 
     /// A stream of the changes after this revision.
     pub fn watch_after(&self, range: KeyRange, revision: Revision) -> Result<WatchStream, Error> {
-        let mut stream = self.0.watch_stream();
+        let mut stream = self.member.watch_stream();
         stream.create(WATCH_ID, changes_after(range, revision))?;
         Ok(stream)
     }
@@ -222,8 +246,8 @@ impl Cluster {
     /// Returns once the transaction is durable and applied. After `Error::Timeout`, it may still
     /// take effect.
     pub async fn txn(&self, request: TxnRequest) -> Result<Committed, Error> {
-        let txn = expect_txn(self.0.propose(Command::Txn(request)).await?.outcome);
-        Ok(Committed { revision: txn.revision, succeeded: txn.succeeded })
+        let applied = self.member.propose(Command::Txn(request)).await?;
+        Ok(Committed::from_outcome(applied.outcome))
     }
 
     /// Like `txn`, but uses a bounded reserve if the store is full. It is meant for device keys.
@@ -237,14 +261,13 @@ impl Cluster {
             result => return result,
         }
 
-        let txn =
-            expect_txn(self.0.engine.propose_from_reserve(request, purpose, None).await?.outcome);
-        Ok(Committed { revision: txn.revision, succeeded: txn.succeeded })
+        let applied = self.member.engine.propose_from_reserve(request, purpose, None).await?;
+        Ok(Committed::from_outcome(applied.outcome))
     }
 
     /// Asks the leader whether a lease has at least a second left.
     pub async fn is_lease_alive(&self, lease: LeaseId) -> Result<bool, Error> {
-        Ok(self.0.engine.lease_remaining_s(lease).await? > 0)
+        Ok(self.member.engine.lease_remaining_s(lease).await? > 0)
     }
 
     /// Renews a lease, or grants a new one.
@@ -253,12 +276,14 @@ impl Cluster {
         lease: Option<LeaseId>,
         ttl: Duration,
     ) -> Result<LeaseId, Error> {
-        match lease {
-            Some(id) => {
-                self.0.leases().keep_alive(id).await?.map(|_| id).ok_or(Error::LeaseNotFound)
-            }
-            None => Ok(self.0.leases().grant(LeaseId::NONE, ttl.as_secs() as i64).await?.0),
+        let leases = self.member.leases();
+        if let Some(id) = lease {
+            leases.keep_alive(id).await?.ok_or(Error::LeaseNotFound)?;
+            return Ok(id);
         }
+
+        let (id, _granted_ttl_s) = leases.grant(LeaseId::NONE, ttl.as_secs() as i64).await?;
+        Ok(id)
     }
 
     pub fn own_lease(&self, ttl: Duration) -> OwnLease {

@@ -19,13 +19,19 @@ use solder_base::types::Revision;
 use crate::board::options::AutoCompaction;
 
 const HOUR: Duration = Duration::from_secs(3600);
+
 /// The interval between compactions in revision mode.
 const REVISION_MODE_INTERVAL: Duration = Duration::from_secs(300);
+
 /// A failed compaction is proposed again at the next tick.
 const TICKS_PER_INTERVAL: u32 = 10;
+
+/// Keeps a very short period from waking the board constantly.
 const TICK_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
 /// Keeps the saved samples within two disk blocks, however long the period is.
 const SAMPLES_PER_PERIOD_MAX: u32 = 128;
+
 /// Samples are saved whenever the uptime has grown by this fraction, and at least hourly. A power
 /// cut then loses little of any run, and a long run writes rarely.
 const SAVE_UPTIME_DIVISOR: u32 = 4;
@@ -43,13 +49,16 @@ impl Sample {
     }
 }
 
+/// The schedule of compactions. All its times are uptimes.
 pub(super) struct Compactor {
     mode: AutoCompaction,
     /// Revisions that are not compacted yet, oldest first.
     samples: VecDeque<Sample>,
     /// The time of the last tick.
     uptime: Duration,
+    /// The earliest time of the next compaction.
     compact_at: Duration,
+    /// The earliest time at which the samples are saved again.
     save_at: Duration,
 }
 
@@ -63,6 +72,7 @@ impl Compactor {
             AutoCompaction::Periodic(_) => Duration::ZERO,
             AutoCompaction::Revisions(_) => REVISION_MODE_INTERVAL,
         };
+
         // The first tick has nothing worth saving.
         let save_at = TICK_INTERVAL_MIN;
         Some(Compactor {
@@ -100,12 +110,8 @@ impl Compactor {
         newest: Revision,
         compacted: Revision,
     ) -> Option<Revision> {
-        let elapsed_ms = uptime.as_millis().saturating_sub(self.uptime.as_millis()) as u64;
-        self.uptime = uptime;
         self.samples.retain(|sample| sample.revision > compacted);
-        for sample in &mut self.samples {
-            sample.age_ms = sample.age_ms.saturating_add(elapsed_ms);
-        }
+        self.advance_to(uptime);
 
         let revision = match self.mode {
             AutoCompaction::Revisions(keep) => Revision(newest.0 - keep),
@@ -119,7 +125,18 @@ impl Compactor {
 
         // Just after a restart, the store can be behind a saved sample.
         let is_possible = revision > compacted.max(Revision(0)) && revision <= newest;
-        (is_possible && uptime >= self.compact_at).then_some(revision)
+        let is_due = uptime >= self.compact_at;
+        if is_possible && is_due { Some(revision) } else { None }
+    }
+
+    /// Ages the samples by the time since the last tick.
+    fn advance_to(&mut self, uptime: Duration) {
+        let elapsed_ms = uptime.as_millis().saturating_sub(self.uptime.as_millis()) as u64;
+        self.uptime = uptime;
+
+        for sample in &mut self.samples {
+            sample.age_ms = sample.age_ms.saturating_add(elapsed_ms);
+        }
     }
 
     /// Records that the compaction of the last tick has succeeded.
@@ -131,7 +148,9 @@ impl Compactor {
     /// longer matter, so an idle member stops writing.
     pub(super) fn take_unsaved(&mut self) -> Option<Vec<Sample>> {
         let AutoCompaction::Periodic(period) = self.mode else { return None };
-        if self.uptime < self.save_at || self.samples.back()?.age() >= period {
+        let newest = self.samples.back()?;
+        let all_expired = newest.age() >= period;
+        if self.uptime < self.save_at || all_expired {
             return None;
         }
 
@@ -139,12 +158,16 @@ impl Compactor {
         Some(self.samples.iter().copied().collect())
     }
 
+    /// Adds a sample, unless the last sample is recent or already covers `revision`.
     fn add_sample(&mut self, revision: Revision, period: Duration) {
         let spacing = period / SAMPLES_PER_PERIOD_MAX;
-        if self.samples.back().is_none_or(|last| revision > last.revision && last.age() >= spacing)
+        if let Some(last) = self.samples.back()
+            && (revision <= last.revision || last.age() < spacing)
         {
-            self.samples.push_back(Sample { revision, age_ms: 0 });
+            return;
         }
+
+        self.samples.push_back(Sample { revision, age_ms: 0 });
     }
 
     /// Returns the newest revision that is a whole period old, and drops the samples before it.
@@ -167,9 +190,11 @@ mod tests {
         let mut saved = Vec::new();
         let mut compacted = Revision(0);
         let mut compactions = Vec::new();
+
         for run in 0..runs {
             let mut compactor = Compactor::new(mode).expect("a retention");
             compactor.restore(saved.clone());
+
             for uptime in 0..minutes {
                 let minute = run * minutes + uptime;
                 let newest = Revision(i64::from(minute) + 1);
@@ -178,7 +203,10 @@ mod tests {
                     compacted = revision;
                     compactions.push((minute, revision.0));
                 }
-                saved = compactor.take_unsaved().unwrap_or(saved);
+
+                if let Some(samples) = compactor.take_unsaved() {
+                    saved = samples;
+                }
                 assert!(saved.len() <= SAMPLES_PER_PERIOD_MAX as usize + 2);
             }
         }
@@ -187,15 +215,11 @@ mod tests {
 
     #[test]
     fn compacts_once_per_period_and_at_least_hourly() {
-        assert_eq!(
-            run(AutoCompaction::Periodic(10 * MINUTE), 1, 35),
-            [(10, 1), (20, 11), (30, 21)]
-        );
-        assert_eq!(run(AutoCompaction::Periodic(HOUR), 1, 200), [(60, 1), (120, 61), (180, 121)]);
-        assert_eq!(
-            run(AutoCompaction::Periodic(3 * HOUR), 1, 320),
-            [(180, 1), (240, 61), (300, 121)]
-        );
+        let compactions = |period, minutes| run(AutoCompaction::Periodic(period), 1, minutes);
+
+        assert_eq!(compactions(10 * MINUTE, 35), [(10, 1), (20, 11), (30, 21)]);
+        assert_eq!(compactions(HOUR, 200), [(60, 1), (120, 61), (180, 121)]);
+        assert_eq!(compactions(3 * HOUR, 320), [(180, 1), (240, 61), (300, 121)]);
     }
 
     #[test]
@@ -206,6 +230,7 @@ mod tests {
     #[test]
     fn daily_power_cuts_neither_stop_compaction_nor_shorten_the_period() {
         let compactions = run(AutoCompaction::Periodic(72 * HOUR), 7, 24 * 60);
+
         assert!(compactions.len() > 3 * 24);
         for (minute, revision) in compactions {
             let age_hours = (i64::from(minute) + 1 - revision) / 60;
@@ -217,11 +242,10 @@ mod tests {
     fn an_unfinished_compaction_stays_due_without_further_saves() {
         let mut compactor = Compactor::new(AutoCompaction::Periodic(HOUR)).expect("a retention");
         assert_eq!(compactor.tick(Duration::ZERO, Revision(5), Revision(0)), None);
+
         for minute in 60..200 {
-            assert_eq!(
-                compactor.tick(minute * MINUTE, Revision(5), Revision(0)),
-                Some(Revision(5))
-            );
+            let due = compactor.tick(minute * MINUTE, Revision(5), Revision(0));
+            assert_eq!(due, Some(Revision(5)));
             assert!(compactor.take_unsaved().is_none());
         }
     }

@@ -1,8 +1,10 @@
 //! Rewrites clients' commands so that they do not touch the cluster's own keys (see
 //! `types::private`).
 //!
+//! For example, a delete of all keys becomes two deletes, whose results are then merged:
+//!
 //! ```text
-//!   delete \0 to \0    ->  txn: delete \0 to /_solder/, delete /_solder0 to \0       the two results are merged
+//!   delete \0 to \0    ->  txn: delete \0 to /_solder/, delete /_solder0 to \0
 //! ```
 //!
 //! A command is rewritten before it is proposed, so members of every version apply the same
@@ -47,26 +49,31 @@ impl Member {
         for lease in referenced_leases(&command) {
             self.check_lease(lease).await?;
         }
+
         match command {
             Command::Put(put) if is_private(&put.key) => Err(Error::PrivateKeys),
-            Command::DeleteRange(delete) => {
-                let original = TxnOp::DeleteRange(delete.clone());
-                match rewrite_op(&original, &EmptyRanges::new())? {
-                    TxnOp::Txn(txn) => {
-                        let applied = self.propose_as_client(&Command::Txn(*txn)).await?;
-                        let merge = |outcome| {
-                            Outcome::Delete(merge_deletes(&delete, expect_txn(outcome).parts))
-                        };
-                        Ok(applied.map(merge))
-                    }
-                    TxnOp::DeleteRange(delete) => {
-                        self.propose_as_client(&Command::DeleteRange(delete)).await
-                    }
-                    op => unreachable!("a delete became {op:?}"),
-                }
-            }
+            Command::DeleteRange(delete) => self.propose_delete(delete).await,
             Command::Txn(txn) => self.propose_txn(&txn).await,
             command => self.propose_as_client(&command).await,
+        }
+    }
+
+    /// Proposes a delete of the visible keys in a range.
+    async fn propose_delete(&self, delete: DeleteRangeRequest) -> Result<Applied, Error> {
+        match delete.range.visible()? {
+            VisibleRange::All => self.propose_as_client(&Command::DeleteRange(delete)).await,
+            VisibleRange::Trimmed(range) => {
+                let trimmed = DeleteRangeRequest { range, prev_kv: delete.prev_kv };
+                self.propose_as_client(&Command::DeleteRange(trimmed)).await
+            }
+            VisibleRange::Split(low, high) => {
+                let txn = split_delete(&delete, low, high);
+                let applied = self.propose_as_client(&Command::Txn(txn)).await?;
+                Ok(applied.map(|outcome| {
+                    let parts = expect_txn(outcome).parts;
+                    Outcome::Delete(merge_deletes(&delete, parts))
+                }))
+            }
         }
     }
 
@@ -80,29 +87,28 @@ impl Member {
     async fn propose_txn(&self, txn: &TxnRequest) -> Result<Applied, Error> {
         let mut ambiguous = Vec::new();
         find_ambiguous_ranges(txn, &mut ambiguous)?;
+
+        if ambiguous.is_empty() {
+            let rewritten = rewrite_txn(txn, &EmptyRanges::new())?;
+            let applied = self.propose_as_client(&Command::Txn(rewritten)).await?;
+            return Ok(applied.map(|outcome| merge_outcome(txn, outcome)));
+        }
+
         for _ in 0..ATTEMPTS_MAX {
             let mut empty = EmptyRanges::new();
             for range in &ambiguous {
-                empty.insert(range.clone(), self.is_empty(range).await?);
+                let is_empty = self.is_empty(range).await?;
+                empty.insert(range.clone(), is_empty);
             }
-            let rewritten = rewrite_txn(txn, &empty)?;
-            if empty.is_empty() {
-                let applied = self.propose_as_client(&Command::Txn(rewritten)).await?;
-                return Ok(applied.map(|outcome| merge_outcome(txn, outcome)));
-            }
-            let guard = TxnRequest {
-                compare: empty
-                    .iter()
-                    .map(|(range, is_empty)| emptiness_guard(range, *is_empty))
-                    .collect(),
-                success: vec![TxnOp::Txn(Box::new(rewritten))],
-                failure: Vec::new(),
-            };
+
+            let guard = wrap_in_guard(rewrite_txn(txn, &empty)?, &empty);
+
             let applied = self.propose_as_client(&Command::Txn(guard)).await?;
             if matches!(&applied.outcome, Outcome::Txn(outcome) if outcome.succeeded) {
                 return Ok(applied.map(|outcome| merge_outcome(txn, unwrap_guard(outcome))));
             }
         }
+
         Err(Error::TooManyRequests)
     }
 
@@ -114,7 +120,8 @@ impl Member {
             ..RangeRequest::default()
         };
         let mut reader = self.engine.range_with_hidden(request).await?;
-        Ok(reader.next().await?.rows.iter().next().is_none())
+        let slice = reader.next().await?;
+        Ok(slice.rows.iter().next().is_none())
     }
 
     /// The leases of the cluster's own keys: see `Store::is_private_lease`.
@@ -127,6 +134,7 @@ impl Member {
             RangeReader::begin(&self.engine, request, serializable, |at| Ok(RangeCursor::new(at)))
                 .await?;
         let leases: BTreeSet<LeaseId> = reader.filter_map(|row| Some(row.lease)).await?;
+
         let check = move |store_thread: &mut StoreThread| {
             let mut private = BTreeSet::new();
             for id in leases {
@@ -145,6 +153,7 @@ impl Member {
         self.engine.query(move |store_thread| Ok(store_thread.store().is_private_lease(id)?)).await
     }
 
+    /// Fails with `LeaseNotFound` if the lease is hidden.
     pub(super) async fn check_lease(&self, id: LeaseId) -> Result<(), Error> {
         if self.is_hidden_lease(id).await? { Err(Error::LeaseNotFound) } else { Ok(()) }
     }
@@ -152,23 +161,26 @@ impl Member {
 
 /// The leases that the command's puts refer to.
 fn referenced_leases(command: &Command) -> Vec<LeaseId> {
-    fn collect_from(txn: &TxnRequest, found: &mut Vec<LeaseId>) {
-        for op in txn.success.iter().chain(&txn.failure) {
-            match op {
-                TxnOp::Put(put) if put.lease.is_none() || found.contains(&put.lease) => {}
-                TxnOp::Put(put) => found.push(put.lease),
-                TxnOp::Txn(nested) => collect_from(nested, found),
-                _ => {}
-            }
-        }
-    }
     let mut found = Vec::new();
     match command {
         Command::Put(put) if !put.lease.is_none() => found.push(put.lease),
-        Command::Txn(txn) => collect_from(txn, &mut found),
+        Command::Txn(txn) => find_txn_leases(txn, &mut found),
         _ => {}
     }
     found
+}
+
+/// Collects the leases of the puts in both branches, without duplicates.
+fn find_txn_leases(txn: &TxnRequest, found: &mut Vec<LeaseId>) {
+    for op in txn.success.iter().chain(&txn.failure) {
+        match op {
+            TxnOp::Put(put) if !put.lease.is_none() && !found.contains(&put.lease) => {
+                found.push(put.lease);
+            }
+            TxnOp::Txn(nested) => find_txn_leases(nested, found),
+            _ => {}
+        }
+    }
 }
 
 /// Collects the parts of split comparison ranges whose emptiness affects the rewrite. If a
@@ -181,52 +193,80 @@ fn find_ambiguous_ranges(txn: &TxnRequest, found: &mut Vec<KeyRange>) -> Result<
             found.extend([low, high]);
         }
     }
-    txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
-        TxnOp::Txn(nested) => find_ambiguous_ranges(nested, found),
-        _ => Ok(()),
-    })
+
+    for op in txn.success.iter().chain(&txn.failure) {
+        if let TxnOp::Txn(nested) = op {
+            find_ambiguous_ranges(nested, found)?;
+        }
+    }
+    Ok(())
 }
 
 /// Rewrites a transaction so that it covers only the keys that clients can see.
 fn rewrite_txn(txn: &TxnRequest, empty: &EmptyRanges) -> Result<TxnRequest, Error> {
-    let mut compare = Vec::with_capacity(txn.compare.len());
-    for original in &txn.compare {
-        let with = |range| Compare { range, ..original.clone() };
+    Ok(TxnRequest {
+        compare: rewrite_compares(&txn.compare, empty)?,
+        success: rewrite_ops(&txn.success, empty)?,
+        failure: rewrite_ops(&txn.failure, empty)?,
+    })
+}
+
+fn rewrite_compares(compares: &[Compare], empty: &EmptyRanges) -> Result<Vec<Compare>, Error> {
+    let is_empty = |range: &KeyRange| empty.get(range) == Some(&true);
+
+    let mut rewritten = Vec::with_capacity(compares.len());
+    for original in compares {
+        let with_range = |range| Compare { range, ..original.clone() };
         match original.range.visible()? {
-            VisibleRange::All => compare.push(original.clone()),
-            VisibleRange::Trimmed(part) => compare.push(with(part)),
-            // `Some(true)` marks an empty part. If both are empty, `high` stays and is compared as
-            // a missing key.
-            VisibleRange::Split(low, high) => match (empty.get(&low), empty.get(&high)) {
-                (Some(true), _) => compare.push(with(high)),
-                (_, Some(true)) => compare.push(with(low)),
-                _ => compare.extend([with(low), with(high)]),
-            },
+            VisibleRange::All => rewritten.push(original.clone()),
+            VisibleRange::Trimmed(part) => rewritten.push(with_range(part)),
+            // If both parts are empty, `high` stays and is compared as a missing key.
+            VisibleRange::Split(low, high) if is_empty(&low) => rewritten.push(with_range(high)),
+            VisibleRange::Split(low, high) if is_empty(&high) => rewritten.push(with_range(low)),
+            VisibleRange::Split(low, high) => rewritten.extend([with_range(low), with_range(high)]),
         }
     }
-    let ops = |ops: &[TxnOp]| ops.iter().map(|op| rewrite_op(op, empty)).collect::<Result<_, _>>();
-    Ok(TxnRequest { compare, success: ops(&txn.success)?, failure: ops(&txn.failure)? })
+    Ok(rewritten)
+}
+
+fn rewrite_ops(ops: &[TxnOp], empty: &EmptyRanges) -> Result<Vec<TxnOp>, Error> {
+    ops.iter().map(|op| rewrite_op(op, empty)).collect()
 }
 
 fn rewrite_op(op: &TxnOp, empty: &EmptyRanges) -> Result<TxnOp, Error> {
     match op {
         TxnOp::Put(put) if is_private(&put.key) => Err(Error::PrivateKeys),
         TxnOp::Put(_) => Ok(op.clone()),
-        TxnOp::Range(request) => request.range.visible().map(|_| op.clone()),
-        TxnOp::Txn(txn) => Ok(TxnOp::Txn(Box::new(rewrite_txn(txn, empty)?))),
-        TxnOp::DeleteRange(delete) => {
-            let with =
-                |range| TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: delete.prev_kv });
-            Ok(match delete.range.visible()? {
-                VisibleRange::All => op.clone(),
-                VisibleRange::Trimmed(part) => with(part),
-                VisibleRange::Split(low, high) => TxnOp::Txn(Box::new(TxnRequest {
-                    success: vec![with(low), with(high)],
-                    ..TxnRequest::default()
-                })),
-            })
+        TxnOp::Range(request) => {
+            // A read stays as it is, but fails if its whole range is hidden.
+            request.range.visible()?;
+            Ok(op.clone())
         }
+        TxnOp::Txn(txn) => Ok(TxnOp::Txn(Box::new(rewrite_txn(txn, empty)?))),
+        TxnOp::DeleteRange(delete) => match delete.range.visible()? {
+            VisibleRange::All => Ok(op.clone()),
+            VisibleRange::Trimmed(part) => Ok(delete_part(delete, part)),
+            VisibleRange::Split(low, high) => {
+                Ok(TxnOp::Txn(Box::new(split_delete(delete, low, high))))
+            }
+        },
     }
+}
+
+/// A transaction that deletes the parts below and above the hidden keys.
+fn split_delete(delete: &DeleteRangeRequest, low: KeyRange, high: KeyRange) -> TxnRequest {
+    let success = vec![delete_part(delete, low), delete_part(delete, high)];
+    TxnRequest { success, ..TxnRequest::default() }
+}
+
+fn delete_part(delete: &DeleteRangeRequest, range: KeyRange) -> TxnOp {
+    TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: delete.prev_kv })
+}
+
+/// A transaction that runs `txn` only if `empty` is still accurate.
+fn wrap_in_guard(txn: TxnRequest, empty: &EmptyRanges) -> TxnRequest {
+    let compare = empty.iter().map(|(range, &is_empty)| emptiness_guard(range, is_empty)).collect();
+    TxnRequest { compare, success: vec![TxnOp::Txn(Box::new(txn))], failure: Vec::new() }
 }
 
 /// A comparison that fails if the range's emptiness no longer matches `is_empty`.
@@ -255,7 +295,12 @@ fn merge_outcome(txn: &TxnRequest, outcome: Outcome) -> Outcome {
 
 fn merge_parts(txn: &TxnRequest, succeeded: bool, parts: Vec<OpOutcome>) -> Vec<OpOutcome> {
     let ops = if succeeded { &txn.success } else { &txn.failure };
-    let merge = |(op, part): (&TxnOp, OpOutcome)| match (op, part) {
+    ops.iter().zip(parts).map(|(op, part)| merge_part(op, part)).collect()
+}
+
+/// Converts the result of a rewritten operation to the result of the original `op`.
+fn merge_part(op: &TxnOp, part: OpOutcome) -> OpOutcome {
+    match (op, part) {
         (TxnOp::DeleteRange(delete), OpOutcome::Txn { parts, .. }) => {
             OpOutcome::Delete(merge_deletes(delete, parts))
         }
@@ -263,22 +308,18 @@ fn merge_parts(txn: &TxnRequest, succeeded: bool, parts: Vec<OpOutcome>) -> Vec<
             OpOutcome::Txn { succeeded, parts: merge_parts(nested, succeeded, parts) }
         }
         (_, part) => part,
-    };
-    ops.iter().zip(parts).map(merge).collect()
+    }
 }
 
 /// Merges two delete results. The previous values of both can be read at the revision before the
 /// first.
 fn merge_deletes(delete: &DeleteRangeRequest, parts: Vec<OpOutcome>) -> DeleteOutcome {
-    let parts = parts.into_iter().map(|part| match part {
-        OpOutcome::Delete(part) => part,
-        part => unreachable!("a delete led to {part:?}"),
-    });
-    let merge = |first: DeleteOutcome, second: DeleteOutcome| {
-        let at = first.prev.or(second.prev).map(|prev| prev.at);
-        let request = RangeRequest { range: delete.range.clone(), ..RangeRequest::default() };
-        let prev = at.map(|at| RangeAt { request, at });
-        DeleteOutcome { revision: second.revision, deleted: first.deleted + second.deleted, prev }
+    let Ok([OpOutcome::Delete(low), OpOutcome::Delete(high)]) = <[OpOutcome; 2]>::try_from(parts)
+    else {
+        unreachable!("a split delete did not lead to two delete results");
     };
-    parts.reduce(merge).expect("a delete has two parts where it became a transaction")
+
+    let request = RangeRequest { range: delete.range.clone(), ..RangeRequest::default() };
+    let prev = low.prev.or(high.prev).map(|first| RangeAt { request, at: first.at });
+    DeleteOutcome { revision: high.revision, deleted: low.deleted + high.deleted, prev }
 }

@@ -9,16 +9,15 @@ impl Member {
         self.engine.name()
     }
 
-    /// This board's name, and its client URLs.
+    /// This board's name and client URLs, both as configured and as published.
     pub fn names_and_urls(&self) -> Vec<String> {
         let members = self.membership().local_members();
         let published = members.into_iter().find(|info| info.id == self.id()).unwrap_or_default();
-        let settings = self.engine.options().client_urls.iter().cloned();
-        [self.name(), published.name]
-            .into_iter()
-            .chain(published.client_urls)
-            .chain(settings)
-            .collect()
+
+        let mut all = vec![self.name(), published.name];
+        all.extend(published.client_urls);
+        all.extend_from_slice(&self.engine.options().client_urls);
+        all
     }
 
     /// The id of this member.
@@ -26,7 +25,7 @@ impl Member {
         self.engine.id()
     }
 
-    /// Is this member a learner?
+    /// Returns whether this member is a learner.
     pub fn is_learner(&self) -> bool {
         self.engine.is_learner(self.engine.id())
     }

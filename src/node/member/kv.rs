@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use async_io::Timer;
 use solder_base::budget::BudgetPermit;
 use solder_base::types::{
     AuthChange, ClusterId, Command, Error, KeyRev, NodeId, RangeAt, RangeRequest, ReservePurpose,
@@ -72,10 +73,11 @@ impl Member {
     /// Changes users or roles.
     pub async fn change_users(&self, change: AuthChange) -> Result<(), Error> {
         let command = Command::Auth(change);
-        self.engine
-            .wait_with_timeout(LEVEL_TIMEOUT, || self.engine.is_supported_by_all(&command))
-            .await;
-        self.propose_as_client(&command).await.map(drop)
+        let is_supported = || self.engine.is_supported_by_all(&command);
+        self.engine.wait_with_timeout(LEVEL_TIMEOUT, is_supported).await;
+
+        self.propose_as_client(&command).await?;
+        Ok(())
     }
 
     /// Waits until everything that was acknowledged before this call can be read here.
@@ -113,13 +115,14 @@ impl Member {
     /// the database.
     pub async fn compact(&self, revision: Revision, physical: bool) -> Result<(), Error> {
         self.propose(Command::Compact { revision }).await?;
-        if physical {
-            self.engine.flush();
-            let is_removed =
-                move |thread: &mut StoreThread| Ok(thread.store().is_gc_done(revision));
-            while !self.engine.query(is_removed).await? {
-                async_io::Timer::after(REMOVAL_POLL_INTERVAL).await;
-            }
+        if !physical {
+            return Ok(());
+        }
+
+        self.engine.flush();
+        let is_removed = move |thread: &mut StoreThread| Ok(thread.store().is_gc_done(revision));
+        while !self.engine.query(is_removed).await? {
+            Timer::after(REMOVAL_POLL_INTERVAL).await;
         }
         Ok(())
     }

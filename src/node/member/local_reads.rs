@@ -1,5 +1,5 @@
-//! Local reads and watches for the agents on this board. They use the board's own store, so they
-//! work without a leader.
+//! Reads and watches for components of this board, such as devices and services. They use the
+//! board's own store, so they work without a leader.
 
 use solder_base::types::{Error, KeyRange, RangeRequest, Revision};
 use solder_core::store::RevRecord;
@@ -13,10 +13,14 @@ impl Member {
         self.read_matching(range, Revision(0), |_| true).await
     }
 
-    /// Does this member have a key in the range?
+    /// Returns whether the local store has a key in the range.
     pub async fn has_key_in(&self, range: KeyRange) -> Result<bool, Error> {
         let request = RangeRequest { range, limit: 1, keys_only: true, ..RangeRequest::default() };
-        Ok(self.range(request, true).await?.next().await?.rows.iter().next().is_some())
+        let serializable = true;
+        let mut reader = self.range(request, serializable).await?;
+
+        let slice = reader.next().await?;
+        Ok(slice.rows.iter().next().is_some())
     }
 
     /// Like `read_local`, but keeps only matching keys, and reads at `revision` unless that is 0.
@@ -31,7 +35,8 @@ impl Member {
         let reader = self.range(request, serializable).await?;
 
         let current_revision = reader.revision();
-        Ok((reader.collect_matching(matches).await?, current_revision))
+        let records = reader.collect_matching(matches).await?;
+        Ok((records, current_revision))
     }
 }
 

@@ -13,6 +13,7 @@ use super::{DefragmentError, Member};
 use crate::engine::Engine;
 use crate::threads::pins::HistoryPin;
 
+/// The size of a snapshot chunk, as in etcd.
 const CHUNK_BYTES: usize = 32 << 10;
 
 /// The response to etcd's status request.
@@ -57,14 +58,17 @@ impl MaintenanceHandle<'_> {
         let begin = self.member.engine.query(move |store_thread| {
             let cursor = SnapshotCursor::begin(store_thread.store(), content)?;
             let pin = store_thread.pin(cursor.pinned());
-            Ok((cursor, pin))
+            Ok(PinnedCursor { cursor, pin })
         });
-        Ok(SnapshotReader { engine: self.member.engine.clone(), remaining: Some(begin.await?) })
+
+        let position = begin.await?;
+        Ok(SnapshotReader { engine: self.member.engine.clone(), position: Some(position) })
     }
 
     /// Returns the alarm that was changed, if any.
     pub async fn change_alarm(self, request: AlarmRequest) -> Result<Option<AlarmRequest>, Error> {
-        match self.member.propose(Command::Alarm(request)).await?.outcome {
+        let applied = self.member.propose(Command::Alarm(request)).await?;
+        match applied.outcome {
             Outcome::Alarm { touched, .. } => Ok(touched),
             outcome => unreachable!("an alarm led to {outcome:?}"),
         }
@@ -78,20 +82,23 @@ impl MaintenanceHandle<'_> {
     /// Transfers leadership and waits until `to` is the leader. Fails with `NotLeader` unless this
     /// member is the leader.
     pub async fn transfer_leadership(self, to: NodeId) -> Result<(), Error> {
-        if !self.member.engine.is_leader() {
+        let engine = &self.member.engine;
+        if !engine.is_leader() {
             return Err(Error::NotLeader);
         }
-        if !self.member.engine.is_voter(to) {
+        if !engine.is_voter(to) {
             return Err(Error::BadLeaderTransferee);
         }
-        if to == self.member.id() {
+        if to == engine.id() {
             return Ok(());
         }
-        self.member.engine.begin_leader_transfer(Some(to)).await?;
+
+        engine.begin_leader_transfer(Some(to)).await?;
+
         // The transfer ends after one election timeout. Another election may follow, which any
         // member can win.
-        let timeout = 2 * self.member.engine.election_timeout();
-        let elected = self.member.engine.wait_until(|| self.member.engine.leader() == Some(to));
+        let timeout = 2 * engine.election_timeout();
+        let elected = engine.wait_until(|| engine.leader() == Some(to));
         within(timeout, elected).await.ok_or(Error::TransferTimeout)
     }
 
@@ -118,14 +125,21 @@ impl MaintenanceHandle<'_> {
 pub struct SnapshotReader {
     engine: Rc<Engine>,
     /// `None` after an error, or if a `next` future was dropped.
-    remaining: Option<(SnapshotCursor, HistoryPin)>,
+    position: Option<PinnedCursor>,
+}
+
+/// A position in a snapshot. It moves to the store thread for each read.
+struct PinnedCursor {
+    cursor: SnapshotCursor,
+    /// Keeps compaction from removing the history that the cursor reads.
+    pin: HistoryPin,
 }
 
 impl SnapshotReader {
     /// An estimate of the bytes that are still to come; 0 only at the end, or after `next` has
     /// failed.
     pub fn remaining_bytes(&self) -> u64 {
-        self.remaining.as_ref().map_or(0, |(cursor, _)| cursor.remaining_bytes())
+        self.position.as_ref().map_or(0, |position| position.cursor.remaining_bytes())
     }
 
     /// Returns the next chunk of at most 32 KiB, or `None` once the snapshot is complete.
@@ -134,18 +148,24 @@ impl SnapshotReader {
     /// unusable after an error, or after a call whose future was dropped.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Error> {
         loop {
-            let (mut cursor, pin) = self.remaining.take().ok_or(Error::Timeout)?;
-            let read = self.engine.query(move |store_thread| {
-                store_thread.touch(&pin)?;
-                let chunk = snapshot::next_chunk(store_thread.store(), &mut cursor, CHUNK_BYTES)?;
-                Ok((chunk, (cursor, pin)))
-            });
-            let (chunk, remaining) = read.await?;
-            self.remaining = Some(remaining);
-            // In heavily compacted history, a chunk can be empty although more data follows.
-            if chunk.as_ref().is_none_or(|chunk| !chunk.is_empty()) {
-                return Ok(chunk);
+            match self.read_chunk().await? {
+                // In heavily compacted history, a chunk can be empty although more data follows.
+                Some(chunk) if chunk.is_empty() => {}
+                chunk => return Ok(chunk),
             }
         }
+    }
+
+    async fn read_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        let PinnedCursor { mut cursor, pin } = self.position.take().ok_or(Error::Timeout)?;
+        let read = self.engine.query(move |store_thread| {
+            store_thread.touch(&pin)?;
+            let chunk = snapshot::next_chunk(store_thread.store(), &mut cursor, CHUNK_BYTES)?;
+            Ok((chunk, PinnedCursor { cursor, pin }))
+        });
+
+        let (chunk, position) = read.await?;
+        self.position = Some(position);
+        Ok(chunk)
     }
 }

@@ -11,6 +11,9 @@ use crate::member::Cluster;
 /// The delay before a retry after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// Renewing this often leaves two thirds of the TTL for retries.
+const RENEWALS_PER_TTL: u32 = 3;
+
 /// Tracks the lease and its next renewal. It has no background task: the owner calls `start` when a
 /// renewal is due.
 pub struct OwnLease {
@@ -18,6 +21,7 @@ pub struct OwnLease {
     ttl: Duration,
     id: Option<LeaseId>,
     due: Instant,
+    /// The attempt in progress. It advances only while `outcome` is polled.
     job: Option<Job<Result<LeaseId, Error>>>,
 }
 
@@ -43,15 +47,19 @@ impl OwnLease {
     /// Starts granting or renewing the lease if that is due. The attempt fails if there is no
     /// leader.
     pub fn start(&mut self) {
-        if self.job.is_none() && Instant::now() >= self.due {
-            let (cluster, id, ttl) = (self.cluster.clone(), self.id, self.ttl);
-            self.job = Some(Box::pin(async move { cluster.ensure_lease(id, ttl).await }));
+        if self.job.is_some() || Instant::now() < self.due {
+            return;
         }
+
+        let cluster = self.cluster.clone();
+        let id = self.id;
+        let ttl = self.ttl;
+        self.job = Some(Box::pin(async move { cluster.ensure_lease(id, ttl).await }));
     }
 
     /// When to call `start` next. Returns `None` while an attempt is in progress.
     pub fn due(&self) -> Option<Instant> {
-        self.job.is_none().then_some(self.due)
+        if self.job.is_some() { None } else { Some(self.due) }
     }
 
     /// Makes the next attempt due immediately. Call this when the cluster has a leader again.
@@ -61,15 +69,13 @@ impl OwnLease {
 
     /// Waits for the result of the attempt that `start` began. Cancel-safe.
     pub async fn outcome(&mut self) -> LeaseOutcome {
-        let result = finished(&mut self.job).await;
-        match result {
+        match finished(&mut self.job).await {
             Ok(id) => {
-                self.due = Instant::now() + self.ttl / 3;
-                if self.id.replace(id) == Some(id) {
-                    LeaseOutcome::Renewed
-                } else {
-                    LeaseOutcome::New
-                }
+                let is_renewal = self.id == Some(id);
+                self.id = Some(id);
+                self.due = Instant::now() + self.ttl / RENEWALS_PER_TTL;
+
+                if is_renewal { LeaseOutcome::Renewed } else { LeaseOutcome::New }
             }
             Err(error) => {
                 log::debug!("cannot renew this board's lease, will retry: {error}");

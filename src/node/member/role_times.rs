@@ -1,5 +1,8 @@
 //! Corrects the role timestamps that this board issued before its clock was set.
 //!
+//! A *role timestamp* in a member's row says since when it has been a voter or a learner. A
+//! *correction* is a hidden key that maps a wrong timestamp to the true time.
+//!
 //! The timestamps survive a restart as JSON in systemd's `RUNTIME_DIRECTORY`, which is in memory.
 //! After a reboot they are of no use, because the board cannot tell how long it was off.
 
@@ -13,9 +16,12 @@ use solder_base::types::{Error, LeaseId};
 
 use super::Member;
 use crate::clock;
+use crate::engine::Engine;
 use crate::engine::internal_keys::{delete_key, put};
 use crate::engine::role_times::{ROLE_TIME_PREFIX, RoleStamp, stamps, wait_for_stamps};
 use crate::threads::token_feed::ACCESS_PREFIX;
+
+const FILE_NAME: &str = "role-times";
 
 /// How often to look for a step of the clock. The check does no I/O.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -23,44 +29,79 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 impl Member {
     /// Background task that saves this board's timestamps and publishes their corrections.
     pub async fn correct_role_times(self) {
-        let path =
-            env::var_os("RUNTIME_DIRECTORY").map(|dir| PathBuf::from(dir).join("role-times"));
-        let text = path.as_ref().and_then(|path| fs::read(path).ok()).unwrap_or_default();
-        let mut saved: Vec<RoleStamp> = serde_json::from_slice(&text).unwrap_or_default();
-        stamps().splice(..0, saved.iter().cloned());
+        let mut file = StampFile::open();
+        if let Some(file) = &file {
+            // The saved timestamps are older than those of this process.
+            stamps().splice(..0, file.saved.iter().cloned());
+        }
         wait_for_stamps().await;
 
         loop {
             let current = stamps().clone();
-            if let Some(path) = path.clone().filter(|_| current != saved) {
-                let text = serde_json::to_string(&current).expect("timestamps serialize");
-                match smol::unblock(move || write_atomic(&path, &text)).await {
-                    Ok(()) => saved.clone_from(&current),
-                    Err(error) => log::debug!("cannot save the times of role changes: {error}"),
-                }
+            if let Some(file) = &mut file {
+                file.save(&current).await;
             }
 
-            for stamp in current {
-                let Some(corrected_s) = stamp.correction_s() else { continue };
-                correct_founding_time(&self, stamp.issued_s, corrected_s);
-                if let Err(error) = publish(&self, stamp.issued_s, corrected_s).await {
-                    log::debug!("cannot correct the time of a role change yet: {error}");
-                    break;
-                }
+            if let Err(error) = apply_corrections(&self, &current).await {
+                log::debug!("cannot correct the time of a role change yet: {error}");
             }
             Timer::after(CHECK_INTERVAL).await;
         }
     }
 }
 
+/// The file that keeps the timestamps across restarts.
+struct StampFile {
+    path: PathBuf,
+    saved: Vec<RoleStamp>,
+}
+
+impl StampFile {
+    /// Returns `None` without a runtime directory. A missing or damaged file counts as empty.
+    fn open() -> Option<StampFile> {
+        let dir = env::var_os("RUNTIME_DIRECTORY")?;
+        let path = PathBuf::from(dir).join(FILE_NAME);
+
+        let json = fs::read(&path).unwrap_or_default();
+        let saved = serde_json::from_slice(&json).unwrap_or_default();
+        Some(StampFile { path, saved })
+    }
+
+    /// Writes the file if the timestamps have changed.
+    async fn save(&mut self, current: &[RoleStamp]) {
+        if self.saved == current {
+            return;
+        }
+
+        let path = self.path.clone();
+        let json = serde_json::to_string(current).expect("timestamps serialize");
+        match smol::unblock(move || write_atomic(&path, &json)).await {
+            Ok(()) => self.saved = current.to_vec(),
+            Err(error) => log::debug!("cannot save the times of role changes: {error}"),
+        }
+    }
+}
+
+/// Corrects each timestamp that a step of the clock has shown to be wrong.
+async fn apply_corrections(member: &Member, issued: &[RoleStamp]) -> Result<(), Error> {
+    for stamp in issued {
+        if let Some(corrected_s) = stamp.correction_s() {
+            correct_founding_time(&member.engine, stamp.issued_s, corrected_s);
+            publish(member, stamp.issued_s, corrected_s).await?;
+        }
+    }
+    Ok(())
+}
+
 /// The founding time enters the founder's row at its first invitation, which may be boots later.
-fn correct_founding_time(member: &Member, issued_s: u64, corrected_s: u64) {
-    let engine = &member.engine;
-    let is_founding = engine.identity().founded_s == issued_s;
-    if is_founding
-        && engine.saved_identity(|identity| clock::is_step(identity.founded_s, corrected_s))
-        && let Err(error) = engine.update_identity(|identity| identity.founded_s = corrected_s)
-    {
+fn correct_founding_time(engine: &Engine, issued_s: u64, corrected_s: u64) {
+    let is_founding_time = engine.identity().founded_s == issued_s;
+    let saved_s = engine.saved_identity(|identity| identity.founded_s);
+    if !is_founding_time || !clock::is_step(saved_s, corrected_s) {
+        return;
+    }
+
+    if let Err(error) = engine.update_identity(|identity| identity.founded_s = corrected_s) {
         log::debug!("cannot correct the founding time: {error}");
     }
 }
@@ -73,18 +114,16 @@ async fn publish(member: &Member, issued_s: u64, corrected_s: u64) -> Result<(),
     }
 
     let engine = &member.engine;
-    let since_s = |id| Some(engine.member_table().row(id)?.since_s);
-    let in_use: Vec<u64> = engine.membership().members().filter_map(since_s).collect();
+    let in_use = timestamps_in_use(engine);
     if !in_use.contains(&issued_s) {
         return Ok(());
     }
 
-    let key = |issued_s: &u64| format!("{ACCESS_PREFIX}{ROLE_TIME_PREFIX}{issued_s}");
-    let mut ops =
-        vec![put(key(&issued_s), corrected_s.to_string().into_bytes().into(), LeaseId::NONE)];
-    for corrected in engine.role_time_corrections().keys() {
-        if !in_use.contains(corrected) {
-            ops.push(delete_key(&key(corrected)));
+    let value = corrected_s.to_string().into_bytes();
+    let mut ops = vec![put(correction_key(issued_s), value.into(), LeaseId::NONE)];
+    for &timestamp_s in engine.role_time_corrections().keys() {
+        if !in_use.contains(&timestamp_s) {
+            ops.push(delete_key(&correction_key(timestamp_s)));
         }
     }
     engine.internal_write(ops).await?;
@@ -93,4 +132,14 @@ async fn publish(member: &Member, issued_s: u64, corrected_s: u64) -> Result<(),
         stamp.published_s = corrected_s;
     }
     Ok(())
+}
+
+/// The timestamps in the rows of the current members.
+fn timestamps_in_use(engine: &Engine) -> Vec<u64> {
+    let table = engine.member_table();
+    engine.membership().members().filter_map(|id| table.row(id)).map(|row| row.since_s).collect()
+}
+
+fn correction_key(issued_s: u64) -> String {
+    format!("{ACCESS_PREFIX}{ROLE_TIME_PREFIX}{issued_s}")
 }

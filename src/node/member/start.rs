@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use futures_lite::FutureExt as _;
 use solder_base::signal::PollOnWake;
@@ -25,10 +26,11 @@ impl OpenedMember {
         mut self,
         peers: Option<Peers>,
     ) -> (Member, impl Future<Output = Result<(), FatalError>>) {
-        if let Some(
-            AutoCompaction::Revisions(0) | AutoCompaction::Periodic(std::time::Duration::ZERO),
-        ) = self.options.storage.auto_compaction
-        {
+        let has_zero_retention = matches!(
+            self.options.storage.auto_compaction,
+            Some(AutoCompaction::Revisions(0) | AutoCompaction::Periodic(Duration::ZERO))
+        );
+        if has_zero_retention {
             log::info!("automatic compaction is off, because its retention is 0");
         }
 
@@ -87,7 +89,8 @@ impl Member {
     async fn handle_peer_request(&self, from: NodeId, request: PeerRequest) -> PeerResponse {
         match request {
             PeerRequest::CaKey => {
-                PeerResponse::CaKey(self.certificates().prepare_for_promotion(from).await)
+                let has_key = self.certificates().prepare_for_promotion(from).await;
+                PeerResponse::CaKey(has_key)
             }
             PeerRequest::Conditions { of_all } => self.health().reply_with_conditions(of_all).await,
             PeerRequest::HasRetention => {

@@ -27,23 +27,17 @@ impl MembershipHandle<'_> {
     ) -> Result<(MemberInfo, Vec<MemberInfo>), Error> {
         self.check_addition(is_learner)?;
         self.engine.read_barrier().await?;
+
         // A board that has just joined may only now have found out that it is a learner. It could
         // forward the change, but it could not report the result if the leader is the only voter
         // (see `propose_addition`). A learner's own log does not prove that an entry is committed.
         if self.engine.is_learner(self.engine.id()) {
             return Err(Error::IsLearner);
         }
+
         self.wait_founder_settings().await?;
-        // Members that authenticate each other by their own keys admit boards only by invitation.
-        if self.engine.member_table().uses_board_keys() {
-            return Err(Error::InviteRequired);
-        }
-        if self.engine.member_table().has_peer_url(&peer_urls, None) {
-            return Err(Error::PeerUrlExists);
-        }
-        if is_learner && !self.has_learner_slot() {
-            return Err(Error::TooManyLearners);
-        }
+        self.check_admission(&peer_urls, is_learner)?;
+
         let id = self.new_id(&peer_urls);
         let row = MemberRow { peer_urls, since_s: self.role_timestamp(), ..MemberRow::default() };
         let change = if is_learner {
@@ -52,9 +46,25 @@ impl MembershipHandle<'_> {
             MembershipChange::AddVoter(id)
         };
         self.propose_addition(id, change, row.encode()).await?;
+
         let added =
             MemberInfo { id, peer_urls: row.peer_urls, is_learner, ..MemberInfo::default() };
         Ok((added, self.local_members()))
+    }
+
+    /// Checks that the cluster accepts another member with these URLs and this role.
+    fn check_admission(self, peer_urls: &[String], is_learner: bool) -> Result<(), Error> {
+        // Members that authenticate each other by their own keys admit boards only by invitation.
+        if self.engine.member_table().uses_board_keys() {
+            return Err(Error::InviteRequired);
+        }
+        if self.engine.member_table().has_peer_url(peer_urls, None) {
+            return Err(Error::PeerUrlExists);
+        }
+        if is_learner && !self.has_learner_slot() {
+            return Err(Error::TooManyLearners);
+        }
+        Ok(())
     }
 
     /// Whether the cluster may have one more learner.
@@ -99,13 +109,14 @@ impl MembershipHandle<'_> {
         info: Bytes,
     ) -> Result<(), Error> {
         self.wait_founder_settings().await?;
-        let me = self.engine.id();
-        let is_second = matches!(change, MembershipChange::AddVoter(_))
-            && self.engine.membership().voters.iter().eq([&me]);
+
+        let is_only_voter = self.engine.voters() == [self.engine.id()];
+        let adds_second_voter = is_only_voter && matches!(change, MembershipChange::AddVoter(_));
         let added = self.change_members(change, info);
-        if !is_second {
+        if !adds_second_voter {
             return added.await;
         }
+
         let durable = self.engine.wait_until(|| {
             let node = self.engine.raft();
             node.membership().contains(id) && node.durable() >= node.last().index
@@ -117,27 +128,34 @@ impl MembershipHandle<'_> {
     /// say 1970.
     pub(crate) fn new_id(self, peer_urls: &[String]) -> NodeId {
         let nonce = fastrand::u64(..).to_be_bytes();
-        NodeId(derive_id(peer_urls.iter().map(String::as_bytes).chain([&nonce[..]])))
+        let parts = peer_urls.iter().map(String::as_bytes).chain([nonce.as_slice()]);
+        NodeId(derive_id(parts))
     }
 
+    /// Removes a member. Returns the remaining members.
     pub async fn remove(self, id: NodeId) -> Result<Vec<MemberInfo>, Error> {
         self.check_exists(id).await?;
         self.check_removal(id)?;
+
         self.change_members(MembershipChange::Remove(id), Bytes::default()).await?;
         Ok(self.local_members())
     }
 
+    /// Makes a learner a voter. Returns all members.
     pub async fn promote(self, id: NodeId) -> Result<Vec<MemberInfo>, Error> {
         // Only a leader knows whether a learner is caught up.
         if !self.engine.has_leader() {
             return Err(Error::NoLeader);
         }
+
         self.check_exists(id).await?;
         self.check_promotion(id)?;
+
         self.change_members(MembershipChange::Promote(id), self.role_change()).await?;
         Ok(self.local_members())
     }
 
+    /// Changes a member's peer URLs. Returns all members.
     pub async fn update(
         self,
         id: NodeId,
@@ -147,6 +165,7 @@ impl MembershipHandle<'_> {
         if self.engine.member_table().has_peer_url(&peer_urls, Some(id)) {
             return Err(Error::PeerUrlExists);
         }
+
         self.propose(Command::UpdateMember { member: id, peer_urls }).await?;
         Ok(self.local_members())
     }
@@ -166,6 +185,7 @@ impl MembershipHandle<'_> {
         if !self.engine.options().membership.strict_reconfig {
             return Ok(());
         }
+
         if !is_learner {
             let (started, voters) = self.count_started_voters(None);
             // A cluster of one voter may always get its second one: otherwise it could never grow.
@@ -173,21 +193,21 @@ impl MembershipHandle<'_> {
                 return Err(Error::NotEnoughStartedMembers);
             }
         }
+
         if self.engine.is_healthy() { Ok(()) } else { Err(Error::UnhealthyCluster) }
     }
 
     /// Like `check_addition`, but for a promotion. The promoted member counts as started.
     fn check_promotion(self, id: NodeId) -> Result<(), Error> {
-        let is_learner = self.engine.is_learner(id);
-        let (started, voters) = self.count_started_voters(None);
-        if is_learner
-            && self.engine.options().membership.strict_reconfig
-            && started + 1 < majority_of(voters + 1)
-        {
-            Err(Error::NotEnoughStartedMembers)
-        } else {
-            Ok(())
+        if !self.engine.options().membership.strict_reconfig || !self.engine.is_learner(id) {
+            return Ok(());
         }
+
+        let (started, voters) = self.count_started_voters(None);
+        if started + 1 < majority_of(voters + 1) {
+            return Err(Error::NotEnoughStartedMembers);
+        }
+        Ok(())
     }
 
     /// The `--strict-reconfig-check` for a removal: the remaining voters must still have a quorum.
@@ -196,22 +216,27 @@ impl MembershipHandle<'_> {
     /// majority of them must also be stably connected.
     fn check_removal(self, id: NodeId) -> Result<(), Error> {
         let engine = self.engine;
-        let is_voter = engine.is_voter(id);
-        if !engine.options().membership.strict_reconfig || !is_voter {
+        if !engine.options().membership.strict_reconfig || !engine.is_voter(id) {
             return Ok(());
         }
+
         let (started, remaining_voters) = self.count_started_voters(Some(id));
-        if started < majority_of(remaining_voters) {
+        let quorum = majority_of(remaining_voters);
+        if started < quorum {
             return Err(Error::NotEnoughStartedMembers);
         }
+
         // Removing a member that is unreachable anyway costs nothing.
-        if id != self.engine.id() && !engine.is_reachable(id) {
+        if id != engine.id() && !engine.is_reachable(id) {
             return Ok(());
         }
-        let is_online = |id: NodeId| id == engine.id() || engine.is_stably_connected(id);
-        let voters = engine.voters();
-        let online = voters.iter().filter(|voter| **voter != id && is_online(**voter)).count();
-        if online < majority_of(remaining_voters) { Err(Error::UnhealthyCluster) } else { Ok(()) }
+
+        let is_online = |voter: NodeId| voter == engine.id() || engine.is_stably_connected(voter);
+        let online = engine.voters().into_iter().filter(|&voter| voter != id && is_online(voter));
+        if online.count() < quorum {
+            return Err(Error::UnhealthyCluster);
+        }
+        Ok(())
     }
 
     /// Returns the number of voters that have ever served, and the total number of voters. Both

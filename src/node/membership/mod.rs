@@ -49,36 +49,43 @@ impl<'a> MembershipHandle<'a> {
     /// The members according to the local table. Until this member has published its row, its own
     /// name and URLs come from its options.
     pub(crate) fn local_members(self) -> Vec<MemberInfo> {
-        let mut infos = self.engine.member_table().infos(&self.engine.membership());
-        let options = self.engine.options();
-        if let Some(me) =
-            infos.iter_mut().find(|info| info.id == self.engine.id() && info.name.is_empty())
+        let mut members = self.engine.member_table().infos(&self.engine.membership());
+
+        if let Some(own) = members.iter_mut().find(|member| member.id == self.engine.id())
+            && own.name.is_empty()
         {
-            me.name.clone_from(&options.name);
-            me.client_urls.clone_from(&self.engine.current_options().client_urls);
-            if me.peer_urls.is_empty() {
-                me.peer_urls.clone_from(&options.peer_urls);
+            let options = self.engine.options();
+            own.name.clone_from(&options.name);
+            own.client_urls.clone_from(&self.engine.current_options().client_urls);
+            if own.peer_urls.is_empty() {
+                own.peer_urls.clone_from(&options.peer_urls);
             }
         }
-        infos
+        members
     }
 
     /// The other members according to the local table.
     pub(crate) fn others(self) -> impl Iterator<Item = MemberInfo> + use<> {
-        let me = self.engine.id();
-        self.local_members().into_iter().filter(move |info| info.id != me)
+        let own_id = self.engine.id();
+        self.local_members().into_iter().filter(move |member| member.id != own_id)
     }
 
     /// This board's address as another member sees it.
     pub(crate) fn own_address(self) -> Option<IpAddr> {
-        let others = self.others();
-        let hosts =
-            others.flat_map(|info| info.peer_urls).filter_map(|url| PeerUrl::parse(&url).ok());
-        let addresses = hosts.filter_map(|url| url.host.parse::<IpAddr>().ok());
-        // The route to a member's old address may leave the local network. The source address is
-        // the same for all such routes, so it is still useful.
-        let seen = addresses.filter_map(source_address_for).find(|address| !address.is_loopback());
-        seen.or_else(primary_address)
+        for url in self.others().flat_map(|member| member.peer_urls) {
+            let Ok(url) = PeerUrl::parse(&url) else { continue };
+            let Ok(peer_address) = url.host.parse::<IpAddr>() else { continue };
+
+            // The route to a member's old address may leave the local network. The source address
+            // is the same for all such routes, so it is still useful.
+            if let Some(address) = source_address_for(peer_address)
+                && !address.is_loopback()
+            {
+                return Some(address);
+            }
+        }
+
+        primary_address()
     }
 
     /// Returns whether this id belongs to a removed member.
@@ -86,7 +93,7 @@ impl<'a> MembershipHandle<'a> {
         self.engine.membership().removed.contains(&id)
     }
 
-    /// Is this the only member?
+    /// Returns whether this is the only member.
     pub fn is_alone(self) -> bool {
         self.engine.is_alone()
     }
@@ -103,7 +110,7 @@ impl<'a> MembershipHandle<'a> {
     }
 }
 
-/// Is this a valid peer URL?
+/// Returns whether `url` is a valid peer URL.
 pub fn is_peer_url(url: &str) -> bool {
     PeerUrl::parse(url).is_ok()
 }

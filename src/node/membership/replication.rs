@@ -1,4 +1,6 @@
 //! Replication progress: how far behind each member is, and which member sends it entries.
+//!
+//! A member's *position* is its `ReplicationStatus` as the leader has last heard it.
 
 use std::time::Duration;
 
@@ -25,17 +27,22 @@ impl MembershipHandle<'_> {
     pub async fn positions(self) -> Vec<(ReplicationStatus, Duration)> {
         let leader = self.engine.leader().filter(|id| self.engine.raft().supports_relay(*id));
         let Some(leader) = leader else { return self.local_positions() };
+
         match self.engine.call_peer(leader, PeerRequest::Positions).await {
             Some(PeerResponse::Positions(positions)) => self.with_ages(positions),
             _ => Vec::new(),
         }
     }
 
+    /// Converts the age of each position from ticks to a duration.
     fn with_ages(self, positions: Vec<ReplicationStatus>) -> Vec<(ReplicationStatus, Duration)> {
         let tick = self.engine.heartbeat_interval();
-        let age = |status: &ReplicationStatus| {
-            tick.saturating_mul(status.age_ticks.try_into().unwrap_or(u32::MAX))
-        };
-        positions.into_iter().map(|status| (status, age(&status))).collect()
+
+        let mut with_ages = Vec::with_capacity(positions.len());
+        for status in positions {
+            let age_ticks = status.age_ticks.try_into().unwrap_or(u32::MAX);
+            with_ages.push((status, tick.saturating_mul(age_ticks)));
+        }
+        with_ages
     }
 }

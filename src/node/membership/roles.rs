@@ -1,4 +1,4 @@
-//! Reports why each member has its role, and whether it is reachable.
+//! Reports why each member is a voter or a learner, and whether it is reachable (its `Contact`).
 
 use solder_base::logging::with_member_names;
 use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
@@ -7,6 +7,7 @@ use solder_core::autopilot::Contact;
 use solder_core::replica::{PeerRequest, PeerResponse};
 
 use super::MembershipHandle;
+use crate::peer::PeerReachability;
 
 /// Since when a member has its role, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +27,7 @@ impl MembershipHandle<'_> {
         Ok(if self.has_autopilot() { contacts } else { Vec::new() })
     }
 
+    /// Returns whether the leader chooses the voters automatically.
     pub fn has_autopilot(self) -> bool {
         self.engine.cluster_settings().voters_max > 0
     }
@@ -38,10 +40,8 @@ impl MembershipHandle<'_> {
         }
 
         self.engine.read_barrier().await?;
-        let PeerResponse::Roles(reasons) = self.engine.call_leader(PeerRequest::Roles).await?
-        else {
-            return Err(Error::NotReady);
-        };
+        let response = self.engine.call_leader(PeerRequest::Roles).await?;
+        let PeerResponse::Roles(reasons) = response else { return Err(Error::NotReady) };
 
         let roles = reasons.into_iter().map(|reason| MemberRole {
             id: reason.id,
@@ -55,30 +55,37 @@ impl MembershipHandle<'_> {
     /// This board's local view of each member's role, for use when there is no leader.
     fn local_roles(self) -> Vec<MemberRole> {
         let links = self.engine.peer_links();
-        let me = self.engine.id();
         let membership = self.engine.membership();
 
-        let role = |id| {
+        let mut roles = Vec::new();
+        for id in membership.members() {
             let role = if membership.voters.contains(&id) { "voter" } else { "learner" };
-            // `disconnected_for` is `None` while connected. `tried_for` is `None` if this board
-            // is not trying to connect, in which case it cannot tell whether the member is
-            // reachable.
-            let (contact, status) = match links.iter().find(|link| link.id == id) {
-                _ if id == me => (Contact::Reachable, "this board".to_owned()),
-                Some(link) if link.disconnected_for.is_some() && link.tried_for.is_none() => (
-                    Contact::Pending,
-                    format!("{REACHABILITY_UNKNOWN}: only a leader connects to this member"),
-                ),
-                Some(link) if link.disconnected_for.is_some() => (
-                    Contact::Unreachable,
-                    format!("{UNREACHABLE} ({})", self.engine.describe_unreachable(link)),
-                ),
-                Some(_) => (Contact::Reachable, "connected to this board".to_owned()),
-                None => (Contact::Unreachable, UNREACHABLE.to_owned()),
-            };
+            let (contact, status) = self.local_contact(id, &links);
             let since_s = self.engine.role_since_s(id);
-            MemberRole { id, since_s, contact, why: format!("{role}: {status}") }
+            roles.push(MemberRole { id, since_s, contact, why: format!("{role}: {status}") });
+        }
+        roles
+    }
+
+    /// Returns whether this board reaches a member, and a description for operators.
+    fn local_contact(self, id: NodeId, links: &[PeerReachability]) -> (Contact, String) {
+        if id == self.engine.id() {
+            return (Contact::Reachable, "this board".to_owned());
+        }
+        let Some(link) = links.iter().find(|link| link.id == id) else {
+            return (Contact::Unreachable, UNREACHABLE.to_owned());
         };
-        membership.members().map(role).collect()
+
+        let is_connected = link.disconnected_for.is_none();
+        let is_trying = link.tried_for.is_some();
+        if is_connected {
+            (Contact::Reachable, "connected to this board".to_owned())
+        } else if is_trying {
+            let details = self.engine.describe_unreachable(link);
+            (Contact::Unreachable, format!("{UNREACHABLE} ({details})"))
+        } else {
+            let status = format!("{REACHABILITY_UNKNOWN}: only a leader connects to this member");
+            (Contact::Pending, status)
+        }
     }
 }

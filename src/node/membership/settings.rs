@@ -1,4 +1,5 @@
-//! Reads, validates and changes the cluster settings.
+//! Reads, validates and changes the settings that all members share: Raft's timeouts, autopilot's
+//! limits, and the number of boards that a new (*forming*) cluster waits for.
 
 use solder_base::types::limits::{self, REPLACE_AFTER_S_MAX, REPLACE_AFTER_S_MIN};
 use solder_base::types::{
@@ -47,7 +48,7 @@ impl MembershipHandle<'_> {
         self,
         change: ClusterSettingsChange,
     ) -> Result<ClusterRow, Error> {
-        if change.heartbeat_ms.or(change.election_ms).is_some() {
+        if change.sets_timeouts() {
             // The leader of a new cluster proposes its own timeouts. Wait for that, or it could
             // overwrite this change.
             let has_timeouts = || self.engine.cluster_settings().timeouts_ms().is_some();
@@ -77,10 +78,13 @@ impl MembershipHandle<'_> {
     /// Lets the operator found the cluster with fewer boards than planned. Boards that have already
     /// joined remain members.
     async fn set_formation_size(self, size: u32) -> Result<(), Error> {
-        let is_ready = self.engine.cluster_settings().forming != Forming::NotReady;
-        let awaited = self.engine.missing_boards().filter(|_| is_ready);
-        let Some((_, most)) = awaited else { return Err(Error::AlreadyFormed) };
-        check_range("size", Some(size), 1, most)?;
+        if self.engine.cluster_settings().forming == Forming::NotReady {
+            return Err(Error::AlreadyFormed);
+        }
+        let Some((_, planned_size)) = self.engine.missing_boards() else {
+            return Err(Error::AlreadyFormed);
+        };
+        check_range("size", Some(size), 1, planned_size)?;
 
         let change =
             AutopilotChange { forming: Some(Forming::Boards(size)), ..AutopilotChange::default() };
@@ -89,10 +93,17 @@ impl MembershipHandle<'_> {
 }
 
 impl ClusterSettingsChange {
+    fn sets_timeouts(&self) -> bool {
+        self.heartbeat_ms.is_some() || self.election_ms.is_some()
+    }
+
     /// The new timeouts, if the change sets at least one of them.
     fn timeouts(&self, current: Timeouts) -> Option<Timeouts> {
-        let is_given = self.heartbeat_ms.is_some() || self.election_ms.is_some();
-        is_given.then(|| Timeouts {
+        if !self.sets_timeouts() {
+            return None;
+        }
+
+        Some(Timeouts {
             heartbeat_ms: self.heartbeat_ms.unwrap_or(current.heartbeat_ms),
             election_ms: self.election_ms.unwrap_or(current.election_ms),
             is_automatic: false,
@@ -105,38 +116,42 @@ impl ClusterSettingsChange {
         check_range("voters", voters_max, 0, limits::VOTERS_MAX)?;
         check_range("replaceAfter", replace_after_s, REPLACE_AFTER_S_MIN, REPLACE_AFTER_S_MAX)?;
         check_range("maxLearners", learners_max, 1, limits::LEARNERS_MAX)?;
+
+        let mut change =
+            AutopilotChange { voters_max, replace_after_s, learners_max, forming: None };
+        if change == AutopilotChange::default() {
+            return Ok(None);
+        }
+
+        // A stored value of 0 means that the setting has never been made.
         let is_enabling = voters_max.is_some_and(|voters| voters > 0);
-        let with_default = |given: Option<u32>, current: u32, default_value: u32| {
-            given.or((is_enabling && current == 0).then_some(default_value))
-        };
-        let change = AutopilotChange {
-            voters_max,
-            replace_after_s: with_default(
-                replace_after_s,
-                current.replace_after_s,
-                REPLACE_AFTER_S,
-            ),
-            learners_max: with_default(
-                learners_max,
-                current.learners_max,
-                limits::LEARNERS_WITH_AUTOPILOT,
-            ),
-            forming: None,
-        };
-        Ok((change != AutopilotChange::default()).then_some(change))
+        if is_enabling && current.replace_after_s == 0 {
+            change.replace_after_s.get_or_insert(REPLACE_AFTER_S);
+        }
+        if is_enabling && current.learners_max == 0 {
+            change.learners_max.get_or_insert(limits::LEARNERS_WITH_AUTOPILOT);
+        }
+        Ok(Some(change))
     }
 }
 
 fn check_range(name: &'static str, given: Option<u32>, least: u32, most: u32) -> Result<(), Error> {
-    let invalid = given.filter(|given| !(least..=most).contains(given));
-    invalid.map_or(Ok(()), |given| Err(Error::OutOfRange { name, given, least, most }))
+    if let Some(given) = given
+        && !(least..=most).contains(&given)
+    {
+        return Err(Error::OutOfRange { name, given, least, most });
+    }
+    Ok(())
 }
 
 pub(super) fn check_timeouts_ms(heartbeat: u32, election: u32) -> Result<(), Error> {
-    let is_valid = heartbeat > 0
-        && (1..=limits::ELECTION_MS_MAX).contains(&election)
-        && u64::from(election) >= u64::from(limits::ELECTION_HEARTBEATS_MIN) * u64::from(heartbeat);
-    if is_valid { Ok(()) } else { Err(Error::BadTimeouts { heartbeat, election }) }
+    let election_min = u64::from(limits::ELECTION_HEARTBEATS_MIN) * u64::from(heartbeat);
+    let election_range = election_min..=u64::from(limits::ELECTION_MS_MAX);
+
+    if heartbeat == 0 || !election_range.contains(&u64::from(election)) {
+        return Err(Error::BadTimeouts { heartbeat, election });
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -148,6 +163,7 @@ mod tests {
         for (heartbeat, election) in [(1, 5), (100, 1000), (10_000, 50_000)] {
             assert_eq!(check_timeouts_ms(heartbeat, election), Ok(()));
         }
+
         let text =
             |heartbeat, election| check_timeouts_ms(heartbeat, election).unwrap_err().to_string();
         assert_eq!(text(0, 1000), "--heartbeat-interval must be >0 (set to 0ms)");
@@ -158,7 +174,8 @@ mod tests {
         );
         assert_eq!(
             text(u32::MAX, 1000),
-            "--election-timeout[1000ms] should be at least as 5 times as --heartbeat-interval[4294967295ms]"
+            "--election-timeout[1000ms] should be at least as 5 times as \
+             --heartbeat-interval[4294967295ms]"
         );
     }
 
@@ -174,18 +191,26 @@ mod tests {
             forming: None,
         };
         assert_eq!(change.autopilot(&current), Ok(Some(all)));
+
         let current = ClusterRow { replace_after_s: 60, learners_max: 7, ..current };
         let voters = AutopilotChange { voters_max: Some(5), ..AutopilotChange::default() };
         assert_eq!(change.autopilot(&current), Ok(Some(voters)));
+
         let off = ClusterSettingsChange { voters_max: Some(0), ..change };
         assert_eq!(
             off.autopilot(&current),
             Ok(Some(AutopilotChange { voters_max: Some(0), ..voters }))
         );
         assert_eq!(ClusterSettingsChange::default().autopilot(&current), Ok(None));
+    }
+
+    #[test]
+    fn autopilot_settings_are_validated() {
+        let current = ClusterRow { replace_after_s: 60, learners_max: 7, ..ClusterRow::default() };
         let text =
             |change: ClusterSettingsChange| change.autopilot(&current).unwrap_err().to_string();
         let default = ClusterSettingsChange::default();
+
         assert_eq!(
             text(ClusterSettingsChange { voters_max: Some(10), ..default }),
             "voters is 10, but must be from 0 to 9"
