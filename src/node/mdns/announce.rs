@@ -28,18 +28,22 @@ const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Announces the service on the local network for as long as the future is polled.
 pub async fn announce<T>(service: &MdnsService) -> T {
-    let (mut avahi, logger) = (Avahi::default(), DedupLog::default());
+    let mut avahi = Avahi::default();
+    let logger = DedupLog::default();
+
     loop {
         let stopped = avahi.publish(service, &logger).await;
+
         let pause = if stopped.was_published { RESTART_GRACE } else { Duration::ZERO };
-        or(avahi.wait_for_start(), async {
+        let responder = async {
             Timer::after(pause).await;
             run_responder(service, &stopped.reason, &logger).await
-        })
-        .await;
+        };
+        or(avahi.wait_for_start(), responder).await;
     }
 }
 
+/// Runs the built-in responder, and restarts it after each failure.
 async fn run_responder<T>(service: &MdnsService, reason: &AvahiStop, logger: &DedupLog) -> T {
     loop {
         let Err(error) = try_run_responder(service, reason, logger).await;
@@ -64,6 +68,7 @@ async fn try_run_responder(
 
     let mut server = MdnsServer::default();
     loop {
+        // The server keeps responding while the addresses are being listed.
         let networks = or(smol::unblock(multicast_networks), server.serve()).await?;
         let services = vec![service.clone()];
         server.publish(Publication { services, networks, ..Publication::default() })?;
@@ -92,15 +97,17 @@ fn multicast_networks() -> io::Result<Vec<Network>> {
     Ok(networks)
 }
 
-/// The last logged message, so that it is not repeated.
+/// Logs messages, but not the same message twice in a row.
 #[derive(Default)]
-pub(super) struct DedupLog(RefCell<String>);
+pub(super) struct DedupLog {
+    last_text: RefCell<String>,
+}
 
 impl DedupLog {
     pub(super) fn log(&self, level: Level, text: String) {
-        if *self.0.borrow() != text {
+        if *self.last_text.borrow() != text {
             log::log!(level, "{text}");
-            self.0.replace(text);
+            self.last_text.replace(text);
         }
     }
 }

@@ -1,8 +1,10 @@
 //! Publishes through avahi, the mDNS responder of most Linux systems, by its D-Bus API.
 //!
+//! Avahi publishes records in *entry groups*, which are committed and freed as a whole.
+//!
 //! ```text
 //!   EntryGroupNew --> AddService --> Commit --> established
-//!                         ^                 --> name collision: avahi suggests another, such as "hall #2"
+//!                         ^                 --> collision: avahi suggests a name, like "hall #2"
 //!                         +-- avahi's host name changed, or avahi restarted
 //! ```
 //!
@@ -35,12 +37,16 @@ const NAMES_MAX: usize = 100;
 /// On all interfaces, by IPv4 and IPv6.
 pub(super) const UNSPECIFIED: i32 = -1;
 
+/// Avahi's default options. A plain record without flags is shared with other machines.
+pub(super) const NO_FLAGS: u32 = 0;
+
 /// States of avahi, and of a group of records.
 const RUNNING: u32 = 2;
 const ESTABLISHED: u32 = 2;
 const COLLISION: u32 = 3;
 const FAILURE: u32 = 4;
 
+/// A connection to avahi, which is opened on demand.
 #[derive(Default)]
 pub(super) struct Avahi {
     /// `None`: there is no connection that can be used.
@@ -73,6 +79,7 @@ impl Avahi {
     ) -> Unpublished {
         let mut publisher =
             Publisher { service, name: service.name.clone(), was_published: false, logger };
+
         let reason = match self.try_publish(&mut publisher).await {
             Ok(()) => AvahiStop::NotRunning,
             Err(Error::Remote { text, .. }) => AvahiStop::Rejected { text },
@@ -89,19 +96,19 @@ impl Avahi {
     async fn try_publish(&mut self, publisher: &mut Publisher<'_>) -> Result<(), Error> {
         let bus = self.connect().await?;
         while bus.name_has_owner(AVAHI).await? {
-            let group =
-                bus.call(server_method("EntryGroupNew"), Body::default()).await?.body().text()?;
+            let group = create_group(bus).await?;
             let result = publisher.maintain(bus, &group).await;
             if let Err(Error::Remote { .. }) = &result {
                 // Free the group, or its leftover records would coexist with those of the built-in
                 // responder.
-                bus.call(group_method(&group, "Free"), Body::default()).await?;
+                call_group(bus, &group, "Free").await?;
             }
             result?;
         }
         Ok(())
     }
 
+    /// Returns the connection. A new connection subscribes to avahi's signals, starts and exits.
     pub(super) async fn connect(&mut self) -> Result<&mut Bus, Error> {
         if self.bus.is_none() {
             let mut bus = Bus::connect().await?;
@@ -124,16 +131,21 @@ impl Avahi {
                 }
                 self.bus = None;
             }
+
             Timer::after(BUS_RETRY_DELAY).await;
-            if let Ok(bus) = self.connect().await
-                && let Ok(true) = bus.name_has_owner(AVAHI).await
-            {
+            if let Ok(true) = self.is_running().await {
                 return;
             }
         }
     }
+
+    async fn is_running(&mut self) -> Result<bool, Error> {
+        let bus = self.connect().await?;
+        bus.name_has_owner(AVAHI).await
+    }
 }
 
+/// Keeps one service published through avahi.
 struct Publisher<'a> {
     service: &'a MdnsService,
     /// The service's name, or another one if that is taken.
@@ -145,80 +157,109 @@ struct Publisher<'a> {
 impl Publisher<'_> {
     /// Keeps an entry group up to date. Returns when avahi exits or restarts.
     async fn maintain(&mut self, bus: &mut Bus, group: &str) -> Result<(), Error> {
-        if bus.call(server_method("GetState"), Body::default()).await?.body().u32()? == RUNNING {
+        let reply = bus.call(server_method("GetState"), Body::default()).await?;
+        let state = reply.body().u32()?;
+        if state == RUNNING {
             self.add_service(bus, group).await?;
         }
+
         loop {
             let signal = bus.next_signal().await?;
             if new_owner(&signal).is_some() {
                 return Ok(());
             }
-            if signal.name != "StateChanged" {
-                continue;
-            }
-            let (mut body, is_group) = (signal.body(), signal.path == group);
-            match body.u32()? {
-                // The records must point to avahi's new host name.
-                RUNNING if signal.interface == SERVER => self.add_service(bus, group).await?,
-                ESTABLISHED if is_group => {
-                    self.was_published = true;
-                    let text =
-                        format!("announcing this board by mDNS as {:?} through avahi", self.name);
-                    self.logger.log(Level::Info, text);
-                }
-                COLLISION if is_group => {
-                    self.rename(bus).await?;
-                    self.add_service(bus, group).await?;
-                }
-                FAILURE if is_group => return Err(refused(body.text()?)),
-                _ => {}
+            if signal.name == "StateChanged" {
+                self.handle_state_change(bus, group, &signal).await?;
             }
         }
     }
 
+    /// Handles a new state of avahi itself, or of the entry group.
+    async fn handle_state_change(
+        &mut self,
+        bus: &mut Bus,
+        group: &str,
+        signal: &Message,
+    ) -> Result<(), Error> {
+        let mut body = signal.body();
+        let state = body.u32()?;
+        let is_group = signal.path == group;
+
+        match state {
+            // The records must point to avahi's new host name.
+            RUNNING if signal.interface == SERVER => self.add_service(bus, group).await?,
+            ESTABLISHED if is_group => {
+                self.was_published = true;
+                let text =
+                    format!("announcing this board by mDNS as {:?} through avahi", self.name);
+                self.logger.log(Level::Info, text);
+            }
+            COLLISION if is_group => {
+                self.rename(bus).await?;
+                self.add_service(bus, group).await?;
+            }
+            FAILURE if is_group => return Err(refused(body.text()?)),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Replaces the group's contents with the service, under the first name that is free.
     async fn add_service(&mut self, bus: &mut Bus, group: &str) -> Result<(), Error> {
         for _ in 0..NAMES_MAX {
-            bus.call(group_method(group, "Reset"), Body::default()).await?;
-            // Domain and host are empty, so avahi uses its own and this board claims no host name.
-            // The arguments: interface, protocol, flags, name, type, domain, host, port and TXT
-            // records.
-            let record = Body::default()
-                .i32(UNSPECIFIED)
-                .i32(UNSPECIFIED)
-                .u32(0)
-                .text(&self.name)
-                .text(SERVICE_TYPE);
-            let record = record.text("").text("").u16(self.service.port).empty_byte_arrays();
-            match bus.call(group_method(group, "AddService"), record).await {
+            call_group(bus, group, "Reset").await?;
+            match bus.call(group_method(group, "AddService"), self.service_arguments()).await {
+                Ok(_) => return call_group(bus, group, "Commit").await,
                 Err(Error::Remote { name, .. }) if name == NAME_TAKEN => self.rename(bus).await?,
                 Err(error) => return Err(error),
-                Ok(_) => {
-                    return bus
-                        .call(group_method(group, "Commit"), Body::default())
-                        .await
-                        .map(drop);
-                }
             }
         }
-        Err(refused(format!(
-            "tried {NAMES_MAX} names, but all are taken. The last was {:?}",
-            self.name
-        )))
+
+        let last = &self.name;
+        Err(refused(format!("tried {NAMES_MAX} names, but all are taken. The last was {last:?}")))
+    }
+
+    /// The arguments of `AddService`. Domain and host are empty, so avahi uses its own and this
+    /// board claims no host name.
+    fn service_arguments(&self) -> Body {
+        Body::default()
+            .i32(UNSPECIFIED) // interface
+            .i32(UNSPECIFIED) // protocol
+            .u32(NO_FLAGS)
+            .text(&self.name)
+            .text(SERVICE_TYPE)
+            .text("") // domain
+            .text("") // host
+            .u16(self.service.port)
+            .empty_byte_arrays() // TXT records
     }
 
     async fn rename(&mut self, bus: &mut Bus) -> Result<(), Error> {
         let taken = Body::default().text(&self.name);
-        self.name =
-            bus.call(server_method("GetAlternativeServiceName"), taken).await?.body().text()?;
+        let reply = bus.call(server_method("GetAlternativeServiceName"), taken).await?;
+        self.name = reply.body().text()?;
         Ok(())
     }
+}
+
+/// Creates an entry group, and returns its object path.
+pub(super) async fn create_group(bus: &mut Bus) -> Result<String, Error> {
+    let reply = bus.call(server_method("EntryGroupNew"), Body::default()).await?;
+    let path = reply.body().text()?;
+    Ok(path)
+}
+
+/// Calls a method of an entry group that has no arguments and no result.
+pub(super) async fn call_group(bus: &mut Bus, group: &str, method: &str) -> Result<(), Error> {
+    bus.call(group_method(group, method), Body::default()).await?;
+    Ok(())
 }
 
 fn refused(text: String) -> Error {
     Error::Remote { name: String::new(), text }
 }
 
-pub(super) fn server_method(name: &str) -> Method<'_> {
+fn server_method(name: &str) -> Method<'_> {
     Method { service: AVAHI, path: "/", interface: SERVER, name }
 }
 
@@ -229,11 +270,13 @@ pub(super) fn group_method<'a>(path: &'a str, name: &'a str) -> Method<'a> {
 /// Returns the new owner of avahi's bus name if the signal reports a change. An empty owner means
 /// that avahi exited.
 pub(super) fn new_owner(signal: &Message) -> Option<String> {
-    let mut body = signal.body();
-    let mut texts = || body.text().ok();
-    if signal.name == "NameOwnerChanged" && texts()? == AVAHI {
-        texts().and_then(|_old| texts())
-    } else {
-        None
+    if signal.name != "NameOwnerChanged" {
+        return None;
     }
+
+    let mut body = signal.body();
+    let bus_name = body.text().ok()?;
+    let _old_owner = body.text().ok()?;
+    let new_owner = body.text().ok()?;
+    if bus_name == AVAHI { Some(new_owner) } else { None }
 }

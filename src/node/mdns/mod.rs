@@ -1,8 +1,8 @@
 //! Multicast DNS: finds members on the local network without knowing their addresses or names.
 //!
 //! ```text
-//!   browse    "_solder._tcp.local?"  ==> 224.0.0.251:5353 ==>  avahi       <-- announce, by D-Bus
-//!             which port             <=======================  responder   <-- announce, where no avahi runs
+//!   browse ==> "_solder._tcp.local?" ==> 224.0.0.251:5353 ==> avahi, or the built-in responder
+//!          <== the member's port <===========================
 //! ```
 //!
 //! Service names such as `web.local` are shared records (RFC 6762, 2). Every board that provides
@@ -12,13 +12,12 @@
 //! to port 5353 (RFC 6762, 15.1). So Solder publishes through an existing responder if there is
 //! one. It publishes only a service there, because the host name belongs to the operator.
 //!
-//! | file | job |
-//! |---|---|
-//! | `announce`, `shared_names` | publish the member and the service names, through `avahi` or `server` |
-//! | `server`, `sockets` | the I/O of the built-in responder |
-//! | `responder` | its decisions: probing, conflicts, answers and goodbyes |
-//! | `browse` | one-shot queries |
-//! | `records`, `packets` | DNS records and their encoding |
+//! - `announce`, `shared_names`: publish the member and the service names, through `avahi` or
+//!   `server`.
+//! - `server`, `sockets`: the I/O of the built-in responder.
+//! - `responder`: its decisions about probing, conflicts, answers and goodbyes.
+//! - `browse`: one-shot queries.
+//! - `records`, `packets`: DNS records and their encoding.
 //!
 //! Results are only hints, because any machine on the network can respond. Authentication is in
 //! `peer`.
@@ -98,13 +97,14 @@ impl Network {
     fn contains(&self, host: SocketAddr) -> bool {
         match (self.address, host) {
             (IpAddr::V4(own), SocketAddr::V4(host)) => {
-                let differing = own.to_bits() ^ host.ip().to_bits();
-                differing.leading_zeros() >= self.prefix_len.into()
+                let common_bits = (own.to_bits() ^ host.ip().to_bits()).leading_zeros();
+                common_bits >= self.prefix_len.into()
             }
             (IpAddr::V6(own), SocketAddr::V6(host)) => {
-                let differing = own.to_bits() ^ host.ip().to_bits();
-                host.scope_id() == self.interface
-                    || differing.leading_zeros() >= self.prefix_len.into()
+                // Only a link-local address has a scope.
+                let is_link_local = host.scope_id() == self.interface;
+                let common_bits = (own.to_bits() ^ host.ip().to_bits()).leading_zeros();
+                is_link_local || common_bits >= self.prefix_len.into()
             }
             _ => false,
         }
@@ -118,22 +118,31 @@ mod tests {
     #[test]
     fn names_fit_a_label() {
         let name = |name: &str| MdnsService::new(name, "1", 2380).name;
+
         assert_eq!(name("K\u{fc}che 1.OG"), "K\u{fc}che 1.OG");
-        assert_eq!((name("a\nb"), name("\t")), ("ab".into(), "solder".into()));
+        assert_eq!(name("a\nb"), "ab");
+        assert_eq!(name("\t"), "solder");
         assert_eq!(name(&"\u{fc}".repeat(40)), "\u{fc}".repeat(31));
     }
 
     #[test]
-    fn hosts_of_a_network() {
-        let has = |address: &str, prefix_len, host: &str| {
+    fn a_network_contains_hosts_with_its_prefix_or_scope() {
+        for (address, prefix_len, host, expected) in [
+            ("10.1.0.5", 24, "10.1.0.9:5353", true),
+            ("10.1.0.5", 24, "10.1.1.9:5353", false),
+            ("10.1.0.5", 0, "192.0.2.1:1", true),
+            ("10.1.0.5", 32, "10.1.0.4:1", false),
+            ("fd77::1", 64, "[fd77::9]:5353", true),
+            ("fd77::1", 64, "[fd88::9]:5353", false),
+            ("fd77::1", 64, "[fe80::9%3]:5353", true),
+            ("fd77::1", 64, "[fe80::9%4]:5353", false),
+            ("10.1.0.5", 24, "[fd77::9]:5353", false),
+        ] {
             let address = address.parse().expect("an address");
-            Network { interface: 3, address, prefix_len }
-                .contains(host.parse().expect("an address with a port"))
-        };
-        assert!(has("10.1.0.5", 24, "10.1.0.9:5353") && !has("10.1.0.5", 24, "10.1.1.9:5353"));
-        assert!(has("10.1.0.5", 0, "192.0.2.1:1") && !has("10.1.0.5", 32, "10.1.0.4:1"));
-        assert!(has("fd77::1", 64, "[fd77::9]:5353") && !has("fd77::1", 64, "[fd88::9]:5353"));
-        assert!(has("fd77::1", 64, "[fe80::9%3]:5353") && !has("fd77::1", 64, "[fe80::9%4]:5353"));
-        assert!(!has("10.1.0.5", 24, "[fd77::9]:5353"));
+            let network = Network { interface: 3, address, prefix_len };
+            let host = host.parse().expect("an address with a port");
+
+            assert_eq!(network.contains(host), expected, "{host} in {network:?}");
+        }
     }
 }

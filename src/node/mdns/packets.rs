@@ -73,13 +73,15 @@ impl Packet {
         let mut packets: Vec<Packet> = Vec::new();
         let mut used_bytes = 0;
         for answer in answers {
-            used_bytes += answer.encoded_bytes();
-            match packets.last_mut() {
-                Some(packet) if used_bytes <= FRAME_RECORD_BYTES => packet.answers.push(answer),
-                _ => {
-                    used_bytes = answer.encoded_bytes();
-                    packets.push(Packet::response(vec![answer]));
-                }
+            let answer_bytes = answer.encoded_bytes();
+            if let Some(packet) = packets.last_mut()
+                && used_bytes + answer_bytes <= FRAME_RECORD_BYTES
+            {
+                packet.answers.push(answer);
+                used_bytes += answer_bytes;
+            } else {
+                packets.push(Packet::response(vec![answer]));
+                used_bytes = answer_bytes;
             }
         }
 
@@ -162,21 +164,30 @@ impl RecordData {
             RecordData::Address(IpAddr::V6(address)) => address.octets().to_vec(),
             RecordData::Pointer(name) => name.as_slice().to_vec(),
             RecordData::Service { priority, weight, port, host } => {
-                let numbers = [*priority, *weight, *port].map(u16::to_be_bytes);
-                [numbers.as_flattened(), host.as_slice()].concat()
+                let mut bytes = Vec::new();
+                bytes.extend(priority.to_be_bytes());
+                bytes.extend(weight.to_be_bytes());
+                bytes.extend(port.to_be_bytes());
+                bytes.extend(host.as_slice());
+                bytes
             }
             RecordData::Opaque { bytes, .. } => bytes.clone(),
         }
     }
 
     fn decode(record: &ParsedRecord<'_, [u8]>) -> Option<RecordData> {
-        Some(match record.rtype() {
-            Rtype::A => RecordData::Address(record.to_record::<A>().ok()??.data().addr().into()),
+        let data = match record.rtype() {
+            Rtype::A => {
+                let ipv4 = record.to_record::<A>().ok()??.into_data();
+                RecordData::Address(ipv4.addr().into())
+            }
             Rtype::AAAA => {
-                RecordData::Address(record.to_record::<Aaaa>().ok()??.data().addr().into())
+                let ipv6 = record.to_record::<Aaaa>().ok()??.into_data();
+                RecordData::Address(ipv6.addr().into())
             }
             Rtype::PTR => {
-                RecordData::Pointer(record.to_record::<Ptr<_>>().ok()??.data().ptrdname().to_name())
+                let pointer = record.to_record::<Ptr<_>>().ok()??.into_data();
+                RecordData::Pointer(pointer.ptrdname().to_name())
             }
             Rtype::SRV => {
                 let srv = record.to_record::<Srv<_>>().ok()??.into_data();
@@ -191,7 +202,8 @@ impl RecordData {
                 let unknown = record.to_record::<UnknownRecordData<_>>().ok()??.into_data();
                 RecordData::Opaque { rtype, bytes: unknown.data().to_vec() }
             }
-        })
+        };
+        Some(data)
     }
 }
 
@@ -228,7 +240,9 @@ fn join_class(class: Class, has_flag: bool) -> Class {
 }
 
 fn split_class(class: Class) -> (Class, bool) {
-    (Class::from_int(class.to_int() & !CLASS_FLAG), class.to_int() & CLASS_FLAG != 0)
+    let bits = class.to_int();
+    let has_flag = bits & CLASS_FLAG != 0;
+    (Class::from_int(bits & !CLASS_FLAG), has_flag)
 }
 
 #[cfg(test)]

@@ -1,4 +1,8 @@
 //! DNS records, and the records that describe a service (RFC 6763).
+//!
+//! A PTR record leads from the service type to an *instance*, such as `hall._solder._tcp.local`.
+//! The instance's SRV record has a port and a *host* name, whose A and AAAA records have the
+//! addresses.
 
 use std::net::IpAddr;
 
@@ -68,8 +72,11 @@ impl Record {
         let mut bitmap = vec![0_u8];
         for rtype in types {
             let bit = usize::from(rtype.to_int());
-            bitmap.resize(bitmap.len().max(bit / 8 + 1), 0);
-            bitmap[bit / 8] |= 0x80 >> (bit % 8);
+            let byte = bit / 8;
+            if bitmap.len() <= byte {
+                bitmap.resize(byte + 1, 0);
+            }
+            bitmap[byte] |= 0x80 >> (bit % 8);
         }
 
         // All of Solder's types are below 256, and therefore in block 0.

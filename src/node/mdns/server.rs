@@ -8,9 +8,9 @@ use std::time::Instant;
 use futures_lite::future::{or, yield_now};
 use solder_base::signal::{returning, sleep_until};
 
-use super::Family;
 use super::responder::{Destination, Publication, Responder};
 use super::sockets::MulticastSockets;
+use super::{Family, Network};
 
 /// Dropping the server withdraws its records and closes its sockets.
 #[derive(Default)]
@@ -40,6 +40,7 @@ impl MdnsServer {
             let responder = self.responders.entry(interface).or_insert_with(create);
             responder.publish(&publication, Instant::now());
         }
+
         self.publication = publication;
         self.send_due();
         Ok(())
@@ -50,7 +51,9 @@ impl MdnsServer {
     pub(super) async fn serve<T>(&mut self) -> T {
         loop {
             let deadline = self.responders.values().filter_map(Responder::deadline).min();
-            let incoming = or(self.sockets.receive(), returning(sleep_until(deadline), None)).await;
+            let timeout = returning(sleep_until(deadline), None);
+            let incoming = or(self.sockets.receive(), timeout).await;
+
             if let Some(incoming) = incoming
                 && let Some(responder) = self.responders.get_mut(&incoming.interface)
             {
@@ -76,15 +79,13 @@ impl MdnsServer {
     }
 
     fn send_due(&mut self) {
+        let networks = &self.publication.networks;
         for (&interface, responder) in &mut self.responders {
             for (destination, packet) in responder.poll(Instant::now()) {
                 match destination {
                     Destination::Host(host) => self.sockets.unicast(host, &packet.encode()),
                     Destination::Group(family) => {
-                        let network = self.publication.networks.iter().find(|network| {
-                            network.interface == interface && Family::of(network.address) == family
-                        });
-                        if let Some(network) = network {
+                        if let Some(network) = find_network(networks, interface, family) {
                             self.sockets.multicast(network, &packet.encode());
                         }
                     }
@@ -98,4 +99,10 @@ impl Drop for MdnsServer {
     fn drop(&mut self) {
         self.withdraw_except(&BTreeSet::new());
     }
+}
+
+fn find_network(networks: &[Network], interface: u32, family: Family) -> Option<&Network> {
+    networks
+        .iter()
+        .find(|network| network.interface == interface && Family::of(network.address) == family)
 }

@@ -18,7 +18,9 @@ use solder_base::signal::{Signal, returning};
 
 use super::Network;
 use super::announce::DedupLog;
-use super::avahi::{AVAHI, Avahi, UNSPECIFIED, group_method, new_owner, server_method};
+use super::avahi::{
+    AVAHI, Avahi, NO_FLAGS, UNSPECIFIED, call_group, create_group, group_method, new_owner,
+};
 use super::records::SHARED_NAME_TTL_S;
 use super::responder::Publication;
 use super::server::MdnsServer;
@@ -30,9 +32,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 const CLASS_IN: u16 = 1;
 const TYPE_A: u16 = 1;
 const TYPE_AAAA: u16 = 28;
-
-/// Avahi's flags for a shared record: none are set.
-const SHARED: u32 = 0;
 
 /// Avahi's limit for the records of a group (`entries-per-entry-group-max`).
 const RECORDS_MAX: usize = 32;
@@ -46,6 +45,7 @@ pub struct SharedNames {
     logged: RefCell<BTreeSet<String>>,
 }
 
+/// Each name gets one address record on each network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NameRecords {
     pub names: BTreeSet<String>,
@@ -74,21 +74,24 @@ impl SharedNames {
 
     /// Returns `None` if there is nothing to publish.
     fn non_empty(&self) -> Option<NameRecords> {
-        Some(self.desired())
-            .filter(|desired| !desired.names.is_empty() && !desired.networks.is_empty())
+        let desired = self.desired();
+        if desired.names.is_empty() || desired.networks.is_empty() {
+            return None;
+        }
+        Some(desired)
     }
 
     /// Logs each name once.
     fn log_published(&self, desired: &NameRecords) {
         let addresses: Vec<String> =
             desired.networks.iter().map(|network| network.address.to_string()).collect();
+        let addresses = addresses.join(" and ");
+
         let mut logged = self.logged.borrow_mut();
         for name in &desired.names {
-            if logged.insert(name.clone()) {
-                log::info!(
-                    "announcing a service on this network as {name}, at {}",
-                    addresses.join(" and ")
-                );
+            let is_new = logged.insert(name.clone());
+            if is_new {
+                log::info!("announcing a service on this network as {name}, at {addresses}");
             }
         }
     }
@@ -98,11 +101,17 @@ impl SharedNames {
 /// avahi is absent, the built-in responder runs until avahi starts. If avahi runs but rejects the
 /// records, it is retried after a delay.
 pub async fn publish_names<T>(names: &SharedNames) -> T {
-    let (mut avahi, logger) = (Avahi::default(), DedupLog::default());
+    let mut avahi = Avahi::default();
+    let logger = DedupLog::default();
+
     loop {
         while names.non_empty().is_none() {
+            // Nothing reads signals during this wait. If avahi started now, the old signal would
+            // later look like an exit, and the records in avahi would never be withdrawn.
+            avahi.bus = None;
             names.changed.notified().await;
         }
+
         match publish_via_avahi(&mut avahi, names).await {
             Ok(()) => {}
             Err(Error::Remote { text, .. }) => {
@@ -114,6 +123,7 @@ pub async fn publish_names<T>(names: &SharedNames) -> T {
             }
             Err(Error::Connection(_)) => avahi.bus = None,
         }
+
         let responder = async {
             if let Err(error) = run_responder(names).await {
                 logger.log(Level::Warn, format!("cannot announce service names by mDNS: {error}"));
@@ -124,71 +134,88 @@ pub async fn publish_names<T>(names: &SharedNames) -> T {
     }
 }
 
+/// Why the records in avahi are out of date.
+enum Interruption {
+    AvahiExited,
+    NamesChanged,
+}
+
 /// Publishes through avahi. Returns if avahi is not running or exits.
 async fn publish_via_avahi(avahi: &mut Avahi, names: &SharedNames) -> Result<(), Error> {
     let bus = avahi.connect().await?;
     if !bus.name_has_owner(AVAHI).await? {
         return Ok(());
     }
+
     let mut groups: Vec<String> = Vec::new();
     loop {
         // Avahi immediately tells other machines that the old records were removed. Groups are
         // never reused, because avahi delays a group for minutes if it is committed often in a
         // short time.
         for group in groups.drain(..) {
-            bus.call(group_method(&group, "Free"), Body::default()).await?;
+            call_group(bus, &group, "Free").await?;
         }
         if let Some(desired) = names.non_empty() {
-            add_records(bus, &mut groups, &desired).await?;
+            groups = add_records(bus, &desired).await?;
             names.log_published(&desired);
         }
-        let avahi_exited = async {
-            while new_owner(&bus.next_signal().await?).is_none() {}
-            // The flag tells the two futures apart: true if avahi exited, false if the names
-            // changed.
-            Ok::<_, Error>(true)
-        };
-        let changed = returning(names.changed.notified(), Ok(false));
-        if or(avahi_exited, changed).await? {
-            return Ok(());
+
+        let names_changed = returning(names.changed(), Ok(Interruption::NamesChanged));
+        match or(wait_for_exit(bus), names_changed).await? {
+            Interruption::AvahiExited => return Ok(()),
+            Interruption::NamesChanged => {}
         }
     }
 }
 
-/// Publishes the records in as many new groups as are needed, and appends those to `groups`.
-async fn add_records(
-    bus: &mut Bus,
-    groups: &mut Vec<String>,
-    desired: &NameRecords,
-) -> Result<(), Error> {
-    let records_of = |name| desired.networks.iter().map(move |network| (name, network));
-    let records: Vec<(&String, &Network)> = desired.names.iter().flat_map(records_of).collect();
-    for records in records.chunks(RECORDS_MAX) {
-        let group =
-            bus.call(server_method("EntryGroupNew"), Body::default()).await?.body().text()?;
-        for (name, network) in records {
-            // Interface indexes always fit in an `i32`.
-            let interface = i32::try_from(network.interface).unwrap_or(UNSPECIFIED);
-            let record = Body::default()
-                .i32(interface)
-                .i32(UNSPECIFIED)
-                .u32(SHARED)
-                .text(name)
-                .u16(CLASS_IN);
-            let record = match network.address {
-                IpAddr::V4(address) => {
-                    record.u16(TYPE_A).u32(SHARED_NAME_TTL_S).bytes(&address.octets())
-                }
-                IpAddr::V6(address) => {
-                    record.u16(TYPE_AAAA).u32(SHARED_NAME_TTL_S).bytes(&address.octets())
-                }
-            };
-            bus.call(group_method(&group, "AddRecord"), record).await?;
+async fn wait_for_exit(bus: &mut Bus) -> Result<Interruption, Error> {
+    loop {
+        let signal = bus.next_signal().await?;
+        if new_owner(&signal).is_some() {
+            return Ok(Interruption::AvahiExited);
         }
-        bus.call(group_method(&group, "Commit"), Body::default()).await?;
+    }
+}
+
+/// Publishes the records in as many new groups as are needed, and returns the groups.
+async fn add_records(bus: &mut Bus, desired: &NameRecords) -> Result<Vec<String>, Error> {
+    let mut records = Vec::new();
+    for name in &desired.names {
+        for network in &desired.networks {
+            records.push((name, network));
+        }
+    }
+
+    let mut groups = Vec::new();
+    for chunk in records.chunks(RECORDS_MAX) {
+        let group = create_group(bus).await?;
+        for (name, network) in chunk {
+            bus.call(group_method(&group, "AddRecord"), record_arguments(name, network)).await?;
+        }
+        call_group(bus, &group, "Commit").await?;
         groups.push(group);
     }
-    Ok(())
+    Ok(groups)
+}
+
+/// The arguments of `AddRecord` for this board's address on one network.
+fn record_arguments(name: &str, network: &Network) -> Body {
+    // Interface indexes always fit in an `i32`.
+    let interface = i32::try_from(network.interface).unwrap_or(UNSPECIFIED);
+    let (rtype, data) = match network.address {
+        IpAddr::V4(address) => (TYPE_A, address.octets().to_vec()),
+        IpAddr::V6(address) => (TYPE_AAAA, address.octets().to_vec()),
+    };
+
+    Body::default()
+        .i32(interface)
+        .i32(UNSPECIFIED) // protocol
+        .u32(NO_FLAGS)
+        .text(name)
+        .u16(CLASS_IN)
+        .u16(rtype)
+        .u32(SHARED_NAME_TTL_S)
+        .bytes(&data)
 }
 
 /// Responds to queries without avahi. Returns when there is nothing left to publish.

@@ -13,7 +13,7 @@ use super::packets::Packet;
 use super::responder::PacketSource;
 use super::{Family, GROUP_V4, GROUP_V6, Network, PACKET_BYTES_MAX, PORT};
 
-/// The IP TTL of responses, which receivers may check (RFC 6762, 11).
+/// The IP TTL of all responses, unicast too, which receivers may check (RFC 6762, 11).
 const HOPS: u8 = 255;
 
 #[derive(Default)]
@@ -55,27 +55,34 @@ impl MulticastSockets {
     /// interface between selecting it and sending. If the socket would block, the packet is
     /// dropped, as any packet may be.
     pub(super) fn multicast(&self, network: &Network, packet: &[u8]) {
-        let sent = match (network.address, &self.v4, &self.v6) {
-            (IpAddr::V4(address), Some(GroupSocket { socket, .. }), _) => {
-                sockopt::set_ip_multicast_if(socket, &address)
-                    .map_err(io::Error::from)
-                    .and_then(|()| socket.get_ref().send_to(packet, (GROUP_V4, PORT)))
-            }
-            (IpAddr::V6(_), _, Some(GroupSocket { socket, .. })) => {
-                sockopt::set_ipv6_multicast_if(socket, network.interface)
-                    .map_err(io::Error::from)
-                    .and_then(|()| socket.get_ref().send_to(packet, (GROUP_V6, PORT)))
-            }
-            _ => return,
-        };
-        log_failure(sent);
+        if let Some(socket) = self.socket_for(network.address) {
+            log_failure(send_to_group(socket, network, packet));
+        }
     }
 
     /// Sends to one host.
     pub(super) fn unicast(&self, to: SocketAddr, packet: &[u8]) {
-        let socket = if to.is_ipv4() { &self.v4 } else { &self.v6 };
-        if let Some(GroupSocket { socket, .. }) = socket {
-            log_failure(socket.get_ref().send_to(packet, to));
+        if let Some(socket) = self.socket_for(to.ip()) {
+            log_failure(socket.send_to(packet, to));
+        }
+    }
+
+    /// The socket of this address's family, if it is open.
+    fn socket_for(&self, address: IpAddr) -> Option<&UdpSocket> {
+        let group = if address.is_ipv4() { &self.v4 } else { &self.v6 };
+        group.as_ref().map(|group| group.socket.get_ref())
+    }
+}
+
+fn send_to_group(socket: &UdpSocket, network: &Network, packet: &[u8]) -> io::Result<usize> {
+    match network.address {
+        IpAddr::V4(address) => {
+            sockopt::set_ip_multicast_if(socket, &address)?;
+            socket.send_to(packet, (GROUP_V4, PORT))
+        }
+        IpAddr::V6(_) => {
+            sockopt::set_ipv6_multicast_if(socket, network.interface)?;
+            socket.send_to(packet, (GROUP_V6, PORT))
         }
     }
 }
@@ -91,21 +98,30 @@ fn log_failure(sent: io::Result<usize>) {
 /// Opens a socket and joins the group on all networks of one address family. Returns `None` if
 /// there are none.
 fn join_group(networks: &[Network], family: Family) -> io::Result<Option<GroupSocket>> {
-    let mut networks =
-        networks.iter().filter(|network| Family::of(network.address) == family).peekable();
-    if networks.peek().is_none() {
+    let networks: Vec<&Network> =
+        networks.iter().filter(|network| Family::of(network.address) == family).collect();
+    if networks.is_empty() {
         return Ok(None);
     }
 
     let group = open(family)?;
     let socket = group.socket.get_ref();
-    let results = networks.map(|network| match network.address {
-        IpAddr::V4(address) => socket.join_multicast_v4(&GROUP_V4, &address),
-        IpAddr::V6(_) => socket.join_multicast_v6(&GROUP_V6, network.interface),
-    });
+
     // Try every network, and fail with the last error only if all have failed.
-    results.reduce(Result::or).transpose()?;
-    Ok(Some(group))
+    let mut has_joined = false;
+    let mut last_error = io::ErrorKind::AddrNotAvailable.into();
+    for network in networks {
+        let result = match network.address {
+            IpAddr::V4(address) => socket.join_multicast_v4(&GROUP_V4, &address),
+            IpAddr::V6(_) => socket.join_multicast_v6(&GROUP_V6, network.interface),
+        };
+        match result {
+            Ok(()) => has_joined = true,
+            Err(error) => last_error = error,
+        }
+    }
+
+    if has_joined { Ok(Some(group)) } else { Err(last_error) }
 }
 
 /// Shares the port with other responders of this machine.
@@ -113,19 +129,39 @@ fn open(family: Family) -> io::Result<GroupSocket> {
     let domain = if family == Family::V4 { libc::AF_INET } else { libc::AF_INET6 };
     let reader = PktInfoUdpSocket::new(domain.into())?;
     let socket = reader.try_clone_std()?;
+    set_hop_limits(&socket, family)?;
 
     let address: IpAddr = if family == Family::V4 {
-        sockopt::set_ip_multicast_ttl(&socket, HOPS.into())?;
         Ipv4Addr::UNSPECIFIED.into()
     } else {
         sockopt::set_ipv6_v6only(&socket, true)?;
-        sockopt::set_ipv6_multicast_hops(&socket, HOPS.into())?;
         Ipv6Addr::UNSPECIFIED.into()
     };
+
     sockopt::set_socket_reuseaddr(&socket, true)?;
     sockopt::set_socket_reuseport(&socket, true)?;
     bind(&socket, &SocketAddr::new(address, PORT))?;
     Ok(GroupSocket { socket: Async::new(socket)?, reader })
+}
+
+fn set_hop_limits(socket: &UdpSocket, family: Family) -> io::Result<()> {
+    match family {
+        Family::V4 => {
+            socket.set_multicast_ttl_v4(HOPS.into())?;
+            socket.set_ttl(HOPS.into())?;
+        }
+        Family::V6 => {
+            sockopt::set_ipv6_multicast_hops(socket, HOPS.into())?;
+            sockopt::set_ipv6_unicast_hops(socket, Some(HOPS))?;
+        }
+    }
+    Ok(())
+}
+
+/// Linux also delivers packets for groups that other programs have joined. Unlike the mDNS groups,
+/// those may be routed.
+fn is_mdns_group(destination: IpAddr) -> bool {
+    destination == GROUP_V4 || destination == GROUP_V6
 }
 
 async fn receive(group: Option<&GroupSocket>) -> Option<IncomingPacket> {
@@ -134,7 +170,7 @@ async fn receive(group: Option<&GroupSocket>) -> Option<IncomingPacket> {
     let mut buffer = vec![0; PACKET_BYTES_MAX];
     let (length, info) = match socket.read_with(|_| reader.recv(&mut buffer)).await {
         Ok(received) => received,
-        // `reader` also fails on an empty packet, so an error must not stop the server.
+        // One unreadable packet must not stop the server.
         Err(error) => {
             log::debug!("cannot receive an mDNS packet: {error}");
             return None;
@@ -143,7 +179,29 @@ async fn receive(group: Option<&GroupSocket>) -> Option<IncomingPacket> {
 
     Some(IncomingPacket {
         packet: Packet::decode(&buffer[..length])?,
-        source: PacketSource { address: info.addr_src, is_multicast: info.addr_dst.is_multicast() },
+        source: PacketSource { address: info.addr_src, is_multicast: is_mdns_group(info.addr_dst) },
         interface: info.if_index.try_into().ok()?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_multicast_groups_do_not_prove_a_local_sender() {
+        assert!(is_mdns_group(GROUP_V4.into()));
+        assert!(is_mdns_group(GROUP_V6.into()));
+        assert!(!is_mdns_group([239, 255, 255, 250].into()));
+    }
+
+    #[test]
+    fn unicast_and_multicast_responses_have_the_highest_ttl() {
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+
+        set_hop_limits(&socket, Family::V4).expect("valid options");
+
+        assert_eq!(socket.ttl().ok(), Some(255));
+        assert_eq!(socket.multicast_ttl_v4().ok(), Some(255));
+    }
 }

@@ -1,5 +1,7 @@
 //! Claims a name that only one machine may use (RFC 6762, 8.1, 8.2 and 9).
 //!
+//! A *probe* is a query for the name that carries the records which the sender wants to publish.
+//!
 //! ```text
 //!   probing --three probes without a response--> owned
 //!   probing --another machine has the name-----> probing, with the next name
@@ -112,7 +114,8 @@ impl Claim {
 
         self.conflicts += 1;
         let is_slow = self.conflicts >= FAST_CONFLICTS_MAX;
-        self.restart(now + if is_slow { SLOW_RETRY_DELAY } else { PROBE_INTERVAL });
+        let delay = if is_slow { SLOW_RETRY_DELAY } else { PROBE_INTERVAL };
+        self.restart(now + delay);
     }
 
     /// Handles another machine's probe for the name. The records that sort later win.
@@ -132,6 +135,7 @@ impl Claim {
         records.into_iter().filter(|record| record.name == self.name && !record.is_negative())
     }
 
+    /// The types and data of the claimed name's records, in the order in which ties are compared.
     fn rank(&self, records: &[Record]) -> Vec<(u16, Vec<u8>)> {
         let mut rank = Vec::new();
         for record in self.select(records) {

@@ -2,10 +2,13 @@
 //! in, and packets come out. `server` connects it to the network.
 //!
 //! ```text
-//!   service ------> claim: probe the instance and host names --+
-//!                                                              +--> zone: announce, answer, withdraw
-//!   shared name -----------------------------------------------+
+//!   service ------> claim: probe its names --+
+//!                                            +--> zone: announce, answer, withdraw
+//!   shared name -----------------------------+
 //! ```
+//!
+//! A *claim* makes sure that no other machine uses a name. A *zone* holds the published records. A
+//! *goodbye* is a record with a TTL of 0, which removes the record from caches.
 
 mod claim;
 #[cfg(test)]
@@ -86,18 +89,8 @@ impl Responder {
 
         // The random delay separates boards that are powered on together.
         let probe_at = now + PROBE_INTERVAL.mul_f32(self.rng.f32());
-        let wanted: BTreeSet<_> = publication.services.iter().flat_map(wanted_names).collect();
-        self.claims.retain(|name, _| wanted.contains(name));
-        for name in wanted {
-            self.claims.entry(name).or_insert_with_key(|name| Claim::new(name.clone(), probe_at));
-        }
-
-        let records = self.published_records();
-        for (&family, zone) in &mut self.zones {
-            for packet in goodbyes(zone.replace(&records, now)) {
-                self.outbox.push((Destination::Group(family), packet));
-            }
-        }
+        self.update_claims(probe_at);
+        self.withdraw_stale_records(now);
 
         let families: BTreeSet<_> = addresses.iter().copied().map(Family::of).collect();
         self.zones.retain(|family, _| families.contains(family));
@@ -114,6 +107,28 @@ impl Responder {
         self.update_zones(now);
     }
 
+    /// Starts the claims of new services, and drops those of removed services.
+    fn update_claims(&mut self, probe_at: Instant) {
+        let wanted: BTreeSet<_> = self.publication.services.iter().flat_map(wanted_names).collect();
+
+        self.claims.retain(|name, _| wanted.contains(name));
+        for name in wanted {
+            self.claims.entry(name).or_insert_with_key(|name| Claim::new(name.clone(), probe_at));
+        }
+    }
+
+    /// Like `update_zones`, but sends goodbyes for the removed records.
+    fn withdraw_stale_records(&mut self, now: Instant) {
+        let records = self.published_records();
+        for (&family, zone) in &mut self.zones {
+            let removed = zone.replace(&records, now);
+            for packet in goodbyes(removed) {
+                self.outbox.push((Destination::Group(family), packet));
+            }
+        }
+    }
+
+    /// Handles a packet from this interface. `poll` returns the responses.
     pub(super) fn receive(&mut self, packet: &Packet, source: PacketSource, now: Instant) {
         // A routed packet may have a forged source (RFC 6762, 5.5 and 11).
         let from = source.address;
@@ -124,11 +139,18 @@ impl Responder {
         if !packet.is_response {
             self.break_ties(packet, now);
             self.answer(packet, from, now);
-        } else if from.port() == PORT {
-            self.detect_conflicts(packet, now);
-            if let Some(zone) = self.zones.get_mut(&Family::of(from.ip())) {
-                zone.schedule(&zone.withdrawn_by(packet), now, MULTICAST_INTERVAL);
-            }
+            return;
+        }
+
+        // A response from any other port is not mDNS (RFC 6762, 6).
+        if from.port() != PORT {
+            return;
+        }
+
+        self.detect_conflicts(packet, now);
+        if let Some(zone) = self.zones.get_mut(&Family::of(from.ip())) {
+            let withdrawn = zone.withdrawn_by(packet);
+            zone.schedule(&withdrawn, now, MULTICAST_INTERVAL);
         }
     }
 
@@ -150,6 +172,7 @@ impl Responder {
         mem::take(&mut self.outbox)
     }
 
+    /// Advances the claims that are due, and publishes the services whose names are now owned.
     fn probe(&mut self, now: Instant) {
         let is_due = |claim: &Claim| claim.deadline().is_some_and(|at| at <= now);
         if !self.claims.values().any(is_due) {
@@ -163,11 +186,7 @@ impl Responder {
                 continue;
             }
 
-            // The port is shared, so a unicast response might reach another socket.
-            let mut probe = Packet::query(vec![Question::new(claim.name().clone(), Rtype::ANY)]);
-            for record in claim.select(&proposed) {
-                probe.authorities.push(Record { is_unique: false, ..record.clone() });
-            }
+            let probe = probe_query(claim, &proposed);
             for &family in self.zones.keys() {
                 self.outbox.push((Destination::Group(family), probe.clone()));
             }
@@ -175,6 +194,7 @@ impl Responder {
         self.update_zones(now);
     }
 
+    /// Handles a query with which another machine probes for a claimed name.
     fn break_ties(&mut self, query: &Packet, now: Instant) {
         let contested = self.contested_names(query.authorities.iter());
         if contested.is_empty() {
@@ -187,6 +207,7 @@ impl Responder {
         }
     }
 
+    /// Handles a response in which another machine uses a claimed name.
     fn detect_conflicts(&mut self, response: &Packet, now: Instant) {
         let contested = self.contested_names(response.records().filter(|record| record.ttl_s > 0));
         if contested.is_empty() {
@@ -218,7 +239,9 @@ impl Responder {
         rivals.into_iter().map(|record| record.name.clone()).collect()
     }
 
+    /// Responds to a query, either directly to the sender or with a scheduled multicast.
     fn answer(&mut self, query: &Packet, from: SocketAddr, now: Instant) {
+        let is_plain_dns = from.port() != PORT;
         let is_probe = !query.authorities.is_empty();
         let is_unicast =
             self.is_on_link(from) && query.questions.iter().all(|question| question.wants_unicast);
@@ -230,7 +253,7 @@ impl Responder {
         }
 
         let additionals = zone.additionals(&answers);
-        if from.port() != PORT {
+        if is_plain_dns {
             let response = legacy_response(query, answers, additionals);
             self.outbox.push((Destination::Host(from), response));
         } else if is_probe {
@@ -277,7 +300,9 @@ impl Responder {
         let addresses = self.addresses();
         let mut records = Vec::new();
         for service in &self.publication.services {
-            let [instance, host] = wanted_names(service).map(|name| &self.claims[&name]);
+            let [instance_name, host_name] = wanted_names(service);
+            let instance = &self.claims[&instance_name];
+            let host = &self.claims[&host_name];
             if !is_included(instance) || !is_included(host) {
                 continue;
             }
@@ -308,6 +333,16 @@ fn wanted_names(service: &MdnsService) -> [WantedName; 2] {
     [WantedName::Instance(service.name.clone()), WantedName::Host(service.host.clone())]
 }
 
+/// Builds the probe for a claim. It asks for a multicast response, because the port is shared and a
+/// unicast response might reach another socket.
+fn probe_query(claim: &Claim, proposed: &[Record]) -> Packet {
+    let mut probe = Packet::query(vec![Question::new(claim.name().clone(), Rtype::ANY)]);
+    for record in claim.select(proposed) {
+        probe.authorities.push(Record { is_unique: false, ..record.clone() });
+    }
+    probe
+}
+
 /// The packets that remove these records, and no others, from caches (RFC 6762, 10.1).
 fn goodbyes(mut records: Vec<Record>) -> Vec<Packet> {
     records.retain(|record| !record.is_negative());
@@ -323,6 +358,7 @@ fn goodbyes(mut records: Vec<Record>) -> Vec<Packet> {
 fn legacy_response(query: &Packet, answers: Vec<Record>, additionals: Vec<Record>) -> Packet {
     let questions = query.questions.clone();
     let mut response = Packet { id: query.id, questions, additionals, ..Packet::response(answers) };
+
     for record in response.answers.iter_mut().chain(&mut response.additionals) {
         record.ttl_s = record.ttl_s.min(LEGACY_TTL_S);
         record.is_unique = false;

@@ -5,6 +5,9 @@ use crate::mdns::records::{local_name, service_type};
 
 const CLIENT: [u8; 4] = [10, 0, 0, 99];
 
+/// A source port other than 5353 identifies a plain DNS client.
+const PLAIN_DNS_PORT: u16 = 4000;
+
 /// A link on which every responder receives every multicast, including its own.
 struct Link {
     now: Instant,
@@ -61,6 +64,7 @@ impl Link {
     /// Sends a query, and returns the unicast responses.
     fn ask(&mut self, query: &Packet, port: u16) -> Vec<Packet> {
         self.multicast(query, port);
+
         let client = Destination::Host((CLIENT, port).into());
         let sent = self.responders.iter_mut().flat_map(|responder| responder.poll(self.now));
         sent.filter(|(to, _)| *to == client).map(|(_, packet)| packet).collect()
@@ -70,7 +74,7 @@ impl Link {
     fn browse(&mut self) -> Vec<String> {
         let label = |name: &DnsName| String::from_utf8_lossy(name.first().as_slice()).into_owned();
         let mut found = Vec::new();
-        for record in self.ask(&browse_query(), 4000).iter().flat_map(Packet::records) {
+        for record in self.ask(&browse_query(), PLAIN_DNS_PORT).iter().flat_map(Packet::records) {
             if let RecordData::Service { host, .. } = &record.data {
                 found.push(format!("{} at {}", label(&record.name), label(host)));
             }
@@ -187,6 +191,7 @@ fn a_goodbye_leaves_the_service_type_listed_for_other_boards() {
 
     link.responders[0].publish(&Publication::default(), link.now);
     let sent = link.settle();
+
     assert_eq!(types(&sent[0].answers), [Rtype::PTR, Rtype::PTR, Rtype::SRV, Rtype::TXT, Rtype::A]);
     assert!(sent[0].records().all(|record| record.ttl_s == 0));
     assert_eq!(sent[1].answers[0].target(), Some(&service_type()));
@@ -197,7 +202,7 @@ fn a_goodbye_leaves_the_service_type_listed_for_other_boards() {
 fn answers_a_plain_dns_client() {
     let mut link = Link::with(&member("hall", "a", 1));
     let query = Packet { id: 7, ..browse_query() };
-    let response = link.ask(&query, 4000).remove(0);
+    let response = link.ask(&query, PLAIN_DNS_PORT).remove(0);
 
     assert_eq!(response.id, 7);
     assert_eq!(response.questions, query.questions);
@@ -209,7 +214,7 @@ fn answers_a_plain_dns_client() {
 fn denies_the_types_that_its_host_lacks() {
     let mut link = Link::with(&member("hall", "a", 1));
     let query = Packet::query(vec![Question::new(local_name(["solder-a"]), Rtype::AAAA)]);
-    let response = link.ask(&query, 4000).remove(0);
+    let response = link.ask(&query, PLAIN_DNS_PORT).remove(0);
 
     assert_eq!(types(&response.answers), [Rtype::NSEC]);
     assert_eq!(response.answers[0].data.encode(), b"\x08solder-a\x05local\0\0\x01\x40");
@@ -219,6 +224,7 @@ fn denies_the_types_that_its_host_lacks() {
 fn limits_multicasts_and_omits_known_answers() {
     let mut link = Link::with(&member("hall", "a", 1));
     let announced_at = link.now;
+
     for _ in 0..100 {
         link.multicast(&browse_query(), PORT);
     }
@@ -233,8 +239,10 @@ fn limits_multicasts_and_omits_known_answers() {
 #[test]
 fn ignores_routed_queries() {
     let mut link = Link::with(&member("hall", "a", 1));
+
     for (address, responses) in [([192, 0, 2, 1], 0), (CLIENT, 1)] {
-        let source = PacketSource { address: (address, 4000).into(), is_multicast: false };
+        let source =
+            PacketSource { address: (address, PLAIN_DNS_PORT).into(), is_multicast: false };
         link.responders[0].receive(&browse_query(), source, link.now);
         assert_eq!(link.responders[0].poll(link.now).len(), responses);
     }

@@ -23,8 +23,41 @@ pub(super) struct Zone {
 struct ZoneEntry {
     record: Record,
     announcements_left: u32,
+    /// The time of the next multicast, if one is scheduled.
     due_at: Option<Instant>,
+    /// The time of the last multicast.
     sent_at: Option<Instant>,
+}
+
+impl ZoneEntry {
+    fn new(record: Record, now: Instant) -> ZoneEntry {
+        let mut entry = ZoneEntry { record, announcements_left: 0, due_at: None, sent_at: None };
+
+        // A negative record is sent only in response to a query.
+        if !entry.record.is_negative() {
+            entry.announcements_left = ANNOUNCEMENT_COUNT;
+            entry.due_at = Some(now);
+        }
+        entry
+    }
+
+    fn schedule(&mut self, mut at: Instant, interval: Duration) {
+        if let Some(sent_at) = self.sent_at {
+            at = at.max(sent_at + interval);
+        }
+
+        // Never postpone a scheduled multicast.
+        if self.due_at.is_none_or(|due_at| at < due_at) {
+            self.due_at = Some(at);
+        }
+    }
+
+    fn mark_sent(&mut self, now: Instant) {
+        self.sent_at = Some(now);
+        self.announcements_left = self.announcements_left.saturating_sub(1);
+        self.due_at =
+            if self.announcements_left > 0 { Some(now + MULTICAST_INTERVAL) } else { None };
+    }
 }
 
 impl Zone {
@@ -35,17 +68,10 @@ impl Zone {
         self.entries.retain(|entry| records.contains(&entry.record));
 
         for record in records {
-            if self.records().any(|old| old == record) {
-                continue;
+            let is_known = self.records().any(|old| old == record);
+            if !is_known {
+                self.entries.push(ZoneEntry::new(record.clone(), now));
             }
-
-            let announcements_left = if record.is_negative() { 0 } else { ANNOUNCEMENT_COUNT };
-            self.entries.push(ZoneEntry {
-                record: record.clone(),
-                announcements_left,
-                due_at: (announcements_left > 0).then_some(now),
-                sent_at: None,
-            });
         }
         removed
     }
@@ -93,9 +119,13 @@ impl Zone {
         while let Some(name) = names.pop() {
             for record in self.records().filter(|record| record.name == *name) {
                 let is_new = !answers.contains(record) && !additionals.contains(record);
-                if is_new && record.is_unique && !record.is_negative() {
-                    names.extend(record.target());
-                    additionals.push(record.clone());
+                if !is_new || !record.is_unique || record.is_negative() {
+                    continue;
+                }
+
+                additionals.push(record.clone());
+                if let Some(target) = record.target() {
+                    names.push(target);
                 }
             }
         }
@@ -115,8 +145,7 @@ impl Zone {
     pub(super) fn schedule(&mut self, records: &[Record], at: Instant, interval: Duration) {
         for entry in &mut self.entries {
             if records.contains(&entry.record) {
-                let at = entry.sent_at.map_or(at, |sent_at| at.max(sent_at + interval));
-                entry.due_at = Some(entry.due_at.map_or(at, |due_at| due_at.min(at)));
+                entry.schedule(at, interval);
             }
         }
     }
@@ -130,9 +159,7 @@ impl Zone {
         let mut answers = Vec::new();
         for entry in &mut self.entries {
             if entry.due_at.is_some_and(|at| at <= now) {
-                entry.announcements_left = entry.announcements_left.saturating_sub(1);
-                entry.due_at = (entry.announcements_left > 0).then_some(now + MULTICAST_INTERVAL);
-                entry.sent_at = Some(now);
+                entry.mark_sent(now);
                 answers.push(entry.record.clone());
             }
         }
