@@ -1,5 +1,5 @@
-//! README and the pages of docs/ say what is true: their commands work as printed, and the links,
-//! paths, flags and messages that they name exist.
+//! README, CONTRIBUTING and the pages of docs/ say what is true: their commands work as printed,
+//! and the links, paths, identifiers, flags and messages that they name exist.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -95,10 +95,11 @@ pub(super) fn files(folder: &Path, end: &str) -> Vec<PathBuf> {
     found.filter(|path| path.to_string_lossy().ends_with(end)).collect()
 }
 
-/// README and the pages of docs/, each with its text.
+/// README, CONTRIBUTING and the pages of docs/, each with its text.
 fn pages() -> Vec<(PathBuf, String)> {
     let mut paths = files(&root().join("docs"), ".md");
     paths.push(root().join("README.md"));
+    paths.push(root().join("CONTRIBUTING.md"));
     paths.sort();
     paths.into_iter().map(|path| (path.clone(), read(&path))).collect()
 }
@@ -279,6 +280,81 @@ fn files_that_the_pages_name_exist() {
     }
 }
 
+/// Identifiers that the pages for contributors cite from other projects.
+const FOREIGN_IDENTIFIERS: [&str; 1] = ["mac80211_hwsim"];
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+}
+
+/// The CamelCase and snake_case identifiers in a code span, except in paths and file patterns.
+fn identifiers(span: &str) -> impl Iterator<Item = &str> {
+    let tokens = span.split_whitespace().filter(|token| !token.contains(['/', '*']));
+    tokens.flat_map(words).filter(|word| {
+        let is_camel_case =
+            word.starts_with(char::is_uppercase) && word.contains(char::is_lowercase);
+        is_camel_case || word.contains('_')
+    })
+}
+
+/// The Rust code and the build scripts. Comment lines are omitted, because they can be as outdated
+/// as a page.
+fn code_without_comments() -> String {
+    let mut paths = Vec::new();
+    for folder in ["src", "tests"] {
+        paths.extend(files(&root().join(folder), ".rs"));
+    }
+    for folder in [".ci", ".github", "packaging"] {
+        paths.extend(files(&root().join(folder), ""));
+    }
+    paths.retain(|path| !path.ends_with(file!()));
+
+    let mut code = String::new();
+    for path in paths {
+        let bytes = fs::read(&path).expect("a readable file");
+        for line in String::from_utf8_lossy(&bytes).lines().map(str::trim_start) {
+            if !line.starts_with("//") && !line.starts_with("# ") {
+                code.push_str(line);
+                code.push('\n');
+            }
+        }
+    }
+    code
+}
+
+#[test]
+fn identifiers_in_the_pages_for_contributors_exist() {
+    let code = code_without_comments();
+    let known: BTreeSet<&str> = words(&code).collect();
+    let traits: BTreeSet<&str> =
+        code.split("trait ").skip(1).filter_map(|rest| words(rest).next()).collect();
+
+    let mut paths = files(&root().join("docs/internals"), ".md");
+    paths.push(root().join("CONTRIBUTING.md"));
+
+    let mut missing = Vec::new();
+    for path in paths {
+        let text = read(&path);
+        for span in code_spans(&text) {
+            for name in identifiers(span) {
+                let exists = if span.strip_prefix("impl ") == Some(name) {
+                    traits.contains(name)
+                } else if path.ends_with("testing.md") {
+                    // This page lists filters for `cargo test`, which are parts of names.
+                    known.iter().any(|word| word.contains(name))
+                } else {
+                    known.contains(name)
+                };
+
+                if !exists && !FOREIGN_IDENTIFIERS.contains(&name) {
+                    missing.push(format!("{}: {name}", path.display()));
+                }
+            }
+        }
+    }
+    assert!(missing.is_empty(), "the code has no such identifiers: {missing:#?}");
+}
+
 /// Units, scripts and comments refer to pages by their path, and must follow when a page moves.
 #[test]
 fn pages_that_other_files_name_exist() {
@@ -337,6 +413,7 @@ fn flags_that_the_pages_name_exist() {
             "docker ",
             "podman ",
             "gpg ",
+            "nm -",
             "tailscale ",
             "systemd-",
             "--etcd-",

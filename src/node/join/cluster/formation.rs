@@ -1,6 +1,6 @@
 //! Founds a cluster of several boards. The founder stores the discovery token, then admits the
 //! boards that prove they know its secret. The cluster accepts no writes until all of them have
-//! joined (`engine/core/autopilot`).
+//! joined (`engine/core/formation`).
 //!
 //! The token's lifetime starts only when all boards have joined, because they may be powered on
 //! weeks apart. Until then the leader periodically logs how many are missing.
