@@ -10,7 +10,8 @@
 //! the previous turn, and dispatches the resulting jobs at its end. Many concurrent requests
 //! therefore share one WAL sync and one store step.
 //!
-//! The loop does not wait for the disk. Its future is polled first whenever the main thread wakes.
+//! Requests never make the loop wait for the disk. Its future is polled first whenever the main
+//! thread wakes.
 
 use std::future::poll_fn;
 use std::mem;

@@ -1,4 +1,5 @@
-//! The store thread: applies entries, runs queries, and starts flushes. It never waits for a sync.
+//! The store thread: applies entries, runs queries, and starts flushes. It waits for a sync only
+//! while it receives a copy of the store.
 //!
 //! - `Apply` and `Transfer` jobs (the *ordered jobs*) run first, in order. They wait while pending
 //!   changes are at their limit. A command that changes very many keys is applied in parts, and

@@ -120,7 +120,6 @@ mod tests {
     use solder_base::types::ClusterId;
     use tempfile::TempDir;
 
-    use super::*;
     use crate::peer::tls::identity::tests::{create_founder, create_member, reopen};
     use crate::peer::tls::identity::{CaBackup, HttpsIdentity};
 
