@@ -1,13 +1,12 @@
 //! A DNS server for names under `solder.internal`. It uses this board's local copy of the services,
 //! so it also works without a leader.
 //!
-//! | name | resolves to |
-//! |---|---|
-//! | `web.solder.internal` | the healthy instances of a service: A, AAAA, SRV, TXT |
-//! | `v2.web.solder.internal` | the healthy instances with the tag `v2` |
-//! | `_web._tcp.solder.internal` | the healthy instances with their ports: SRV |
-//! | `kitchen.board.solder.internal` | a board |
-//! | `0a000007.addr.solder.internal` | an IP address: the SRV target of an instance that has its own address |
+//! - `web.solder.internal`: the healthy instances of a service (A, AAAA, SRV and TXT records).
+//! - `v2.web.solder.internal`: the healthy instances with the tag `v2`.
+//! - `_web._tcp.solder.internal`: the healthy instances with their ports (SRV records).
+//! - `kitchen.board.solder.internal`: a board.
+//! - `0a000007.addr.solder.internal`: an IP address in hexadecimal. This is the SRV target of an
+//!   instance that has its own address.
 //!
 //! Queries for all other names are refused, so this is not an open resolver.
 

@@ -1,5 +1,8 @@
 //! Home Assistant's device classes: the values of the setting `class`, and the class that a unit
 //! implies.
+//!
+//! The *device class* tells Home Assistant what a device is, and so which icon and words to show.
+//! A sensor's *state class* tells it whether the readings are measurements or a growing total.
 
 use solder_control::device::DeviceKind;
 
@@ -50,7 +53,10 @@ const SENSOR_CLASSES: [(&str, &[&str]); 16] = [
 /// The number of leading entries of `SENSOR_CLASSES` that a unit implies.
 const UNAMBIGUOUS_CLASSES: usize = 9;
 
-/// The values that `class` can have.
+/// The classes that the name of a sensor's source can imply.
+const SOURCE_CLASSES: [&str; 2] = ["humidity", "distance"];
+
+/// Returns the values that `class` can have.
 pub fn classes(kind: DeviceKind) -> Vec<&'static str> {
     match kind {
         DeviceKind::Output => OUTPUT_CLASSES.to_vec(),
@@ -59,32 +65,49 @@ pub fn classes(kind: DeviceKind) -> Vec<&'static str> {
     }
 }
 
-/// The units that a sensor of this class can have. Empty for other classes.
+/// Returns the units that a sensor of this class can have. Other classes have none.
 pub fn units_of(class: &str) -> &'static [&'static str] {
-    SENSOR_CLASSES.iter().find(|(name, _)| *name == class).map_or(&[], |(_, units)| units)
+    match SENSOR_CLASSES.iter().find(|(name, _)| *name == class) {
+        Some((_, units)) => units,
+        None => &[],
+    }
 }
 
-/// Returns a sensor's `device_class`, if it has one, and its `state_class`.
+/// Returns a sensor's device class, if it has one.
 ///
 /// The class is the first of these that accepts the unit: the configured `class`, a class named at
 /// the end of `line` (the sensor's source, as in `.../humidity`), and a class that the unit
 /// implies.
-pub(super) fn sensor_classes<'a>(
+pub(super) fn sensor_class<'a>(
     class: &'a str,
     unit: &str,
     line: &str,
     is_counter: bool,
-) -> (Option<&'a str>, &'static str) {
-    let named =
-        ["humidity", "distance"].into_iter().find(|class| line.ends_with(&format!("/{class}")));
-    // A volume that is not counted is more likely the content of a tank.
-    let implied = SENSOR_CLASSES[..UNAMBIGUOUS_CLASSES].iter().map(|(class, _)| *class);
-    let implied = implied.filter(|class| *class != "water" || is_counter);
-    let class = [class]
-        .into_iter()
-        .chain(named)
-        .chain(implied)
-        .find(|class| units_of(class).contains(&unit));
+) -> Option<&'a str> {
+    let accepts_unit = |class: &str| units_of(class).contains(&unit);
+    if accepts_unit(class) {
+        return Some(class);
+    }
+
+    for named in SOURCE_CLASSES {
+        if line.ends_with(&format!("/{named}")) && accepts_unit(named) {
+            return Some(named);
+        }
+    }
+
+    for &(implied, _) in &SENSOR_CLASSES[..UNAMBIGUOUS_CLASSES] {
+        // A volume that is not counted is more likely the content of a tank.
+        let is_tank = implied == "water" && !is_counter;
+        if !is_tank && accepts_unit(implied) {
+            return Some(implied);
+        }
+    }
+
+    None
+}
+
+/// Returns the state class of a sensor with this device class.
+pub(super) fn state_class(class: Option<&str>, is_counter: bool) -> &'static str {
     let is_total = is_counter || matches!(class, Some("energy" | "water" | "gas"));
-    (class, if is_total { "total_increasing" } else { "measurement" })
+    if is_total { "total_increasing" } else { "measurement" }
 }

@@ -25,10 +25,13 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The client name that appears in `DeviceState::by`.
 const CLIENT_NAME: &str = "MQTT";
 
+/// The unfinished commands, at most one for each device.
 pub(super) struct CommandTasks {
     view: View,
     executor: Rc<LocalExecutor<'static>>,
+    /// Dropping a task cancels its command.
     tasks: BTreeMap<DeviceName, Task<()>>,
+    /// A command holds a permit while it runs.
     permits: Rc<Semaphore>,
 }
 
@@ -42,29 +45,35 @@ impl CommandTasks {
         }
     }
 
+    /// Starts a command. Failures are only logged, because MQTT has no response to a command.
     pub(super) fn spawn(&mut self, device: DeviceName, action: Action) {
         self.tasks.retain(|_, task| !task.is_finished());
         // The newest command for a device wins, so cancel the previous command.
-        drop(self.tasks.remove(&device));
+        self.tasks.remove(&device);
+
         if self.tasks.len() >= DEVICES_MAX {
-            return log::warn!(
-                "dropping an MQTT command for {device}: {DEVICES_MAX} other commands are still in progress"
+            log::warn!(
+                "dropping an MQTT command for {device}: {DEVICES_MAX} other commands are still in \
+                 progress"
             );
+            return;
         }
-        let (view, permits, name) = (self.view.clone(), self.permits.clone(), device.clone());
-        let task = self.executor.spawn(async move {
-            let Some(_permit) = within(QUEUE_TIMEOUT, permits.acquire()).await else {
-                return log::warn!(
-                    "dropping an MQTT command for {name}: other commands took too long"
-                );
-            };
-            let client = CommandSender { name: CLIENT_NAME.to_owned(), is_local: false };
-            let result =
-                view.command(&name, &Command::Action(action), &client, IfOffline::Fail).await;
-            if let Err(failure) = result {
-                log::warn!("an MQTT command for {name} failed: {failure}");
-            }
-        });
+
+        let command = run_command(self.view.clone(), self.permits.clone(), device.clone(), action);
+        let task = self.executor.spawn(command);
         self.tasks.insert(device, task);
+    }
+}
+
+async fn run_command(view: View, permits: Rc<Semaphore>, device: DeviceName, action: Action) {
+    let Some(_permit) = within(QUEUE_TIMEOUT, permits.acquire()).await else {
+        log::warn!("dropping an MQTT command for {device}: other commands took too long");
+        return;
+    };
+
+    let sender = CommandSender { name: CLIENT_NAME.to_owned(), is_local: false };
+    let result = view.command(&device, &Command::Action(action), &sender, IfOffline::Fail).await;
+    if let Err(failure) = result {
+        log::warn!("an MQTT command for {device} failed: {failure}");
     }
 }

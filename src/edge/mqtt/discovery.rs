@@ -5,8 +5,8 @@
 //! removal takes two configs: one with that stub, and one without it. Both are sent again when Home
 //! Assistant reconnects, because it may have missed them.
 //!
-//! A *component* describes one entity in the config. Its *platform* is its type, such as `switch`
-//! or `sensor`.
+//! A *component* describes one *entity*, which is one control or reading in Home Assistant. Its
+//! *platform* is its type, such as `switch` or `sensor`.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +19,14 @@ use super::topics::{Topic, TopicPart, Topics};
 
 /// The topic filter for all device configs, including those of other programs.
 pub(super) const CONFIG_FILTER: &str = "homeassistant/device/+/config";
+
+/// Templates that turn the payload `unknown` into Home Assistant's missing value.
+const STATE_TEMPLATE: &str = "{{ None if value == 'unknown' else value }}";
+const ROUNDED_LEVEL_TEMPLATE: &str =
+    "{{ None if value == 'unknown' else value | float | round | int }}";
+
+/// The template that turns a level into a command such as `40%`.
+const LEVEL_COMMAND_TEMPLATE: &str = "{{ value }}%";
 
 /// The properties of a device that appear in the discovery config. They change only with its
 /// settings or its label.
@@ -47,20 +55,30 @@ pub(super) struct RetainedConfig {
 impl EntitySpec {
     pub(super) fn from_state(state: &DeviceState) -> EntitySpec {
         let Label { name, room, .. } = state.label.clone().unwrap_or_default();
-        let (kind, is_momentary, is_output) =
-            (state.kind, state.momentary, state.kind == DeviceKind::Output);
-        let dims = state.dims && is_output && !is_momentary;
-        let (class, state_class) = match kind {
+        let kind = state.kind;
+
+        let class = match kind {
             DeviceKind::Sensor => {
-                let (class, state_class) =
-                    classes::sensor_classes(&state.class, &state.unit, &state.line, state.counter);
-                (class, Some(state_class))
+                classes::sensor_class(&state.class, &state.unit, &state.line, state.counter)
             }
-            _ if is_momentary => (None, None),
-            _ => (classes::classes(kind).into_iter().find(|class| *class == state.class), None),
+            _ if state.momentary => None,
+            _ => classes::classes(kind).into_iter().find(|class| *class == state.class),
         };
-        let (unit, class) = (state.unit.clone(), class.map(str::to_owned));
-        EntitySpec { kind, dims, is_momentary, unit, name, room, class, state_class }
+        let state_class = match kind {
+            DeviceKind::Sensor => Some(classes::state_class(class, state.counter)),
+            DeviceKind::Input | DeviceKind::Output => None,
+        };
+
+        EntitySpec {
+            kind,
+            dims: state.dims && kind == DeviceKind::Output && !state.momentary,
+            is_momentary: state.momentary,
+            unit: state.unit.clone(),
+            name,
+            room,
+            class: class.map(str::to_owned),
+            state_class,
+        }
     }
 
     fn platform(&self) -> &'static str {
@@ -77,9 +95,14 @@ impl EntitySpec {
     /// Returns the device's entities with their platforms. A dimmable device has a slider as a
     /// second entity.
     pub(super) fn entities(&self, device: &DeviceName) -> Vec<(Entity, &'static str)> {
-        let entity = |is_slider| Entity { device: device.clone(), is_slider };
-        let slider = self.dims.then(|| (entity(true), "number"));
-        [(entity(false), self.platform())].into_iter().chain(slider).collect()
+        let main = Entity { device: device.clone(), is_slider: false };
+        let mut entities = vec![(main, self.platform())];
+
+        if self.dims {
+            let slider = Entity { device: device.clone(), is_slider: true };
+            entities.push((slider, "number"));
+        }
+        entities
     }
 }
 
@@ -90,29 +113,30 @@ fn identifier(topics: &Topics, board: &str) -> String {
     format!("{}-{board}", topics.prefix().replace('-', "_"))
 }
 
+/// Returns the topic of a board's config.
 pub(super) fn topic(ids: &Identifiers, board: &str) -> String {
     format!("homeassistant/device/{}/config", identifier(&ids.topics, &ids.board(board)))
 }
 
-/// The components of a board by their keys.
+/// Returns the components of a board by their keys.
 pub(super) fn components(
     ids: &Identifiers,
     board: &str,
     devices: &BTreeMap<String, EntitySpec>,
 ) -> Map<String, Value> {
-    let id = identifier(&ids.topics, &ids.board(board));
-    let device_components = |(name, spec): (&String, &EntitySpec)| {
-        let device = DeviceName::new(board, name);
-        let component = |(entity, platform): (Entity, &str)| {
+    let board_id = identifier(&ids.topics, &ids.board(board));
+
+    let mut components = Map::new();
+    for (name, spec) in devices {
+        for (entity, platform) in spec.entities(&DeviceName::new(board, name)) {
             let key = ids.entity(&entity);
             let mut component = component(&ids.topics, &entity, spec);
             component["platform"] = json!(platform);
-            component["unique_id"] = json!(format!("{id}-{key}"));
-            (key, component)
-        };
-        spec.entities(&device).into_iter().map(component).collect::<Vec<_>>()
-    };
-    devices.iter().flat_map(device_components).collect()
+            component["unique_id"] = json!(format!("{board_id}-{key}"));
+            components.insert(key, component);
+        }
+    }
+    components
 }
 
 /// Builds one component: the fields that all platforms share, overridden by the platform-specific
@@ -120,93 +144,150 @@ pub(super) fn components(
 fn component(topics: &Topics, entity: &Entity, spec: &EntitySpec) -> Value {
     let device = &entity.device;
     let name = if spec.name.is_empty() { &device.name } else { &spec.name };
-    let topic_of = |part| topics.device(device, part);
-    let available =
-        [topics.bridge(), topics.board(&device.board), topic_of(TopicPart::Availability)];
-    let mut component = json!({
+
+    let specific = if entity.is_slider {
+        slider_fields(topics, device, name)
+    } else {
+        platform_fields(topics, device, spec)
+    };
+    let mut fields = into_map(shared_fields(topics, device, name));
+    fields.extend(into_map(specific));
+
+    // A class that has already selected the platform, such as `light`, is not repeated.
+    if let Some(class) = &spec.class
+        && !entity.is_slider
+        && class != spec.platform()
+    {
+        fields.insert("device_class".to_owned(), json!(class));
+    }
+    if let Some(state_class) = spec.state_class {
+        fields.insert("state_class".to_owned(), json!(state_class));
+    }
+
+    // A button has no state.
+    if spec.is_momentary {
+        fields.retain(|key, _| key != "state_topic");
+    }
+
+    Value::Object(fields)
+}
+
+fn into_map(fields: Value) -> Map<String, Value> {
+    let Value::Object(fields) = fields else { unreachable!("fields are built as JSON objects") };
+    fields
+}
+
+fn shared_fields(topics: &Topics, device: &DeviceName, name: &str) -> Value {
+    json!({
         "name": name,
-        "state_topic": topic_of(TopicPart::State),
+        "state_topic": topics.device(device, TopicPart::State),
         // A component's list replaces the board's list, so it must repeat the board's entries.
-        "availability": available.map(|topic| json!({"topic": topic})),
+        "availability": [
+            {"topic": topics.bridge()},
+            {"topic": topics.board(&device.board)},
+            {"topic": topics.device(device, TopicPart::Availability)},
+        ],
         "availability_mode": "all",
-        "json_attributes_topic": topic_of(TopicPart::Attributes),
+        "json_attributes_topic": topics.device(device, TopicPart::Attributes),
         // When the device is removed, its topics become empty, which is not valid JSON.
         "json_attributes_template": "{{ value or '{}' }}",
-    });
-    let state_template = "{{ None if value == 'unknown' else value }}";
-    let extra = match spec.kind {
-        _ if entity.is_slider => json!({
-            "name": format!("{name} level"),
-            "state_topic": topic_of(TopicPart::Level), "value_template": state_template,
-            "min": 0, "max": 100, "unit_of_measurement": "%",
-            "command_topic": topic_of(TopicPart::Set), "command_template": "{{ value }}%",
+    })
+}
+
+fn slider_fields(topics: &Topics, device: &DeviceName, name: &str) -> Value {
+    json!({
+        "name": format!("{name} level"),
+        "state_topic": topics.device(device, TopicPart::Level),
+        "value_template": STATE_TEMPLATE,
+        "min": 0,
+        "max": 100,
+        "unit_of_measurement": "%",
+        "command_topic": topics.device(device, TopicPart::Set),
+        "command_template": LEVEL_COMMAND_TEMPLATE,
+    })
+}
+
+/// Returns the platform-specific fields of a device's main entity.
+fn platform_fields(topics: &Topics, device: &DeviceName, spec: &EntitySpec) -> Value {
+    match spec.kind {
+        DeviceKind::Output if spec.is_momentary => json!({
+            "command_topic": topics.device(device, TopicPart::Set),
+            "payload_press": "pulse",
         }),
-        DeviceKind::Output if spec.is_momentary => {
-            json!({"command_topic": topic_of(TopicPart::Set), "payload_press": "pulse"})
-        }
-        // A light or a fan.
-        DeviceKind::Output if spec.platform() != "switch" => {
-            let mut extra = json!({"command_topic": topic_of(TopicPart::Set), "payload_on": "on", "payload_off": "off", "state_value_template": state_template});
-            let level = if spec.platform() == "light" { "brightness" } else { "percentage" };
-            if spec.dims {
-                extra[format!("{level}_state_topic")] = json!(topic_of(TopicPart::Level));
-                extra[format!("{level}_value_template")] =
-                    json!("{{ None if value == 'unknown' else value | float | round | int }}");
-                extra[format!("{level}_command_topic")] = json!(topic_of(TopicPart::Set));
-                extra[format!("{level}_command_template")] = json!("{{ value }}%");
-            }
-            if spec.dims && level == "brightness" {
-                (extra["brightness_scale"], extra["on_command_type"]) =
-                    (json!(100), json!("brightness"));
-            }
-            extra
-        }
-        DeviceKind::Output => json!({
-            "command_topic": topic_of(TopicPart::Set), "value_template": state_template,
-            "payload_on": "on", "payload_off": "off", "state_on": "on", "state_off": "off",
+        DeviceKind::Output if spec.platform() == "switch" => json!({
+            "command_topic": topics.device(device, TopicPart::Set),
+            "value_template": STATE_TEMPLATE,
+            "payload_on": "on",
+            "payload_off": "off",
+            "state_on": "on",
+            "state_off": "off",
         }),
-        DeviceKind::Input => {
-            json!({"payload_on": "on", "payload_off": "off", "value_template": state_template})
-        }
-        DeviceKind::Sensor if spec.unit.is_empty() => json!({"value_template": state_template}),
-        DeviceKind::Sensor => {
-            json!({"value_template": state_template, "unit_of_measurement": spec.unit})
-        }
-    };
-    if let (Value::Object(component), Value::Object(extra)) = (&mut component, extra) {
-        component.extend(extra);
-        // A class that has already selected the platform, such as `light`, is not repeated as
-        // `device_class`.
-        let class =
-            spec.class.as_deref().filter(|class| !entity.is_slider && *class != spec.platform());
-        let classes = [("device_class", class), ("state_class", spec.state_class)];
-        component.extend(
-            classes.into_iter().filter_map(|(key, class)| Some((key.to_owned(), json!(class?)))),
-        );
-        // A button has no state.
-        component.retain(|key, _| !(spec.is_momentary && key == "state_topic"));
+        DeviceKind::Output => light_or_fan_fields(topics, device, spec),
+        DeviceKind::Input => json!({
+            "payload_on": "on",
+            "payload_off": "off",
+            "value_template": STATE_TEMPLATE,
+        }),
+        DeviceKind::Sensor if spec.unit.is_empty() => json!({"value_template": STATE_TEMPLATE}),
+        DeviceKind::Sensor => json!({
+            "value_template": STATE_TEMPLATE,
+            "unit_of_measurement": spec.unit,
+        }),
     }
-    component
+}
+
+fn light_or_fan_fields(topics: &Topics, device: &DeviceName, spec: &EntitySpec) -> Value {
+    let command_topic = topics.device(device, TopicPart::Set);
+    let mut fields = json!({
+        "command_topic": command_topic,
+        "payload_on": "on",
+        "payload_off": "off",
+        "state_value_template": STATE_TEMPLATE,
+    });
+    if !spec.dims {
+        return fields;
+    }
+
+    // Lights and fans have the same fields for their level, under different names.
+    let is_light = spec.platform() == "light";
+    let level = if is_light { "brightness" } else { "percentage" };
+    fields[format!("{level}_state_topic")] = json!(topics.device(device, TopicPart::Level));
+    fields[format!("{level}_value_template")] = json!(ROUNDED_LEVEL_TEMPLATE);
+    fields[format!("{level}_command_topic")] = json!(command_topic);
+    fields[format!("{level}_command_template")] = json!(LEVEL_COMMAND_TEMPLATE);
+
+    if is_light {
+        fields["brightness_scale"] = json!(100);
+        fields["on_command_type"] = json!("brightness");
+    }
+    fields
 }
 
 /// Returns the room that has the most devices. Home Assistant accepts only one area for a whole
 /// board.
 pub(super) fn area(devices: &BTreeMap<String, EntitySpec>) -> Option<String> {
     let rooms = devices.values().map(|spec| &spec.room).filter(|room| !room.is_empty());
-    rooms.clone().max_by_key(|room| rooms.clone().filter(|other| other == room).count()).cloned()
+    let device_count = |room: &str| devices.values().filter(|spec| spec.room == room).count();
+
+    rooms.max_by_key(|room| device_count(room)).cloned()
 }
 
+/// Returns a board's config as JSON.
 pub(super) fn config(
     ids: &Identifiers,
     board: &str,
     area: Option<&str>,
     components: &Map<String, Value>,
 ) -> String {
-    let (topics, version) = (&ids.topics, env!("CARGO_PKG_VERSION"));
+    let topics = &ids.topics;
+    let version = env!("CARGO_PKG_VERSION");
+
     let mut config = json!({
         "device": {
             "identifiers": [identifier(topics, &ids.board(board))],
-            "name": board, "manufacturer": "Solder", "sw_version": version,
+            "name": board,
+            "manufacturer": "Solder",
+            "sw_version": version,
         },
         "origin": {"name": "Solder", "sw_version": version},
         "availability": [{"topic": topics.bridge()}, {"topic": topics.board(board)}],
@@ -216,14 +297,18 @@ pub(super) fn config(
     if let Some(area) = area {
         config["device"]["suggested_area"] = json!(area);
     }
+
     config.to_string()
 }
 
-/// The platforms of components, by their keys.
+/// Returns the platforms of components, by their keys.
 pub(super) fn platforms(components: &Map<String, Value>) -> BTreeMap<String, String> {
-    let platform =
-        |component: &Value| component["platform"].as_str().unwrap_or_default().to_owned();
-    components.iter().map(|(key, component)| (key.clone(), platform(component))).collect()
+    let mut platforms = BTreeMap::new();
+    for (key, component) in components {
+        let platform = component["platform"].as_str().unwrap_or_default();
+        platforms.insert(key.clone(), platform.to_owned());
+    }
+    platforms
 }
 
 /// Parses a retained config, and records its identifiers in `ids`. Returns `None` if another
@@ -234,38 +319,51 @@ pub(super) fn parse_config(
     text: &[u8],
 ) -> Option<RetainedConfig> {
     let id = topic.strip_prefix("homeassistant/device/")?.strip_suffix("/config")?;
-    let id = id.strip_prefix(&identifier(&ids.topics, ""))?;
+    let board_id = id.strip_prefix(&identifier(&ids.topics, ""))?;
     let config: Value = serde_json::from_slice(text).ok()?;
-    // The identifier may differ from the board's name, so take the name from the board's
-    // availability topic.
-    let available =
-        config["availability"].as_array()?.iter().filter_map(|entry| entry["topic"].as_str());
-    let board =
-        available.filter_map(|topic| ids.topics.parse(topic)).find_map(|topic| match topic {
-            Topic::Board(board) => Some(board),
-            Topic::Device(..) => None,
-        })?;
-    ids.adopt_board(&board, id);
+
+    let board = board_of_config(&ids.topics, &config)?;
+    ids.adopt_board(&board, board_id);
+
     let components = config["components"].as_object()?;
     let platforms = platforms(components);
-    for (key, component) in components {
-        // A component's topic names its device. Adopt its key only if the device is on this board,
-        // and the board has got this config's identifier.
-        let state = component["state_topic"].as_str().or(component["command_topic"].as_str());
-        let state = state.and_then(|topic| ids.topics.parse(topic));
-        if let Some(Topic::Device(
-            device,
-            part @ (TopicPart::State | TopicPart::Level | TopicPart::Set),
-        )) = state
-            && device.board == board
-            && ids.board(&board) == id
-        {
-            ids.adopt_entity(
-                &Entity { device, is_slider: part == TopicPart::Level },
-                key,
-                &platforms[key],
-            );
+
+    // The keys are only valid together with the board's identifier, which another board may have.
+    if ids.board(&board) == board_id {
+        for (key, component) in components {
+            if let Some(entity) = entity_of_component(&ids.topics, component)
+                && entity.device.board == board
+            {
+                ids.adopt_entity(&entity, key, &platforms[key]);
+            }
         }
     }
+
     Some(RetainedConfig { board, components: platforms })
+}
+
+/// Returns the name of a config's board. It comes from the board's availability topic, because the
+/// identifier may differ from the name.
+fn board_of_config(topics: &Topics, config: &Value) -> Option<String> {
+    for entry in config["availability"].as_array()? {
+        if let Some(topic) = entry["topic"].as_str()
+            && let Some(Topic::Board(board)) = topics.parse(topic)
+        {
+            return Some(board);
+        }
+    }
+    None
+}
+
+/// Returns the entity that a component's topic names.
+fn entity_of_component(topics: &Topics, component: &Value) -> Option<Entity> {
+    // A button has only a command topic.
+    let topic = component["state_topic"].as_str().or(component["command_topic"].as_str())?;
+    let Topic::Device(device, part) = topics.parse(topic)? else { return None };
+
+    match part {
+        TopicPart::State | TopicPart::Set => Some(Entity { device, is_slider: false }),
+        TopicPart::Level => Some(Entity { device, is_slider: true }),
+        TopicPart::Availability | TopicPart::Attributes => None,
+    }
 }

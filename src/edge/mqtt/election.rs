@@ -21,10 +21,11 @@ use super::reconciler::{Message, OFFLINE, ONLINE};
 use super::session::{BrokerSession, IncomingMessage};
 use super::topics::Topics;
 
+/// The time between two queries. The shorter time applies while the publisher lacks a quorum.
 const QUERY_INTERVAL: Duration = Duration::from_secs(4);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long a publisher may take to answer. The shorter time applies if the broker says that there
+/// How long a publisher may take to reply. The shorter time applies if the broker says that there
 /// is no publisher.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 const VACANCY_TIMEOUT: Duration = Duration::from_millis(300);
@@ -37,6 +38,12 @@ struct PublisherReply {
     quorum: bool,
 }
 
+impl PublisherReply {
+    fn parse(message: IncomingMessage) -> Option<PublisherReply> {
+        serde_json::from_slice(&message.payload).ok()
+    }
+}
+
 /// Why a board stops standing by.
 pub(super) enum StandbyEnd {
     TakeOver,
@@ -45,13 +52,16 @@ pub(super) enum StandbyEnd {
     ClonedBoard(String),
 }
 
+/// Returns this board's reply to a query, for use while it is the publisher.
 pub(super) fn reply(cluster: &Cluster, topics: &Topics) -> Message {
-    let (board, member) = (cluster.name(), cluster.id().to_string());
-    let reply = PublisherReply { board, member, quorum: cluster.is_current() };
-    Message {
-        topic: topics.publisher_reply(),
-        payload: serde_json::to_string(&reply).expect("texts"),
-    }
+    let reply = PublisherReply {
+        board: cluster.name(),
+        member: cluster.id().to_string(),
+        quorum: cluster.is_current(),
+    };
+
+    let payload = serde_json::to_string(&reply).expect("strings and booleans always serialize");
+    Message { topic: topics.publisher_reply(), payload }
 }
 
 /// Waits as long as another board publishes.
@@ -60,56 +70,27 @@ pub(super) async fn stand_by(
     cluster: &Cluster,
     topics: &Topics,
 ) -> Result<StandbyEnd, SessionError> {
-    // Whether a publisher is connected, according to the `bridge` topic. Its last will sets that
-    // topic to `offline`.
-    let mut is_online = false;
     session.subscribe(&[topics.publisher_reply()]).await?;
-    let on_status = |received: IncomingMessage| is_online |= received.payload == ONLINE.as_bytes();
-    session.read_retained(&[topics.bridge()], on_status).await?;
-    let (mut logged_board, mut lacked_quorum_before) = (String::new(), false);
+    let mut is_online = is_publisher_online(session, topics).await?;
+
+    let mut logged_board = String::new();
+    let mut lacked_quorum_before = false;
     loop {
-        let is_retained = false;
-        session
-            .send(
-                &Message { topic: topics.publisher_query(), payload: cluster.name() },
-                is_retained,
-            )
-            .await?;
-        let deadline = Instant::now() + if is_online { REPLY_TIMEOUT } else { VACANCY_TIMEOUT };
-        let parse = |message: IncomingMessage| {
-            serde_json::from_slice::<PublisherReply>(&message.payload).ok()
+        let Some(reply) = query_publisher(session, cluster, topics, is_online).await? else {
+            return Ok(StandbyEnd::TakeOver);
         };
-        let mut reply = session.wait_for(deadline, parse).await?;
-        if reply.is_none() && is_online {
-            // This board's own connection may have stalled. A read waits until the broker has
-            // delivered any delayed messages.
-            session.read_retained(&[], |received| reply = reply.take().or(parse(received))).await?;
-        }
-        let Some(reply) = reply else { return Ok(StandbyEnd::TakeOver) };
-        let is_member = || {
-            cluster
-                .named_members()
-                .keys()
-                .any(|id| *id != cluster.id() && id.to_string() == reply.member)
-        };
-        // A publisher that is not another member is a clone. Conclude that only from an up-to-date
-        // member list. A board that has just joined may be missing from this board's list until the
-        // barrier has passed.
-        if !is_member()
-            && cluster.is_current()
-            && cluster.read_barrier().await.is_ok()
-            && !is_member()
-        {
+        if is_clone(cluster, &reply.member).await {
             return Ok(StandbyEnd::ClonedBoard(reply.board));
         }
+
         // Take over if this board has a quorum and the publisher does not.
         // Require two such replies in a row, so that a Raft election does not move the publisher.
         let publisher_lacks_quorum = !reply.quorum && cluster.is_current();
-        if std::mem::replace(&mut lacked_quorum_before, publisher_lacks_quorum)
-            && publisher_lacks_quorum
-        {
+        if publisher_lacks_quorum && lacked_quorum_before {
             return Ok(StandbyEnd::TakeOver);
         }
+        lacked_quorum_before = publisher_lacks_quorum;
+
         if logged_board != reply.board {
             log::info!(
                 "MQTT: {:?} publishes the devices. This board stands by to take over",
@@ -117,9 +98,82 @@ pub(super) async fn stand_by(
             );
             logged_board = reply.board;
         }
-        let went_offline =
-            |received: IncomingMessage| (received.payload == OFFLINE.as_bytes()).then_some(());
+
         let interval = if publisher_lacks_quorum { RECHECK_INTERVAL } else { QUERY_INTERVAL };
-        is_online = session.wait_for(Instant::now() + interval, went_offline).await?.is_none();
+        is_online = stays_online(session, interval).await?;
     }
+}
+
+/// Subscribes to the `bridge` topic, and returns whether it says that a publisher is connected. The
+/// broker sets that topic to `offline` when it loses the publisher's connection.
+async fn is_publisher_online(
+    session: &mut BrokerSession,
+    topics: &Topics,
+) -> Result<bool, SessionError> {
+    let mut is_online = false;
+    let on_status = |message: IncomingMessage| {
+        if message.payload == ONLINE.as_bytes() {
+            is_online = true;
+        }
+    };
+
+    session.read_retained(&[topics.bridge()], on_status).await?;
+    Ok(is_online)
+}
+
+/// Waits for `duration`. Returns false as soon as the publisher goes offline.
+async fn stays_online(
+    session: &mut BrokerSession,
+    duration: Duration,
+) -> Result<bool, SessionError> {
+    let select_offline = |message: IncomingMessage| {
+        if message.payload == OFFLINE.as_bytes() { Some(message) } else { None }
+    };
+
+    let offline = session.wait_for(Instant::now() + duration, select_offline).await?;
+    Ok(offline.is_none())
+}
+
+/// Sends a query, and returns the publisher's reply if it arrives in time.
+async fn query_publisher(
+    session: &mut BrokerSession,
+    cluster: &Cluster,
+    topics: &Topics,
+    is_online: bool,
+) -> Result<Option<PublisherReply>, SessionError> {
+    let query = Message { topic: topics.publisher_query(), payload: cluster.name() };
+    let is_retained = false;
+    session.send(&query, is_retained).await?;
+
+    let timeout = if is_online { REPLY_TIMEOUT } else { VACANCY_TIMEOUT };
+    let mut reply = session.wait_for(Instant::now() + timeout, PublisherReply::parse).await?;
+
+    if reply.is_none() && is_online {
+        // This board's own connection may have stalled. A read waits until the broker has delivered
+        // any delayed messages.
+        let keep_first_reply = |message| {
+            if reply.is_none() {
+                reply = PublisherReply::parse(message);
+            }
+        };
+        session.read_retained(&[], keep_first_reply).await?;
+    }
+
+    Ok(reply)
+}
+
+/// Returns true if the publisher with this member ID is certainly not another member of this
+/// cluster. That needs an up-to-date member list.
+async fn is_clone(cluster: &Cluster, member: &str) -> bool {
+    if is_other_member(cluster, member) || !cluster.is_current() {
+        return false;
+    }
+
+    // A board that has just joined may be missing from the list until the barrier has passed.
+    let is_list_current = cluster.read_barrier().await.is_ok();
+    is_list_current && !is_other_member(cluster, member)
+}
+
+fn is_other_member(cluster: &Cluster, member: &str) -> bool {
+    cluster.named_members().keys().any(|id| *id != cluster.id() && id.to_string() == member)
 }

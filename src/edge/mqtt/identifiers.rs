@@ -23,18 +23,30 @@ pub(super) struct Entity {
     pub(super) is_slider: bool,
 }
 
+/// An entity's key and platform.
+#[derive(Clone, Debug)]
+struct Assignment {
+    key: String,
+    platform: String,
+}
+
+/// A full identifier with its platform. Home Assistant distinguishes entities by both, so version
+/// 0.1 may have used one identifier twice.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct PlatformId {
+    full_id: String,
+    platform: String,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Identifiers {
     /// This cluster's topics. All of its identifiers start with the topic prefix.
     pub(super) topics: Topics,
     /// The identifier of each board, by the board's name.
     boards: BTreeMap<String, String>,
-    /// For each entity, the part of its identifier that follows the board's identifier, and its
-    /// platform.
-    entities: BTreeMap<Entity, (String, String)>,
-    /// The full identifiers that are in use, with their platforms. Home Assistant distinguishes
-    /// entities by platform too, so version 0.1 may have used one identifier twice.
-    taken: BTreeSet<(String, String)>,
+    entities: BTreeMap<Entity, Assignment>,
+    /// The identifiers that `entities` use.
+    taken: BTreeSet<PlatformId>,
 }
 
 impl Identifiers {
@@ -45,43 +57,64 @@ impl Identifiers {
     /// Assigns identifiers to the boards and entities that have none. Each entity is given with its
     /// platform.
     pub(super) fn assign(&mut self, entities: &[(Entity, &str)]) {
+        self.assign_boards(entities);
+        self.assign_entities(entities);
+    }
+
+    fn assign_boards(&mut self, entities: &[(Entity, &str)]) {
         let mut boards: Vec<&str> =
             entities.iter().map(|(entity, _)| &*entity.device.board).collect();
         // Names that are already valid identifiers have priority.
-        boards.sort_by_key(|board| (sanitize(board) != **board, *board));
+        boards.sort_by_key(|board| (needs_sanitizing(board), *board));
+
         for board in boards {
             if !self.boards.contains_key(board) {
-                let id = unused_id(&sanitize(board), board, |id| {
-                    self.boards.values().any(|taken| taken == id)
-                });
+                let id = unused_id(&sanitize(board), board, |id| self.is_board_id_taken(id));
                 self.boards.insert(board.to_owned(), id);
             }
         }
+    }
+
+    fn assign_entities(&mut self, entities: &[(Entity, &str)]) {
         let mut new: Vec<_> =
             entities.iter().filter(|(entity, _)| !self.entities.contains_key(entity)).collect();
         // Earlier entities win a collision: devices before sliders, and then names that need no
         // sanitizing.
         new.sort_by_key(|(entity, _)| {
-            (entity.is_slider, sanitize(&entity.device.name) != entity.device.name, entity)
+            (entity.is_slider, needs_sanitizing(&entity.device.name), entity)
         });
+
         for (entity, platform) in new {
-            let board = self.board(&entity.device.board);
             let suffix = if entity.is_slider { "-level" } else { "" };
             let preferred = format!("{}{suffix}", sanitize(&entity.device.name));
-            let key = unused_id(&preferred, &format!("{}{suffix}", entity.device), |key| {
-                let full_id = format!("{board}-{key}");
-                // The empty platform sorts first, so this finds the identifier under any platform.
-                let next = self.taken.range((full_id.clone(), String::new())..).next();
-                next.is_some_and(|(taken, _)| *taken == full_id)
-            });
+            let full_name = format!("{}{suffix}", entity.device);
+
+            let key = unused_id(&preferred, &full_name, |key| self.is_key_taken(entity, key));
             self.insert(entity, &key, platform);
         }
+    }
+
+    fn is_board_id_taken(&self, id: &str) -> bool {
+        self.boards.values().any(|taken| taken == id)
+    }
+
+    /// Returns true if this key would give the entity an identifier that is in use on any platform.
+    fn is_key_taken(&self, entity: &Entity, key: &str) -> bool {
+        // The empty platform sorts before all others.
+        let start = self.platform_id(entity, key, "");
+        let next = self.taken.range(&start..).next();
+        next.is_some_and(|taken| taken.full_id == start.full_id)
+    }
+
+    fn platform_id(&self, entity: &Entity, key: &str, platform: &str) -> PlatformId {
+        let board_id = self.board(&entity.device.board);
+        PlatformId { full_id: format!("{board_id}-{key}"), platform: platform.to_owned() }
     }
 
     /// Records the identifier that Home Assistant already uses for a board.
     /// Does nothing if a board already has this identifier.
     pub(super) fn adopt_board(&mut self, board: &str, id: &str) {
-        if !self.boards.values().any(|taken| taken == id) {
+        if !self.is_board_id_taken(id) {
             self.boards.insert(board.to_owned(), id.to_owned());
         }
     }
@@ -89,17 +122,19 @@ impl Identifiers {
     /// Records the identifier that Home Assistant already uses for an entity. Call `adopt_board`
     /// for its board first.
     pub(super) fn adopt_entity(&mut self, entity: &Entity, key: &str, platform: &str) {
-        let full_id = (format!("{}-{key}", self.board(&entity.device.board)), platform.to_owned());
-        if !self.taken.contains(&full_id) {
+        let id = self.platform_id(entity, key, platform);
+        if !self.taken.contains(&id) {
             self.release(entity);
             self.insert(entity, key, platform);
         }
     }
 
     fn insert(&mut self, entity: &Entity, key: &str, platform: &str) {
-        let full_id = format!("{}-{key}", self.board(&entity.device.board));
-        self.taken.insert((full_id, platform.to_owned()));
-        self.entities.insert(entity.clone(), (key.to_owned(), platform.to_owned()));
+        let id = self.platform_id(entity, key, platform);
+        self.taken.insert(id);
+
+        let assignment = Assignment { key: key.to_owned(), platform: platform.to_owned() };
+        self.entities.insert(entity.clone(), assignment);
     }
 
     /// Frees the identifiers of a removed device for reuse.
@@ -110,8 +145,9 @@ impl Identifiers {
     }
 
     fn release(&mut self, entity: &Entity) {
-        if let Some((key, platform)) = self.entities.remove(entity) {
-            self.taken.remove(&(format!("{}-{key}", self.board(&entity.device.board)), platform));
+        if let Some(Assignment { key, platform }) = self.entities.remove(entity) {
+            let id = self.platform_id(entity, &key, &platform);
+            self.taken.remove(&id);
         }
     }
 
@@ -128,7 +164,7 @@ impl Identifiers {
     /// Returns the entity's key, which is unique within its board, or an empty string if it has
     /// none.
     pub(super) fn entity(&self, entity: &Entity) -> String {
-        self.entities.get(entity).map_or(String::new(), |(key, _)| key.clone())
+        self.entities.get(entity).map(|assignment| assignment.key.clone()).unwrap_or_default()
     }
 }
 
@@ -136,6 +172,10 @@ impl Identifiers {
 fn sanitize(name: &str) -> String {
     let is_allowed = |char: char| char.is_ascii_alphanumeric() || "-_".contains(char);
     name.chars().map(|char| if is_allowed(char) { char } else { '_' }).collect()
+}
+
+fn needs_sanitizing(name: &str) -> bool {
+    sanitize(name) != name
 }
 
 /// Returns `preferred`, or `preferred` with a hash of `name` if it is taken.
@@ -154,22 +194,26 @@ fn unused_id(preferred: &str, name: &str, is_taken: impl Fn(&str) -> bool) -> St
 mod tests {
     use super::*;
 
-    fn entity(name: &str) -> Entity {
-        let (name, is_slider) =
-            name.strip_suffix(" slider").map_or((name, false), |name| (name, true));
+    /// Parses `BOARD/DEVICE` or `BOARD/DEVICE slider`.
+    fn entity(text: &str) -> Entity {
+        let is_slider = text.ends_with(" slider");
+        let name = text.trim_end_matches(" slider");
         Entity { device: DeviceName::parse(name).expect("a name"), is_slider }
     }
 
+    /// Assigns identifiers to these entities, and returns their full identifiers.
     fn assign(ids: &mut Identifiers, names: &[&str]) -> Vec<String> {
         let entities: Vec<Entity> = names.iter().map(|name| entity(name)).collect();
-        ids.assign(&entities.iter().map(|entity| (entity.clone(), "switch")).collect::<Vec<_>>());
+        let switches: Vec<_> = entities.iter().map(|entity| (entity.clone(), "switch")).collect();
+        ids.assign(&switches);
+
         let full_id =
             |entity: &Entity| format!("{}-{}", ids.board(&entity.device.board), ids.entity(entity));
         entities.iter().map(full_id).collect()
     }
 
     #[test]
-    fn names_that_want_the_same_identifier_get_different_ones() {
+    fn colliding_names_get_different_identifiers() {
         for names in [
             ["b/Лампа", "b/Насос"],
             ["b/a b", "b/a_b"],
@@ -180,6 +224,7 @@ mod tests {
             let ids = assign(&mut Identifiers::default(), &names);
             assert_ne!(ids[0], ids[1], "{names:?}");
         }
+
         assert_eq!(assign(&mut Identifiers::default(), &["b/a b", "b/a_b"])[1], "b-a_b");
         assert_eq!(
             assign(&mut Identifiers::default(), &["b/a b", "b/lamp slider"]),
@@ -191,13 +236,16 @@ mod tests {
     fn an_identifier_stays_with_its_name() {
         let mut ids = Identifiers::default();
         assert_eq!(assign(&mut ids, &["b/a b"]), ["b-a_b"]);
+
         let both = assign(&mut ids, &["b/a_b", "b/a b"]);
         assert_eq!(both[1], "b-a_b");
+
         // Another server reads the identifier from the config, and derives the same suffix.
         let mut other = Identifiers::default();
         other.adopt_board("b", "b");
         other.adopt_entity(&entity("b/a b"), "a_b", "switch");
         assert_eq!(assign(&mut other, &["b/a_b", "b/a b"]), both);
+
         other.remove_device(&DeviceName::new("b", "a b"));
         assert_eq!(assign(&mut other, &["b/a.b"]), ["b-a_b"]);
     }
@@ -205,7 +253,7 @@ mod tests {
     /// Version 0.1 could use one identifier on two platforms, and Home Assistant shows both
     /// entities.
     #[test]
-    fn one_identifier_of_two_platforms_stays() {
+    fn keeps_an_identifier_that_two_platforms_share() {
         let mut ids = Identifiers::default();
         for (board, name, platform) in
             [("a", "a/b-c", "switch"), ("a-b", "a-b/c", "sensor"), ("a-b", "a-b/d", "x")]
@@ -214,6 +262,7 @@ mod tests {
             let entity = entity(name);
             ids.adopt_entity(&entity, entity.device.name.as_str(), platform);
         }
+
         assert_eq!(assign(&mut ids, &["a/b-c", "a-b/c"]), ["a-b-c", "a-b-c"]);
     }
 }

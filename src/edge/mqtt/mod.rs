@@ -7,11 +7,12 @@
 //!   devices::View <-------- CommandTasks <---------------commands-------------'
 //! ```
 //!
+//! A *retained* message is stored by the broker, and sent to every later subscriber of its topic.
 //! Retained messages outlive boards, devices and the publishing board. So each session first reads
 //! the retained messages and corrects them (see `reconciler`). If several boards use the same
 //! broker, `election` chooses one publisher.
 //!
-//! `topics` has the table of topics. `prefix_claim` explains what happens if other clusters use the
+//! `topics` lists the topics. `prefix_claim` explains what happens if other clusters use the
 //! same broker.
 
 mod classes;
@@ -42,6 +43,7 @@ pub use self::classes::{classes, units_of};
 use self::publisher::MqttPublisher;
 use crate::devices::View;
 
+/// The shortest and the longest pause before reconnecting.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
@@ -52,6 +54,7 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 pub struct Broker {
     pub host: String,
     pub port: u16,
+    /// The user name and password, as written in the URL.
     pub user: Option<(String, String)>,
     pub tls: Tls,
 }
@@ -66,15 +69,33 @@ pub enum Tls {
     Ca(PathBuf),
 }
 
+/// Credentials for the broker.
+#[derive(PartialEq, Eq)]
+#[cfg_attr(test, derive(Debug))]
+struct Login {
+    user: String,
+    password: String,
+}
+
+impl Login {
+    /// Returns `None` if the user or the password is not valid percent-encoded text.
+    fn percent_decoded(&self) -> Option<Login> {
+        let decode = |text: &str| String::from_utf8(decode_path(text).ok()?).ok();
+        Some(Login { user: decode(&self.user)?, password: decode(&self.password)? })
+    }
+}
+
 impl Broker {
     /// Returns the credentials to try: first as written in the URL, then percent-decoded if that
     /// differs. Version 0.1 did not decode them.
-    fn logins(&self) -> Vec<(String, String)> {
-        let Some(written) = &self.user else { return Vec::new() };
-        let decode = |text: &str| String::from_utf8(decode_path(text).ok()?).ok();
-        let decoded =
-            decode(&written.0).zip(decode(&written.1)).filter(|decoded| decoded != written);
-        [written.clone()].into_iter().chain(decoded).collect()
+    fn logins(&self) -> Vec<Login> {
+        let Some((user, password)) = self.user.clone() else { return Vec::new() };
+        let written = Login { user, password };
+
+        match written.percent_decoded() {
+            Some(decoded) if decoded != written => vec![written, decoded],
+            _ => vec![written],
+        }
     }
 }
 
@@ -86,8 +107,8 @@ pub async fn publish(
     executor: Rc<LocalExecutor<'static>>,
 ) {
     let cluster = view.cluster().clone();
-    let mut publisher =
-        MqttPublisher::new(view, broker.clone(), prefix_claim::hardware_id(&data_dir), executor);
+    let hardware_id = prefix_claim::hardware_id(&data_dir);
+    let mut publisher = MqttPublisher::new(view, broker.clone(), hardware_id, executor);
 
     // Pauses and log intervals grow, because a broker may be offline for weeks.
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
@@ -95,24 +116,29 @@ pub async fn publish(
     loop {
         let connected_at = Instant::now();
         let result = publisher.serve().await;
+
         // Only a lasting connection resets them: some brokers accept every connection and close it
         // soon.
         if connected_at.elapsed() > RETRY_MAX {
             backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
             log_limit = RateLimit::backing_off();
         }
+
         let Err(error) = result else { continue };
         let details = format!("cannot publish devices to {broker:?}: {error}");
-        let condition = MQTT_NOT_RUNNING.with(
-            details,
-            "check that the broker is running and that this board's `mqtt` setting is correct",
-        );
-        if log_limit.try_acquire_for(error.to_string(), Instant::now()).is_some() {
+        let fix =
+            "check that the broker is running and that this board's `mqtt` setting is correct";
+        let condition = MQTT_NOT_RUNNING.with(details, fix);
+        let may_log = log_limit.try_acquire_for(error.to_string(), Instant::now()).is_some();
+        if may_log {
             log::warn!("{condition}");
         }
         cluster.report(condition);
+
         // The jitter keeps two boards that took over at the same moment from colliding again.
-        Timer::after(backoff.next_pause().mul_f64(0.75 + fastrand::f64() / 2.0)).await;
+        let pause = backoff.next_pause();
+        let jitter = 0.75 + fastrand::f64() / 2.0;
+        Timer::after(pause.mul_f64(jitter)).await;
     }
 }
 
@@ -121,18 +147,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn logins_as_written_and_decoded() {
+    fn tries_credentials_as_written_and_then_decoded() {
         let logins = |user: &str, password: &str| {
             let user = Some((user.to_owned(), password.to_owned()));
             Broker { host: "broker".into(), port: 1883, user, tls: Tls::Off }.logins()
         };
-        let login = |user: &str, password: &str| (user.to_owned(), password.to_owned());
+        let login =
+            |user: &str, password: &str| Login { user: user.into(), password: password.into() };
+
         assert_eq!(logins("home", "plain"), [login("home", "plain")]);
         assert_eq!(
             logins("home", "s%C3%A9%20%25"),
             [login("home", "s%C3%A9%20%25"), login("home", "sé %")]
         );
         assert_eq!(logins("a%3Ab", ""), [login("a%3Ab", ""), login("a:b", "")]);
+
+        // These passwords cannot be decoded.
         for password in ["cret%", "50%é", "%+1", "%FF"] {
             assert_eq!(logins("home", password), [login("home", password)]);
         }

@@ -16,6 +16,7 @@
 //! owner ID. A renamed board, or a card in a replacement board, keeps the ID.
 
 use std::path::Path;
+use std::slice;
 use std::time::{Duration, Instant};
 
 use solder_base::types::{Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest};
@@ -36,15 +37,28 @@ const ORIGIN_KEY_PREFIX: &str = "mqtt/origin/";
 
 const DEFAULT_PREFIX: &str = "solder";
 
+/// The length of an owner ID, which is 64 bits in hexadecimal.
+const OWNER_ID_DIGITS: usize = 16;
+
+/// How many digits of the owner ID the other prefixes have. Short prefixes are tried first.
+const PREFIX_DIGITS: [usize; 3] = [4, 8, OWNER_ID_DIGITS];
+
 /// How long another cluster may take from finding no owner to publishing its own ID.
 const RACE_WINDOW: Duration = Duration::from_secs(1);
 
 /// Identifies this machine, and the data directory on it.
 pub(super) fn hardware_id(data_dir: &Path) -> String {
     let path = data_dir.canonicalize().unwrap_or_default();
-    let origin =
-        [&Hardware::detect().fingerprint(0)[..], path.as_os_str().as_encoded_bytes()].concat();
+    let fingerprint = Hardware::detect().fingerprint(0);
+
+    let origin = [&fingerprint[..], path.as_os_str().as_encoded_bytes()].concat();
     format!("{:08x}", crc32fast::hash(&origin))
+}
+
+/// Returns true if a stored origin names both other hardware and another board.
+fn is_other_origin(stored: &str, hardware_id: &str, board: &str) -> bool {
+    let Some((stored_hardware_id, stored_board)) = stored.split_once(' ') else { return false };
+    stored_hardware_id != hardware_id && stored_board != board
 }
 
 /// A cluster's owner ID, and the topic prefix that the cluster uses.
@@ -75,31 +89,35 @@ impl PrefixClaim {
     ) -> Result<PrefixClaim, Error> {
         let origin_key = Bytes::from(&*format!("{ORIGIN_KEY_PREFIX}{}", cluster.id()));
         let origin = format!("{hardware_id} {}", cluster.name());
+
         loop {
             let (rows, _) = cluster.read_local(KeyRange::single(CLAIM_KEY.as_bytes())).await?;
             let (origins, _) = cluster.read_local(KeyRange::single(origin_key.clone())).await?;
+
             let stored_origin = origins.first().map(|row| String::from_utf8_lossy(&row.value));
-            let is_copy = stored_origin.as_ref().and_then(|text| text.split_once(' ')).is_some_and(
-                |(old_hardware, old_name)| {
-                    old_hardware != hardware_id && old_name != cluster.name()
-                },
-            );
-            let is_origin_current = stored_origin.as_deref() == Some(&*origin);
-            let mut writes = vec![put(origin_key.clone(), &*origin, LeaseId::NONE)];
-            match rows.first().and_then(|row| PrefixClaim::decode(&row.value)).filter(|_| !is_copy)
-            {
+            let is_origin_current = stored_origin.as_deref() == Some(origin.as_str());
+            let is_copy = stored_origin
+                .is_some_and(|stored| is_other_origin(&stored, hardware_id, &cluster.name()));
+            let valid_claim = match rows.first() {
+                Some(row) if !is_copy => PrefixClaim::decode(&row.value),
+                _ => None,
+            };
+
+            let mut writes = vec![put(origin_key.clone(), origin.as_str(), LeaseId::NONE)];
+            match valid_claim {
                 // Without a quorum, the origin cannot be updated now.
                 Some(claim) if is_origin_current || !cluster.is_current() => return Ok(claim),
                 Some(_) => {}
                 None => writes.push(PrefixClaim::generate().put_op()),
             }
+
             // Another board may have written a claim that this board has not seen yet.
             let revision = rows.first().map_or(Revision(0), |row| row.rev.main);
-            if cluster.txn(if_unchanged(CLAIM_KEY.into(), revision, writes)).await?.succeeded
-                && is_copy
-            {
+            let response = cluster.txn(if_unchanged(CLAIM_KEY.into(), revision, writes)).await?;
+            if response.succeeded && is_copy {
                 log::warn!(
-                    "MQTT: this board has a copy of another board's data, so it takes a new identity at the broker"
+                    "MQTT: this board has a copy of another board's data, so it takes a new \
+                     identity at the broker"
                 );
             }
         }
@@ -107,10 +125,9 @@ impl PrefixClaim {
 
     /// Writes the claim to the store.
     pub(super) async fn save(&self, cluster: &Cluster) -> Result<(), Error> {
-        cluster
-            .txn(TxnRequest { success: vec![self.put_op()], ..TxnRequest::default() })
-            .await
-            .map(drop)
+        let request = TxnRequest { success: vec![self.put_op()], ..TxnRequest::default() };
+        cluster.txn(request).await?;
+        Ok(())
     }
 
     fn encode(&self) -> String {
@@ -123,32 +140,43 @@ impl PrefixClaim {
 
     /// Returns `None` if the value is invalid, which means that another program wrote the key.
     fn decode(value: &[u8]) -> Option<PrefixClaim> {
-        let (owner_id, prefix) = std::str::from_utf8(value).ok()?.split_once(' ')?;
-        let is_valid_id =
-            owner_id.len() == 16 && owner_id.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let (owner_id, prefix) = str::from_utf8(value).ok()?.split_once(' ')?;
+        let is_hexadecimal = owner_id.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if owner_id.len() != OWNER_ID_DIGITS || !is_hexadecimal {
+            return None;
+        }
+
         let claim = PrefixClaim { owner_id: owner_id.to_owned(), prefix: prefix.to_owned() };
-        let is_valid_prefix = claim.candidate_prefixes().any(|candidate| candidate == prefix);
-        (is_valid_id && is_valid_prefix).then_some(claim)
+        if !claim.candidate_prefixes().contains(&claim.prefix) {
+            return None;
+        }
+
+        Some(claim)
     }
 
-    /// The prefixes that this cluster may use, in the order in which it tries them.
-    fn candidate_prefixes(&self) -> impl Iterator<Item = String> {
-        let digits = [4, 8, 16].map(|digits| {
-            format!("{DEFAULT_PREFIX}-{}", self.owner_id.get(..digits).unwrap_or(&self.owner_id))
-        });
-        [DEFAULT_PREFIX.to_owned()].into_iter().chain(digits)
+    /// Returns the prefixes that this cluster may use, in the order in which it tries them.
+    fn candidate_prefixes(&self) -> Vec<String> {
+        let mut prefixes = vec![DEFAULT_PREFIX.to_owned()];
+        for count in PREFIX_DIGITS {
+            let digits = self.owner_id.get(..count).unwrap_or(&self.owner_id);
+            prefixes.push(format!("{DEFAULT_PREFIX}-{digits}"));
+        }
+        prefixes
     }
 
     /// Returns the claim with the next prefix to try, after another cluster was found at this one.
+    /// After the last prefix comes the first again.
     pub(super) fn with_next_prefix(&self) -> PrefixClaim {
-        let prefix = self.candidate_prefixes().skip_while(|prefix| *prefix != self.prefix).nth(1);
-        PrefixClaim {
-            owner_id: self.owner_id.clone(),
-            prefix: prefix.unwrap_or(DEFAULT_PREFIX.to_owned()),
-        }
+        let candidates = self.candidate_prefixes();
+        let next = match candidates.iter().position(|prefix| *prefix == self.prefix) {
+            Some(current) => (current + 1) % candidates.len(),
+            None => 0,
+        };
+
+        PrefixClaim { owner_id: self.owner_id.clone(), prefix: candidates[next].clone() }
     }
 
-    /// Tells whether this is the owner ID of another cluster.
+    /// Returns true if this is the owner ID of another cluster.
     pub(super) fn is_other_owner(&self, owner_id: &[u8]) -> bool {
         !owner_id.is_empty() && owner_id != self.owner_id.as_bytes()
     }
@@ -163,14 +191,17 @@ impl PrefixClaim {
         let topic = topics.owner();
         let mut owner_id = Vec::new();
         session
-            .read_retained(std::slice::from_ref(&topic), |message| owner_id = message.payload)
+            .read_retained(slice::from_ref(&topic), |message| owner_id = message.payload)
             .await?;
+
         if owner_id.is_empty() {
             session.publish(&[Message { topic, payload: self.owner_id.clone() }]).await?;
-            session
-                .receive_until(Instant::now() + RACE_WINDOW, |message| owner_id = message.payload)
-                .await?;
+
+            // Another cluster may be doing the same. The ID that arrives last wins.
+            let deadline = Instant::now() + RACE_WINDOW;
+            session.receive_until(deadline, |message| owner_id = message.payload).await?;
         }
+
         Ok(!self.is_other_owner(&owner_id))
     }
 }
@@ -180,18 +211,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prefixes_one_after_the_other() {
+    fn tries_longer_prefixes_and_then_starts_again() {
         let mut claim = PrefixClaim::decode(b"1a2b3c4d5e6f7081 solder").expect("a claim");
+
         let mut seen = Vec::new();
         for _ in 0..5 {
             seen.push(claim.prefix.clone());
             assert_eq!(PrefixClaim::decode(claim.encode().as_bytes()), Some(claim.clone()));
             claim = claim.with_next_prefix();
         }
+
         assert_eq!(
             seen,
             ["solder", "solder-1a2b", "solder-1a2b3c4d", "solder-1a2b3c4d5e6f7081", "solder"]
         );
+    }
+
+    #[test]
+    fn rejects_invalid_claims() {
         for text in ["", "1a2b3c4d5e6f7081", "1a2b3c4d5e6f7081 solder-0000", "1a2b solder"] {
             assert_eq!(PrefixClaim::decode(text.as_bytes()), None, "{text}");
         }

@@ -113,51 +113,103 @@ impl MqttPublisher {
         if *self.reconciler.topics() != topics {
             self.reconciler = Reconciler::new(topics.clone());
         }
-        let mut session =
-            self.connect(&client_id(&format!("{:016x}", fastrand::u64(..))), None).await?;
-        if !claim.try_acquire(&mut session, &topics).await? {
-            let next = claim.with_next_prefix();
-            log::warn!(
-                "another cluster publishes to {:?} under {}/, according to the retained message {}. This \
-                 cluster now uses {}/",
-                self.broker,
-                claim.prefix,
-                topics.owner(),
-                next.prefix
-            );
-            next.save(&cluster).await?;
-            return session.close().await;
+
+        let should_take_over = self.stand_by(&claim, &topics).await?;
+        if !should_take_over {
+            return Ok(());
         }
+
+        let mut session = self.take_over(&claim, &topics).await?;
+        loop {
+            self.read_retained(&mut session, &claim).await?;
+
+            let is_complete = within(QUORUM_TIMEOUT, quorum(&cluster)).await.is_some();
+            self.reconcile(&mut session, is_complete).await?;
+            self.repeat_removals(&mut session).await?;
+            session.publish(&[online(&topics)]).await?;
+
+            self.publish_changes(&mut session, &claim, is_complete).await?;
+        }
+    }
+
+    /// Checks the claim at the broker, and waits while another board publishes. Returns true if
+    /// this board should take over, and false if the claim has changed.
+    async fn stand_by(
+        &mut self,
+        claim: &PrefixClaim,
+        topics: &Topics,
+    ) -> Result<bool, SessionError> {
+        let cluster = self.view.cluster().clone();
+        let random_id = format!("{:016x}", fastrand::u64(..));
+        let mut session = self.connect(&client_id(&random_id), None).await?;
+
+        let owns_prefix = claim.try_acquire(&mut session, topics).await?;
+        if !owns_prefix {
+            self.move_to_next_prefix(claim, topics).await?;
+            session.close().await?;
+            return Ok(false);
+        }
+
         cluster.clear(MQTT_NOT_RUNNING);
-        let standby_end = election::stand_by(&mut session, &cluster, &topics).await?;
+        let standby_end = election::stand_by(&mut session, &cluster, topics).await?;
         session.close().await?;
+
         // Another board may have changed the claim while this one stood by.
-        if self.load_claim().await? != claim {
-            return Ok(());
+        let current_claim = self.load_claim().await?;
+        if current_claim != *claim {
+            return Ok(false);
         }
-        if let StandbyEnd::ClonedBoard(board) = standby_end {
-            log::warn!(
-                "MQTT: {board:?} publishes with a copy of this board's data. This board takes a new identity at the broker"
-            );
-            PrefixClaim::generate().save(&cluster).await?;
-            return Ok(());
+
+        match standby_end {
+            StandbyEnd::TakeOver => Ok(true),
+            StandbyEnd::ClonedBoard(board) => {
+                log::warn!(
+                    "MQTT: {board:?} publishes with a copy of this board's data. This board takes \
+                     a new identity at the broker"
+                );
+                PrefixClaim::generate().save(&cluster).await?;
+                Ok(false)
+            }
         }
+    }
+
+    async fn move_to_next_prefix(
+        &self,
+        claim: &PrefixClaim,
+        topics: &Topics,
+    ) -> Result<(), SessionError> {
+        let next = claim.with_next_prefix();
+        log::warn!(
+            "another cluster publishes to {:?} under {}/, according to the retained message {}. \
+             This cluster now uses {}/",
+            self.broker,
+            claim.prefix,
+            topics.owner(),
+            next.prefix
+        );
+
+        next.save(self.view.cluster()).await?;
+        Ok(())
+    }
+
+    /// Connects with the cluster's shared client ID, which disconnects any previous publisher.
+    async fn take_over(
+        &mut self,
+        claim: &PrefixClaim,
+        topics: &Topics,
+    ) -> Result<BrokerSession, SessionError> {
         let mut session = self.connect(&client_id(&claim.owner_id), Some(&topics.bridge())).await?;
-        let (reply_cluster, reply_topics) = (cluster.clone(), topics.clone());
-        let reply = Box::new(move || election::reply(&reply_cluster, &reply_topics));
+
+        let cluster = self.view.cluster().clone();
+        let reply_topics = topics.clone();
+        let reply = Box::new(move || election::reply(&cluster, &reply_topics));
         session.set_responder(Responder { topic: topics.publisher_query(), reply }).await?;
         log::info!("publishing devices to {:?} under {}/", self.broker, claim.prefix);
+
         let filters =
             [topics.owner(), topics.bridge(), topics.command_filter(), BIRTH_TOPIC.to_owned()];
         session.subscribe(&filters).await?;
-        loop {
-            self.read_retained(&mut session, &claim).await?;
-            let is_complete = within(QUORUM_TIMEOUT, quorum(&cluster)).await.is_some();
-            self.reconcile(&mut session, is_complete).await?;
-            session.publish(&self.reconciler.repeat_removals()).await?;
-            session.publish(&[online(&topics)]).await?;
-            self.publish_changes(&mut session, &claim, is_complete).await?;
-        }
+        Ok(session)
     }
 
     async fn load_claim(&self) -> Result<PrefixClaim, SessionError> {
@@ -172,7 +224,9 @@ impl MqttPublisher {
         will: Option<&str>,
     ) -> Result<BrokerSession, SessionError> {
         let logins = self.broker.logins();
+        // Without credentials, there is one anonymous attempt.
         let attempts = logins.len().max(1);
+
         for _ in 0..attempts {
             let login = logins.get(self.login_index);
             let opening = BrokerSession::open(&self.broker, login, client, will);
@@ -184,6 +238,7 @@ impl MqttPublisher {
                 None => return Err(SessionError::ConnectTimeout(CONNECT_TIMEOUT)),
             }
         }
+
         Err(SessionError::LoginRejected)
     }
 
@@ -194,27 +249,31 @@ impl MqttPublisher {
         claim: &PrefixClaim,
     ) -> Result<(), SessionError> {
         let topics = self.reconciler.topics().clone();
-        let filters =
-            Vec::from_iter(topics.retained_filters().into_iter().chain([CONFIG_FILTER.to_owned()]));
+        let mut filters = topics.retained_filters();
+        filters.push(CONFIG_FILTER.to_owned());
         self.reconciler.clear_retained();
+
         let mut deferred = Vec::new();
-        // Commands and changes of the prefix's owner are deferred. All else is recorded, where
-        // `b""` means absent.
-        let on_message = |message: IncomingMessage| match topics.parse(&message.topic) {
-            Some(Topic::Device(_, TopicPart::Set)) if deferred.len() < COMMANDS_MAX => {
-                deferred.push(message)
+        let on_message = |message: IncomingMessage| {
+            if is_command_or_owner(&topics, &message.topic) && deferred.len() < COMMANDS_MAX {
+                deferred.push(message);
+            } else if message.is_retained {
+                self.reconciler.record_retained(&message.topic, &message.payload);
+            } else {
+                // Another board has just published to this topic, so its retained value is
+                // uncertain. Record it as absent.
+                self.reconciler.record_retained(&message.topic, b"");
             }
-            None if message.topic == topics.owner() && deferred.len() < COMMANDS_MAX => {
-                deferred.push(message)
-            }
-            // Another board has just published to this topic, so its retained value is uncertain.
-            _ if !message.is_retained => self.reconciler.record_retained(&message.topic, b""),
-            _ => self.reconciler.record_retained(&message.topic, &message.payload),
         };
         session.read_retained(&filters, on_message).await?;
+
         // The broker would send back every message of this board.
         session.unsubscribe(&filters).await?;
-        deferred.iter().try_for_each(|received| self.handle_message(claim, received).map(drop))
+
+        for message in &deferred {
+            self.handle_message(claim, message)?;
+        }
+        Ok(())
     }
 
     /// Corrects the retained messages. `is_complete` means that this server has applied all of the
@@ -227,7 +286,14 @@ impl MqttPublisher {
         let registry = self.view.read_stale().await?;
         // Discard the queued changes, because the following call compares every device.
         self.subscription.take_changes();
+
         let messages = self.reconciler.reconcile(&registry, is_complete);
+        session.publish(&messages).await
+    }
+
+    /// Sends recent removals again, in case Home Assistant has missed them.
+    async fn repeat_removals(&mut self, session: &mut BrokerSession) -> Result<(), SessionError> {
+        let messages = self.reconciler.repeat_removals();
         session.publish(&messages).await
     }
 
@@ -241,24 +307,20 @@ impl MqttPublisher {
         let cluster = self.view.cluster().clone();
         let mut quorum_returned =
             pin!(async { if is_complete { pending().await } else { quorum(&cluster).await } });
+
         loop {
             let changed = async { Ok(PublisherEvent::Changed(self.subscription.changed().await)) };
             let input = async { session.next_input().await.map(PublisherEvent::Input) };
             let quorum_event = returning(quorum_returned.as_mut(), Ok(PublisherEvent::Quorum));
+
             match or(input, or(changed, quorum_event)).await? {
                 PublisherEvent::Changed(changed) => {
-                    let registry = self.subscription.registry();
-                    let messages =
-                        registry.map(|registry| self.reconciler.update(&registry, &changed));
-                    session.publish(&messages.unwrap_or_default()).await?;
+                    let messages = self.messages_for(&changed);
+                    session.publish(&messages).await?;
                 }
                 PublisherEvent::Input(input) => {
                     session.handle_input(input).await?;
-                    let mut next = FollowUp::Nothing;
-                    for received in session.received() {
-                        next = next.max(self.handle_message(claim, &received)?);
-                    }
-                    match next {
+                    match self.handle_received(session, claim)? {
                         FollowUp::Nothing => {}
                         FollowUp::Reconcile => self.reconcile(session, is_complete).await?,
                         FollowUp::ReadAgain => {
@@ -269,6 +331,28 @@ impl MqttPublisher {
                 PublisherEvent::Quorum => return Ok(()),
             }
         }
+    }
+
+    /// Returns the messages that publish these changes of devices and boards.
+    fn messages_for(&mut self, changed: &ChangeSet) -> Vec<Message> {
+        match self.subscription.registry() {
+            Some(registry) => self.reconciler.update(&registry, changed),
+            None => Vec::new(),
+        }
+    }
+
+    /// Handles the messages that have arrived, and returns the follow-up that covers them all.
+    fn handle_received(
+        &mut self,
+        session: &mut BrokerSession,
+        claim: &PrefixClaim,
+    ) -> Result<FollowUp, SessionError> {
+        let mut combined = FollowUp::Nothing;
+        for message in session.take_received() {
+            let follow_up = self.handle_message(claim, &message)?;
+            combined = combined.max(follow_up);
+        }
+        Ok(combined)
     }
 
     /// Handles one message from the broker. The first rule that matches applies:
@@ -288,27 +372,29 @@ impl MqttPublisher {
         if *topic == topics.owner() && claim.is_other_owner(payload) {
             return Err(SessionError::PrefixTaken { prefix: claim.prefix.clone() });
         }
+
+        if let Some(Topic::Device(device, TopicPart::Set)) = topics.parse(topic) {
+            // Ignore a retained command, because it may be arbitrarily old.
+            if !is_retained {
+                self.spawn_command(device, payload, not_before.elapsed());
+            }
+            return Ok(FollowUp::Nothing);
+        }
+
         let is_publisher_lost = *topic == topics.bridge() && payload == OFFLINE.as_bytes();
         let has_home_assistant_started = topic == BIRTH_TOPIC && payload == ONLINE.as_bytes();
+        if !is_retained && (is_publisher_lost || has_home_assistant_started) {
+            return Ok(FollowUp::ReadAgain);
+        }
+
         let is_device_topic =
             *topic != topics.bridge() && *topic != topics.owner() && topic != BIRTH_TOPIC;
-        Ok(match topics.parse(topic) {
-            Some(Topic::Device(device, TopicPart::Set)) => {
-                // Ignore a retained command, because it may be arbitrarily old.
-                if !is_retained {
-                    self.spawn_command(device, payload, not_before.elapsed());
-                }
-                FollowUp::Nothing
-            }
-            _ if !is_retained && (is_publisher_lost || has_home_assistant_started) => {
-                FollowUp::ReadAgain
-            }
-            _ if *is_retained && is_device_topic => {
-                self.reconciler.record_retained(topic, payload);
-                FollowUp::Reconcile
-            }
-            _ => FollowUp::Nothing,
-        })
+        if *is_retained && is_device_topic {
+            self.reconciler.record_retained(topic, payload);
+            return Ok(FollowUp::Reconcile);
+        }
+
+        Ok(FollowUp::Nothing)
     }
 
     /// Starts a command, unless it is invalid or may be too old. `age_max` is an upper bound on its
@@ -317,7 +403,8 @@ impl MqttPublisher {
         match Action::parse(&String::from_utf8_lossy(text)) {
             Ok(_) if age_max > COMMAND_AGE_MAX => {
                 log::warn!(
-                    "dropping an MQTT command for {device}: the connection to the broker stalled for {} s",
+                    "dropping an MQTT command for {device}: the connection to the broker stalled \
+                     for {} s",
                     age_max.as_secs()
                 );
             }
@@ -327,11 +414,19 @@ impl MqttPublisher {
     }
 }
 
-/// Brokers need not accept more than 23 characters.
+fn is_command_or_owner(topics: &Topics, topic: &str) -> bool {
+    match topics.parse(topic) {
+        Some(parsed) => matches!(parsed, Topic::Device(_, TopicPart::Set)),
+        None => topic == topics.owner(),
+    }
+}
+
+/// Builds a client ID from 16 digits. Brokers need not accept more than 23 characters in all.
 fn client_id(id: &str) -> String {
     format!("solder-{id}")
 }
 
+/// Returns the message that says that a publisher is connected.
 fn online(topics: &Topics) -> Message {
     Message { topic: topics.bridge(), payload: ONLINE.to_owned() }
 }

@@ -6,11 +6,14 @@
 //! method that does so.
 //!
 //! Besides keeping the connection alive, pings serve to find the end of the retained messages
-//! (`read_retained`) and to bound the age of commands (`PROBE_INTERVAL`).
+//! (`read_retained`) and to bound the age of commands (`PROBE_INTERVAL`). A *retained* message is
+//! stored by the broker, and sent to each new subscriber of its topic.
 
 use std::collections::VecDeque;
-use std::net::TcpStream;
+use std::future::pending;
+use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
+use std::{mem, slice};
 
 use async_io::Async;
 use futures_lite::future::or;
@@ -25,11 +28,11 @@ use mqtt_protocol_core::mqtt::role::Client;
 use mqtt_protocol_core::mqtt::{Connection, Version};
 use solder_base::signal::{returning, sleep_until, within};
 
-use super::Broker;
 use super::discovery::CONFIG_FILTER;
 use super::error::SessionError;
 use super::reconciler::{Message, OFFLINE};
 use super::transport::{self, Transport, TransportError};
+use super::{Broker, Login};
 
 /// The keep-alive interval. A broker that is silent for one and a half intervals is considered
 /// down.
@@ -41,6 +44,9 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The largest message that is read: the config of a board with 1000 devices.
 const MESSAGE_BYTES_MAX: u32 = 2 << 20;
+
+/// The size of one read from the socket. The protocol library joins the parts of longer packets.
+const READ_BUFFER_BYTES: usize = 4096;
 
 /// If no retained message arrives for this long, the broker is assumed to have sent them all.
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
@@ -93,17 +99,19 @@ impl BrokerSession {
     /// is lost.
     pub(super) async fn open(
         broker: &Broker,
-        login: Option<&(String, String)>,
+        login: Option<&Login>,
         client: &str,
         will: Option<&str>,
     ) -> Result<BrokerSession, SessionError> {
         let stream = connect(broker).await?;
         stream.get_ref().set_nodelay(true).map_err(SessionError::Connect)?;
         let stream = transport::maybe_tls(stream, broker).await?;
+
         let options = ConnectionOptions::new().maximum_packet_size_recv(MESSAGE_BYTES_MAX);
         let mut connection = Connection::<Client>::with_options(Version::V3_1_1, options);
         connection.set_auto_pub_response(true);
         connection.set_pingresp_recv_timeout(KEEP_ALIVE.as_millis() as u64 / 2);
+
         let mut session = BrokerSession {
             stream,
             connection,
@@ -115,19 +123,11 @@ impl BrokerSession {
             responder: None,
             received: Vec::new(),
         };
-        let mut connect = v3_1_1::Connect::builder()
-            .client_id(client)?
-            .clean_session(true)
-            .keep_alive(KEEP_ALIVE.as_secs() as u16);
-        if let Some(will) = will {
-            let is_retained = true;
-            connect = connect.will_message(will, OFFLINE, Qos::AtLeastOnce, is_retained)?;
-        }
-        if let Some((user, password)) = login {
-            connect = connect.user_name(&**user)?.password(&**password)?;
-        }
-        let events = session.connection.checked_send(connect.build()?);
+
+        let packet = connect_packet(client, login, will)?;
+        let events = session.connection.checked_send(packet);
         session.handle_events(events).await?;
+
         while !session.is_accepted {
             let input = session.next_input().await?;
             session.handle_input(input).await?;
@@ -138,34 +138,41 @@ impl BrokerSession {
     /// Makes this the session of the board that publishes: it answers queries, and pings at
     /// `PROBE_INTERVAL`.
     pub(super) async fn set_responder(&mut self, responder: Responder) -> Result<(), SessionError> {
-        self.subscribe(std::slice::from_ref(&responder.topic)).await?;
+        self.subscribe(slice::from_ref(&responder.topic)).await?;
         self.responder = Some(responder);
         Ok(())
     }
 
     /// Ends the session without its last will.
     pub(super) async fn close(mut self) -> Result<(), SessionError> {
-        let events = self.connection.checked_send(v3_1_1::Disconnect::new());
-        let events = events.into_iter().filter(|event| !matches!(event, Event::RequestClose));
-        self.handle_events(events.collect()).await
+        let mut events = self.connection.checked_send(v3_1_1::Disconnect::new());
+
+        // `handle_events` would report the request to close as a failure.
+        events.retain(|event| !matches!(event, Event::RequestClose));
+        self.handle_events(events).await
     }
 
     pub(super) async fn subscribe(&mut self, filters: &[String]) -> Result<(), SessionError> {
         let id = self.connection.acquire_packet_id()?;
-        // At a higher QoS, brokers delay messages until earlier ones are acknowledged, so a ping
-        // could overtake them.
-        let entry =
-            |topic: &String| SubEntry::new(&**topic, SubOpts::new().set_qos(Qos::AtMostOnce));
-        let entries = filters.iter().map(entry).collect::<Result<Vec<_>, _>>()?;
+
+        let mut entries = Vec::new();
+        for filter in filters {
+            // At a higher QoS, brokers delay messages until earlier ones are acknowledged, so a
+            // ping could overtake them.
+            let options = SubOpts::new().set_qos(Qos::AtMostOnce);
+            entries.push(SubEntry::new(filter.as_str(), options)?);
+        }
         let subscribe = v3_1_1::Subscribe::builder().packet_id(id).entries(entries);
+
         let events = self.connection.checked_send(subscribe.build()?);
         self.handle_events(events).await
     }
 
     pub(super) async fn unsubscribe(&mut self, filters: &[String]) -> Result<(), SessionError> {
         let id = self.connection.acquire_packet_id()?;
-        let entries = filters.iter().map(|filter| &**filter);
+        let entries = filters.iter().map(String::as_str);
         let unsubscribe = v3_1_1::Unsubscribe::builder().packet_id(id).entries(entries)?;
+
         let events = self.connection.checked_send(unsubscribe.build()?);
         self.handle_events(events).await
     }
@@ -182,22 +189,25 @@ impl BrokerSession {
         mut on_message: impl FnMut(IncomingMessage),
     ) -> Result<(), SessionError> {
         let deadline = Instant::now() + READ_TIMEOUT;
+
         // Subscribe to one filter at a time, because brokers drop messages if too many are queued
         // for one client.
         for filter in filters {
-            self.subscribe(std::slice::from_ref(filter)).await?;
+            self.subscribe(slice::from_ref(filter)).await?;
             self.ping_round_trip(deadline, &mut on_message).await?;
         }
+
         while Instant::now() < deadline {
-            let quiet = Instant::now() + QUIET_PERIOD;
             let mut is_quiet = true;
-            while self.step(quiet).await? {
-                for received in self.received() {
-                    is_quiet &= !received.is_retained;
-                    on_message(received);
+            let mut observe = |message: IncomingMessage| {
+                if message.is_retained {
+                    is_quiet = false;
                 }
-            }
-            is_quiet &= !self.ping_round_trip(deadline, &mut on_message).await?;
+                on_message(message);
+            };
+
+            self.receive_until(Instant::now() + QUIET_PERIOD, &mut observe).await?;
+            self.ping_round_trip(deadline, &mut observe).await?;
             if is_quiet {
                 break;
             }
@@ -205,22 +215,26 @@ impl BrokerSession {
         Ok(())
     }
 
-    /// Sends a ping and waits for the response. Returns true if retained messages arrived first.
+    /// Sends a ping, and passes messages to `on_message` until the response or `deadline`.
     async fn ping_round_trip(
         &mut self,
         deadline: Instant,
         on_message: &mut impl FnMut(IncomingMessage),
-    ) -> Result<bool, SessionError> {
-        let mut has_more = false;
+    ) -> Result<(), SessionError> {
         let events = self.connection.checked_send(v3_1_1::Pingreq::new());
         self.handle_events(events).await?;
+
         loop {
-            for received in self.received() {
-                has_more |= received.is_retained;
-                on_message(received);
+            for message in self.take_received() {
+                on_message(message);
             }
-            if self.pings_in_flight.is_empty() || !self.step(deadline).await? {
-                return Ok(has_more);
+            if self.pings_in_flight.is_empty() {
+                return Ok(());
+            }
+
+            let is_in_time = self.step(deadline).await?;
+            if !is_in_time {
+                return Ok(());
             }
         }
     }
@@ -232,7 +246,9 @@ impl BrokerSession {
         mut on_message: impl FnMut(IncomingMessage),
     ) -> Result<(), SessionError> {
         while self.step(deadline).await? {
-            self.received().into_iter().for_each(&mut on_message);
+            for message in self.take_received() {
+                on_message(message);
+            }
         }
         Ok(())
     }
@@ -244,7 +260,7 @@ impl BrokerSession {
         select: impl Fn(IncomingMessage) -> Option<T>,
     ) -> Result<Option<T>, SessionError> {
         while self.step(deadline).await? {
-            if let Some(found) = self.received().into_iter().find_map(&select) {
+            if let Some(found) = self.take_received().into_iter().find_map(&select) {
                 return Ok(Some(found));
             }
         }
@@ -254,21 +270,23 @@ impl BrokerSession {
     /// Waits for one event and processes it. Returns false on timeout.
     async fn step(&mut self, deadline: Instant) -> Result<bool, SessionError> {
         let timeout = returning(sleep_until(Some(deadline)), Ok(None));
-        match or(async { self.next_input().await.map(Some) }, timeout).await? {
-            Some(input) => self.handle_input(input).await.map(|()| true),
-            None => Ok(false),
-        }
+        let input = async { self.next_input().await.map(Some) };
+        let Some(input) = or(input, timeout).await? else { return Ok(false) };
+
+        self.handle_input(input).await?;
+        Ok(true)
     }
 
     /// Takes the messages that have arrived since the last call.
-    pub(super) fn received(&mut self) -> Vec<IncomingMessage> {
-        std::mem::take(&mut self.received)
+    pub(super) fn take_received(&mut self) -> Vec<IncomingMessage> {
+        mem::take(&mut self.received)
     }
 
     /// Sends the messages as retained messages.
     pub(super) async fn publish(&mut self, messages: &[Message]) -> Result<(), SessionError> {
+        let is_retained = true;
         for message in messages {
-            self.send(message, true).await?;
+            self.send(message, is_retained).await?;
         }
         Ok(())
     }
@@ -278,38 +296,53 @@ impl BrokerSession {
         message: &Message,
         is_retained: bool,
     ) -> Result<(), SessionError> {
-        let publish = v3_1_1::Publish::builder().topic_name(&*message.topic)?;
-        let publish =
-            publish.qos(Qos::AtMostOnce).retain(is_retained).payload(message.payload.as_bytes());
+        let publish = v3_1_1::Publish::builder()
+            .topic_name(message.topic.as_str())?
+            .qos(Qos::AtMostOnce)
+            .retain(is_retained)
+            .payload(message.payload.as_bytes());
+
         let events = self.connection.checked_send(publish.build()?);
         self.handle_events(events).await
     }
 
     /// Waits for the next event without processing it. Cancel-safe.
     pub(super) async fn next_input(&mut self) -> Result<SessionInput, SessionError> {
-        // Only the publisher has a responder. It pings at `PROBE_INTERVAL` instead of the
-        // keep-alive interval.
-        let probe = (self.responder.is_some() && self.pings_in_flight.is_empty())
-            .then(|| self.last_acked_ping + PROBE_INTERVAL);
-        let timers = [
-            (probe.or(self.ping_at), TimerKind::PingreqSend),
-            (self.pong_deadline, TimerKind::PingrespRecv),
-        ];
-        let next =
-            timers.into_iter().filter_map(|(at, kind)| Some((at?, kind))).min_by_key(|(at, _)| *at);
-        let mut buffer = [0; 4096];
-        let read = async {
-            let bytes = self.stream.read(&mut buffer).await.map_err(TransportError::from_io)?;
-            Ok(SessionInput::Bytes(buffer[..bytes].to_vec()))
-        };
+        let timer = self.next_timer();
         let due = async {
-            let Some((at, kind)) = next else { return std::future::pending().await };
-            sleep_until(Some(at)).await;
+            let Some((deadline, kind)) = timer else { return pending().await };
+            sleep_until(Some(deadline)).await;
             Ok(SessionInput::Timer(kind))
         };
+
+        let mut buffer = [0; READ_BUFFER_BYTES];
+        let read = async {
+            let length = self.stream.read(&mut buffer).await.map_err(TransportError::from_io)?;
+            Ok(SessionInput::Bytes(buffer[..length].to_vec()))
+        };
+
         or(read, due).await
     }
 
+    /// Returns the timer that expires first, with its deadline.
+    fn next_timer(&self) -> Option<(Instant, TimerKind)> {
+        // The publisher pings at `PROBE_INTERVAL` instead of the keep-alive interval.
+        let is_publisher = self.responder.is_some();
+        let ping_at = if is_publisher && self.pings_in_flight.is_empty() {
+            Some(self.last_acked_ping + PROBE_INTERVAL)
+        } else {
+            self.ping_at
+        };
+
+        if let Some(pong_deadline) = self.pong_deadline
+            && ping_at.is_none_or(|ping_at| pong_deadline < ping_at)
+        {
+            return Some((pong_deadline, TimerKind::PingrespRecv));
+        }
+        ping_at.map(|ping_at| (ping_at, TimerKind::PingreqSend))
+    }
+
+    /// Processes an event from `next_input`. Any messages are then available from `take_received`.
     pub(super) async fn handle_input(&mut self, input: SessionInput) -> Result<(), SessionError> {
         match input {
             SessionInput::Bytes(bytes) if bytes.is_empty() => Err(SessionError::Closed),
@@ -329,15 +362,22 @@ impl BrokerSession {
             let events = self.connection.recv(&mut cursor);
             self.handle_events(events).await?;
         }
+
+        self.reply_to_queries().await
+    }
+
+    /// Removes the responder's queries from the received messages, and sends one reply for all.
+    async fn reply_to_queries(&mut self) -> Result<(), SessionError> {
         let Some(responder) = &self.responder else { return Ok(()) };
-        let count = self.received.len();
-        self.received.retain(|received| received.topic != responder.topic);
-        if self.received.len() < count {
-            // At least one query was removed above. One reply answers them all.
-            let is_retained = false;
-            self.send(&(responder.reply)(), is_retained).await?;
+        let is_query = |message: &IncomingMessage| message.topic == responder.topic;
+        if !self.received.iter().any(is_query) {
+            return Ok(());
         }
-        Ok(())
+        self.received.retain(|message| !is_query(message));
+
+        let reply = (responder.reply)();
+        let is_retained = false;
+        self.send(&reply, is_retained).await
     }
 
     async fn write(&mut self, bytes: &[u8]) -> Result<(), SessionError> {
@@ -345,10 +385,13 @@ impl BrokerSession {
             self.stream.write_all(bytes).await?;
             self.stream.flush().await
         };
+
         // A blocked write also blocks pings, so it needs its own timeout.
-        let written =
-            within(KEEP_ALIVE, written).await.ok_or(SessionError::WriteTimeout(KEEP_ALIVE))?;
-        Ok(written.map_err(TransportError::from_io)?)
+        match within(KEEP_ALIVE, written).await {
+            Some(Ok(())) => Ok(()),
+            Some(Err(error)) => Err(TransportError::from_io(error).into()),
+            None => Err(SessionError::WriteTimeout(KEEP_ALIVE)),
+        }
     }
 
     /// Executes the events that the protocol library has returned.
@@ -356,8 +399,9 @@ impl BrokerSession {
         for event in events {
             match event {
                 Event::RequestSendPacket { packet, .. } => {
-                    let is_ping = matches!(packet, Packet::V3_1_1Pingreq(_));
-                    self.pings_in_flight.extend(is_ping.then(Instant::now));
+                    if matches!(packet, Packet::V3_1_1Pingreq(_)) {
+                        self.pings_in_flight.push_back(Instant::now());
+                    }
                     self.write(&packet.to_continuous_buffer()).await?;
                 }
                 Event::NotifyPacketReceived(packet) => self.handle_packet(&packet)?,
@@ -394,13 +438,15 @@ impl BrokerSession {
                 if ack.return_codes().contains(&SubackReturnCode::Failure) =>
             {
                 log::warn!(
-                    "the broker does not let the user in `mqtt` read all of Solder's topics. Commands may \
-                     be lost, and removed devices stay on the broker. Allow solder/# and {CONFIG_FILTER}"
+                    "the broker does not let the user in `mqtt` read all of Solder's topics. \
+                     Commands may be lost, and removed devices stay on the broker. Allow solder/# \
+                     and {CONFIG_FILTER}"
                 );
             }
             Packet::V3_1_1Pingresp(_) => {
-                self.last_acked_ping =
-                    self.pings_in_flight.pop_front().unwrap_or(self.last_acked_ping)
+                if let Some(sent_at) = self.pings_in_flight.pop_front() {
+                    self.last_acked_ping = sent_at;
+                }
             }
             Packet::V3_1_1Publish(publish) => self.received.push(IncomingMessage {
                 topic: publish.topic_name().to_owned(),
@@ -414,17 +460,38 @@ impl BrokerSession {
     }
 }
 
-async fn connect(broker: &Broker) -> Result<Async<TcpStream>, SessionError> {
-    let (host, port) = (broker.host.clone(), broker.port);
-    let resolved =
-        smol::unblock(move || std::net::ToSocketAddrs::to_socket_addrs(&(host, port))).await;
+fn connect_packet(
+    client: &str,
+    login: Option<&Login>,
+    will: Option<&str>,
+) -> Result<v3_1_1::Connect, SessionError> {
+    let mut builder = v3_1_1::Connect::builder()
+        .client_id(client)?
+        .clean_session(true)
+        .keep_alive(KEEP_ALIVE.as_secs() as u16);
 
-    let mut last = SessionError::NoAddress { host: broker.host.clone() };
+    if let Some(will) = will {
+        let is_retained = true;
+        builder = builder.will_message(will, OFFLINE, Qos::AtLeastOnce, is_retained)?;
+    }
+    if let Some(login) = login {
+        builder = builder.user_name(login.user.as_str())?.password(login.password.as_str())?;
+    }
+
+    Ok(builder.build()?)
+}
+
+/// Tries the broker's addresses in order until one accepts a TCP connection.
+async fn connect(broker: &Broker) -> Result<Async<TcpStream>, SessionError> {
+    let host_and_port = (broker.host.clone(), broker.port);
+    let resolved = smol::unblock(move || host_and_port.to_socket_addrs()).await;
+
+    let mut last_error = SessionError::NoAddress { host: broker.host.clone() };
     for address in resolved.map_err(SessionError::Connect)? {
         match Async::<TcpStream>::connect(address).await {
             Ok(stream) => return Ok(stream),
-            Err(error) => last = SessionError::Connect(error),
+            Err(error) => last_error = SessionError::Connect(error),
         }
     }
-    Err(last)
+    Err(last_error)
 }

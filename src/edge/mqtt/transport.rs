@@ -32,9 +32,10 @@ pub(super) async fn maybe_tls(
     if broker.tls == Tls::Off {
         return Ok(Box::new(socket));
     }
+
     let tls = broker.tls.clone();
     // The file is read for each connection, so a new CA needs no restart.
-    let config = smol::unblock(move || config(&tls)).await?;
+    let config = smol::unblock(move || client_config(&tls)).await?;
     let name = ServerName::try_from(broker.host.clone())
         .map_err(|_| TransportError::InvalidHost { host: broker.host.clone() })?;
 
@@ -44,13 +45,15 @@ pub(super) async fn maybe_tls(
     }
 }
 
-fn config(tls: &Tls) -> Result<ClientConfig, TransportError> {
+/// Builds the TLS configuration. This blocks while it reads the trusted certificates.
+fn client_config(tls: &Tls) -> Result<ClientConfig, TransportError> {
     let trusted = match tls {
         Tls::Ca(file) => tls::read_certificates(file).map_err(TransportError::CaFile)?,
         Tls::Off | Tls::SystemCas => {
             tls::system_authorities().map_err(TransportError::SystemCas)?
         }
     };
+
     Trust::Listed(trusted).config(None).map_err(|reason| TransportError::Config { reason })
 }
 
@@ -125,6 +128,7 @@ impl TransportError {
     }
 }
 
+/// Returns the TLS library's error, if the I/O error wraps one.
 fn tls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref().and_then(|error| error.downcast_ref())
 }
@@ -223,8 +227,10 @@ fn date(time: UnixTime) -> String {
 mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
-    use std::thread;
+    use std::time::Duration;
+    use std::{fs, thread};
 
+    use futures_lite::AsyncReadExt as _;
     use rcgen::{
         BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType, date_time_ymd,
     };
@@ -256,13 +262,14 @@ mod tests {
         tls: Tls,
     ) -> Result<(), TransportError> {
         let key = PrivateKeyDer::try_from(key.serialize_der()).expect("a key");
-        let shown = tls::ServerTlsSettings {
+        let settings = tls::ServerTlsSettings {
             chain: vec![certificate.der().clone()],
             key,
             client_authorities: vec![],
             policy: Default::default(),
         };
-        let config = shown.config(Clock(SystemTime::now)).expect("they fit");
+        let config = settings.config(Clock(SystemTime::now)).expect("a matching key");
+
         serve(tls, move |socket| {
             let session = ServerConnection::new(config).expect("a session");
             let mut stream = StreamOwned::new(session, socket);
@@ -270,23 +277,27 @@ mod tests {
         })
     }
 
+    /// Runs `broker` on a thread, connects to it, and reads one byte.
     fn serve(
         tls: Tls,
         broker: impl FnOnce(TcpStream) + Send + 'static,
     ) -> Result<(), TransportError> {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("an address");
-        let broker = thread::spawn(move || broker(listener.accept().expect("a client").0));
-        let wanted = Broker { host: "127.0.0.1".into(), port: address.port(), user: None, tls };
-        let ended = smol::block_on(async {
-            let socket = Async::<TcpStream>::connect(address).await.expect("it listens");
-            let mut stream = maybe_tls(socket, &wanted).await?;
-            futures_lite::AsyncReadExt::read_exact(&mut stream, &mut [0])
-                .await
-                .map_err(TransportError::from_io)
+        let serving = thread::spawn(move || {
+            let (socket, _) = listener.accept().expect("a client");
+            broker(socket);
         });
-        broker.join().expect("it does not panic");
-        ended
+
+        let settings = Broker { host: "127.0.0.1".into(), port: address.port(), user: None, tls };
+        let result = smol::block_on(async {
+            let socket = Async::<TcpStream>::connect(address).await.expect("the broker listens");
+            let mut stream = maybe_tls(socket, &settings).await?;
+            stream.read_exact(&mut [0]).await.map_err(TransportError::from_io)
+        });
+
+        serving.join().expect("the broker does not panic");
+        result
     }
 
     fn refusal(certificate: &rcgen::Certificate, key: &KeyPair, tls: Tls) -> String {
@@ -294,14 +305,16 @@ mod tests {
     }
 
     #[test]
-    fn brokers_of_a_known_ca_are_trusted_and_others_are_refused_with_the_reason() {
-        let dir = TempDir::new().expect("room");
-        let (ours, other) = (Ca::new(), Ca::new());
-        let file = |name: &str, pem: &str| {
-            std::fs::write(dir.path().join(name), pem).expect("room");
+    fn accepts_trusted_certificates_and_explains_rejections() {
+        let dir = TempDir::new().expect("a temporary directory");
+        let trust_file = |name: &str, pem: &str| {
+            fs::write(dir.path().join(name), pem).expect("a writable directory");
             Tls::Ca(dir.path().join(name))
         };
-        let (ca, wrong) = (file("ca", &ours.pem), file("other", &other.pem));
+        let ours = Ca::new();
+        let ca = trust_file("ca", &ours.pem);
+        let wrong = trust_file("other", &Ca::new().pem);
+
         let key = KeyPair::generate().expect("a key");
         let sign = |params: &CertificateParams| {
             params.signed_by(&key, &ours.issuer).expect("a certificate")
@@ -309,16 +322,20 @@ mod tests {
         let good = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
 
         connect(&sign(&good), &key, ca.clone()).unwrap();
+
         let refused = refusal(&sign(&good), &key, wrong);
         assert!(refused.contains("is not signed by the CA in"), "{refused}");
+
         let refused = refusal(&sign(&good), &key, Tls::SystemCas);
         assert!(refused.contains("`mqtt-ca`"), "{refused}");
+
         let refused = refusal(&sign(&good), &key, Tls::Ca(dir.path().join("none")));
         assert!(refused.contains("mqtt-ca: ") && refused.contains("No such file"), "{refused}");
 
         let named = CertificateParams::new(["broker.local".to_owned()]).expect("a name");
         let refused = refusal(&sign(&named), &key, ca.clone());
         assert!(refused.contains("is for broker.local, not for 127.0.0.1"), "{refused}");
+
         let refused = refusal(&sign(&CertificateParams::default()), &key, ca.clone());
         assert!(
             refused.contains("Create a certificate with subjectAltName 127.0.0.1"),
@@ -329,6 +346,7 @@ mod tests {
         old.not_after = date_time_ymd(2025, 3, 1);
         let refused = refusal(&sign(&old), &key, ca.clone());
         assert!(refused.contains("expired on 2025-03-01, and"), "{refused}");
+
         // As if the clock of this board were behind.
         let mut new = good;
         new.not_before = date_time_ymd(2090, 1, 1);
@@ -337,29 +355,35 @@ mod tests {
 
     /// `openssl req -x509` makes such a certificate.
     #[test]
-    fn a_certificate_that_nothing_else_signed_is_trusted_if_it_is_named() {
-        let dir = TempDir::new().expect("room");
+    fn trusts_a_self_signed_certificate_only_from_the_ca_file() {
+        let dir = TempDir::new().expect("a temporary directory");
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.subject_alt_names = vec![SanType::DnsName("elsewhere".try_into().expect("a name"))];
         let own = params.self_signed(&key).expect("a certificate");
+
         let file = dir.path().join("broker.crt");
-        std::fs::write(&file, own.pem()).expect("room");
+        fs::write(&file, own.pem()).expect("a writable directory");
+
         connect(&own, &key, Tls::Ca(file)).unwrap();
+
         let refused = refusal(&own, &key, Tls::SystemCas);
         assert!(refused.contains("`mqtt-ca`"), "{refused}");
     }
 
     #[test]
-    fn a_port_without_tls_is_named() {
+    fn detects_a_port_without_tls() {
         let refused = serve(Tls::SystemCas, |mut socket| {
-            let _ = socket
-                .read(&mut [0; 1024])
-                .and_then(|_| socket.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n"));
+            if socket.read(&mut [0; 1024]).is_ok() {
+                let _ = socket.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
+            }
         });
         assert!(matches!(refused, Err(TransportError::NotTls { .. })), "{refused:?}");
-        let refused = serve(Tls::SystemCas, |mut socket| drop(socket.read(&mut [0; 1024])));
+
+        let refused = serve(Tls::SystemCas, |mut socket| {
+            let _ = socket.read(&mut [0; 1024]);
+        });
         assert!(
             matches!(refused, Err(TransportError::ClosedDuringHandshake { .. })),
             "{refused:?}"
@@ -367,8 +391,9 @@ mod tests {
     }
 
     #[test]
-    fn expiry_by_a_clock_that_is_not_set() {
-        let not_after = UnixTime::since_unix_epoch(std::time::Duration::ZERO);
+    fn explains_expiry_when_the_clock_is_not_set() {
+        let not_after = UnixTime::since_unix_epoch(Duration::ZERO);
+
         let text = CertificateProblem::ExpiredBeforeRelease { not_after }.to_string();
         assert!(text.contains("1970-01-01, before this version"), "{text}");
     }

@@ -2,9 +2,10 @@
 //! the lines of this board or of another board.
 //!
 //! ```text
-//!   TCP --PigpioRequest-----> Session -----PinCall--> PinBackend --+--> Local:  the agent of this board's devices
-//!                               ^                                  '--> Remote: the keys of another board's devices
-//!                               '--Notification-- Notifier <------ levels
+//!   TCP --PigpioRequest--> Session --PinCall--> PinBackend --+--> Local:  this board's devices
+//!                             ^                     | levels '--> Remote: another board's keys
+//!                             |                     v
+//!                             '---Notification-- Notifier
 //! ```
 //!
 //! - Writes take effect immediately, and a later read returns the written level. The level is
@@ -16,20 +17,26 @@
 mod notifier;
 mod pins;
 mod protocol;
+mod remote;
 mod session;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::rc::Rc;
+use std::time::Duration;
 
-use async_io::Async;
+use async_io::{Async, Timer};
 use smol::LocalExecutor;
 
-pub use self::pins::{PinBackend, RemoteBoard};
+pub use self::pins::PinBackend;
+pub use self::remote::RemoteBoard;
 use self::session::PigpioServer;
 
 /// The maximum number of concurrent connections. Each client program opens two or three.
 const CONNECTIONS_MAX: usize = 64;
+
+/// The pause after a failed `accept`, so that a lasting error does not cause a busy loop.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PigpioSettings {
@@ -54,7 +61,7 @@ pub fn bind(address: SocketAddr) -> Result<TcpListener, PigpioBindError> {
     TcpListener::bind(address).map_err(|source| PigpioBindError { address, source })
 }
 
-/// Serves until it is dropped.
+/// Serves clients until the future is dropped.
 pub async fn serve(
     listener: TcpListener,
     pins: PinBackend,
@@ -63,13 +70,28 @@ pub async fn serve(
 ) {
     let listener = match Async::new(listener) {
         Ok(listener) => listener,
-        Err(error) => return log::error!("cannot serve the pigpio protocol: {error}"),
+        Err(error) => {
+            log::error!("cannot serve the pigpio protocol: {error}");
+            return;
+        }
     };
+
     let server = Rc::new(PigpioServer::new(pins, settings.ignores_first_off));
     let _notifying = executor.spawn({
         let server = server.clone();
         async move { server.run_notifier().await }
     });
+
+    accept_clients(&listener, &server, &settings.allow, &executor).await;
+}
+
+/// Starts a task for each client that connects from this machine or from an allowed address.
+async fn accept_clients(
+    listener: &Async<TcpListener>,
+    server: &Rc<PigpioServer>,
+    allowed: &[IpAddr],
+    executor: &LocalExecutor<'static>,
+) {
     // Each connection holds a clone, so the reference count is their number.
     let connections = Rc::new(());
     loop {
@@ -78,12 +100,13 @@ pub async fn serve(
             // The client has already disconnected, or the process is out of file descriptors.
             Err(error) => {
                 log::debug!("cannot accept a pigpio client: {error}");
-                async_io::Timer::after(std::time::Duration::from_millis(100)).await;
+                Timer::after(RETRY_DELAY).await;
                 continue;
             }
         };
+
         let ip = from.ip().to_canonical();
-        if !ip.is_loopback() && !settings.allow.contains(&ip) {
+        if !ip.is_loopback() && !allowed.contains(&ip) {
             log::warn!("{ip} may not use --pigpio. To allow it, add --pigpio-allow {ip}");
             continue;
         }
@@ -93,7 +116,9 @@ pub async fn serve(
             );
             continue;
         }
-        let (server, permit) = (server.clone(), connections.clone());
+
+        let server = server.clone();
+        let permit = connections.clone();
         let serving = async move {
             if let Err(error) = server.serve(stream).await {
                 log::debug!("the pigpio connection from {from} ended: {error}");

@@ -1,5 +1,6 @@
 //! Sends pigpio notifications: level changes of watched lines, watchdog timeouts, and a keep-alive
-//! once a minute.
+//! once a minute. A client opens a *handle*, chooses the GPIO lines that the handle *watches*, and
+//! then receives *reports*.
 //!
 //! A report holds the levels of all lines, and a client detects edges by comparing it with the
 //! previous report. If a line has changed without a report, the client misses that line's first
@@ -19,7 +20,7 @@ use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, bounded};
 use solder_base::signal::{Signal, returning, sleep_until};
 
-use super::protocol::Notification;
+use super::protocol::{Notification, has_line};
 use crate::devices::LevelMask;
 
 /// The maximum number of notification handles, matching pigpio's limit.
@@ -28,6 +29,10 @@ const HANDLES_MAX: u32 = 256;
 /// The maximum number of unread reports per client. The oldest are dropped first, which the
 /// sequence numbers reveal.
 const REPORTS_MAX: usize = 256;
+
+/// The capacity of the queue of changes for the notifier. If the queue is full, the oldest change
+/// is dropped.
+pub(super) const CHANGES_MAX: usize = 64;
 
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -50,7 +55,7 @@ struct NotifierState {
     /// By line number. A watchdog sends a report whenever its line has not changed for its timeout.
     watchdogs: BTreeMap<u32, Watchdog>,
     /// Counts the changes of lines that a client compares but does not watch yet.
-    unwatched: u64,
+    unwatched_changes: u64,
 }
 
 /// A client's subscription to the lines in the bit mask `lines`.
@@ -70,23 +75,40 @@ struct Watchdog {
     last_change: Instant,
 }
 
+impl Watchdog {
+    fn deadline(&self) -> Instant {
+        self.last_change + self.timeout
+    }
+}
+
 impl NotifyHandle {
     fn send(&mut self, now: Instant, report: Notification) {
         // Dropped reports still use up a sequence number.
         self.sequence = self.sequence.wrapping_add(1);
         self.last_sent = now;
-        // A level report, which has no flags, brings the client up to date.
-        // Clients ignore the levels in watchdog and keep-alive reports.
-        self.is_behind &= report.flags != 0;
+
+        // Only a level report brings the client up to date. Clients ignore the levels in watchdog
+        // and keep-alive reports.
+        if report.flags == Notification::LEVELS {
+            self.is_behind = false;
+        }
+
         let _ = self.reports.force_send((self.sequence, report));
+    }
+
+    /// Returns when a keep-alive report is due, or `None` if the handle watches no lines.
+    fn keep_alive_deadline(&self) -> Option<Instant> {
+        if self.lines == 0 {
+            return None;
+        }
+        Some(self.last_sent + KEEP_ALIVE_INTERVAL)
     }
 }
 
 impl Notifier {
     pub(super) fn new() -> Notifier {
-        let started_at = Instant::now();
         Self {
-            started_at,
+            started_at: Instant::now(),
             state: RefCell::default(),
             reschedule: Signal::new(),
             changes: OnceCell::new(),
@@ -106,23 +128,27 @@ impl Notifier {
         last_read: Option<LevelMask>,
     ) -> Option<(u32, Receiver<(u16, Notification)>)> {
         let mut state = self.state.borrow_mut();
-        let free = (0..HANDLES_MAX).find(|handle| !state.handles.contains_key(handle))?;
+        let id = (0..HANDLES_MAX).find(|id| !state.handles.contains_key(id))?;
+
         let (reports, receiver) = bounded(REPORTS_MAX);
-        let (now, levels) = (Instant::now(), state.levels);
-        let compares = last_read.is_some();
+        let now = Instant::now();
         let mut handle = NotifyHandle {
             lines: 0,
-            compares,
+            compares: last_read.is_some(),
             is_behind: false,
             last_sent: now,
             reports,
             sequence: 0,
         };
+
+        let levels = state.levels;
         if last_read.is_some_and(|last_read| last_read != levels) {
-            handle.send(now, Notification { flags: 0, tick: self.tick(), levels });
+            let report = Notification { flags: Notification::LEVELS, tick: self.tick(), levels };
+            handle.send(now, report);
         }
-        state.handles.insert(free, handle);
-        Some((free, receiver))
+
+        state.handles.insert(id, handle);
+        Some((id, receiver))
     }
 
     /// Returns false if there is no such handle.
@@ -133,12 +159,19 @@ impl Notifier {
     /// Sets the lines that a handle watches. Returns false if there is no such handle.
     pub(super) fn watch(&self, handle: u32, lines: LevelMask) -> bool {
         let mut state = self.state.borrow_mut();
-        let found = state.handles.get_mut(&handle).map(|handle| {
-            handle.lines = lines;
-            handle.compares |= lines != 0;
-        });
+        let exists = match state.handles.get_mut(&handle) {
+            Some(handle) => {
+                handle.lines = lines;
+                if lines != 0 {
+                    handle.compares = true;
+                }
+                true
+            }
+            None => false,
+        };
+
         self.reschedule.notify();
-        found.is_some()
+        exists
     }
 
     /// Sets the watchdog of a line. A timeout of zero removes it.
@@ -149,33 +182,40 @@ impl Notifier {
         } else {
             watchdogs.insert(line, Watchdog { timeout, last_change: Instant::now() });
         }
+
         self.reschedule.notify();
     }
 
     /// Returns the number of changes of lines that a client compares but does not watch yet.
     pub(super) fn unwatched_changes(&self) -> u64 {
-        self.state.borrow().unwatched
+        self.state.borrow().unwatched_changes
     }
 
     /// Reports all changes that have happened already.
     pub(super) fn flush(&self) {
-        while let Some(Ok(levels)) = self.changes.get().map(Receiver::try_recv) {
-            self.apply_levels(levels);
+        if let Some(changes) = self.changes.get() {
+            while let Ok(levels) = changes.try_recv() {
+                self.apply_levels(levels);
+            }
         }
-        let (now, tick) = (Instant::now(), self.tick());
-        let NotifierState { levels, handles, .. } = &mut *self.state.borrow_mut();
-        for handle in handles.values_mut().filter(|handle| handle.is_behind) {
-            handle.send(now, Notification { flags: 0, tick, levels: *levels });
+
+        let now = Instant::now();
+        let tick = self.tick();
+        let mut state = self.state.borrow_mut();
+        let report = Notification { flags: Notification::LEVELS, tick, levels: state.levels };
+        for handle in state.handles.values_mut().filter(|handle| handle.is_behind) {
+            handle.send(now, report);
         }
     }
 
+    /// Reports level changes and timeouts until `changes` is closed.
     pub(super) async fn run(&self, changes: Receiver<LevelMask>) {
         let changes = self.changes.get_or_init(|| changes);
         loop {
             let changed = async { Some(changes.recv().await) };
-            let due =
-                returning(or(self.reschedule.notified(), sleep_until(self.next_deadline())), None);
-            match or(changed, due).await {
+            let due = or(self.reschedule.notified(), sleep_until(self.next_deadline()));
+
+            match or(changed, returning(due, None)).await {
                 Some(Ok(levels)) => {
                     self.apply_levels(levels);
                     self.flush();
@@ -189,54 +229,66 @@ impl Notifier {
     /// Returns when the next watchdog or keep-alive report is due.
     fn next_deadline(&self) -> Option<Instant> {
         let state = self.state.borrow();
-        let watched = state.handles.values().filter(|handle| handle.lines != 0);
-        let alive = watched.map(|handle| handle.last_sent + KEEP_ALIVE_INTERVAL);
-        alive
-            .chain(state.watchdogs.values().map(|watchdog| watchdog.last_change + watchdog.timeout))
-            .min()
+        let keep_alives = state.handles.values().filter_map(NotifyHandle::keep_alive_deadline);
+        let watchdogs = state.watchdogs.values().map(Watchdog::deadline);
+
+        keep_alives.chain(watchdogs).min()
     }
 
     /// Records new levels, and restarts the watchdogs of the changed lines. A client that watches a
     /// changed line gets a report now. A client that only compares it is marked as behind, and gets
     /// a report from `flush`.
     fn apply_levels(&self, levels: LevelMask) {
-        let (now, tick) = (Instant::now(), self.tick());
-        let NotifierState { levels: current, handles, watchdogs, unwatched } =
-            &mut *self.state.borrow_mut();
-        let toggled = std::mem::replace(current, levels) ^ levels;
-        for (line, watchdog) in watchdogs {
-            if toggled >> line & 1 == 1 {
+        let now = Instant::now();
+        let report = Notification { flags: Notification::LEVELS, tick: self.tick(), levels };
+
+        let state = &mut *self.state.borrow_mut();
+        let toggled = state.levels ^ levels;
+        state.levels = levels;
+
+        for (&line, watchdog) in &mut state.watchdogs {
+            if has_line(toggled, line) {
                 watchdog.last_change = now;
             }
         }
-        for handle in handles.values_mut() {
-            if handle.compares && toggled & !handle.lines != 0 {
+
+        for handle in state.handles.values_mut() {
+            let unwatched_line_changed = toggled & !handle.lines != 0;
+            if handle.compares && unwatched_line_changed {
                 handle.is_behind = true;
-                *unwatched += 1;
+                state.unwatched_changes += 1;
             }
-            if toggled & handle.lines != 0 {
-                handle.send(now, Notification { flags: 0, tick, levels });
+
+            let watched_line_changed = toggled & handle.lines != 0;
+            if watched_line_changed {
+                handle.send(now, report);
             }
         }
     }
 
     /// Sends the watchdog and keep-alive reports that are due.
     fn send_due(&self) {
-        let (now, tick) = (Instant::now(), self.tick());
-        let NotifierState { levels, handles, watchdogs, .. } = &mut *self.state.borrow_mut();
-        for (line, watchdog) in watchdogs {
-            if watchdog.last_change + watchdog.timeout <= now {
-                watchdog.last_change = now;
-                let flags = Notification::watchdog_flags(*line);
-                for handle in handles.values_mut().filter(|handle| handle.lines >> line & 1 == 1) {
-                    handle.send(now, Notification { flags, tick, levels: *levels });
-                }
+        let now = Instant::now();
+        let tick = self.tick();
+        let state = &mut *self.state.borrow_mut();
+        let levels = state.levels;
+
+        for (&line, watchdog) in &mut state.watchdogs {
+            if watchdog.deadline() > now {
+                continue;
+            }
+
+            watchdog.last_change = now;
+            let flags = Notification::watchdog_flags(line);
+            for handle in state.handles.values_mut().filter(|handle| has_line(handle.lines, line)) {
+                handle.send(now, Notification { flags, tick, levels });
             }
         }
-        let watching = handles.values_mut().filter(|handle| handle.lines != 0);
-        for handle in watching.filter(|handle| handle.last_sent + KEEP_ALIVE_INTERVAL <= now) {
-            handle
-                .send(now, Notification { flags: Notification::KEEP_ALIVE, tick, levels: *levels });
+
+        for handle in state.handles.values_mut() {
+            if handle.keep_alive_deadline().is_some_and(|deadline| deadline <= now) {
+                handle.send(now, Notification { flags: Notification::KEEP_ALIVE, tick, levels });
+            }
         }
     }
 }
@@ -245,8 +297,13 @@ impl Notifier {
 mod tests {
     use super::*;
 
+    /// Takes all unread reports, and returns their levels.
     fn levels(reports: &Receiver<(u16, Notification)>) -> Vec<LevelMask> {
-        std::iter::from_fn(|| reports.try_recv().ok()).map(|(_, report)| report.levels).collect()
+        let mut levels = Vec::new();
+        while let Ok((_, report)) = reports.try_recv() {
+            levels.push(report.levels);
+        }
+        levels
     }
 
     /// pigpio.py reads the levels when it connects, and sets a pull before it watches the line.
@@ -254,13 +311,16 @@ mod tests {
     fn a_client_that_compares_knows_the_level_before_the_first_edge() {
         let notifier = Notifier::new();
         notifier.apply_levels(0b001);
+
         let (handle, reports) = notifier.open(Some(0b000)).expect("free");
-        assert_eq!(levels(&reports), [0b001], "it has changed since the client has read it");
+        assert_eq!(levels(&reports), [0b001], "a line has changed since the client's read");
+
         notifier.apply_levels(0b101);
         notifier.flush();
         assert!(notifier.watch(handle, 0b100));
         notifier.apply_levels(0b001);
         assert_eq!(levels(&reports), [0b101, 0b001]);
+
         // This also holds for a line that is watched later.
         notifier.apply_levels(0b011);
         notifier.flush();
@@ -271,14 +331,16 @@ mod tests {
 
     /// Node-RED reads the levels right before it watches a line.
     #[test]
-    fn other_clients_hear_nothing_before_they_watch() {
+    fn other_clients_receive_nothing_before_they_watch() {
         let notifier = Notifier::new();
         let (handle, reports) = notifier.open(None).expect("free");
+
         notifier.apply_levels(0b100);
         notifier.flush();
         assert_eq!(levels(&reports), [0; 0]);
+
         assert!(notifier.watch(handle, 0b100));
-        // The other end of a cable changes first.
+        // An output that is connected to the watched input changes first.
         notifier.apply_levels(0b110);
         notifier.apply_levels(0b010);
         notifier.flush();
@@ -290,7 +352,12 @@ mod tests {
         let notifier = Notifier::new();
         let (handle, reports) = notifier.open(None).expect("free");
         assert!(notifier.watch(handle, LevelMask::MAX));
-        (1..=REPORTS_MAX as LevelMask + 1).for_each(|levels| notifier.apply_levels(levels));
-        assert_eq!(levels(&reports).last(), Some(&(REPORTS_MAX as LevelMask + 1)));
+
+        let newest = REPORTS_MAX as LevelMask + 1;
+        for levels in 1..=newest {
+            notifier.apply_levels(levels);
+        }
+
+        assert_eq!(levels(&reports).last(), Some(&newest));
     }
 }

@@ -6,6 +6,9 @@
 //!   response  command, p1, p2, result i32; a negative result is an error
 //!   report    sequence u16, flags u16, tick u32, levels u32
 //! ```
+//!
+//! `p1` and `p2` are the command's parameters. An *extension* holds any further parameters. A
+//! report has the time in microseconds (`tick`), and one bit for each GPIO line (`levels`).
 
 /// The maximum length of an extension. All supported commands have shorter extensions.
 pub(super) const EXTENSION_MAX: u32 = 4096;
@@ -14,12 +17,18 @@ pub(super) const EXTENSION_MAX: u32 = 4096;
 const COMMAND_MAX: u32 = 119;
 
 pub(super) const REQUEST_BYTES: usize = 16;
+const REPORT_BYTES: usize = 12;
 
 /// The number of lines that pigpio supports.
 const LINES: u32 = 54;
 
 /// The number of "user GPIOs": the lines that programs may use, and that reports have bits for.
 pub(super) const USER_LINES: u32 = 32;
+
+/// Returns true if a bit mask includes `line`, which must be below `USER_LINES`.
+pub(super) fn has_line(mask: u32, line: u32) -> bool {
+    (mask >> line) & 1 == 1
+}
 
 /// The commands that Solder knows. Bank 1 holds lines 0 to 31, and bank 2 holds the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +97,7 @@ impl Opcode {
     }
 }
 
-/// pigpio's errors.
+/// pigpio's error codes. They have the names from `pigpio.h`, without the prefix `PI_`.
 pub(super) mod errors {
     pub(in crate::pigpio) const BAD_USER_GPIO: i32 = -2;
     pub(in crate::pigpio) const BAD_GPIO: i32 = -3;
@@ -120,11 +129,18 @@ pub(super) struct PigpioRequest {
 impl PigpioRequest {
     /// Returns `None` if the bytes are not a pigpio request.
     pub(super) fn parse(bytes: &[u8; REQUEST_BYTES]) -> Option<PigpioRequest> {
-        let word = |index: usize| u32::from_le_bytes(bytes.as_chunks().0[index]);
-        let request =
-            PigpioRequest { command: word(0), p1: word(1), p2: word(2), extension_bytes: word(3) };
-        (request.command <= COMMAND_MAX && request.extension_bytes <= EXTENSION_MAX)
-            .then_some(request)
+        let (words, _) = bytes.as_chunks();
+        let request = PigpioRequest {
+            command: u32::from_le_bytes(words[0]),
+            p1: u32::from_le_bytes(words[1]),
+            p2: u32::from_le_bytes(words[2]),
+            extension_bytes: u32::from_le_bytes(words[3]),
+        };
+
+        if request.command > COMMAND_MAX || request.extension_bytes > EXTENSION_MAX {
+            return None;
+        }
+        Some(request)
     }
 
     /// Returns `None` for a command that Solder does not serve. The comments give the names from
@@ -168,11 +184,16 @@ impl PigpioRequest {
 
     /// Encodes the response to this request.
     pub(super) fn response(&self, result: i32) -> [u8; REQUEST_BYTES] {
-        let words = [self.command, self.p1, self.p2, result as u32].map(u32::to_le_bytes);
-        words.as_flattened().try_into().expect("four words")
+        let mut bytes = [0; REQUEST_BYTES];
+        bytes[0..4].copy_from_slice(&self.command.to_le_bytes());
+        bytes[4..8].copy_from_slice(&self.p1.to_le_bytes());
+        bytes[8..12].copy_from_slice(&self.p2.to_le_bytes());
+        bytes[12..16].copy_from_slice(&result.to_le_bytes());
+        bytes
     }
 }
 
+/// A report without its sequence number, which differs from client to client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Notification {
     pub(super) flags: u16,
@@ -181,18 +202,27 @@ pub(super) struct Notification {
 }
 
 impl Notification {
+    /// The flags of a report of changed levels.
+    pub(super) const LEVELS: u16 = 0;
+
+    /// The flag of a watchdog report. The five bits below it hold the line number.
+    const WATCHDOG: u16 = 1 << 5;
+
     /// The flag of a keep-alive report, which is sent after a minute without reports.
     pub(super) const KEEP_ALIVE: u16 = 1 << 6;
 
     /// Returns the flags of a report that says that this line's watchdog has timed out.
     pub(super) fn watchdog_flags(line: u32) -> u16 {
-        1 << 5 | (line & 31) as u16
+        Self::WATCHDOG | (line % USER_LINES) as u16
     }
 
     pub(super) fn encode(&self, sequence: u16) -> Vec<u8> {
-        let head = [sequence, self.flags].map(u16::to_le_bytes);
-        let body = [self.tick, self.levels].map(u32::to_le_bytes);
-        [head.as_flattened(), body.as_flattened()].concat()
+        let mut bytes = Vec::with_capacity(REPORT_BYTES);
+        bytes.extend(sequence.to_le_bytes());
+        bytes.extend(self.flags.to_le_bytes());
+        bytes.extend(self.tick.to_le_bytes());
+        bytes.extend(self.levels.to_le_bytes());
+        bytes
     }
 }
 
@@ -201,9 +231,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_and_answers() {
+    fn parses_a_request_and_encodes_its_response() {
         let bytes = [4, 0, 0, 0, 17, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0];
+
         let request = PigpioRequest::parse(&bytes).expect("a write");
+
         assert_eq!(request.opcode(), Some(Opcode::Write));
         assert_eq!(request, PigpioRequest { command: 4, p1: 17, p2: 1, extension_bytes: 0 });
         assert_eq!(
@@ -213,17 +245,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_pigpios_protocol() {
+    fn rejects_http_and_oversized_extensions() {
         assert_eq!(PigpioRequest::parse(b"POST / HTTP/1.1\r"), None);
         assert_eq!(PigpioRequest::parse(b"GET /kv/a HTTP/1"), None);
+
         let long = [4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 16, 0, 0];
         assert_eq!(PigpioRequest::parse(&long), None);
     }
 
     #[test]
-    fn reports() {
+    fn encodes_a_watchdog_report() {
         let report =
             Notification { flags: Notification::watchdog_flags(17), tick: 1, levels: 1 << 17 };
+
         assert_eq!(report.encode(258), [2, 1, 49, 0, 1, 0, 0, 0, 0, 0, 2, 0]);
     }
 }

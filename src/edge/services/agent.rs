@@ -2,8 +2,9 @@
 //! the cluster, and provides their names for multicast DNS.
 //!
 //! ```text
-//!   settings, services.toml, requests --> services --checks--> health --> publisher    keys on a lease
-//!                                                                    '--> HealthyNames web.local
+//!   settings, services.toml, requests
+//!       '--> services --checks--> health --+--> publisher      keys on a lease
+//!                                          '--> HealthyNames   web.local
 //! ```
 //!
 //! A service comes from the config file or from a client's request. A service from the config file
@@ -18,28 +19,22 @@
 //! rebuilt only after a change, so idle work grows linearly with the number of services.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem;
-use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
+use smol::LocalExecutor;
 use smol::channel::{Receiver, Sender, unbounded};
-use smol::{LocalExecutor, Task};
-use solder_base::logging;
 use solder_base::signal::{returning, sleep_until};
 use solder_client::rpc::conditions::SERVICES_MISSING;
-use solder_node::board::{networks, primary_address};
 use solder_node::clock;
-use solder_node::mdns::Network;
 use solder_node::member::Cluster;
 
+use super::addresses::BoardAddresses;
 use super::announce::HealthyNames;
-use super::checks::{CheckError, check};
 use super::handle::{QueuedRequest, ServiceError, ServiceRequest, ServiceRequests};
-use super::health::{HealthState, HealthTracker};
-use super::instance::Instance;
+use super::local::LocalService;
 use super::names::validate_name;
 use super::publisher::{ServiceKey, ServicePublisher, ServiceValues};
 use super::saved::{self, ServiceDefinitions, ServicesFileError};
@@ -49,62 +44,8 @@ use crate::programs::ProgramRunner;
 /// More services would use up a small board's memory and its clients' timeouts.
 const SERVICES_MAX: usize = 100;
 
-/// How often to reread this board's addresses, which may change.
-const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(5);
-
 /// The least time between two searches for due checks. Each search visits all services.
 const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(100);
-
-/// A service on this board, with the state of its health check.
-struct LocalService {
-    service: Service,
-    health: HealthTracker,
-    /// When the next check is due. All times count from the start of the agent.
-    next_check: Duration,
-    /// Dropping the task cancels the check.
-    running_check: Option<Task<Result<(), CheckError>>>,
-    /// A heartbeat has arrived since the last check.
-    has_heartbeat: bool,
-    /// The uptime at which the service became unhealthy. It stays fixed while the service is
-    /// failing, because every change would be written to all boards' disks.
-    failing_since: Option<Duration>,
-}
-
-/// This board's addresses, as they were last read.
-#[derive(Default)]
-struct BoardAddresses {
-    /// The address at which most machines reach this board. `None` before the first read.
-    primary: Option<IpAddr>,
-    networks: Vec<Network>,
-    next_read: Duration,
-}
-
-impl BoardAddresses {
-    /// Rereads the addresses if that is due. Returns whether they have changed.
-    fn refresh(&mut self, now: Duration) -> bool {
-        if now < self.next_read {
-            return false;
-        }
-
-        // Fall back to localhost, so that programs on this board find each other without a network.
-        let primary = primary_address().or(Some(Ipv4Addr::LOCALHOST.into()));
-        let networks = networks();
-        let is_changed = primary != self.primary || networks != self.networks;
-
-        *self = BoardAddresses { primary, networks, next_read: now + ADDRESS_POLL_INTERVAL };
-        is_changed
-    }
-
-    /// Returns all addresses, starting with the primary address.
-    fn all(&self) -> Vec<IpAddr> {
-        let others = self
-            .networks
-            .iter()
-            .map(|network| network.address)
-            .filter(|address| Some(*address) != self.primary);
-        self.primary.into_iter().chain(others).collect()
-    }
-}
 
 enum AgentEvent {
     Request(QueuedRequest),
@@ -117,6 +58,13 @@ enum AgentEvent {
     Stopped,
 }
 
+/// Which services a request may remove, among those that were added by requests.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Removal {
+    Any,
+    OnlyTemporary,
+}
+
 struct ServiceAgent {
     cluster: Cluster,
     data_dir: PathBuf,
@@ -127,7 +75,8 @@ struct ServiceAgent {
     executor: Rc<LocalExecutor<'static>>,
     /// The names of services whose checks have finished. It holds one name for each check that was
     /// started.
-    checked: (Sender<String>, Receiver<String>),
+    checked: Receiver<String>,
+    checked_sender: Sender<String>,
     /// When `start_checks` last searched for due checks, and when it must search again.
     scanned_at: Duration,
     next_scan: Duration,
@@ -154,14 +103,17 @@ pub async fn run(
     names: Rc<HealthyNames>,
 ) {
     cluster.wait_replayed().await;
+
     let (publisher, desired) = ServicePublisher::new(cluster.clone()).await;
+    let (checked_sender, checked) = unbounded();
     let mut agent = ServiceAgent {
         data_dir,
         runner: ProgramRunner(settings.command_socket),
         started_at: Instant::now(),
         services: BTreeMap::new(),
         executor: Rc::default(),
-        checked: unbounded(),
+        checked,
+        checked_sender,
         scanned_at: Duration::ZERO,
         next_scan: Duration::ZERO,
         is_changed: true,
@@ -174,49 +126,42 @@ pub async fn run(
         names,
         cluster,
     };
-    settings.services.into_iter().for_each(|(name, service)| agent.add(name, service));
+
+    for (name, service) in settings.services {
+        agent.add(name, service);
+    }
     agent.load_saved();
-    agent.executor.clone().run(agent.serve(requests)).await;
+
+    let executor = agent.executor.clone();
+    executor.run(agent.serve(requests)).await;
 }
 
 impl ServiceAgent {
+    /// Returns the time since the start of the agent, from which all deadlines count.
     fn now(&self) -> Duration {
         self.started_at.elapsed()
     }
 
     fn add(&mut self, name: String, service: Service) {
-        let next_check = self.now()
-            + if service.check == HealthCheck::Heartbeat {
-                service.interval
-            } else {
-                Duration::ZERO
-            };
-        let mut health = HealthTracker::new(service.failures);
-        // A service with a heartbeat check or no check starts out healthy, since it has just been
-        // registered.
-        if matches!(service.check, HealthCheck::Off | HealthCheck::Heartbeat) {
-            health.record(next_check, Ok(()));
-        }
-        let local = LocalService {
-            service,
-            health,
-            next_check,
-            running_check: None,
-            has_heartbeat: false,
-            failing_since: None,
-        };
+        let local = LocalService::new(service, self.now());
         self.services.insert(name, local);
-        (self.next_scan, self.is_changed) = (Duration::ZERO, true);
+
+        self.next_scan = Duration::ZERO;
+        self.is_changed = true;
     }
 
     /// Adds the services that are saved in `services.toml`.
     fn load_saved(&mut self) {
-        let saved = saved::read(&self.data_dir).unwrap_or_else(|error| {
-            let details = format!("{error}. Services that were added at runtime are missing");
-            self.cluster
-                .warn(SERVICES_MISSING.with(details, "add them again with `solder service add`"));
-            ServiceDefinitions::new()
-        });
+        let saved = match saved::read(&self.data_dir) {
+            Ok(saved) => saved,
+            Err(error) => {
+                let details = format!("{error}. Services that were added at runtime are missing");
+                let fix = "add them again with `solder service add`";
+                self.cluster.warn(SERVICES_MISSING.with(details, fix));
+                return;
+            }
+        };
+
         let is_trusted = false;
         for (name, pairs) in saved {
             match Service::parse(&pairs, is_trusted) {
@@ -234,13 +179,16 @@ impl ServiceAgent {
     async fn serve(&mut self, requests: ServiceRequests) {
         loop {
             self.start_checks();
+
             // Checks that finish together share one update.
-            if self.checked.1.is_empty() && mem::take(&mut self.is_changed) {
+            if self.checked.is_empty() && self.is_changed {
+                self.is_changed = false;
                 self.update();
             }
             if self.has_leader {
                 self.publisher.start(&self.desired);
             }
+
             match self.next_event(&requests).await {
                 AgentEvent::Request(request) => {
                     let outcome = self.handle_request(&request).await;
@@ -263,63 +211,87 @@ impl ServiceAgent {
     async fn next_event(&mut self, requests: &ServiceRequests) -> AgentEvent {
         let request =
             async { requests.0.recv().await.map_or(AgentEvent::Stopped, AgentEvent::Request) };
-        if self.services.is_empty()
-            && self.checked.1.is_empty()
-            && self.publisher.is_idle(&self.desired)
-        {
+        let is_idle = self.services.is_empty()
+            && self.checked.is_empty()
+            && self.publisher.is_idle(&self.desired);
+        if is_idle {
             return request.await;
         }
-        // There may be no services left, with only a key deletion still waiting for quorum.
-        let due = (!self.services.is_empty()).then_some(self.started_at + self.next_scan);
-        let publish = self.publisher.due(&self.desired).filter(|_| self.has_leader);
-        let due = due.into_iter().chain(publish).min();
-        let publisher = &mut self.publisher;
-        let due = returning(or(publisher.finish_pending(), sleep_until(due)), AgentEvent::Due);
-        let (cluster, had_leader) = (&self.cluster, self.has_leader);
+
+        let deadline = self.next_deadline();
+        let due = or(self.publisher.finish_pending(), sleep_until(deadline));
+        let due = returning(due, AgentEvent::Due);
         let leader_change =
-            returning(cluster.wait_leader_changed(had_leader), AgentEvent::LeaderChanged);
+            returning(self.cluster.wait_leader_changed(self.has_leader), AgentEvent::LeaderChanged);
         let checked =
-            async { self.checked.1.recv().await.map_or(AgentEvent::Stopped, AgentEvent::Checked) };
+            async { self.checked.recv().await.map_or(AgentEvent::Stopped, AgentEvent::Checked) };
+
         or(leader_change, or(request, or(checked, due))).await
     }
 
-    /// Rereads this board's addresses if that is due, and starts the checks that are due.
+    /// Returns when a check or the publisher is due next.
+    fn next_deadline(&self) -> Option<Instant> {
+        let publish_at = if self.has_leader { self.publisher.due(&self.desired) } else { None };
+
+        // There may be no services left, with only a key deletion still waiting for quorum.
+        if self.services.is_empty() {
+            return publish_at;
+        }
+
+        let scan_at = self.started_at + self.next_scan;
+        match publish_at {
+            Some(publish_at) => Some(publish_at.min(scan_at)),
+            None => Some(scan_at),
+        }
+    }
+
+    /// Starts the checks that are due, and schedules the next search for due checks.
     fn start_checks(&mut self) {
         let now = self.now();
         if now < self.next_scan || self.services.is_empty() {
             return;
         }
-        if clock::is_step(self.booted_at_s, clock::booted_at_s()) {
-            self.booted_at_s = clock::booted_at_s();
-            self.is_changed = true;
-        }
-        self.is_changed |= self.addresses.refresh(now);
+
+        self.refresh_clock_and_addresses(now);
 
         let mut next_due = self.addresses.next_read;
-        // `record_check` schedules the services whose checks are running.
-        for (name, local) in
-            self.services.iter_mut().filter(|(_, local)| local.running_check.is_none())
-        {
+        for (name, local) in &mut self.services {
+            // `record_check` schedules the services whose checks are running.
+            if local.running_check.is_some() {
+                continue;
+            }
             if local.next_check > now {
                 next_due = next_due.min(local.next_check);
                 continue;
             }
-            let (service, interval) = (&local.service, local.service.interval);
-            local.next_check = now + local.health.next_check_delay(interval);
-            let is_missed =
-                service.check == HealthCheck::Heartbeat && !mem::take(&mut local.has_heartbeat);
-            let probe =
-                check(name.clone(), service.clone(), self.addresses.primary, self.runner.clone());
-            let (name, checked) = (name.clone(), self.checked.0.clone());
+
+            let check = local.begin_check(name, now, self.addresses.primary, self.runner.clone());
+            let name = name.clone();
+            let checked = self.checked_sender.clone();
             local.running_check = Some(self.executor.spawn(async move {
-                let result =
-                    if is_missed { Err(CheckError::NoHeartbeat { interval }) } else { probe.await };
+                let result = check.await;
                 // The agent holds the receiver.
                 let _ = checked.try_send(name);
                 result
             }));
         }
-        (self.scanned_at, self.next_scan) = (now, next_due.max(now + SCAN_INTERVAL_MIN));
+
+        self.scanned_at = now;
+        self.next_scan = next_due.max(now + SCAN_INTERVAL_MIN);
+    }
+
+    /// Notices when the clock has been set or this board's addresses have changed, because the
+    /// published values depend on both.
+    fn refresh_clock_and_addresses(&mut self, now: Duration) {
+        if clock::is_step(self.booted_at_s, clock::booted_at_s()) {
+            self.booted_at_s = clock::booted_at_s();
+            self.is_changed = true;
+        }
+
+        let addresses_changed = self.addresses.refresh(now);
+        if addresses_changed {
+            self.is_changed = true;
+        }
     }
 
     /// Records the result of a finished check, unless the service has been removed or replaced
@@ -329,14 +301,15 @@ impl ServiceAgent {
         let Some(local) = self.services.get_mut(name) else { return };
         let Some(task) = local.running_check.take_if(|task| task.is_finished()) else { return };
         let result = task.await;
-        let previous = local.health.state.clone();
-        local.health.record(now, result);
-        self.is_changed |= local.record_transition(name, &previous);
-        // Recheck sooner after a failure.
-        local.next_check =
-            local.next_check.min(now + local.health.next_check_delay(local.service.interval));
-        self.next_scan =
-            self.next_scan.min(local.next_check.max(self.scanned_at + SCAN_INTERVAL_MIN));
+
+        let health_changed = local.record_result(name, now, result);
+        if health_changed {
+            self.is_changed = true;
+        }
+
+        // A failure may have moved the service's next check forward.
+        let scan_at = local.next_check.max(self.scanned_at + SCAN_INTERVAL_MIN);
+        self.next_scan = self.next_scan.min(scan_at);
     }
 
     /// Recomputes the values to publish and the multicast DNS names from the services' health.
@@ -346,29 +319,19 @@ impl ServiceAgent {
     /// offline.
     fn update(&mut self) {
         log::debug!("rebuilding the keys of {} services", self.services.len());
-        let (mut values, mut names) = (ServiceValues::new(), BTreeSet::new());
-        for (name, LocalService { service, health, failing_since, .. }) in &self.services {
+
+        let mut values = ServiceValues::new();
+        let mut names = BTreeSet::new();
+        for (name, local) in &self.services {
             let registration = ServiceKey::Registration(name.clone());
-            let error = match &health.state {
-                HealthState::Unknown => {
-                    // Publish no instance before the first result, but keep an existing
-                    // registration.
-                    values.extend(
-                        self.desired.remove(&registration).map(|value| (registration, value)),
-                    );
-                    continue;
+            let Some(mut instance) = local.instance(self.booted_at_s) else {
+                // Publish no instance before the first result, but keep an existing registration.
+                if let Some(value) = self.desired.remove(&registration) {
+                    values.insert(registration, value);
                 }
-                HealthState::Healthy => String::new(),
-                HealthState::Failing(error) => error.clone(),
+                continue;
             };
-            let healthy = health.state == HealthState::Healthy;
-            let since = match failing_since {
-                Some(uptime) if logging::now_s().is_some() => {
-                    logging::format_utc(self.booted_at_s + uptime.as_secs())
-                }
-                _ => String::new(),
-            };
-            let mut instance = Instance { healthy, error, since, ..service.instance.clone() };
+
             if instance.addresses.is_empty() {
                 instance.addresses = self.addresses.all();
                 // Only announce services that use this board's addresses, not those on other
@@ -377,59 +340,67 @@ impl ServiceAgent {
                     names.insert(name.clone());
                 }
             }
+
             let address =
                 instance.socket_addr().map(|address| address.to_string()).unwrap_or_default();
             values.insert(registration, address.into_bytes());
             values.insert(ServiceKey::Instance(name.clone()), instance.to_json());
         }
-        (self.desired, self.publisher.is_synced) = (values, false);
+
+        self.desired = values;
+        self.publisher.is_synced = false;
         self.names.set(names, self.addresses.networks.clone());
     }
 
     async fn handle_request(&mut self, request: &QueuedRequest) -> Result<(), ServiceError> {
         let name = validate_name(&request.name)?;
-        if let ServiceRequest::Add(pairs) = &request.action {
-            return self.register(name, pairs).await;
+
+        match &request.action {
+            ServiceRequest::Add(pairs) => self.register(name, pairs).await,
+            ServiceRequest::Remove => self.remove(name, Removal::Any).await,
+            ServiceRequest::RemoveTemporary => self.remove(name, Removal::OnlyTemporary).await,
+            ServiceRequest::Heartbeat => self.report_health(name, None),
+            ServiceRequest::Fail(reason) => self.report_health(name, Some(reason)),
         }
+    }
+
+    /// Removes a service at a client's request.
+    async fn remove(&mut self, name: String, removal: Removal) -> Result<(), ServiceError> {
+        let Some(local) = self.services.get(&name) else {
+            return Err(ServiceError::NotFound { board: self.cluster.name(), name });
+        };
+        if local.service.is_trusted {
+            return Err(ServiceError::RemoveConfigured { name });
+        }
+        if removal == Removal::OnlyTemporary && !local.service.is_temporary {
+            return Err(ServiceError::NotTemporary { name });
+        }
+
+        self.services.remove(&name);
+        self.is_changed = true;
+
+        self.remove_saved(&name).await?;
+        Ok(())
+    }
+
+    /// Records a service's own report: the reason for its failure, or `None` for a heartbeat.
+    fn report_health(&mut self, name: String, failure: Option<&str>) -> Result<(), ServiceError> {
         let now = self.now();
         let Some(local) = self.services.get_mut(&name) else {
             return Err(ServiceError::NotFound { board: self.cluster.name(), name });
         };
-        let previous = local.health.state.clone();
-        let is_checked_by_board = local.service.check != HealthCheck::Heartbeat;
-        match &request.action {
-            ServiceRequest::Add(_) => unreachable!("Add is handled above"),
-            ServiceRequest::Remove | ServiceRequest::RemoveTemporary
-                if local.service.is_trusted =>
-            {
-                return Err(ServiceError::RemoveConfigured { name });
-            }
-            ServiceRequest::RemoveTemporary if !local.service.is_temporary => {
-                return Err(ServiceError::NotTemporary { name });
-            }
-            ServiceRequest::Remove | ServiceRequest::RemoveTemporary => {
-                self.services.remove(&name);
-                self.is_changed = true;
-                if self.saved.remove(&name).is_some() {
-                    self.save().await?;
-                }
-                return Ok(());
-            }
-            // The next check would override the reported state.
-            ServiceRequest::Heartbeat | ServiceRequest::Fail(_) if is_checked_by_board => {
-                return Err(ServiceError::CheckedByBoard { name });
-            }
-            ServiceRequest::Heartbeat => {
-                local.has_heartbeat = true;
-                local.health.record(now, Ok(()));
-            }
-            ServiceRequest::Fail(error) => {
-                local.has_heartbeat = false;
-                let error = if error.is_empty() { "the service reported a failure" } else { error };
-                local.health.fail(now, error.to_owned());
-            }
+        // The next check would override the reported state.
+        if local.service.check != HealthCheck::Heartbeat {
+            return Err(ServiceError::CheckedByBoard { name });
         }
-        self.is_changed |= local.record_transition(&name, &previous);
+
+        let health_changed = match failure {
+            Some(reason) => local.record_reported_failure(&name, now, reason),
+            None => local.record_heartbeat(&name, now),
+        };
+        if health_changed {
+            self.is_changed = true;
+        }
         Ok(())
     }
 
@@ -441,6 +412,7 @@ impl ServiceAgent {
     ) -> Result<(), ServiceError> {
         let is_trusted = false;
         let service = Service::parse(pairs, is_trusted)?;
+
         match self.services.get(&name) {
             Some(existing) if existing.service.is_trusted => {
                 return Err(ServiceError::ChangeConfigured { name });
@@ -456,42 +428,35 @@ impl ServiceAgent {
             }
             _ => {}
         }
+
         let is_temporary = service.is_temporary;
         self.add(name.clone(), service);
-        // The file is rewritten only if the saved services change.
-        if !is_temporary {
+
+        if is_temporary {
+            self.remove_saved(&name).await?;
+        } else {
             self.saved.insert(name, pairs.clone());
-        } else if self.saved.remove(&name).is_none() {
-            return Ok(());
+            self.save().await?;
         }
-        Ok(self.save().await?)
+        Ok(())
+    }
+
+    /// Removes a service from `services.toml`. The file is rewritten only if it has the service.
+    async fn remove_saved(&mut self, name: &str) -> Result<(), ServicesFileError> {
+        let was_saved = self.saved.remove(name).is_some();
+        if was_saved {
+            self.save().await?;
+        }
+        Ok(())
     }
 
     /// Writes `services.toml`.
     async fn save(&self) -> Result<(), ServicesFileError> {
-        let (data_dir, saved) = (self.data_dir.clone(), self.saved.clone());
+        let data_dir = self.data_dir.clone();
+        let saved = self.saved.clone();
         smol::unblock(move || saved::write(&data_dir, &saved)).await?;
+
         self.cluster.clear(SERVICES_MISSING);
         Ok(())
-    }
-}
-
-impl LocalService {
-    /// Logs a change of the health state from `previous`, and updates `failing_since`. The error of
-    /// a failing service never changes. Returns whether the state has changed.
-    fn record_transition(&mut self, name: &str, previous: &HealthState) -> bool {
-        match &self.health.state {
-            state if state == previous => return false,
-            HealthState::Failing(error) => {
-                self.failing_since = Some(clock::uptime());
-                log::warn!("the service {name} is not healthy: {error}");
-            }
-            HealthState::Healthy => {
-                self.failing_since = None;
-                log::info!("the service {name} is healthy");
-            }
-            HealthState::Unknown => {}
-        }
-        true
     }
 }

@@ -5,6 +5,7 @@
 //! machine already uses is not announced.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
@@ -42,13 +43,16 @@ async fn filter_conflicts(cluster: &Cluster, healthy: &HealthyNames, published: 
     let mut free = BTreeSet::new();
     // Each conflicting name, with the machine that uses it.
     let mut conflicts: BTreeMap<String, String> = BTreeMap::new();
+
     loop {
         let wanted = healthy.desired();
         free.retain(|name| wanted.names.contains(name));
         conflicts.retain(|name, _| wanted.names.contains(name));
+
         // Publish the names known to be free first, so that a recovered service can be found
         // immediately.
         published.set(mdns_names(&free), wanted.networks.clone());
+
         let unchecked: Vec<String> = wanted.names.difference(&free).cloned().collect();
         for (name, owner) in owners(cluster, &unchecked).await {
             let Some(owner) = owner else {
@@ -56,22 +60,28 @@ async fn filter_conflicts(cluster: &Cluster, healthy: &HealthyNames, published: 
                 free.insert(name.clone());
                 continue;
             };
-            // Log each conflict only once.
-            if conflicts.insert(name.clone(), owner.clone()).as_ref() == Some(&owner) {
-                continue;
-            }
-            if *name == dns_label(&cluster.name()) {
-                log::info!("{name}.local already resolves to this board");
-            } else {
-                log::warn!(
-                    "cannot publish {name}.local for the service {name}: {owner} already has this name. \
-                     Boards can still find the service as {name}.solder.internal"
-                );
+
+            let previous_owner = conflicts.insert(name.clone(), owner.clone());
+            if previous_owner.as_ref() != Some(&owner) {
+                log_conflict(cluster, name, &owner);
             }
         }
         published.set(mdns_names(&free), wanted.networks);
-        let recheck_at = (!conflicts.is_empty()).then(|| Instant::now() + RECHECK_INTERVAL);
+
+        let recheck_at =
+            if conflicts.is_empty() { None } else { Some(Instant::now() + RECHECK_INTERVAL) };
         or(healthy.changed(), sleep_until(recheck_at)).await;
+    }
+}
+
+fn log_conflict(cluster: &Cluster, name: &str, owner: &str) {
+    if name == dns_label(&cluster.name()) {
+        log::info!("{name}.local already resolves to this board");
+    } else {
+        log::warn!(
+            "cannot publish {name}.local for the service {name}: {owner} already has this name. \
+             Boards can still find the service as {name}.solder.internal"
+        );
     }
 }
 
@@ -79,14 +89,14 @@ fn mdns_names(services: &BTreeSet<String>) -> BTreeSet<String> {
     services.iter().map(|name| format!("{name}.local")).collect()
 }
 
-/// Looks up the owners of these names, several at a time, because each lookup waits for answers
+/// Looks up the owners of these names, several at a time, because each lookup waits for responses
 /// that may never come.
 async fn owners<'a>(cluster: &Cluster, names: &'a [String]) -> Vec<(&'a String, Option<String>)> {
     let mut owners = Vec::new();
     for chunk in names.chunks(LOOKUPS_MAX) {
-        owners.extend(
-            chunk.iter().zip(join_all(chunk.iter().map(|name| owner(cluster, name))).await),
-        );
+        let lookups = chunk.iter().map(|name| owner(cluster, name));
+        let results = join_all(lookups).await;
+        owners.extend(chunk.iter().zip(results));
     }
     owners
 }
@@ -96,15 +106,25 @@ async fn owner(cluster: &Cluster, name: &str) -> Option<String> {
     if let Some(board) = cluster.named_members().values().find(|board| dns_label(board) == name) {
         return Some(format!("the board {board}"));
     }
+
     let found = mdns::resolve(&format!("{name}.local"), &mdns_source_addresses()).await;
     if found.is_empty() {
         return None;
     }
-    let range = KeyRange::prefix(format!("{SERVICES_PREFIX}{name}/").as_bytes());
-    let rows = cluster.read_local(range).await.map_or(Vec::new(), |(rows, _)| rows);
-    let instances = rows.iter().filter_map(|row| Instance::parse(&row.value));
-    let known: Vec<_> = instances.flat_map(|instance| instance.addresses).collect();
+
+    let known = instance_addresses(cluster, name).await;
     let foreign =
         found.iter().find(|address| !is_own_address(**address) && !known.contains(address));
     foreign.map(ToString::to_string)
+}
+
+/// Returns the addresses of all instances of a service, or none if the store cannot be read.
+async fn instance_addresses(cluster: &Cluster, service: &str) -> Vec<IpAddr> {
+    let range = KeyRange::prefix(format!("{SERVICES_PREFIX}{service}/").as_bytes());
+    let Ok((rows, _)) = cluster.read_local(range).await else { return Vec::new() };
+
+    rows.iter()
+        .filter_map(|row| Instance::parse(&row.value))
+        .flat_map(|instance| instance.addresses)
+        .collect()
 }

@@ -1,4 +1,5 @@
-//! Runs the health check of a service.
+//! Runs one health check of a service: a TCP connection, an HTTP request, a query about a systemd
+//! unit, or a program. `agent` decides when checks run, and `health` interprets their results.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
@@ -93,18 +94,10 @@ pub(super) async fn check(
                 .map_err(|source| CheckError::Connect { target: endpoint.to_string(), source })
         }
         HealthCheck::Http(endpoint, path) => {
-            let endpoint = endpoint.clone().at(allowed_addresses(endpoint, &service).await?);
-            check_http(endpoint, path, timeout).await
+            let addresses = allowed_addresses(endpoint, &service).await?;
+            check_http(endpoint.clone().at(addresses), path, timeout).await
         }
-        HealthCheck::Unit(unit) => {
-            let state = within(timeout, unit_state(unit))
-                .await
-                .ok_or(CheckError::SystemdTimedOut(timeout))??;
-            match &*state {
-                "active" | "reloading" => Ok(()),
-                _ => Err(CheckError::UnitInactive { unit: unit.clone(), state }),
-            }
-        }
+        HealthCheck::Unit(unit) => check_unit(unit, timeout).await,
         HealthCheck::Program(program) => Ok(runner.check_service(&name, program).await?),
     }
 }
@@ -121,6 +114,7 @@ async fn connect(addresses: &[SocketAddr], timeout: Duration) -> Result<(), Conn
         }
         Err(last_error)
     };
+
     within(timeout, connected).await.ok_or(ConnectError::TimedOut(timeout))?
 }
 
@@ -133,7 +127,9 @@ async fn check_port(
 ) -> Result<(), CheckError> {
     let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let address = own_ip.map_or(loopback, |own_ip| SocketAddr::new(own_ip, port));
+
     let Err(error) = connect(&[address], timeout).await else { return Ok(()) };
+
     if address != loopback && connect(&[loopback], timeout).await.is_ok() {
         Err(CheckError::LoopbackOnly { address })
     } else {
@@ -162,6 +158,7 @@ async fn allowed_addresses(
     if addresses.is_empty() {
         return Err(CheckError::OtherMachine { target: endpoint.to_string() });
     }
+
     Ok(addresses)
 }
 
@@ -185,32 +182,46 @@ async fn check_http(
     }
 }
 
-/// Asks systemd for the unit's state, such as `active`, `inactive` or `failed`.
-async fn unit_state(unit: &str) -> Result<String, CheckError> {
-    let state = async {
-        let mut bus = Bus::connect().await?;
-        let get_unit = Method {
-            service: SYSTEMD,
-            path: "/org/freedesktop/systemd1",
-            interface: "org.freedesktop.systemd1.Manager",
-            name: "GetUnit",
-        };
-        let path = match bus.call(get_unit, Body::default().text(unit)).await {
-            Err(dbus::Error::Remote { name, .. }) if name == NO_SUCH_UNIT => {
-                return Ok("not started".to_owned());
-            }
-            reply => reply?.body().text()?,
-        };
-        let get = Method::get_property(SYSTEMD, &path);
-        let property = Body::default().text("org.freedesktop.systemd1.Unit").text("ActiveState");
-        Ok::<_, dbus::Error>(bus.call(get, property).await?.body().variant_text()?)
+/// Checks that a systemd unit is running.
+async fn check_unit(unit: &str, timeout: Duration) -> Result<(), CheckError> {
+    let Some(response) = within(timeout, unit_state(unit)).await else {
+        return Err(CheckError::SystemdTimedOut(timeout));
     };
-    state.await.map_err(|error| match error {
-        dbus::Error::Connection(source) => {
-            CheckError::SystemdUnreachable { unit: unit.into(), source }
+
+    match response {
+        Ok(state) if state == "active" || state == "reloading" => Ok(()),
+        Ok(state) => Err(CheckError::UnitInactive { unit: unit.into(), state }),
+        Err(dbus::Error::Connection(source)) => {
+            Err(CheckError::SystemdUnreachable { unit: unit.into(), source })
         }
-        dbus::Error::Remote { text, .. } => CheckError::SystemdFailed { unit: unit.into(), text },
-    })
+        Err(dbus::Error::Remote { text, .. }) => {
+            Err(CheckError::SystemdFailed { unit: unit.into(), text })
+        }
+    }
+}
+
+/// Asks systemd for the unit's state, such as `active`, `inactive` or `failed`.
+async fn unit_state(unit: &str) -> Result<String, dbus::Error> {
+    let mut bus = Bus::connect().await?;
+
+    let get_unit = Method {
+        service: SYSTEMD,
+        path: "/org/freedesktop/systemd1",
+        interface: "org.freedesktop.systemd1.Manager",
+        name: "GetUnit",
+    };
+    let unit_path = match bus.call(get_unit, Body::default().text(unit)).await {
+        Ok(reply) => reply.body().text()?,
+        Err(dbus::Error::Remote { name, .. }) if name == NO_SUCH_UNIT => {
+            return Ok("not started".to_owned());
+        }
+        Err(error) => return Err(error),
+    };
+
+    let get_property = Method::get_property(SYSTEMD, &unit_path);
+    let property = Body::default().text("org.freedesktop.systemd1.Unit").text("ActiveState");
+    let reply = bus.call(get_property, property).await?;
+    Ok(reply.body().variant_text()?)
 }
 
 #[cfg(test)]
@@ -218,82 +229,83 @@ mod tests {
     use std::collections::BTreeMap;
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
+    use std::thread::{self, JoinHandle};
 
     use super::*;
 
-    fn checked(pairs: &[(&str, &str)], is_trusted: bool) -> Result<(), CheckError> {
+    fn run_check(pairs: &[(&str, &str)], is_trusted: bool) -> Result<(), CheckError> {
         let pairs: BTreeMap<String, String> =
             pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        let service = Service::parse(&pairs, is_trusted).expect("right");
-        smol::block_on(check(
-            "web".to_owned(),
-            service,
-            Some(Ipv4Addr::LOCALHOST.into()),
-            ProgramRunner::default(),
-        ))
+        let service = Service::parse(&pairs, is_trusted).expect("a valid definition");
+
+        let own_ip = Some(Ipv4Addr::LOCALHOST.into());
+        smol::block_on(check("web".to_owned(), service, own_ip, ProgramRunner::default()))
     }
 
-    /// Answers one request with this status.
-    fn server(status: &'static str) -> (String, std::thread::JoinHandle<String>) {
+    /// Responds to one request with this status. Returns the port, and a thread that returns the
+    /// request.
+    fn serve_once(status: &'static str) -> (String, JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("bound").port().to_string();
-        let serving = std::thread::spawn(move || {
+
+        let serving = thread::spawn(move || {
             let (mut stream, _) = listener.accept().expect("a connection");
             let mut request = [0; 1000];
             let length = stream.read(&mut request).expect("a request");
+
             let reply = format!(
                 "HTTP/1.1 {status}\r\nLocation: http://192.0.2.1/\r\nContent-Length: 5\r\n\r\nhello"
             );
-            stream.write_all(reply.as_bytes()).expect("it reads");
+            stream.write_all(reply.as_bytes()).expect("the client is connected");
             String::from_utf8_lossy(&request[..length]).into_owned()
         });
+
         (port, serving)
     }
 
     #[test]
-    fn pages() {
-        for (status, is_good) in [("200 OK", true), ("302 Found", true), ("503 Busy", false)] {
-            let (port, serving) = server(status);
-            let result = checked(&[("port", &port), ("check", "/health")], false);
-            assert_eq!(result.is_ok(), is_good, "{status}: {result:?}");
-            assert!(result.is_ok_and(|()| true) || status.starts_with("503"));
-            assert!(
-                serving
-                    .join()
-                    .expect("one request")
-                    .starts_with("GET /health HTTP/1.1\r\nHost: localhost:")
-            );
+    fn http_checks_accept_success_and_redirects() {
+        for (status, passes) in [("200 OK", true), ("302 Found", true), ("503 Busy", false)] {
+            let (port, serving) = serve_once(status);
+
+            let result = run_check(&[("port", &port), ("check", "/health")], false);
+
+            assert_eq!(result.is_ok(), passes, "{status}: {result:?}");
+            let request = serving.join().expect("one request");
+            assert!(request.starts_with("GET /health HTTP/1.1\r\nHost: localhost:"));
         }
     }
 
     #[test]
-    fn ports() {
+    fn tcp_checks_need_a_listener() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("bound").port().to_string();
-        checked(&[("port", &port)], false).unwrap();
-        checked(&[("check", &format!("127.0.0.1:{port}"))], false).unwrap();
+
+        run_check(&[("port", &port)], false).unwrap();
+        run_check(&[("check", &format!("127.0.0.1:{port}"))], false).unwrap();
+
         // A port that was closed could be another test's now. No test listens at this address.
         let closed = format!("127.0.0.7:{port}");
-        let error = checked(&[("check", &closed)], false).unwrap_err();
+        let error = run_check(&[("check", &closed)], false).unwrap_err();
         assert_eq!(error.to_string(), format!("{closed}: connection refused"));
     }
 
     /// 192.0.2.1 is reserved for documentation, so no board has it. The test sends nothing to it.
     #[test]
-    fn a_request_cannot_make_this_board_look_elsewhere() {
-        for description in [
+    fn untrusted_services_cannot_check_other_machines() {
+        for definition in [
             &[("check", "http://192.0.2.1/")][..],
             &[("check", "192.0.2.1:80")],
             &[("address", "192.0.2.1"), ("port", "80")],
         ] {
-            let error = checked(description, false).expect_err("another machine");
+            let error = run_check(definition, false).expect_err("another machine");
             assert!(matches!(error, CheckError::OtherMachine { .. }), "{error}");
         }
     }
 
     #[test]
-    fn programs() {
-        checked(&[("check-command", "/bin/true")], true).unwrap();
-        assert!(checked(&[("check-command", "/bin/false")], true).is_err());
+    fn program_checks_use_the_exit_status() {
+        run_check(&[("check-command", "/bin/true")], true).unwrap();
+        assert!(run_check(&[("check-command", "/bin/false")], true).is_err());
     }
 }

@@ -1,4 +1,7 @@
 //! The request channel through which the rest of the process controls this board's services.
+//!
+//! A `ServicesHandle` queues a request and waits for the result. The task in `agent` takes the
+//! requests from `ServiceRequests`, and handles them one at a time.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +24,7 @@ pub enum ServiceRequest {
     /// Removes a temporary service, because its command has exited. A permanent service is not
     /// removed.
     RemoveTemporary,
-    /// A heartbeat.
+    /// The service reports that it is healthy.
     Heartbeat,
     /// The service reports a failure, with the reason.
     Fail(String),
@@ -61,6 +64,7 @@ pub enum ServiceError {
     Stopping,
 }
 
+/// A request about the service `name`, with the channel for its result.
 pub(super) struct QueuedRequest {
     pub(super) name: String,
     pub(super) action: ServiceRequest,
@@ -79,6 +83,7 @@ impl ServicesHandle {
         (ServicesHandle(sender), ServiceRequests(receiver))
     }
 
+    /// Sends a request about the service `name`, and waits until it has been handled.
     pub async fn send(&self, name: &str, action: ServiceRequest) -> Result<(), ServiceError> {
         let (reply, response) = bounded(1);
         let request = QueuedRequest { name: name.to_owned(), action, reply };

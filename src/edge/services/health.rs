@@ -1,5 +1,8 @@
 //! Derives a service's health from its check results, and damps flapping. It runs no checks and
 //! reads no clock.
+//!
+//! A service is *flapping* if it fails again soon after it has recovered. It is then on
+//! *probation*: it must pass its checks for some time before it counts as healthy again.
 
 use std::time::Duration;
 
@@ -50,24 +53,29 @@ impl HealthTracker {
     pub(super) fn record(&mut self, now: Duration, result: Result<(), CheckError>) {
         match result {
             Ok(()) => self.record_pass(now),
-            Err(error) => {
-                self.failures += 1;
-                self.passing_since = None;
-                if self.failures >= self.failures_max {
-                    self.fail(now, error.to_string());
-                }
-            }
+            Err(error) => self.record_failure(now, &error),
+        }
+    }
+
+    fn record_failure(&mut self, now: Duration, error: &CheckError) {
+        self.failures += 1;
+        self.passing_since = None;
+
+        if self.failures >= self.failures_max {
+            self.fail(now, error.to_string());
         }
     }
 
     fn record_pass(&mut self, now: Duration) {
         self.failures = 0;
         let since = *self.passing_since.get_or_insert(now);
+
         let probation_over = now.saturating_sub(since) >= self.probation;
         match self.state {
             HealthState::Unknown => self.state = HealthState::Healthy,
             HealthState::Failing(_) if probation_over => {
-                (self.state, self.recovered_at) = (HealthState::Healthy, Some(now))
+                self.state = HealthState::Healthy;
+                self.recovered_at = Some(now);
             }
             HealthState::Failing(_) | HealthState::Healthy => {}
         }
@@ -78,13 +86,19 @@ impl HealthTracker {
         if let HealthState::Failing(_) = self.state {
             return;
         }
+
         let is_flapping = self.recovered_at.is_some_and(|at| now.saturating_sub(at) < FLAP_WINDOW);
-        let doubled = (2 * self.probation).clamp(PROBATION_MIN, PROBATION_MAX);
-        self.probation = if is_flapping { doubled } else { Duration::ZERO };
-        (self.state, self.passing_since) = (HealthState::Failing(error), None);
+        self.probation = if is_flapping {
+            (2 * self.probation).clamp(PROBATION_MIN, PROBATION_MAX)
+        } else {
+            Duration::ZERO
+        };
+
+        self.state = HealthState::Failing(error);
+        self.passing_since = None;
     }
 
-    /// The time until the next check.
+    /// Returns the time until the next check. It is shorter while a failure is still unconfirmed.
     pub(super) fn next_check_delay(&self, interval: Duration) -> Duration {
         let is_uncertain = self.failures > 0 && !matches!(self.state, HealthState::Failing(_));
         if is_uncertain { interval.min(RECHECK_INTERVAL) } else { interval }
@@ -95,66 +109,77 @@ impl HealthTracker {
 mod tests {
     use super::*;
 
-    const S: Duration = Duration::from_secs(1);
+    const SECOND: Duration = Duration::from_secs(1);
 
-    fn bad() -> Result<(), CheckError> {
-        Err(CheckError::NoHeartbeat { interval: S })
+    fn failure() -> Result<(), CheckError> {
+        Err(CheckError::NoHeartbeat { interval: SECOND })
     }
 
     #[test]
-    fn two_failures_in_a_row_count() {
+    fn only_consecutive_failures_make_a_service_unhealthy() {
         let mut health = HealthTracker::new(2);
         assert_eq!(health.state, HealthState::Unknown);
-        health.record(S, Ok(()));
-        assert_eq!(
-            (&health.state, health.next_check_delay(10 * S)),
-            (&HealthState::Healthy, 10 * S)
-        );
-        health.record(2 * S, bad());
-        assert_eq!((&health.state, health.next_check_delay(10 * S)), (&HealthState::Healthy, S));
-        health.record(3 * S, Ok(()));
-        health.record(4 * S, bad());
+
+        health.record(SECOND, Ok(()));
+        assert_eq!(health.state, HealthState::Healthy);
+        assert_eq!(health.next_check_delay(10 * SECOND), 10 * SECOND);
+
+        health.record(2 * SECOND, failure());
+        assert_eq!(health.state, HealthState::Healthy);
+        assert_eq!(health.next_check_delay(10 * SECOND), SECOND);
+
+        health.record(3 * SECOND, Ok(()));
+        health.record(4 * SECOND, failure());
         assert_eq!(health.state, HealthState::Healthy, "one success resets the count");
-        health.record(5 * S, bad());
-        assert_eq!(
-            (&health.state, health.next_check_delay(10 * S)),
-            (&HealthState::Failing("no heartbeat for 1s".into()), 10 * S)
-        );
-        health.record(6 * S, Err(CheckError::SystemdTimedOut(S)));
+
+        health.record(5 * SECOND, failure());
+        assert_eq!(health.state, HealthState::Failing("no heartbeat for 1s".into()));
+        assert_eq!(health.next_check_delay(10 * SECOND), 10 * SECOND);
+
+        health.record(6 * SECOND, Err(CheckError::SystemdTimedOut(SECOND)));
         assert_eq!(
             health.state,
             HealthState::Failing("no heartbeat for 1s".into()),
             "the first error is kept"
         );
-        health.record(7 * S, Ok(()));
+
+        health.record(7 * SECOND, Ok(()));
         assert_eq!(health.state, HealthState::Healthy);
     }
 
     #[test]
-    fn one_that_fails_from_the_start_was_never_healthy() {
+    fn a_service_that_fails_from_the_start_is_never_healthy() {
         let mut health = HealthTracker::new(2);
-        health.record(S, bad());
+
+        health.record(SECOND, failure());
         assert_eq!(health.state, HealthState::Unknown);
-        health.record(2 * S, bad());
+
+        health.record(2 * SECOND, failure());
         assert_eq!(health.state, HealthState::Failing("no heartbeat for 1s".into()));
     }
 
     /// Every state change is written to all boards' disks.
     #[test]
-    fn a_service_that_comes_and_goes_changes_rarely() {
-        let (mut health, mut changes, mut now) = (HealthTracker::new(1), 0, Duration::ZERO);
-        let mut was = HealthState::Unknown;
-        while now < 86_400 * S {
-            now += 10 * S;
-            let is_good = (now.as_secs() / 10) % 4 != 0;
-            health.record(now, if is_good { Ok(()) } else { bad() });
-            changes += u32::from(health.state != was);
-            was.clone_from(&health.state);
+    fn a_flapping_service_rarely_changes_state() {
+        let mut health = HealthTracker::new(1);
+        let mut changes = 0;
+        let mut now = Duration::ZERO;
+
+        // For one day, every fourth check fails.
+        while now < 86_400 * SECOND {
+            now += 10 * SECOND;
+            let passes = (now.as_secs() / 10) % 4 != 0;
+            let previous = health.state.clone();
+            health.record(now, if passes { Ok(()) } else { failure() });
+            if health.state != previous {
+                changes += 1;
+            }
         }
         assert!((2..50).contains(&changes), "{changes}");
+
         // After passing for a minute, the service is healthy again.
         for _ in 0..7 {
-            now += 10 * S;
+            now += 10 * SECOND;
             health.record(now, Ok(()));
         }
         assert_eq!(health.state, HealthState::Healthy);

@@ -65,14 +65,20 @@ impl Default for Instance {
 impl Instance {
     /// Parses JSON, or a plain address such as `10.0.0.7:8080`. Returns `None` for anything else.
     pub fn parse(value: &[u8]) -> Option<Instance> {
-        let text =
-            std::str::from_utf8(value).ok().filter(|text| text.len() <= VALUE_BYTES_MAX)?.trim();
+        if value.len() > VALUE_BYTES_MAX {
+            return None;
+        }
+
+        let text = str::from_utf8(value).ok()?.trim();
         if text.starts_with('{') {
             return serde_json::from_str(text).ok();
         }
-        let parsed = text.parse::<SocketAddr>().map(|parsed| (parsed.ip(), parsed.port()));
-        let (address, port) = parsed.or_else(|_| text.parse().map(|address| (address, 0))).ok()?;
-        Some(Instance { addresses: vec![address], port, ..Instance::default() })
+
+        let socket = match text.parse::<SocketAddr>() {
+            Ok(socket) => socket,
+            Err(_) => SocketAddr::new(text.parse().ok()?, 0),
+        };
+        Some(Instance { addresses: vec![socket.ip()], port: socket.port(), ..Instance::default() })
     }
 
     pub fn to_json(&self) -> Vec<u8> {
@@ -90,29 +96,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values() {
-        let plain = Instance::parse(b"10.0.0.7:8080\n").expect("an address");
-        assert_eq!((plain.socket_addr(), plain.healthy), ("10.0.0.7:8080".parse().ok(), true));
-        assert_eq!(
-            Instance::parse(b"fd00::7").and_then(|found| found.socket_addr()),
-            "[fd00::7]:0".parse().ok()
-        );
-        let short = Instance::parse(br#"{"addresses": ["10.0.0.7"], "owner": "me"}"#)
-            .expect("the rest is usual");
-        assert_eq!((short.port, short.weight, short.healthy), (0, 1, true));
-        assert_eq!(Instance::parse(&plain.to_json()), Some(plain.clone()));
-        let text = String::from_utf8(plain.to_json()).expect("JSON");
-        assert_eq!(text, r#"{"addresses":["10.0.0.7"],"port":8080,"healthy":true}"#);
-        for bad in [
-            "",
-            "web",
-            "10.0.0.7:x",
-            "{",
-            r#"{"port": "x"}"#,
-            "\u{7f}",
-            &format!("10.0.0.7{}", " ".repeat(VALUE_BYTES_MAX)),
-        ] {
-            assert_eq!(Instance::parse(bad.as_bytes()), None, "{bad}");
+    fn parses_plain_addresses() {
+        let with_port = Instance::parse(b"10.0.0.7:8080\n").expect("an address");
+        assert_eq!(with_port.socket_addr(), "10.0.0.7:8080".parse().ok());
+        assert!(with_port.healthy);
+
+        let without_port = Instance::parse(b"fd00::7").expect("an address");
+        assert_eq!(without_port.socket_addr(), "[fd00::7]:0".parse().ok());
+    }
+
+    #[test]
+    fn accepts_json_with_missing_and_unknown_fields() {
+        let json = br#"{"addresses": ["10.0.0.7"], "owner": "me"}"#;
+
+        let instance = Instance::parse(json).expect("an instance");
+
+        assert_eq!(instance.port, 0);
+        assert_eq!(instance.weight, 1);
+        assert!(instance.healthy);
+    }
+
+    #[test]
+    fn json_omits_defaults_and_round_trips() {
+        let instance = Instance::parse(b"10.0.0.7:8080").expect("an address");
+
+        let json = String::from_utf8(instance.to_json()).expect("JSON");
+
+        assert_eq!(json, r#"{"addresses":["10.0.0.7"],"port":8080,"healthy":true}"#);
+        assert_eq!(Instance::parse(json.as_bytes()), Some(instance));
+    }
+
+    #[test]
+    fn rejects_invalid_and_oversized_values() {
+        let oversized = format!("10.0.0.7{}", " ".repeat(VALUE_BYTES_MAX));
+
+        for value in ["", "web", "10.0.0.7:x", "{", r#"{"port": "x"}"#, "\u{7f}", &oversized] {
+            assert_eq!(Instance::parse(value.as_bytes()), None, "{value}");
         }
     }
 }

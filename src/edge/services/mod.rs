@@ -1,19 +1,20 @@
 //! Service discovery. Each board publishes its services and their health as keys that any etcd
 //! client can read.
 //!
-//! | key | value | written by |
-//! |---|---|---|
-//! | `services/web/kitchen` | JSON: addresses, port, health, tags | its board, on a lease; any client for a non-board |
+//! An *instance* is one service on one board. The key `services/web/kitchen` holds the addresses,
+//! port, health and tags of the instance of `web` on the board `kitchen`, as JSON. That board
+//! writes the key with a lease. Any client can write such a key for a machine that is not a board.
 //!
 //! ```text
-//!   settings, requests --> agent --checks--> publisher --> the cluster --> Catalogue of every board --> dns
-//!                            '------------> announce --> web.local
+//!   settings, requests --> agent --checks--> publisher --> cluster --> every Catalogue --> dns
+//!                            '-------------> announce --> web.local
 //! ```
 //!
 //! Health checks run locally on each board, and only changes are written to the cluster.
 //!
 //! The HTTP API, the DNS server and the parsing of the config file are outside this module.
 
+mod addresses;
 mod agent;
 mod announce;
 mod catalogue;
@@ -21,6 +22,7 @@ mod checks;
 mod handle;
 mod health;
 mod instance;
+mod local;
 mod names;
 mod publisher;
 mod saved;

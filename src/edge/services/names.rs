@@ -1,4 +1,7 @@
 //! The names of services and boards, as used in keys and in DNS.
+//!
+//! An *instance* is one service on one board. A DNS *label* is a part of a domain name between two
+//! dots. The names of services and tags must be valid labels, while a board's name is converted.
 
 use solder_base::input;
 use solder_base::types::Bytes;
@@ -28,9 +31,13 @@ pub fn key(service: &str, board: &str) -> Bytes {
 
 /// Splits an instance's key into service and board. Returns `None` for any other key.
 pub fn parse_key(key: &[u8]) -> Option<(&str, &str)> {
-    let path = std::str::from_utf8(key).ok()?.strip_prefix(SERVICES_PREFIX)?;
+    let path = str::from_utf8(key).ok()?.strip_prefix(SERVICES_PREFIX)?;
     let (service, board) = path.split_once('/')?;
-    (!service.is_empty() && !board.is_empty() && !board.contains('/')).then_some((service, board))
+    if service.is_empty() || board.is_empty() || board.contains('/') {
+        return None;
+    }
+
+    Some((service, board))
 }
 
 /// A name that a service or tag cannot have.
@@ -49,11 +56,12 @@ pub fn validate_name(text: &str) -> Result<String, NameError> {
     let name = input::unquote(text).to_ascii_lowercase();
     let has_valid_chars = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     let is_label = !name.is_empty() && !name.starts_with('-') && !name.ends_with('-');
+
     if !has_valid_chars || !is_label {
         Err(NameError::Invalid { name })
     } else if name.len() > LABEL_BYTES_MAX {
         Err(NameError::TooLong { name })
-    } else if RESERVED.contains(&&*name) {
+    } else if RESERVED.contains(&name.as_str()) {
         Err(NameError::Reserved { name })
     } else {
         Ok(name)
@@ -63,8 +71,8 @@ pub fn validate_name(text: &str) -> Result<String, NameError> {
 /// Converts a board's name into a DNS label, in which only letters, digits and '-' are safe.
 pub fn dns_label(board: &str) -> String {
     let safe = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
-    let dns_label: String = board.chars().map(safe).take(LABEL_BYTES_MAX).collect();
-    dns_label.trim_matches('-').to_owned()
+    let label: String = board.chars().map(safe).take(LABEL_BYTES_MAX).collect();
+    label.trim_matches('-').to_owned()
 }
 
 #[cfg(test)]
@@ -72,9 +80,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys() {
+    fn instance_keys_have_exactly_a_service_and_a_board() {
         assert_eq!(key("web", "kitchen")[..], *b"services/web/kitchen");
         assert_eq!(parse_key(b"services/web/kitchen"), Some(("web", "kitchen")));
+
         for other in [
             "services/web",
             "services/web/",
@@ -87,17 +96,21 @@ mod tests {
     }
 
     #[test]
-    fn names() {
+    fn service_names_must_be_dns_labels() {
         assert_eq!(validate_name(" \"Web\" ").as_deref(), Ok("web"));
         assert_eq!(validate_name("hot-water2").as_deref(), Ok("hot-water2"));
+
         for bad in
             ["", "-web", "web-", "hot_water", "a.b", "a/b", "küche", "board", &"x".repeat(64)]
         {
             assert!(validate_name(bad).is_err(), "{bad}");
         }
-        assert_eq!(
-            [dns_label("Kitchen"), dns_label("Küche 1.OG"), dns_label("-a_")],
-            ["kitchen", "k-che-1-og", "a"]
-        );
+    }
+
+    #[test]
+    fn converts_board_names_to_dns_labels() {
+        assert_eq!(dns_label("Kitchen"), "kitchen");
+        assert_eq!(dns_label("Küche 1.OG"), "k-che-1-og");
+        assert_eq!(dns_label("-a_"), "a");
     }
 }

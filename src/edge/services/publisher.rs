@@ -62,35 +62,31 @@ pub(super) struct ServicePublisher {
     renewals: u32,
     /// The services whose keys are yet to be verified in this round.
     unverified: Vec<String>,
-    /// `published` equals the desired values, so `start` need not compare them. Whoever changes
+    /// `published` equals the desired values, so `start` need not compare them. Any change to
     /// either clears this.
     pub(super) is_synced: bool,
     /// Consecutive attempts to publish that have failed.
     failures: u32,
 }
 
+/// A finished transaction, with the lease and the changes that it was started with.
 struct WriteOutcome {
     lease: LeaseId,
     changes: ValueChanges,
     result: Result<(), Error>,
 }
 
+/// The operation that has finished first.
+enum Completion {
+    Leased(LeaseOutcome),
+    Written(WriteOutcome),
+}
+
 impl ServicePublisher {
     /// Returns the publisher, and the registrations that an earlier process has left.
     pub(super) async fn new(cluster: Cluster) -> (ServicePublisher, ServiceValues) {
-        let rows = cluster
-            .read_hidden(KeyRange::prefix(REGISTRY_PREFIX.as_bytes()))
-            .await
-            .unwrap_or_default();
-        let suffix = format!("/{}", cluster.id());
-        let own = rows.iter().filter_map(|row| {
-            let name = str::from_utf8(&row.key)
-                .ok()?
-                .strip_prefix(REGISTRY_PREFIX)?
-                .strip_suffix(&suffix)?;
-            Some((ServiceKey::Registration(name.to_owned()), row.value.to_vec()))
-        });
-        let registered: ServiceValues = own.collect();
+        let registered = read_own_registrations(&cluster).await;
+
         let publisher = ServicePublisher {
             lease: cluster.own_lease(scaled_timeout(LEASE_TTL)),
             cluster,
@@ -116,41 +112,55 @@ impl ServicePublisher {
         if self.is_idle(desired) {
             return;
         }
+
         self.lease.start();
+
         let may_write =
             !self.is_synced && self.writing.is_none() && Instant::now() >= self.retry_at;
-        let Some(lease) = self.lease.id().filter(|_| may_write) else { return };
+        if !may_write {
+            return;
+        }
+        let Some(lease) = self.lease.id() else { return };
+
         let changes = self.changes(desired);
         self.is_synced = changes.is_empty();
         if self.is_synced {
             return;
         }
-        let cluster = self.cluster.clone();
-        self.writing = Some(Box::pin(async move {
-            let operations = changes
-                .iter()
-                .map(|(service, value)| operation(&cluster, service, value.as_deref(), lease));
-            let result = cluster.write_hidden(operations.collect()).await;
-            WriteOutcome { lease, changes, result }
-        }));
+
+        self.writing = Some(Box::pin(write_changes(self.cluster.clone(), changes, lease)));
     }
 
+    /// Returns the changes for the next transaction, starting with the deletions.
     fn changes(&self, desired: &ServiceValues) -> ValueChanges {
-        let removed = self.published.keys().filter(|service| !desired.contains_key(*service));
-        let new =
-            desired.iter().filter(|(service, value)| self.published.get(*service) != Some(value));
-        let removed = removed.map(|service| (service.clone(), None));
-        let new = new.map(|(service, value)| (service.clone(), Some(value.clone())));
-        removed.chain(new).take(CHANGES_MAX).collect()
+        let deletions = self
+            .published
+            .keys()
+            .filter(|key| !desired.contains_key(*key))
+            .map(|key| (key.clone(), None));
+        let puts = desired
+            .iter()
+            .filter(|(key, value)| self.published.get(*key) != Some(value))
+            .map(|(key, value)| (key.clone(), Some(value.clone())));
+
+        deletions.chain(puts).take(CHANGES_MAX).collect()
     }
 
-    /// The next time at which `start` has something to do.
+    /// Returns the next time at which `start` has something to do.
     pub(super) fn due(&self, desired: &ServiceValues) -> Option<Instant> {
         if self.is_idle(desired) {
             return None;
         }
-        let is_waiting = self.lease.id().is_some() && self.writing.is_none() && !self.is_synced;
-        self.lease.due().into_iter().chain(is_waiting.then_some(self.retry_at)).min()
+
+        let wants_to_write = self.lease.id().is_some() && self.writing.is_none() && !self.is_synced;
+        if !wants_to_write {
+            return self.lease.due();
+        }
+
+        match self.lease.due() {
+            Some(lease_due) => Some(lease_due.min(self.retry_at)),
+            None => Some(self.retry_at),
+        }
     }
 
     /// Retries immediately instead of waiting, because the cluster may have regained quorum.
@@ -161,64 +171,83 @@ impl ServicePublisher {
 
     /// Waits until an operation begun by `start` has finished. Cancel-safe.
     pub(super) async fn finish_pending(&mut self) {
-        enum Completion {
-            Leased(LeaseOutcome),
-            Written(WriteOutcome),
-        }
         if !self.unverified.is_empty() {
-            return self.verify_published().await;
+            self.verify_published().await;
+            return;
         }
+
         let leased = async { Completion::Leased(self.lease.outcome().await) };
         let written = async { Completion::Written(finished(&mut self.writing).await) };
         let completion = or(leased, written).await;
+
         self.is_synced = false;
         match completion {
+            Completion::Leased(outcome) => self.on_lease_outcome(outcome),
+            Completion::Written(outcome) => self.on_write_outcome(outcome),
+        }
+    }
+
+    fn on_lease_outcome(&mut self, outcome: LeaseOutcome) {
+        match outcome {
             // A new lease has no keys, so all instance keys must be written again. Registrations
             // have no lease.
-            Completion::Leased(LeaseOutcome::New) => {
-                self.published.retain(|key, _| matches!(key, ServiceKey::Registration(_)))
+            LeaseOutcome::New => {
+                self.published.retain(|key, _| matches!(key, ServiceKey::Registration(_)));
             }
-            Completion::Leased(LeaseOutcome::Renewed) => {
+            LeaseOutcome::Renewed => {
                 self.renewals += 1;
                 if self.renewals.is_multiple_of(RENEWALS_PER_VERIFY) {
-                    for key in self.published.keys() {
-                        if let ServiceKey::Instance(service) = key {
-                            self.unverified.push(service.clone());
-                        }
-                    }
+                    self.schedule_verification();
                 }
             }
-            Completion::Leased(LeaseOutcome::Failed) if self.lease.id().is_none() => {
-                self.record_failure("the cluster did not grant a lease")
-            }
-            Completion::Leased(LeaseOutcome::Failed) => {}
-            // The write used a previous lease, so its keys have expired.
-            Completion::Written(WriteOutcome { lease, result: Ok(()), .. })
-                if self.lease.id() != Some(lease) => {}
-            Completion::Written(WriteOutcome { changes, result: Ok(()), .. }) => {
-                self.failures = 0;
-                self.cluster.clear(SERVICES_NOT_RUNNING);
-                for (service, value) in changes {
-                    match value {
-                        Some(value) => drop(self.published.insert(service, value)),
-                        None => drop(self.published.remove(&service)),
-                    }
+            LeaseOutcome::Failed => {
+                if self.lease.id().is_none() {
+                    self.record_failure("the cluster did not grant a lease");
                 }
             }
-            Completion::Written(WriteOutcome { result: Err(error), .. }) => {
-                self.record_failure(&error.to_string());
-                self.lease.on_failure(&error);
-                self.retry_at = Instant::now() + RETRY_DELAY;
+        }
+    }
+
+    fn on_write_outcome(&mut self, outcome: WriteOutcome) {
+        if let Err(error) = outcome.result {
+            self.record_failure(&error.to_string());
+            self.lease.on_failure(&error);
+            self.retry_at = Instant::now() + RETRY_DELAY;
+            return;
+        }
+
+        // If the write used a previous lease, its keys have expired.
+        if self.lease.id() != Some(outcome.lease) {
+            return;
+        }
+
+        self.failures = 0;
+        self.cluster.clear(SERVICES_NOT_RUNNING);
+
+        for (key, value) in outcome.changes {
+            if let Some(value) = value {
+                self.published.insert(key, value);
+            } else {
+                self.published.remove(&key);
             }
         }
     }
 
     fn record_failure(&mut self, error: &str) {
         self.failures = self.failures.saturating_add(1);
+
         if self.failures > UNREPORTED_FAILURES_MAX {
             let details = format!("this board cannot publish its services: {error}");
             let fix = "make the cluster accept writes again. Solder keeps retrying";
             self.cluster.report(SERVICES_NOT_RUNNING.with(details, fix));
+        }
+    }
+
+    fn schedule_verification(&mut self) {
+        for key in self.published.keys() {
+            if let ServiceKey::Instance(service) = key {
+                self.unverified.push(service.clone());
+            }
         }
     }
 
@@ -228,7 +257,10 @@ impl ServicePublisher {
         let board = self.cluster.name();
         while let Some(service) = self.unverified.last() {
             let read = self.cluster.read_local(KeyRange::single(key(service, &board))).await;
-            let (Some(service), Ok((rows, _))) = (self.unverified.pop(), read) else { continue };
+
+            // Remove the service only after the read, in case this future is cancelled during it.
+            let Some(service) = self.unverified.pop() else { break };
+            let Ok((rows, _)) = read else { continue };
 
             let instance = ServiceKey::Instance(service.clone());
             let is_intact = rows
@@ -245,6 +277,36 @@ impl ServicePublisher {
     }
 }
 
+/// Returns this board's registrations, or none if the store cannot be read.
+async fn read_own_registrations(cluster: &Cluster) -> ServiceValues {
+    let range = KeyRange::prefix(REGISTRY_PREFIX.as_bytes());
+    let rows = cluster.read_hidden(range).await.unwrap_or_default();
+
+    let suffix = format!("/{}", cluster.id());
+    let mut registered = ServiceValues::new();
+    for row in &rows {
+        if let Ok(key) = str::from_utf8(&row.key)
+            && let Some(path) = key.strip_prefix(REGISTRY_PREFIX)
+            && let Some(service) = path.strip_suffix(&suffix)
+        {
+            registered.insert(ServiceKey::Registration(service.to_owned()), row.value.to_vec());
+        }
+    }
+    registered
+}
+
+/// Writes the changes in one transaction.
+async fn write_changes(cluster: Cluster, changes: ValueChanges, lease: LeaseId) -> WriteOutcome {
+    let operations = changes
+        .iter()
+        .map(|(key, value)| operation(&cluster, key, value.as_deref(), lease))
+        .collect();
+
+    let result = cluster.write_hidden(operations).await;
+    WriteOutcome { lease, changes, result }
+}
+
+/// Returns the operation that writes `value` to a key, or deletes the key if there is no value.
 fn operation(
     cluster: &Cluster,
     target: &ServiceKey,
@@ -252,12 +314,13 @@ fn operation(
     lease: LeaseId,
 ) -> TxnOp {
     let (key, lease) = match target {
-        ServiceKey::Registration(service) => (
-            format!("{REGISTRY_PREFIX}{service}/{}", cluster.id()).into_bytes().into(),
-            LeaseId::NONE,
-        ),
+        ServiceKey::Registration(service) => {
+            let key = format!("{REGISTRY_PREFIX}{service}/{}", cluster.id());
+            (key.into_bytes().into(), LeaseId::NONE)
+        }
         ServiceKey::Instance(service) => (key(service, &cluster.name()), lease),
     };
+
     match value {
         Some(value) => {
             TxnOp::Put(PutRequest { key, value: value.into(), lease, ..PutRequest::default() })

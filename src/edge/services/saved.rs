@@ -65,15 +65,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn saved_services_round_trip() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         assert_eq!(read(dir.path()).unwrap(), ServiceDefinitions::new());
+
         let web = BTreeMap::from([("port".to_owned(), "8080".to_owned())]);
         let services = ServiceDefinitions::from([("web".to_owned(), web)]);
-        write(dir.path(), &services).expect("room");
+        write(dir.path(), &services).expect("a writable directory");
+
         assert_eq!(read(dir.path()).unwrap(), services);
+    }
+
+    #[test]
+    fn rejects_damaged_and_newer_files() {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+
         for (text, expected) in [("format = ", "is damaged"), ("format = 2", "newer version")] {
-            fs::write(dir.path().join(FILE), text).expect("room");
+            fs::write(dir.path().join(FILE), text).expect("a writable directory");
+
             let error = read(dir.path()).expect_err(text).to_string();
             assert!(error.contains("services.toml") && error.contains(expected), "{error}");
         }

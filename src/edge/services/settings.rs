@@ -1,4 +1,9 @@
 //! Parses the definition of a service from the key-value pairs in the config file or in a request.
+//!
+//! A definition says what to publish (`port`, `tags` and so on), and how to check the service's
+//! health (`check`, `interval` and so on). All values are strings, and every key is optional. A
+//! definition from the config file is *trusted*: only its check may run a program or connect to
+//! another machine.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -20,6 +25,9 @@ const DEFAULT_FAILURES: u32 = 2;
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
+/// The highest value of `failures`.
+const FAILURES_MAX: u32 = 1000;
+
 /// The maximum length of one `meta` pair. Longer data belongs in its own key.
 const META_BYTES_MAX: usize = 200;
 
@@ -39,6 +47,7 @@ pub const KEYS: [&str; 12] = [
     "temporary",
 ];
 
+/// This board's settings for service discovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceSettings {
     pub services: BTreeMap<String, Service>,
@@ -76,10 +85,13 @@ pub enum HealthCheck {
     Off,
     /// The service's own port must accept TCP connections.
     Port,
+    /// This host and port must accept TCP connections.
     Tcp(Endpoint),
+    /// A GET request for this path must return success or a redirect.
     Http(Endpoint, String),
     /// This systemd unit must be active.
     Unit(String),
+    /// This program must exit successfully.
     Program(Program),
     /// The service must send a heartbeat at least once per interval.
     Heartbeat,
@@ -169,40 +181,32 @@ impl Service {
         let duration = |key, min| get(pairs, key, |text| parse_duration(text, min));
         let interval = duration("interval", INTERVAL_MIN)?.unwrap_or(DEFAULT_INTERVAL);
         let timeout = duration("timeout", TIMEOUT_MIN)?.unwrap_or(DEFAULT_TIMEOUT);
+
         let udp = get(pairs, "udp", parse_bool)?.unwrap_or_default();
-        let port = get(pairs, "port", port)?.unwrap_or_default();
-        let program = get(pairs, "check-command", |text| {
-            if is_trusted {
-                Ok(Program::parse(text, timeout)?)
-            } else {
-                Err(ServiceValueError::UntrustedProgram)
-            }
-        })?;
-        let check = get(pairs, "check", |text| HealthCheck::parse(text, port))?;
-        // Without either key, a service with a TCP port gets a check of that port, and any other
-        // service gets none.
-        let check = match (check, program) {
-            (Some(_), Some(_)) => return Err(DefinitionError::TwoChecks),
-            (None, Some(program)) => HealthCheck::Program(program),
-            (Some(check), None) => check,
-            (None, None) if udp || port == 0 => HealthCheck::Off,
-            (None, None) => HealthCheck::Port,
+        let port = get(pairs, "port", parse_port)?.unwrap_or_default();
+        let check = match explicit_check(pairs, port, timeout, is_trusted)? {
+            Some(check) => check,
+            // By default, only a service with a TCP port is checked.
+            None if udp || port == 0 => HealthCheck::Off,
+            None => HealthCheck::Port,
         };
-        let parse_u16 = |text: &str| Ok(input::parse_integer(text, 0..=65_535)? as u16);
-        let parse_tags =
-            |text: &str| input::split_commas(text).map(|tag| Ok(validate_name(tag)?)).collect();
+
+        let addresses = match get(pairs, "address", parse_address)? {
+            Some(address) => vec![address],
+            None => Vec::new(),
+        };
         let instance = Instance {
-            addresses: get(pairs, "address", address)?.into_iter().collect(),
+            addresses,
             tags: get(pairs, "tags", parse_tags)?.unwrap_or_default(),
-            weight: get(pairs, "weight", parse_u16)?.unwrap_or(DEFAULT_WEIGHT),
-            meta: get(pairs, "meta", meta)?.unwrap_or_default(),
+            weight: get(pairs, "weight", parse_weight)?.unwrap_or(DEFAULT_WEIGHT),
+            meta: get(pairs, "meta", parse_meta)?.unwrap_or_default(),
             port,
             udp,
             web: matches!(check, HealthCheck::Http(..)) && !udp,
             ..Instance::default()
         };
-        let failures = get(pairs, "failures", |text| Ok(input::parse_integer(text, 1..=1000)?))?;
-        let failures = failures.map_or(DEFAULT_FAILURES, |count| count as u32);
+
+        let failures = get(pairs, "failures", parse_failures)?.unwrap_or(DEFAULT_FAILURES);
         let is_temporary = get(pairs, "temporary", parse_bool)?.unwrap_or_default();
         Ok(Service { instance, check, interval, timeout, failures, is_temporary, is_trusted })
     }
@@ -212,10 +216,36 @@ impl Service {
 fn get<T>(
     pairs: &BTreeMap<String, String>,
     key: &'static str,
-    read: impl Fn(&str) -> Result<T, ServiceValueError>,
+    parse: impl Fn(&str) -> Result<T, ServiceValueError>,
 ) -> Result<Option<T>, DefinitionError> {
-    let value = pairs.get(key).map(|text| read(text)).transpose();
-    value.map_err(|source| DefinitionError::InvalidValue { key, source })
+    let Some(text) = pairs.get(key) else { return Ok(None) };
+
+    match parse(text) {
+        Ok(value) => Ok(Some(value)),
+        Err(source) => Err(DefinitionError::InvalidValue { key, source }),
+    }
+}
+
+/// Returns the check that `check` or `check-command` defines, if the definition has either key.
+fn explicit_check(
+    pairs: &BTreeMap<String, String>,
+    port: u16,
+    timeout: Duration,
+    is_trusted: bool,
+) -> Result<Option<HealthCheck>, DefinitionError> {
+    let program = get(pairs, "check-command", |text| {
+        if !is_trusted {
+            return Err(ServiceValueError::UntrustedProgram);
+        }
+        Ok(Program::parse(text, timeout)?)
+    })?;
+    let check = get(pairs, "check", |text| HealthCheck::parse(text, port))?;
+
+    match (check, program) {
+        (Some(_), Some(_)) => Err(DefinitionError::TwoChecks),
+        (None, Some(program)) => Ok(Some(HealthCheck::Program(program))),
+        (check, None) => Ok(check),
+    }
 }
 
 impl HealthCheck {
@@ -231,6 +261,7 @@ impl HealthCheck {
     fn parse(text: &str, port: u16) -> Result<HealthCheck, ServiceValueError> {
         let text = input::unquote(text);
         let lower = text.to_ascii_lowercase();
+
         match lower.as_str() {
             "off" | "none" | "no" | "false" => return Ok(HealthCheck::Off),
             "heartbeat" => return Ok(HealthCheck::Heartbeat),
@@ -243,34 +274,48 @@ impl HealthCheck {
             }
             _ => {}
         }
-        if text.starts_with('/') && port == 0 {
-            return Err(ServiceValueError::PathWithoutPort { path: text.into() });
-        }
+
         if text.starts_with('/') {
+            if port == 0 {
+                return Err(ServiceValueError::PathWithoutPort { path: text.into() });
+            }
             return Self::parse_http(&format!("http://localhost:{port}{text}"), port);
         }
-        if lower.starts_with("unit:") || lower.ends_with(".service") {
-            let unit = if lower.starts_with("unit:") { &text["unit:".len()..] } else { text };
-            return unit_name(unit).map(HealthCheck::Unit);
+
+        if lower.starts_with("unit:") {
+            return parse_unit(&text["unit:".len()..]).map(HealthCheck::Unit);
         }
+        if lower.ends_with(".service") {
+            return parse_unit(text).map(HealthCheck::Unit);
+        }
+
+        Self::parse_target(text, &lower, port)
+    }
+
+    /// Parses a check that names its target, with or without a scheme. `lower` is `text` in lower
+    /// case.
+    fn parse_target(text: &str, lower: &str, port: u16) -> Result<HealthCheck, ServiceValueError> {
         let invalid = || ServiceValueError::InvalidCheck { text: text.into() };
+
         if let Some(target) = lower.strip_prefix("tcp:") {
             return parse_tcp(target.trim_start_matches('/')).ok_or_else(invalid);
         }
         if lower.starts_with("http://") || lower.starts_with("https://") {
             return Self::parse_http(text, port);
         }
-        match text.split_once('/') {
-            _ if text.contains("://") => Err(invalid()),
-            // A URL without its scheme.
-            Some((target, _))
-                if target.contains([':', '.']) || target.eq_ignore_ascii_case("localhost") =>
-            {
-                Self::parse_http(&format!("http://{text}"), port)
-            }
-            Some(_) => Err(invalid()),
-            None => parse_tcp(text).ok_or_else(invalid),
+        if text.contains("://") {
+            return Err(invalid());
         }
+
+        let Some((host, _path)) = text.split_once('/') else {
+            return parse_tcp(text).ok_or_else(invalid);
+        };
+        let looks_like_host = host.contains([':', '.']) || host.eq_ignore_ascii_case("localhost");
+        if !looks_like_host {
+            return Err(invalid());
+        }
+
+        Self::parse_http(&format!("http://{text}"), port)
     }
 
     /// Parses the URL of an HTTP check. A URL without a port uses its scheme's default port.
@@ -281,6 +326,8 @@ impl HealthCheck {
         if path.chars().any(|c| c.is_control() || c.is_whitespace() || !c.is_ascii()) {
             return Err(ServiceValueError::InvalidPath { path: path.into() });
         }
+
+        // A colon before `]` belongs to an IPv6 address, as in `[::1]`.
         let has_port = authority.rsplit_once(':').is_some_and(|(_, port)| !port.contains(']'));
         let default_port = if scheme.eq_ignore_ascii_case("https") { ":443" } else { ":80" };
         let port = if has_port { "" } else { default_port };
@@ -290,33 +337,59 @@ impl HealthCheck {
         if own_port == 0 && authority.ends_with(":0") {
             return Err(ServiceValueError::NoPort);
         }
+
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
         Ok(HealthCheck::Http(endpoint, path))
     }
 }
 
 /// Parses a port, written as `8080` or `:8080`.
-fn port(text: &str) -> Result<u16, ServiceValueError> {
+fn parse_port(text: &str) -> Result<u16, ServiceValueError> {
     let text = input::unquote(text);
-    Ok(input::parse_integer(text.strip_prefix(':').unwrap_or(text), 1..=65_535)? as u16)
+    let digits = text.strip_prefix(':').unwrap_or(text);
+    Ok(input::parse_integer(digits, 1..=u16::MAX.into())? as u16)
+}
+
+fn parse_weight(text: &str) -> Result<u16, ServiceValueError> {
+    Ok(input::parse_integer(text, 0..=u16::MAX.into())? as u16)
+}
+
+fn parse_failures(text: &str) -> Result<u32, ServiceValueError> {
+    Ok(input::parse_integer(text, 1..=FAILURES_MAX.into())? as u32)
+}
+
+fn parse_tags(text: &str) -> Result<Vec<String>, ServiceValueError> {
+    let mut tags = Vec::new();
+    for tag in input::split_commas(text) {
+        tags.push(validate_name(tag)?);
+    }
+    Ok(tags)
 }
 
 /// Parses the target of a TCP check, such as `localhost:5432`. A bare port means this board. The
 /// port is required, because `Endpoint` would otherwise default to Solder's own port.
 fn parse_tcp(target: &str) -> Option<HealthCheck> {
-    let target = port(target).map_or(target.to_owned(), |port| format!("localhost:{port}"));
+    let target = match parse_port(target) {
+        Ok(port) => format!("localhost:{port}"),
+        Err(_) => target.to_owned(),
+    };
+
     let (_, port) = target.rsplit_once(':')?;
-    self::port(port).ok().and(target.parse().ok()).map(HealthCheck::Tcp)
+    parse_port(port).ok()?;
+
+    let endpoint = target.parse().ok()?;
+    Some(HealthCheck::Tcp(endpoint))
 }
 
-fn unit_name(text: &str) -> Result<String, ServiceValueError> {
+/// Parses the name of a systemd unit. A name without a suffix means a service.
+fn parse_unit(text: &str) -> Result<String, ServiceValueError> {
     let text = text.trim();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
-    match text.is_empty() || !text.chars().all(is_plain) {
-        true => Err(ServiceValueError::InvalidUnit { text: text.into() }),
-        false if text.contains('.') => Ok(text.to_owned()),
-        false => Ok(format!("{text}.service")),
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
+    if text.is_empty() || !text.chars().all(is_allowed) {
+        return Err(ServiceValueError::InvalidUnit { text: text.into() });
     }
+
+    if text.contains('.') { Ok(text.to_owned()) } else { Ok(format!("{text}.service")) }
 }
 
 fn parse_bool(text: &str) -> Result<bool, ServiceValueError> {
@@ -328,13 +401,15 @@ fn parse_duration(text: &str, min: Duration) -> Result<Duration, ServiceValueErr
     if duration < min {
         return Err(ServiceValueError::TooShort { text: text.into(), min });
     }
+
     Ok(duration)
 }
 
-fn address(text: &str) -> Result<IpAddr, ServiceValueError> {
+fn parse_address(text: &str) -> Result<IpAddr, ServiceValueError> {
     let text = input::unquote(text);
     let address: IpAddr =
         text.parse().map_err(|_| ServiceValueError::InvalidAddress { text: text.into() })?;
+
     if address.is_loopback() || address.is_unspecified() {
         Err(ServiceValueError::UnreachableAddress { address })
     } else {
@@ -343,82 +418,108 @@ fn address(text: &str) -> Result<IpAddr, ServiceValueError> {
 }
 
 /// Parses the value of `meta`, such as `path=/shop, version="2", owner="Ann, Bob"`.
-fn meta(text: &str) -> Result<BTreeMap<String, String>, ServiceValueError> {
-    let pair = |pair: &str| match pair.split_once('=') {
-        None => Err(ServiceValueError::InvalidPair { text: pair.into() }),
-        Some((key, _)) if pair.len() > META_BYTES_MAX => {
-            Err(ServiceValueError::PairTooLong { key: key.into() })
+fn parse_meta(text: &str) -> Result<BTreeMap<String, String>, ServiceValueError> {
+    let mut meta = BTreeMap::new();
+    for pair in split_pairs(input::unquote(text)) {
+        let pair = pair.trim();
+        if pair.is_empty() {
+            continue;
         }
-        Some((key, value)) => {
-            Ok((input::unquote(key).to_owned(), input::unquote(value).to_owned()))
+
+        let Some((key, value)) = pair.split_once('=') else {
+            return Err(ServiceValueError::InvalidPair { text: pair.into() });
+        };
+        if pair.len() > META_BYTES_MAX {
+            return Err(ServiceValueError::PairTooLong { key: key.into() });
         }
-    };
-    let text = input::unquote(text);
-    // Split at commas outside quotes. A quote opens only directly after `=`.
-    let mut quote = None;
+
+        meta.insert(input::unquote(key).to_owned(), input::unquote(value).to_owned());
+    }
+
+    Ok(meta)
+}
+
+/// Splits `KEY=VALUE` pairs at the commas outside quotes.
+fn split_pairs(text: &str) -> impl Iterator<Item = &str> {
+    let mut open_quote = None;
     let mut previous = ' ';
-    let pairs = text.split(|char| {
-        match quote {
-            // Not the apostrophe in `Ann's`.
-            None if previous == '=' && ['"', '\''].contains(&char) => quote = Some(char),
-            Some(open) if open == char => quote = None,
+
+    text.split(move |current: char| {
+        match open_quote {
+            // A quote opens only directly after `=`, unlike the apostrophe in `Ann's`.
+            None if previous == '=' && matches!(current, '"' | '\'') => open_quote = Some(current),
+            Some(quote) if quote == current => open_quote = None,
             _ => {}
         }
-        previous = char;
-        char == ',' && quote.is_none()
-    });
-    pairs.map(str::trim).filter(|pair| !pair.is_empty()).map(pair).collect()
+        previous = current;
+
+        current == ',' && open_quote.is_none()
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Splits a definition that is written as `KEY=VALUE;KEY=VALUE`.
     fn pairs(text: &str) -> BTreeMap<String, String> {
-        let pairs = text.split(';').filter(|pair| !pair.is_empty());
+        let mut pairs = BTreeMap::new();
+        for pair in text.split_terminator(';') {
+            let (key, value) = pair.split_once('=').expect("KEY=VALUE");
+            pairs.insert(key.to_owned(), value.to_owned());
+        }
         pairs
-            .map(|pair| pair.split_once('=').expect("KEY=VALUE"))
-            .map(|(a, b)| (a.into(), b.into()))
-            .collect()
     }
 
-    fn read(text: &str) -> Result<Service, DefinitionError> {
+    fn parse(text: &str) -> Result<Service, DefinitionError> {
         Service::parse(&pairs(text), true)
     }
 
-    #[test]
-    fn a_whole_description() {
-        let text = "port=:8080;tags=V2, blue;weight=3;meta=path=/shop,x=1;interval=30;timeout=2s;failures=3;address=10.0.0.7";
-        let service = read(text).expect("right");
-        let instance = &service.instance;
-        assert_eq!(
-            (instance.port, instance.tags.join("+"), instance.weight),
-            (8080, "v2+blue".into(), 3)
-        );
-        assert_eq!(instance.meta["path"], "/shop");
-        let quoted = meta("path=\"/shop\", text='a, b', owner=Ann's, x=\"\"").expect("pairs");
-        let quoted: Vec<String> =
-            quoted.iter().map(|(key, value)| format!("{key}:{value}")).collect();
-        assert_eq!(quoted, ["owner:Ann's", "path:/shop", "text:a, b", "x:"]);
-        assert_eq!(
-            (service.interval.as_secs(), service.timeout.as_secs(), service.failures),
-            (30, 2, 3)
-        );
-        let address = "10.0.0.7".parse().expect("an address");
-        assert_eq!((&service.check, &instance.addresses), (&HealthCheck::Port, &vec![address]));
-        assert_eq!(read("").expect("nothing is needed").check, HealthCheck::Off);
-        assert_eq!(read("port=53;udp=yes").expect("right").check, HealthCheck::Off);
-    }
+    /// Parses the check of a service with the port 8080, and describes the result.
+    fn describe_check(text: &str) -> String {
+        let service = parse(&format!("port=8080;check={text}"));
 
-    #[test]
-    fn checks() {
-        let check = |text: &str| match read(&format!("port=8080;check={text}"))
-            .map(|service| service.check)
-        {
+        match service.map(|service| service.check) {
             Ok(HealthCheck::Http(endpoint, path)) => format!("{endpoint} {path}"),
             Ok(HealthCheck::Tcp(endpoint)) => format!("tcp {endpoint}"),
             other => format!("{other:?}"),
-        };
+        }
+    }
+
+    #[test]
+    fn parses_a_complete_definition() {
+        let text = "port=:8080;tags=V2, blue;weight=3;meta=path=/shop,x=1;interval=30;timeout=2s;\
+                    failures=3;address=10.0.0.7";
+
+        let service = parse(text).expect("a valid definition");
+
+        assert_eq!(service.instance.addresses, [IpAddr::from([10, 0, 0, 7])]);
+        assert_eq!(service.instance.port, 8080);
+        assert_eq!(service.instance.tags, ["v2", "blue"]);
+        assert_eq!(service.instance.weight, 3);
+        assert_eq!(service.instance.meta["path"], "/shop");
+        assert_eq!(service.check, HealthCheck::Port);
+        assert_eq!(service.interval.as_secs(), 30);
+        assert_eq!(service.timeout.as_secs(), 2);
+        assert_eq!(service.failures, 3);
+    }
+
+    #[test]
+    fn meta_values_may_be_quoted() {
+        let meta = parse_meta("path=\"/shop\", text='a, b', owner=Ann's, x=\"\"").expect("pairs");
+
+        let pairs: Vec<String> = meta.iter().map(|(key, value)| format!("{key}:{value}")).collect();
+        assert_eq!(pairs, ["owner:Ann's", "path:/shop", "text:a, b", "x:"]);
+    }
+
+    #[test]
+    fn services_without_a_tcp_port_have_no_default_check() {
+        assert_eq!(parse("").expect("all keys are optional").check, HealthCheck::Off);
+        assert_eq!(parse("port=53;udp=yes").expect("a valid definition").check, HealthCheck::Off);
+    }
+
+    #[test]
+    fn parses_every_form_of_check() {
         for (text, expected) in [
             ("http://localhost:8080/health", "http://localhost:8080 /health"),
             ("http://localhost/health?x=1", "http://localhost:80 /health?x=1"),
@@ -440,8 +541,12 @@ mod tests {
             ("localhost/health", "http://localhost:80 /health"),
             ("getty@tty1.service", "Ok(Unit(\"getty@tty1.service\"))"),
         ] {
-            assert_eq!(check(text), expected, "{text}");
+            assert_eq!(describe_check(text), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn rejects_invalid_checks() {
         for text in [
             "",
             "perhaps",
@@ -458,14 +563,15 @@ mod tests {
             "99999",
             "localhost:99/a b",
         ] {
-            let error = read(&format!("port=8080;check={text}")).expect_err(text);
+            let error = parse(&format!("port=8080;check={text}")).expect_err(text);
             assert_eq!(error.key(), Some("check"), "{text}: {error}");
         }
-        assert!(read("check=/health").is_err_and(|error| error.to_string().contains("no port")));
+
+        assert!(parse("check=/health").is_err_and(|error| error.to_string().contains("no port")));
     }
 
     #[test]
-    fn what_is_wrong() {
+    fn errors_name_the_key_and_the_problem() {
         for (text, expected) in [
             ("prot=80", "prot: unknown key. Valid keys are port, udp"),
             ("port=0", "port: 0 is too small"),
@@ -479,14 +585,15 @@ mod tests {
             ("timeout=0", "timeout: \"0\" is too short"),
             ("check=/usr/local/bin/check", "check: \"/usr/local/bin/check\" is an HTTP path, but"),
         ] {
-            let error = read(text).expect_err(text).to_string();
+            let error = parse(text).expect_err(text).to_string();
             assert!(error.starts_with(expected), "{error}");
         }
-        let by_request = Service::parse(&pairs("check-command=/bin/x"), false)
-            .expect_err("no program by request");
-        assert!(
-            by_request.to_string().contains("only be set in the board's config file"),
-            "{by_request:?}"
-        );
+    }
+
+    #[test]
+    fn untrusted_definitions_cannot_name_a_program() {
+        let error = Service::parse(&pairs("check-command=/bin/x"), false).unwrap_err();
+
+        assert!(error.to_string().contains("only be set in the board's config file"), "{error:?}");
     }
 }
