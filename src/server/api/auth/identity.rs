@@ -1,31 +1,103 @@
-//! Identifies the client of a request when authentication is enabled.
+//! Identifies the client of a request as a [`Caller`].
+//!
+//! While authentication (etcd's switch for users and roles) is disabled, `identify_caller` either
+//! trusts a client or requires an access token. While it is enabled, `authenticate` accepts:
 //!
 //! ```text
 //!   Authorization: Basic ..             an access token, or a user's name and password
 //!   Authorization: .., Bearer ..        an access token or a login token
-//!   Grpc-Metadata-Token: ..             an access token or a login token, from etcd clients
-//!   Cookie: ..                          an access token or a login token, from the web UI
-//!   Sec-WebSocket-Protocol: Bearer, ..  an access token or a login token, from scripts in browsers
+//!   Grpc-Metadata-Token: ..             either kind of token, from etcd clients
+//!   Cookie: ..                          either kind of token, from the web UI
+//!   Sec-WebSocket-Protocol: Bearer, ..  either kind of token, from scripts in browsers
 //!   (none)                              the user named in the client certificate
 //! ```
 //!
-//! A client without a valid credential is identified as `Caller::Unauthenticated` instead of being
-//! rejected. Some calls need no credential, and each kind of call has its own error.
+//! `authenticate` identifies a client without a valid credential as `Caller::Unauthenticated`
+//! instead of rejecting it. Some calls need no credential, and each kind of call has its own error.
+
+use std::cell::RefCell;
 
 use solder_base::tls::Subject;
 use solder_base::types::{AuthError, ROOT};
-use solder_client::rpc::AuthUserChangePasswordRequest;
+use solder_client::rpc::{AuthUserChangePasswordRequest, AuthenticateRequest};
 use solder_node::access::{CONSOLE, Login};
-use solder_node::auth::{is_basic, parse_basic, parse_bearer};
+use solder_node::auth::{Credential, is_basic, parse_basic, parse_bearer};
 
 use super::cookie::user_token;
-use super::permission::{Caller, UserSession, authorization, credential, send_unauthorized};
+use super::credentials::{access_token, authorization, send_unauthorized};
+use super::permission::{AccessGrant, Caller, UserSession};
 use crate::api::Api;
 use crate::api::codec::{ApiError, ApiResult, Code};
 use crate::api::routes::Route;
 use crate::http::{Closed, Exchange, Requester};
 
 impl Api {
+    /// Identifies the client while authentication is disabled. Fails if the client needs a
+    /// credential and has not sent a valid one.
+    pub(crate) fn identify_caller(
+        &self,
+        route: &Route,
+        requester: &Requester<'_>,
+    ) -> ApiResult<Caller> {
+        // The web UI's static files and login never need a token.
+        if matches!(route, Route::PublicWebUi(_)) {
+            return Ok(Caller::Trusted);
+        }
+
+        let header = authorization(requester);
+        let header = header.as_deref();
+        if !self.needs_access_token(route, header, requester) {
+            return Ok(Caller::Trusted);
+        }
+
+        let credential = access_token(route, header, requester);
+        let is_presented = header.is_some() || credential.is_some();
+        if let Some(credential) = credential
+            && let Some(caller) = self.access_caller(credential)
+        {
+            return Ok(caller);
+        }
+
+        if is_presented {
+            self.log_wrong_credential(requester);
+        }
+        let error = ApiError::no_credential(is_presented);
+
+        // etcd clients log in first, so the access token's name and secret may be in the body of
+        // this request.
+        let is_login =
+            matches!(route, Route::Call(endpoint) if endpoint.handles::<AuthenticateRequest>());
+        if is_login { Ok(unauthenticated(error)) } else { Err(error) }
+    }
+
+    /// While authentication is disabled, a client needs an access token in three cases:
+    ///
+    /// - It uses HTTPS without a trusted client certificate.
+    /// - It uses plain HTTP through a proxy, whose address says nothing about its clients. A public
+    ///   discovery service is exempt.
+    /// - It uses plain HTTP and sends a password to `/kv/`. None is required, but a wrong one must
+    ///   not appear to work.
+    fn needs_access_token(
+        &self,
+        route: &Route,
+        header: Option<&[u8]>,
+        requester: &Requester<'_>,
+    ) -> bool {
+        if requester.is_tls() {
+            return requester.client_certificate().is_none();
+        }
+
+        let is_public = matches!(route, Route::Discovery(_)) && self.options.discovery.public;
+        let sends_kv_password = matches!(route, Route::Key(_)) && header.is_some_and(is_basic);
+        (requester.is_forwarded() && !is_public) || sends_kv_password
+    }
+
+    /// Returns the caller for an access token, or `None` if the credential is not valid.
+    pub(crate) fn access_caller(&self, credential: Credential) -> Option<Caller> {
+        let rights = self.member.auth().rights(&credential)?;
+        Some(Caller::Access(Box::new(AccessGrant { credential, rights })))
+    }
+
     /// Identifies the client, and serves the request for as long as the client has permission.
     pub(crate) async fn authenticate_and_serve(
         &self,
@@ -43,13 +115,14 @@ impl Api {
             }
             _ => {}
         }
+
         if route.is_authorized_once() {
             return self.serve(route, &caller, exchange).await;
         }
         self.serve_until_revoked(route, &caller, exchange).await
     }
 
-    /// Identifies the client. The first case that applies decides:
+    /// Identifies the client while authentication is enabled. The first case that applies decides:
     ///
     /// 1. A valid access token.
     /// 2. Without a credential header: the web UI's login cookie, or else the client certificate.
@@ -58,31 +131,28 @@ impl Api {
     pub(crate) async fn authenticate(&self, route: &Route, requester: &Requester<'_>) -> Caller {
         let header = authorization(requester);
         let header = header.as_deref();
-        let presented = credential(route, header, requester);
-        if let Some(caller) = presented.and_then(|credential| self.access_caller(credential)) {
+        if let Some(credential) = access_token(route, header, requester)
+            && let Some(caller) = self.access_caller(credential)
+        {
             return caller;
         }
+
         let Some(header) = header else {
-            let token = user_token(requester).filter(|_| matches!(route, Route::WebUi(_)));
-            return match token {
-                // When the login expires, the web UI asks for the password again.
-                Some(token) => self.verify_token(token).await.map_or_else(unauthenticated, user),
-                None => self.certificate_login(requester),
-            };
+            return self.cookie_or_certificate_login(route, requester).await;
         };
-        if let Some(digits) = header.strip_prefix(CONSOLE.as_bytes()) {
-            return self.console_login(route, digits.trim_ascii(), requester).await;
+        if let Some(proof) = header.strip_prefix(CONSOLE.as_bytes()) {
+            return self.console_login(route, proof.trim_ascii(), requester).await;
         }
+
         let login = if is_basic(header) {
             self.password_login(header).await
+        } else if let Some(token) = parse_bearer(header) {
+            self.verify_token(token).await
         } else {
-            match parse_bearer(header) {
-                Some(token) => self.verify_token(token).await,
-                None => Err(AuthError::InvalidToken.into()),
-            }
+            Err(AuthError::InvalidToken.into())
         };
         match login {
-            Ok(login) => user(login),
+            Ok(login) => logged_in(login),
             Err(error) => {
                 self.log_wrong_credential(requester);
                 unauthenticated(error)
@@ -90,26 +160,56 @@ impl Api {
         }
     }
 
+    /// Identifies a client that has sent no credential header.
+    async fn cookie_or_certificate_login(
+        &self,
+        route: &Route,
+        requester: &Requester<'_>,
+    ) -> Caller {
+        if matches!(route, Route::WebUi(_))
+            && let Some(token) = user_token(requester)
+        {
+            return match self.verify_token(token).await {
+                Ok(login) => logged_in(login),
+                // When the login expires, the web UI asks for the password again.
+                Err(error) => unauthenticated(error),
+            };
+        }
+
+        self.certificate_login(requester)
+    }
+
     /// Recovers from a lost root password. A local client that proves it can write this board's
-    /// data directory may set a new password, and do nothing else. `digits` is that proof.
+    /// data directory may set a new password, and do nothing else.
     async fn console_login(
         &self,
         route: &Route,
-        digits: &[u8],
+        proof: &[u8],
         requester: &Requester<'_>,
     ) -> Caller {
-        let sets_password = matches!(route, Route::Call(endpoint) if endpoint.handles::<AuthUserChangePasswordRequest>());
+        let sets_password = match route {
+            Route::Call(endpoint) => endpoint.handles::<AuthUserChangePasswordRequest>(),
+            _ => false,
+        };
         let is_local = requester.peer().is_loopback() && !requester.is_forwarded();
-        if !sets_password || !is_local || !self.member.auth().verify_console_proof(digits).await {
+        if !sets_password || !is_local {
             return unauthenticated(AuthError::InvalidToken.into());
         }
+
+        let is_proven = self.member.auth().verify_console_proof(proof).await;
+        if !is_proven {
+            return unauthenticated(AuthError::InvalidToken.into());
+        }
+
         log::warn!("a local client with write access to the data directory is setting a password");
         let auth_revision = self.member.auth().users().revision;
-        user(Login { user: ROOT.to_owned(), auth_revision })
+        logged_in(Login { user: ROOT.to_owned(), auth_revision })
     }
 
+    /// Checks the user name and password in a `Basic` header.
     async fn password_login(&self, header: &[u8]) -> ApiResult<Login> {
         let (user, password) = parse_basic(header).ok_or(AuthError::InvalidToken)?;
+
         match self.check_password(&user, password).await {
             Ok(auth_revision) => Ok(Login { user, auth_revision }),
             // Keep the message of a failed login, but use status 401, which makes browsers prompt
@@ -126,36 +226,34 @@ impl Api {
     /// that user.
     fn certificate_login(&self, requester: &Requester<'_>) -> Caller {
         let Some(certificate) = requester.client_certificate() else {
-            return unauthenticated(no_credential());
+            return unauthenticated(login_required());
         };
-        let is_member =
-            |id: &Subject| self.member.auth().is_member_identity(&id.key_hash, &id.common_name);
-        let subject = Subject::parse(&certificate).filter(|subject| !is_member(subject));
+
         let users = self.member.auth().users();
-        match subject.filter(|subject| users.users.contains_key(&subject.common_name)) {
-            Some(subject) => {
-                user(Login { user: subject.common_name, auth_revision: users.revision })
-            }
-            None => {
-                let reason = "the client certificate's common name matches no user, or the certificate \
-                    belongs to a member";
-                unauthenticated(ApiError::from(AuthError::UserNameEmpty).because(reason))
-            }
+        if let Some(subject) = Subject::parse(&certificate)
+            && !self.member.auth().is_member_identity(&subject.key_hash, &subject.common_name)
+            && users.users.contains_key(&subject.common_name)
+        {
+            return logged_in(Login { user: subject.common_name, auth_revision: users.revision });
         }
+
+        let reason = "the client certificate's common name matches no user, or the certificate \
+                      belongs to a member";
+        unauthenticated(ApiError::from(AuthError::UserNameEmpty).because(reason))
     }
 }
 
-fn user(login: Login) -> Caller {
-    Caller::User(Box::new(UserSession { login, reads: Default::default() }))
+fn logged_in(login: Login) -> Caller {
+    Caller::User(Box::new(UserSession { login, reads: RefCell::default() }))
 }
 
 fn unauthenticated(error: ApiError) -> Caller {
     Caller::Unauthenticated(Box::new(error))
 }
 
-fn no_credential() -> ApiError {
-    let reason = "authentication is enabled. Use `--user NAME:PASSWORD`, `curl -u`, or an access token from \
-        `solder access new`";
+fn login_required() -> ApiError {
+    let reason = "authentication is enabled. Use `--user NAME:PASSWORD`, `curl -u`, or an access \
+                  token from `solder access new`";
     ApiError::from(AuthError::UserNameEmpty).because(reason)
 }
 

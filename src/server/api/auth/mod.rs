@@ -1,18 +1,20 @@
 //! Authentication and authorization of requests.
 //!
-//! ```text
-//!   request --identity, permission--> Caller      the client that sent it
-//!      |                                 |
-//!      '-------- Requirements -----------+--> authorize: all needs are met, or the request is rejected up front
-//! ```
+//! 1. `identity` determines the [`Caller`], the client that sent the request. It uses `credentials`
+//!    and `cookie` to read the headers, and `passwords` to verify users.
+//! 2. The request's handler describes the permissions that it requires as [`Needs`].
+//! 3. `permission` checks that the caller meets all needs, or rejects the request before it has any
+//!    effect.
 
 mod cookie;
+mod credentials;
 mod identity;
 mod passwords;
 mod permission;
 mod requirements;
 
 pub(crate) use self::cookie::{ACCESS_COOKIE, USER_COOKIE};
+pub(crate) use self::credentials::{authorization, send_unauthorized};
 pub(crate) use self::passwords::PasswordChecker;
-pub(crate) use self::permission::{Caller, authorization, describe_range, send_unauthorized};
+pub(crate) use self::permission::{Caller, describe_range};
 pub(crate) use self::requirements::{LeaseAccess, Needs, UserRule};

@@ -11,6 +11,7 @@ use crate::api::key_rules;
 /// All permissions that one request needs.
 #[derive(Debug, Default)]
 pub(crate) struct Needs {
+    /// The individual permissions, such as reading a range. The client must have all of them.
     pub(crate) needs: Vec<Need>,
     /// Leases whose keys the request reads or writes.
     pub(crate) leases: Vec<(LeaseId, LeaseAccess)>,
@@ -43,6 +44,7 @@ pub(crate) enum UserRule {
     NoLogin,
     /// Any logged-in user is allowed.
     Login,
+    /// The user must have the root role.
     RootRole,
     /// The user must be allowed to read the keys of all leases.
     EveryLease,
@@ -68,9 +70,11 @@ impl Needs {
 
     /// What a put to this key needs, whatever its value is. See also `key_rules::value_needs`.
     pub(crate) fn for_put(key: &Bytes) -> Needs {
-        let mut needs = Needs::of(Need::Write(KeyRange::single(key.clone())));
-        needs.needs.extend(key_rules::extra_need(key));
-        needs
+        let needs = Needs::of(Need::Write(KeyRange::single(key.clone())));
+        match key_rules::extra_need(key) {
+            Some(extra) => needs.and(extra),
+            None => needs,
+        }
     }
 
     pub(crate) fn and(mut self, need: Need) -> Needs {
@@ -114,19 +118,14 @@ impl Needs {
 /// users.
 impl fmt::Display for Needs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all = |range: &KeyRange| {
-            if *range == KeyRange::all() { "all keys" } else { "the request's keys" }
-        };
-        let need = |need: &Need| match need {
-            Need::Authenticated => "nothing more".to_owned(),
-            Need::Read(range) => format!("read {}", all(range)),
-            Need::Write(range) | Need::Delete(range) => format!("write {}", all(range)),
-            Need::Mutate => "write something".to_owned(),
-            Need::Admin => "manage".to_owned(),
-            Need::ReadAll => "read everything".to_owned(),
-        };
-        f.write_str(&self.needs.iter().map(need).collect::<Vec<_>>().join(" and "))?;
-        f.write_str(match &self.user_rule {
+        for (index, need) in self.needs.iter().enumerate() {
+            if index > 0 {
+                f.write_str(" and ")?;
+            }
+            write_need(f, need)?;
+        }
+
+        let user_rule = match &self.user_rule {
             UserRule::SameAsTokens => "",
             UserRule::NoLogin => "; users: no login",
             UserRule::Login => "; users: a login",
@@ -134,6 +133,22 @@ impl fmt::Display for Needs {
             UserRule::EveryLease => "; users: read the keys of all leases",
             UserRule::User(_) => "; users: be this user",
             UserRule::Role(_) => "; users: have this role",
-        })
+        };
+        f.write_str(user_rule)
     }
+}
+
+fn write_need(f: &mut fmt::Formatter<'_>, need: &Need) -> fmt::Result {
+    match need {
+        Need::Authenticated => f.write_str("nothing more"),
+        Need::Read(range) => write!(f, "read {}", describe_keys(range)),
+        Need::Write(range) | Need::Delete(range) => write!(f, "write {}", describe_keys(range)),
+        Need::Mutate => f.write_str("write something"),
+        Need::Admin => f.write_str("manage"),
+        Need::ReadAll => f.write_str("read everything"),
+    }
+}
+
+fn describe_keys(range: &KeyRange) -> &'static str {
+    if *range == KeyRange::all() { "all keys" } else { "the request's keys" }
 }

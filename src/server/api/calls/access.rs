@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use solder_base::types::{Command, DeleteRangeRequest, KeyRange, NodeId, limits};
+use solder_base::types::{Bytes, Command, DeleteRangeRequest, KeyRange, NodeId, limits};
 use solder_client::rpc;
 use solder_node::access::AccessTokenInfo;
 use solder_node::auth::Rights;
 
-use super::{Api, ApiError, Caller, Code, HandlerResult, UnaryHandler};
+use super::{Api, ApiError, ApiResult, Caller, Code, HandlerResult, UnaryHandler};
 use crate::api::key_rules;
 
 /// How long to wait for the leader to find out which boards are unreachable, and how often to poll.
@@ -23,11 +23,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 impl UnaryHandler for rpc::AccessNewRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessNewResponse> {
         if !(0..=limits::LEASE_TTL_MAX_S).contains(&self.ttl) {
-            let reason = "invalid TTL. Give a number of seconds, or 0 for an access token that never expires";
+            let reason = "invalid TTL. Give a number of seconds, or 0 for an access token that \
+                          never expires";
             return Err(ApiError::new(Code::InvalidArgument, reason).into());
         }
+
         let rights = Rights { read_only: self.read_only, prefix: self.prefix };
         let created = api.member.auth().create_token(&self.name, rights, self.ttl).await?;
+
         Ok(rpc::AccessNewResponse {
             header: Some(api.header()),
             url: created.url,
@@ -39,15 +42,20 @@ impl UnaryHandler for rpc::AccessNewRequest {
 
 impl UnaryHandler for rpc::AccessListRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessListResponse> {
-        let accesses = api.member.auth().list_tokens().await?.into_iter().map(to_status).collect();
+        let tokens = api.member.auth().list_tokens().await?;
+        let accesses = tokens.into_iter().map(to_status).collect();
         Ok(rpc::AccessListResponse { header: Some(api.header()), accesses })
     }
 }
 
 /// A TTL of -1 means that the token does not expire.
 fn to_status(info: AccessTokenInfo) -> rpc::AccessStatus {
-    let AccessTokenInfo { name, rights: Rights { read_only, prefix }, remaining_s } = info;
-    rpc::AccessStatus { name, read_only, prefix, ttl: remaining_s.unwrap_or(-1) }
+    rpc::AccessStatus {
+        name: info.name,
+        read_only: info.rights.read_only,
+        prefix: info.rights.prefix,
+        ttl: info.remaining_s.unwrap_or(-1),
+    }
 }
 
 /// Revokes a token. If the token could write only under a prefix, the response lists the wires and
@@ -55,48 +63,33 @@ fn to_status(info: AccessTokenInfo) -> rpc::AccessStatus {
 /// the revocation for now.
 impl UnaryHandler for rpc::AccessEndRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessEndResponse> {
-        let rights = api.member.auth().token_rights(&self.name).await?.ok_or_else(|| {
-            let reason =
-                format!("there is no access token {:?}. See `solder access list`", self.name);
-            ApiError::new(Code::NotFound, reason)
-        })?;
-        if self.wires && rights.prefix.is_empty() {
-            let reason = format!(
-                "access token {} was not revoked. It covers all keys, so Solder cannot tell which wires it \
-                 created. Revoke it without --wires, and remove wires with `solder gpio wire INPUT OUTPUT \
-                 --remove`",
-                self.name
-            );
-            return Err(ApiError::new(Code::InvalidArgument, reason).into());
-        }
-        api.member.auth().revoke_token(&self.name).await.map_err(ApiError::from_write)?;
-        // The token stays revoked even if one of the following steps fails.
-        let after_revoke = |error: ApiError| {
-            let reason = format!(
-                "access token {} was revoked, but Solder could not look up or remove all of its wires. See \
-                 `solder gpio list`",
-                self.name
-            );
-            error.because(reason)
+        let name = &self.name;
+        let delete_wires = self.wires;
+
+        let Some(rights) = api.member.auth().token_rights(name).await? else {
+            let reason = format!("there is no access token {name:?}. See `solder access list`");
+            return Err(ApiError::new(Code::NotFound, reason).into());
         };
+        if delete_wires && rights.prefix.is_empty() {
+            return Err(unknown_wires(name).into());
+        }
+
+        api.member.auth().revoke_token(name).await.map_err(ApiError::from_write)?;
+
         // List the wires only after the revocation, so that the token cannot create another wire in
         // between.
         let wires = if rights.is_limited_writer() {
-            key_rules::automations_under(api, &rights.prefix).await.map_err(after_revoke)?
+            let listed = key_rules::automations_under(api, &rights.prefix).await;
+            listed.map_err(|error| failed_after_revocation(name, error))?
         } else {
             Vec::new()
         };
-        if self.wires {
+        if delete_wires {
             for (key, _) in &wires {
-                let range = KeyRange::single(key.clone());
-                let delete = Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false });
-                api.member
-                    .propose(delete)
-                    .await
-                    .map_err(ApiError::from_write)
-                    .map_err(after_revoke)?;
+                delete_key(api, key).await.map_err(|error| failed_after_revocation(name, error))?;
             }
         }
+
         Ok(rpc::AccessEndResponse {
             header: Some(api.header()),
             wires: wires.into_iter().map(|(_, ends)| ends).collect(),
@@ -105,31 +98,73 @@ impl UnaryHandler for rpc::AccessEndRequest {
     }
 }
 
+async fn delete_key(api: &Api, key: &Bytes) -> ApiResult {
+    let delete = DeleteRangeRequest { range: KeyRange::single(key.clone()), prev_kv: false };
+    api.member.propose(Command::DeleteRange(delete)).await.map_err(ApiError::from_write)?;
+    Ok(())
+}
+
+/// The error for a request to delete the wires of a token that has no prefix.
+fn unknown_wires(name: &str) -> ApiError {
+    let reason = format!(
+        "access token {name} was not revoked. It covers all keys, so Solder cannot tell which \
+         wires it created. Revoke it without --wires, and remove wires with `solder gpio wire \
+         INPUT OUTPUT --remove`"
+    );
+    ApiError::new(Code::InvalidArgument, reason)
+}
+
+/// Explains that the token stays revoked, although a later step has failed.
+fn failed_after_revocation(name: &str, error: ApiError) -> ApiError {
+    error.because(format!(
+        "access token {name} was revoked, but Solder could not look up or remove all of its \
+         wires. See `solder gpio list`"
+    ))
+}
+
 /// Returns the names of the boards that miss a change because they are offline or not current.
 /// The list is also empty if this board cannot find that out.
 async fn unreachable_boards(api: &Api) -> Vec<String> {
-    let started = Instant::now();
-    let mut roles = api.member.membership().contacts().await.unwrap_or_default();
-    // A newly elected leader first has to try to contact the members.
-    while !api.member.health().undecided(&roles).is_empty() && started.elapsed() < CONTACT_TIMEOUT {
-        Timer::after(POLL_INTERVAL).await;
-        roles = api.member.membership().contacts().await.unwrap_or_default();
-    }
-    let mut missing: BTreeSet<NodeId> =
-        api.member.health().unreachable_members(&roles).into_iter().collect();
-    let stale = api
-        .member
-        .health()
-        .cluster_conditions()
-        .await
-        .into_iter()
-        .filter(rpc::Condition::makes_stale);
-    let stale = stale.filter_map(|item| u64::from_str_radix(&item.member, 16).ok()).map(NodeId);
-    // This board has just applied the change.
-    missing.extend(stale.filter(|id| *id != api.member.id()));
+    let mut missing = offline_members(api).await;
+    missing.extend(stale_members(api).await);
+
     let names = api.member.membership().names_by_id();
-    let name = |id: NodeId| names.get(&id).filter(|name| !name.is_empty()).cloned();
-    missing.into_iter().map(|id| name(id).unwrap_or_else(|| format!("member {id}"))).collect()
+    let display_name = |id: NodeId| match names.get(&id) {
+        Some(name) if !name.is_empty() => name.clone(),
+        _ => format!("member {id}"),
+    };
+    missing.into_iter().map(display_name).collect()
+}
+
+/// Returns the members that the leader cannot reach.
+async fn offline_members(api: &Api) -> BTreeSet<NodeId> {
+    let started = Instant::now();
+    loop {
+        let contacts = api.member.membership().contacts().await.unwrap_or_default();
+
+        // A newly elected leader first has to try to contact the members.
+        let is_decided = api.member.health().undecided(&contacts).is_empty();
+        if is_decided || started.elapsed() >= CONTACT_TIMEOUT {
+            return api.member.health().unreachable_members(&contacts).into_iter().collect();
+        }
+
+        Timer::after(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns the other members that report a problem which makes their data stale. This board never
+/// counts, because it has just applied the change.
+async fn stale_members(api: &Api) -> Vec<NodeId> {
+    let mut stale = Vec::new();
+    for condition in api.member.health().cluster_conditions().await {
+        if condition.makes_stale()
+            && let Ok(id) = u64::from_str_radix(&condition.member, 16)
+            && NodeId(id) != api.member.id()
+        {
+            stale.push(NodeId(id));
+        }
+    }
+    stale
 }
 
 /// Returns the URL of the token with which this board calls other boards. It is empty if there is

@@ -1,4 +1,7 @@
 //! Converts between the messages of the API and the store's types.
+//!
+//! Types with the prefix `rpc::` are the API's. Their enums have an `Unknown` variant, because a
+//! client can send any number.
 
 use solder_base::types::{
     AlarmKind, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
@@ -41,22 +44,25 @@ pub(crate) fn key_value_ref(record: RecordRef<'_>) -> rpc::KeyValueAt<'_> {
 }
 
 pub(crate) fn range(request: rpc::RangeRequest) -> RangeRequest {
+    let sort_order = match request.sort_order {
+        rpc::SortOrder::None | rpc::SortOrder::Unknown(_) => SortOrder::None,
+        rpc::SortOrder::Ascend => SortOrder::Ascend,
+        rpc::SortOrder::Descend => SortOrder::Descend,
+    };
+    let sort_target = match request.sort_target {
+        rpc::SortTarget::Key | rpc::SortTarget::Unknown(_) => SortTarget::Key,
+        rpc::SortTarget::Version => SortTarget::Version,
+        rpc::SortTarget::Create => SortTarget::Create,
+        rpc::SortTarget::Mod => SortTarget::Mod,
+        rpc::SortTarget::Value => SortTarget::Value,
+    };
+
     RangeRequest {
         range: KeyRange::new(request.key, request.range_end),
         limit: request.limit,
         revision: Revision(request.revision),
-        sort_order: match request.sort_order {
-            rpc::SortOrder::None | rpc::SortOrder::Unknown(_) => SortOrder::None,
-            rpc::SortOrder::Ascend => SortOrder::Ascend,
-            rpc::SortOrder::Descend => SortOrder::Descend,
-        },
-        sort_target: match request.sort_target {
-            rpc::SortTarget::Key | rpc::SortTarget::Unknown(_) => SortTarget::Key,
-            rpc::SortTarget::Version => SortTarget::Version,
-            rpc::SortTarget::Create => SortTarget::Create,
-            rpc::SortTarget::Mod => SortTarget::Mod,
-            rpc::SortTarget::Value => SortTarget::Value,
-        },
+        sort_order,
+        sort_target,
         keys_only: request.keys_only,
         count_only: request.count_only,
         min_mod_revision: Revision(request.min_mod_revision),
@@ -87,21 +93,20 @@ pub(crate) fn delete_range(request: rpc::DeleteRangeRequest) -> DeleteRangeReque
 /// Converts and validates a transaction. Like etcd, it reports the first error in the request:
 /// `TooManyOps`, an invalid comparison or operation, or `KeyNotFound` for an empty operation.
 pub(crate) fn txn(request: rpc::TxnRequest, ops_max: usize) -> Result<TxnRequest, Error> {
+    // The longest of the three lists counts towards the limit.
     let op_count = request.compare.len().max(request.success.len()).max(request.failure.len());
     // A nested transaction may use the operations that its parent has left.
     let ops_left = ops_max.checked_sub(op_count).ok_or(Error::TooManyOps)?;
-    let branch = |ops: Vec<RequestOp>| {
-        ops.into_iter().map(|op| txn_op(op, ops_left)).collect::<Result<_, _>>()
-    };
-    let checked = |requested| {
-        let compare = compare(requested);
-        store::check_compare(&compare).map(|()| compare)
-    };
+
     Ok(TxnRequest {
-        compare: request.compare.into_iter().map(checked).collect::<Result<_, _>>()?,
-        success: branch(request.success)?,
-        failure: branch(request.failure)?,
+        compare: request.compare.into_iter().map(compare).collect::<Result<_, _>>()?,
+        success: txn_branch(request.success, ops_left)?,
+        failure: txn_branch(request.failure, ops_left)?,
     })
+}
+
+fn txn_branch(ops: Vec<RequestOp>, ops_max: usize) -> Result<Vec<TxnOp>, Error> {
+    ops.into_iter().map(|op| txn_op(op, ops_max)).collect()
 }
 
 fn txn_op(op: RequestOp, ops_max: usize) -> Result<TxnOp, Error> {
@@ -112,15 +117,34 @@ fn txn_op(op: RequestOp, ops_max: usize) -> Result<TxnOp, Error> {
         RequestOp::DeleteRange(request) => TxnOp::DeleteRange(delete_range(request)),
         RequestOp::Txn(request) => TxnOp::Txn(Box::new(txn(request, ops_max)?)),
     };
+
     store::check_op(&op)?;
     Ok(op)
 }
 
-/// Converts a comparison. The target selects the field to compare. An operand that is missing, or
-/// that belongs to another target, counts as zero.
-fn compare(compare: rpc::Compare) -> Compare {
-    let operand = compare.operand;
-    let value = match (compare.target, operand) {
+/// Converts and validates a comparison.
+fn compare(request: rpc::Compare) -> Result<Compare, Error> {
+    let result = match request.result {
+        rpc::CompareResult::Equal => CompareResult::Equal,
+        rpc::CompareResult::Greater => CompareResult::Greater,
+        rpc::CompareResult::Less => CompareResult::Less,
+        rpc::CompareResult::NotEqual => CompareResult::NotEqual,
+        rpc::CompareResult::Unknown(_) => CompareResult::Unknown,
+    };
+    let compare = Compare {
+        range: KeyRange::new(request.key, request.range_end),
+        result,
+        value: compare_value(request.target, request.operand),
+    };
+
+    store::check_compare(&compare)?;
+    Ok(compare)
+}
+
+/// The target selects the field to compare. An operand that is missing, or that belongs to another
+/// target, counts as zero.
+fn compare_value(target: CompareTarget, operand: CompareOperand) -> CompareValue {
+    match (target, operand) {
         (CompareTarget::Version | CompareTarget::Unknown(_), CompareOperand::Version(version)) => {
             CompareValue::Version(version)
         }
@@ -137,15 +161,7 @@ fn compare(compare: rpc::Compare) -> Compare {
         (CompareTarget::Value, _) => CompareValue::Value(Default::default()),
         (CompareTarget::Lease, CompareOperand::Lease(lease)) => CompareValue::Lease(LeaseId(lease)),
         (CompareTarget::Lease, _) => CompareValue::Lease(LeaseId::NONE),
-    };
-    let result = match compare.result {
-        rpc::CompareResult::Equal => CompareResult::Equal,
-        rpc::CompareResult::Greater => CompareResult::Greater,
-        rpc::CompareResult::Less => CompareResult::Less,
-        rpc::CompareResult::NotEqual => CompareResult::NotEqual,
-        rpc::CompareResult::Unknown(_) => CompareResult::Unknown,
-    };
-    Compare { range: KeyRange::new(compare.key, compare.range_end), result, value }
+    }
 }
 
 /// Returns `None` if the alarm type is unset or unknown.
@@ -168,12 +184,12 @@ pub(crate) fn alarm_type(kind: AlarmKind) -> rpc::AlarmType {
 mod tests {
     use super::*;
 
-    fn read(body: &str, ops_max: usize) -> Result<TxnRequest, Error> {
+    fn parse_txn(body: &str, ops_max: usize) -> Result<TxnRequest, Error> {
         txn(rpc::decode(body.as_bytes()).unwrap(), ops_max)
     }
 
     #[test]
-    fn operands_that_do_not_fit_are_zero() {
+    fn a_missing_or_mismatched_operand_counts_as_zero() {
         let cases = [
             (r#""target":"MOD","mod_revision":7"#, CompareValue::Mod(Revision(7))),
             (r#""target":"MOD","version":7"#, CompareValue::Mod(Revision(0))),
@@ -182,27 +198,34 @@ mod tests {
             (r#""target":"VALUE""#, CompareValue::Value(Default::default())),
             (r#""target":"LEASE","lease":-1"#, CompareValue::Lease(LeaseId(-1))),
         ];
-        for (text, wanted) in cases {
+
+        for (text, expected) in cases {
             let body = format!(r#"{{"compare":[{{"key":"YQ==",{text}}}]}}"#);
-            assert_eq!(read(&body, 128).unwrap().compare[0].value, wanted, "{text}");
+            assert_eq!(parse_txn(&body, 128).unwrap().compare[0].value, expected, "{text}");
         }
-        let unknown = read(r#"{"compare":[{"key":"YQ==","result":9}]}"#, 128).unwrap();
+    }
+
+    #[test]
+    fn accepts_an_unknown_comparison_operator() {
+        let unknown = parse_txn(r#"{"compare":[{"key":"YQ==","result":9}]}"#, 128).unwrap();
+
         assert_eq!(unknown.compare[0].result, CompareResult::Unknown);
     }
 
     #[test]
-    fn operations_are_counted_with_what_the_parent_uses() {
+    fn a_nested_transaction_shares_the_operation_limit_of_its_parent() {
         let nested = |inner: usize| {
             let ops = vec![r#"{"request_range":{"key":"YQ=="}}"#; inner].join(",");
             format!(r#"{{"success":[{{"request_txn":{{"failure":[{ops}]}}}}]}}"#)
         };
-        assert!(read(&nested(3), 4).is_ok());
-        assert_eq!(read(&nested(4), 4), Err(Error::TooManyOps));
-        assert_eq!(read(r#"{"compare":[{},{},{}]}"#, 2), Err(Error::TooManyOps));
+
+        assert!(parse_txn(&nested(3), 4).is_ok());
+        assert_eq!(parse_txn(&nested(4), 4), Err(Error::TooManyOps));
+        assert_eq!(parse_txn(r#"{"compare":[{},{},{}]}"#, 2), Err(Error::TooManyOps));
     }
 
     #[test]
-    fn the_first_thing_wrong_is_named() {
+    fn reports_the_first_error_in_a_transaction() {
         let cases = [
             (r#"{"failure":[{}]}"#, Error::KeyNotFound),
             (r#"{"failure":[{}],"compare":[{}]}"#, Error::EmptyKey),
@@ -212,8 +235,9 @@ mod tests {
             ),
             (r#"{"success":[{},{"request_put":{}}]}"#, Error::KeyNotFound),
         ];
+
         for (body, error) in cases {
-            assert_eq!(read(body, 128), Err(error), "{body}");
+            assert_eq!(parse_txn(body, 128), Err(error), "{body}");
         }
     }
 }

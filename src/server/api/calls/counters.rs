@@ -30,21 +30,25 @@ pub(crate) struct MethodLabels {
 }
 
 impl CallCounters {
+    /// Counts a call as started. Its result is `Canceled` unless the guard's `finish` is called.
     pub(crate) fn start(&self, target: Target) -> CallGuard<'_> {
         let labels = MethodLabels {
             service: target.service,
             method: target.method,
             kind: type_label(target.kind),
         };
+
         *self.started.borrow_mut().entry(labels).or_default() += 1;
         CallGuard { counters: self, labels, code: Code::Canceled }
     }
 
-    pub(super) fn promoted(&self, failure: Option<&Error>) {
+    /// Counts an attempt to promote a learner to a voter.
+    pub(super) fn count_promotion(&self, failure: Option<&Error>) {
         match failure {
             None => self.promoted.set(self.promoted.get() + 1),
             Some(error) => {
-                *self.promotion_failures.borrow_mut().entry(error.to_string()).or_default() += 1
+                let mut failures = self.promotion_failures.borrow_mut();
+                *failures.entry(error.to_string()).or_default() += 1;
             }
         }
     }
@@ -59,6 +63,7 @@ pub(crate) struct CallGuard<'a> {
 }
 
 impl CallGuard<'_> {
+    /// Sets the call's result and drops the guard, which counts the call.
     pub(crate) fn finish(mut self, code: Code) {
         self.code = code;
     }

@@ -37,10 +37,13 @@ impl RawUnaryHandler for rpc::CampaignRequest {
         _: &Caller,
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult {
+        // Boxed, so that this future's memory is freed before the wait.
         let (name, entry) = Box::pin(campaign(api, self)).await?;
+
         // Release the request's memory share: the value is stored, and the wait may be long.
         responder.hold_share(None);
         entry.wait(ApiError::candidate_deleted(), responder).await?;
+
         let position = &entry.position;
         let leader = LeaderKey {
             name,
@@ -55,7 +58,7 @@ impl RawUnaryHandler for rpc::CampaignRequest {
 }
 
 /// Adds the client to the queue of candidates. If its lease is already in the queue, updates the
-/// value instead.
+/// value instead. Returns the election's name and the client's entry in the queue.
 async fn campaign(
     api: &Api,
     request: rpc::CampaignRequest,
@@ -63,8 +66,11 @@ async fn campaign(
     let rpc::CampaignRequest { name, lease, value } = request;
     check_size(api, &name, &value)?;
     let mut entry = api.enqueue(&name, lease, value.clone()).await?;
+
     // `take` frees the old value, which may be large, before the long wait.
-    if entry.position.existing_value.take().is_some_and(|found| found != value) {
+    let existing_value = entry.position.existing_value.take();
+    let is_changed = existing_value.is_some_and(|existing| existing != value);
+    if is_changed {
         proclaim(api, &entry.position.key, entry.position.created, entry.lease, value).await?;
     }
     Ok((name, entry))
@@ -72,8 +78,9 @@ async fn campaign(
 
 /// Returns the permissions needed to use a leader key: read, for the comparison, and write.
 fn leader_key_needs(leader: Option<&LeaderKey>) -> Needs {
-    let key = KeyRange::single(leader.map(|leader| leader.key.clone()).unwrap_or_default());
-    Needs::of(Need::Read(key.clone())).and(Need::Write(key))
+    let key = leader.map(|leader| leader.key.clone()).unwrap_or_default();
+    let range = KeyRange::single(key);
+    Needs::of(Need::Read(range.clone())).and(Need::Write(range))
 }
 
 impl UnaryHandler for rpc::ProclaimRequest {
@@ -83,9 +90,11 @@ impl UnaryHandler for rpc::ProclaimRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ProclaimResponse> {
-        let leader = self.leader.ok_or(ApiError::missing_leader())?;
+        let leader = self.leader.ok_or_else(ApiError::missing_leader)?;
         check_size(api, &leader.key, &self.value)?;
-        let (created, lease) = (Revision(leader.rev), LeaseId(leader.lease));
+
+        let created = Revision(leader.rev);
+        let lease = LeaseId(leader.lease);
         let revision = proclaim(api, &leader.key, created, lease, self.value).await?;
         Ok(rpc::ProclaimResponse { header: Some(api.header_at(revision)) })
     }
@@ -100,10 +109,14 @@ async fn proclaim(
     lease: LeaseId,
     value: Bytes,
 ) -> ApiResult<Revision> {
-    let changed = recipes::proclaim(&api.member, key, created, lease, value).await;
-    changed.map_err(ApiError::from_write)?.ok_or(ApiError::not_leader())
+    match recipes::proclaim(&api.member, key, created, lease, value).await {
+        Ok(Some(revision)) => Ok(revision),
+        Ok(None) => Err(ApiError::not_leader()),
+        Err(error) => Err(ApiError::from_write(error)),
+    }
 }
 
+/// Applies the size limit of a put to a candidate's value.
 fn check_size(api: &Api, key: &Bytes, value: &Bytes) -> Result<(), Error> {
     let put = PutRequest { key: key.clone(), value: value.clone(), ..PutRequest::default() };
     size::check(&Command::Put(put), api.options.request_bytes_max)
@@ -115,11 +128,11 @@ impl UnaryHandler for rpc::ResignRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ResignResponse> {
-        let leader = self.leader.ok_or(ApiError::missing_leader())?;
+        let leader = self.leader.ok_or_else(ApiError::missing_leader)?;
+
         let resigned = recipes::resign(&api.member, &leader.key, Revision(leader.rev)).await;
-        Ok(rpc::ResignResponse {
-            header: Some(api.header_at(resigned.map_err(ApiError::from_write)?)),
-        })
+        let revision = resigned.map_err(ApiError::from_write)?;
+        Ok(rpc::ResignResponse { header: Some(api.header_at(revision)) })
     }
 }
 
@@ -131,7 +144,9 @@ impl UnaryHandler for rpc::LeaderRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaderResponse> {
         let is_local = false;
         let (leader, revision) = recipes::leader(&api.member, &self.name, is_local).await?;
-        Ok(leader_response(api, leader.ok_or(ApiError::no_leader())?, revision))
+
+        let leader = leader.ok_or_else(ApiError::no_leader)?;
+        Ok(leader_response(api, leader, revision))
     }
 }
 
@@ -142,6 +157,21 @@ fn leader_response(api: &Api, leader: RevRecord, revision: Revision) -> rpc::Lea
     }
 }
 
+/// The reason why the loop of an `Observe` stream woke up.
+enum Wakeup {
+    Leader(LeaderUpdate),
+    Failed(ApiError),
+    Disconnected,
+}
+
+/// A new leader, or a new value of the current leader.
+struct LeaderUpdate {
+    record: RevRecord,
+    /// The revision for the response header.
+    revision: Revision,
+}
+
+/// The `Observe` call.
 impl StreamHandler for rpc::LeaderRequest {
     fn needs(&self) -> Needs {
         UnaryHandler::needs(self)
@@ -155,22 +185,29 @@ impl StreamHandler for rpc::LeaderRequest {
             .map_err(|failure| failure.map(|error| api.explain(error)))?;
         let observer = Observer::new(api, caller, request).await;
         let mut observer = observer.map_err(|error| api.explain(error.for_lock_service()))?;
+
         let backpressure = call.backpressure();
         let mut deadline = call.deadline.expiry(api);
         loop {
-            let next_leader =
-                async { Some(observer.next(&backpressure).await.map_err(ApiError::from)) };
-            let expired = async { Some(Err(finished(&mut deadline).await)) };
-            let disconnected = async {
-                while let Ok(true) = call.receive().await {}
-                None
-            };
-            match future::or(disconnected, future::or(next_leader, expired)).await {
-                None => return Ok(call.finish().await?),
-                Some(Err(error)) => return Err(api.explain(error.for_lock_service()).into()),
-                Some(Ok((leader, revision))) => {
-                    call.respond(leader_response(api, leader, revision)).await?
+            let next_leader = async {
+                match observer.next(&backpressure).await {
+                    Ok(update) => Wakeup::Leader(update),
+                    Err(error) => Wakeup::Failed(error.into()),
                 }
+            };
+            let expired = async { Wakeup::Failed(finished(&mut deadline).await) };
+            let disconnected = async {
+                // Further requests are ignored.
+                while let Ok(true) = call.receive().await {}
+                Wakeup::Disconnected
+            };
+
+            match future::or(disconnected, future::or(next_leader, expired)).await {
+                Wakeup::Leader(LeaderUpdate { record, revision }) => {
+                    call.respond(leader_response(api, record, revision)).await?;
+                }
+                Wakeup::Failed(error) => return Err(api.explain(error.for_lock_service()).into()),
+                Wakeup::Disconnected => return Ok(call.finish().await?),
             }
         }
     }
@@ -183,8 +220,8 @@ struct Observer<'a> {
     /// Watches the keys of all candidates.
     stream: WatchStream,
     state: LeaderState,
-    /// Leader records that are waiting to be sent, each with the revision for the response header.
-    pending: VecDeque<(RevRecord, Revision)>,
+    /// The updates that are waiting to be sent.
+    pending: VecDeque<LeaderUpdate>,
 }
 
 enum LeaderState {
@@ -196,6 +233,7 @@ enum LeaderState {
 }
 
 impl Observer<'_> {
+    /// Authorizes the request, and starts watching the election.
     async fn new<'a>(
         api: &'a Api,
         caller: &Caller,
@@ -203,9 +241,14 @@ impl Observer<'_> {
     ) -> ApiResult<Observer<'a>> {
         api.authorize_with(caller, || UnaryHandler::needs(&request)).await?;
         api.member.wait_replayed().await;
-        let (name, stream) = (request.name, api.member.watch_stream());
-        let state = LeaderState::Unknown { is_local: false };
-        let mut observer = Observer { api, name, stream, state, pending: VecDeque::new() };
+
+        let mut observer = Observer {
+            api,
+            name: request.name,
+            stream: api.member.watch_stream(),
+            state: LeaderState::Unknown { is_local: false },
+            pending: VecDeque::new(),
+        };
         observer.watch()?;
         Ok(observer)
     }
@@ -218,35 +261,43 @@ impl Observer<'_> {
     }
 
     /// Waits for the next leader, or the next value of the current leader. Cancel-safe.
-    async fn next(&mut self, backpressure: &Backpressure) -> Result<(RevRecord, Revision), Error> {
+    async fn next(&mut self, backpressure: &Backpressure) -> Result<LeaderUpdate, Error> {
         loop {
-            if let Some(leader_record) = self.pending.pop_front() {
-                return Ok(leader_record);
+            if let Some(update) = self.pending.pop_front() {
+                return Ok(update);
             }
+
             if let LeaderState::Unknown { is_local } = self.state {
-                let (leader, at) = recipes::leader(&self.api.member, &self.name, is_local).await?;
-                self.state = LeaderState::Known {
-                    leader: leader.as_ref().map(|leader| leader.key.clone()),
-                    at,
-                };
-                self.pending.extend(leader.map(|leader| (leader, at)));
+                self.look_up_leader(is_local).await?;
                 continue;
             }
+
             let message = watch::next_message(&mut self.stream, backpressure).await?;
             self.apply_message(message)?;
         }
     }
 
-    fn apply_message(
-        &mut self,
-        WatchMessage { revision, payload, .. }: WatchMessage,
-    ) -> Result<(), Error> {
-        let Some(events) = into_events(payload) else {
+    /// Reads the current leader from the store, and queues an update if there is a leader.
+    async fn look_up_leader(&mut self, is_local: bool) -> Result<(), Error> {
+        let (leader, revision) = recipes::leader(&self.api.member, &self.name, is_local).await?;
+
+        let key = leader.as_ref().map(|record| record.key.clone());
+        self.state = LeaderState::Known { leader: key, at: revision };
+        if let Some(record) = leader {
+            self.pending.push_back(LeaderUpdate { record, revision });
+        }
+        Ok(())
+    }
+
+    fn apply_message(&mut self, message: WatchMessage) -> Result<(), Error> {
+        let Some(events) = into_events(message.payload) else {
+            // A compaction has ended the watch and changes may be missing, so start again.
             self.state = LeaderState::Unknown { is_local: false };
             return self.watch();
         };
+
         for event in events {
-            self.apply_record(&event.record, revision);
+            self.apply_record(&event.record, message.revision);
         }
         Ok(())
     }
@@ -260,12 +311,14 @@ impl Observer<'_> {
         if record.rev.main <= *at || has_other_leader {
             return;
         }
+
         if record.tombstone {
             self.state = LeaderState::Unknown { is_local: true };
             return;
         }
+
         // If there was no candidate, the first new key becomes the leader.
         *leader = Some(record.key.clone());
-        self.pending.push_back((record.clone(), revision));
+        self.pending.push_back(LeaderUpdate { record: record.clone(), revision });
     }
 }

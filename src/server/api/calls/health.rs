@@ -37,6 +37,8 @@ impl StreamHandler for HealthCheckRequest {
     async fn serve(_: &Api, _: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
         let request = call.single_request().await?;
         call.respond(HealthCheckResponse { status: status(&request) }).await?;
+
+        // Keep the stream open until the client disconnects or the server stops.
         while call.receive().await? {}
         Ok(call.finish().await?)
     }

@@ -1,4 +1,7 @@
 //! RPC handlers that create, list and revoke invitations to join the cluster.
+//!
+//! An invitation is a secret URL with which a new board joins. It can be limited in time and in the
+//! number of uses. Only operators may make these calls.
 
 use solder_base::types::limits;
 use solder_client::rpc;
@@ -13,12 +16,11 @@ impl UnaryHandler for rpc::InviteRequest {
                 "invalid TTL. Give a number of seconds, or 0 for an invitation that never expires";
             return Err(ApiError::new(Code::InvalidArgument, reason).into());
         }
+
         let role = if self.replica { JoinRole::Replica } else { JoinRole::Auto };
-        let invited = api
-            .member
-            .joining()
-            .invite(InvitationOptions { ttl_s: self.ttl, uses: self.uses, role })
-            .await?;
+        let options = InvitationOptions { ttl_s: self.ttl, uses: self.uses, role };
+        let invited = api.member.joining().invite(options).await?;
+
         Ok(rpc::InviteResponse {
             header: Some(api.header()),
             url: invited.url,
@@ -31,26 +33,31 @@ impl UnaryHandler for rpc::InviteRequest {
 
 impl UnaryHandler for rpc::InviteListRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::InviteListResponse> {
-        let invites =
-            api.member.joining().invitations().await?.into_iter().map(to_status).collect();
+        let invitations = api.member.joining().invitations().await?;
+        let invites = invitations.into_iter().map(to_status).collect();
         Ok(rpc::InviteListResponse { header: Some(api.header()), invites })
     }
 }
 
 impl UnaryHandler for rpc::InviteRevokeRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::InviteRevokeResponse> {
-        if api.member.joining().revoke_invitation(&self.id).await.map_err(ApiError::from_write)? {
-            return Ok(rpc::InviteRevokeResponse { header: Some(api.header()) });
+        let revoked = api.member.joining().revoke_invitation(&self.id).await;
+        let existed = revoked.map_err(ApiError::from_write)?;
+        if !existed {
+            let reason = format!("there is no invitation {}: see `solder invite list`", self.id);
+            return Err(ApiError::new(Code::NotFound, reason).into());
         }
-        let reason = format!("there is no invitation {}: see `solder invite list`", self.id);
-        Err(ApiError::new(Code::NotFound, reason).into())
+
+        Ok(rpc::InviteRevokeResponse { header: Some(api.header()) })
     }
 }
 
 /// Revokes all invitations and returns their IDs.
 pub(crate) async fn revoke_all(api: &Api, reason: &str) -> ApiResult<Vec<String>> {
+    let invitations = api.member.joining().invitations().await?;
+
     let mut revoked = Vec::new();
-    for InvitationInfo { id, .. } in api.member.joining().invitations().await? {
+    for InvitationInfo { id, .. } in invitations {
         api.member.joining().revoke_invitation(&id).await.map_err(ApiError::from_write)?;
         log::info!("revoked invitation {id}, because {reason}");
         revoked.push(id);
@@ -58,13 +65,13 @@ pub(crate) async fn revoke_all(api: &Api, reason: &str) -> ApiResult<Vec<String>
     Ok(revoked)
 }
 
-fn to_status(invitee: InvitationInfo) -> rpc::InviteStatus {
-    let InvitationInfo { id, role, uses, used, remaining_s } = invitee;
+/// A TTL of -1 means that the invitation does not expire.
+fn to_status(invitation: InvitationInfo) -> rpc::InviteStatus {
     rpc::InviteStatus {
-        id,
-        replica: role == JoinRole::Replica,
-        uses,
-        used,
-        ttl: remaining_s.unwrap_or(-1),
+        id: invitation.id,
+        replica: invitation.role == JoinRole::Replica,
+        uses: invitation.uses,
+        used: invitation.used,
+        ttl: invitation.remaining_s.unwrap_or(-1),
     }
 }

@@ -4,7 +4,7 @@
 //! rows in slices and send each slice as it arrives.
 
 use solder_base::types::{
-    Command, Error, KeyRange, OpOutcome, Outcome, Revision, TxnOp, TxnRequest,
+    Command, Error, KeyRange, OpOutcome, Outcome, PutOutcome, Revision, TxnOp, TxnRequest,
 };
 use solder_client::rpc::{self, RequestOp};
 use solder_core::store;
@@ -27,12 +27,15 @@ impl RawUnaryHandler for rpc::RangeRequest {
         _: &Caller,
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult {
+        // A learner that rejects clients still serves reads that allow stale data.
         let serializable = self.serializable;
         if api.member.rejects_clients() && !serializable {
             return Err(Error::IsLearner.into());
         }
+
         let request = convert::range(self);
         store::check_range(&request)?;
+
         let reader = Box::new(api.member.range(request, serializable).await?);
         let header = api.header_at(reader.revision());
         respond(api, header, ResponseBody::Range(reader), responder).await
@@ -41,8 +44,10 @@ impl RawUnaryHandler for rpc::RangeRequest {
 
 impl RawUnaryHandler for rpc::PutRequest {
     fn needs(&self) -> Needs {
-        let needs = Needs::for_put(&self.key).with_lease(self.lease, LeaseAccess::Write);
-        let needs = needs.merge(key_rules::value_needs(&self.key, &self.value));
+        let needs = Needs::for_put(&self.key)
+            .with_lease(self.lease, LeaseAccess::Write)
+            .merge(key_rules::value_needs(&self.key, &self.value));
+
         if self.prev_kv { needs.and(Need::Read(KeyRange::single(self.key.clone()))) } else { needs }
     }
 
@@ -52,6 +57,7 @@ impl RawUnaryHandler for rpc::PutRequest {
         caller: &Caller,
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult {
+        // A device command also records who sent it, in the same transaction.
         let put = convert::put(self);
         let command = match key_rules::companion_op(api, caller, &put) {
             None => Command::Put(put),
@@ -60,24 +66,33 @@ impl RawUnaryHandler for rpc::PutRequest {
                 ..TxnRequest::default()
             }),
         };
+
         let applied = api.propose(command).await?;
-        let put = match &applied.outcome {
-            Outcome::Put(put) => Some(put),
-            Outcome::Txn(txn) => txn.parts.last().and_then(|part| match part {
-                OpOutcome::Put(put) => Some(put),
-                _ => None,
-            }),
-            _ => None,
+        let Some(put) = put_outcome(&applied.outcome) else {
+            panic!("unexpected result of a put: {:?}", applied.outcome)
         };
-        let Some(put) = put else { panic!("unexpected result of a put: {:?}", applied.outcome) };
+
         let header = api.header_at(put.revision);
         if put.prev.is_none() {
             responder.write_message(&rpc::PutResponse { header: Some(header), prev_kv: None });
             return Ok(());
         }
+
         // Boxed, because few puts ask for the previous value.
         let written = Box::pin(respond(api, header, ResponseBody::Put(put.prev), responder)).await;
         written.map_err(HandlerError::after_write)
+    }
+}
+
+/// Returns the outcome of a put that was applied alone, or as the last operation of a transaction.
+fn put_outcome(outcome: &Outcome) -> Option<&PutOutcome> {
+    match outcome {
+        Outcome::Put(put) => Some(put),
+        Outcome::Txn(txn) => match txn.parts.last() {
+            Some(OpOutcome::Put(put)) => Some(put),
+            _ => None,
+        },
+        _ => None,
     }
 }
 
@@ -85,6 +100,7 @@ impl RawUnaryHandler for rpc::DeleteRangeRequest {
     fn needs(&self) -> Needs {
         let range = KeyRange { key: self.key.clone(), range_end: self.range_end.clone() };
         let needs = Needs::of(Need::Delete(range.clone()));
+
         if self.prev_kv { needs.and(Need::Read(range)) } else { needs }
     }
 
@@ -94,14 +110,15 @@ impl RawUnaryHandler for rpc::DeleteRangeRequest {
         _: &Caller,
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult {
-        let applied = api.propose(Command::DeleteRange(convert::delete_range(self))).await?;
+        let command = Command::DeleteRange(convert::delete_range(self));
+        let applied = api.propose(command).await?;
         let Outcome::Delete(delete) = &applied.outcome else {
             panic!("unexpected result of a delete: {:?}", applied.outcome)
         };
+
         let header = api.header_at(delete.revision);
-        respond(api, header, ResponseBody::Delete(delete), responder)
-            .await
-            .map_err(HandlerError::after_write)
+        let written = respond(api, header, ResponseBody::Delete(delete), responder).await;
+        written.map_err(HandlerError::after_write)
     }
 }
 
@@ -109,16 +126,14 @@ impl RawUnaryHandler for rpc::TxnRequest {
     /// Requires the permissions for both branches, whatever the comparisons yield. An empty
     /// transaction still needs a valid credential, because its response reveals the revision.
     fn needs(&self) -> Needs {
-        let compared =
-            self.compare.iter().map(|compare| Needs::read(&compare.key, &compare.range_end));
-        let operations = self.success.iter().chain(&self.failure).map(|op| match op {
-            RequestOp::None => Needs::default(),
-            RequestOp::Range(range) => range.needs(),
-            RequestOp::Put(put) => put.needs(),
-            RequestOp::DeleteRange(delete) => delete.needs(),
-            RequestOp::Txn(txn) => txn.needs(),
-        });
-        compared.chain(operations).fold(Needs::of(Need::Authenticated), Needs::merge)
+        let mut needs = Needs::of(Need::Authenticated);
+        for compare in &self.compare {
+            needs = needs.merge(Needs::read(&compare.key, &compare.range_end));
+        }
+        for op in self.success.iter().chain(&self.failure) {
+            needs = needs.merge(op_needs(op));
+        }
+        needs
     }
 
     async fn serve(
@@ -128,14 +143,26 @@ impl RawUnaryHandler for rpc::TxnRequest {
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult {
         let txn = convert::txn(self, api.options.txn_ops_max)?;
-        let writes = txn.has_write();
+        let has_write = txn.has_write();
+
         let applied = api.propose(Command::Txn(txn)).await?;
         let Outcome::Txn(txn) = &applied.outcome else {
             panic!("unexpected result of a txn: {:?}", applied.outcome)
         };
+
         let body = ResponseBody::Txn { succeeded: txn.succeeded, parts: &txn.parts };
         let written = respond(api, api.header_at(txn.revision), body, responder).await;
-        if writes { written.map_err(HandlerError::after_write) } else { written }
+        if has_write { written.map_err(HandlerError::after_write) } else { written }
+    }
+}
+
+fn op_needs(op: &RequestOp) -> Needs {
+    match op {
+        RequestOp::None => Needs::default(),
+        RequestOp::Range(range) => range.needs(),
+        RequestOp::Put(put) => put.needs(),
+        RequestOp::DeleteRange(delete) => delete.needs(),
+        RequestOp::Txn(txn) => txn.needs(),
     }
 }
 

@@ -22,8 +22,10 @@ impl UnaryHandler for rpc::LeaseGrantRequest {
         if self.ttl > limits::LEASE_TTL_MAX_S {
             return Err(Error::LeaseTtlTooLarge.into());
         }
+
         let granted = api.member.leases().grant(LeaseId(self.id), self.ttl).await;
         let (id, ttl) = granted.map_err(ApiError::from_write)?;
+
         Ok(rpc::LeaseGrantResponse {
             header: Some(api.header()),
             id: id.0,
@@ -53,15 +55,20 @@ impl UnaryHandler for rpc::LeaseTimeToLiveRequest {
     /// The remaining time of an unknown lease is -1.
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseTimeToLiveResponse> {
         let found = api.member.leases().time_to_live(LeaseId(self.id), self.keys).await?;
-        let (ttl, granted_ttl, keys) = found
-            .map_or((-1, 0, Vec::new()), |found| (found.ttl_s, found.granted_ttl_s, found.keys));
-        Ok(rpc::LeaseTimeToLiveResponse {
+
+        let mut response = rpc::LeaseTimeToLiveResponse {
             header: Some(api.header()),
             id: self.id,
-            ttl,
-            granted_ttl,
-            keys,
-        })
+            ttl: -1,
+            granted_ttl: 0,
+            keys: Vec::new(),
+        };
+        if let Some(lease) = found {
+            response.ttl = lease.ttl_s;
+            response.granted_ttl = lease.granted_ttl_s;
+            response.keys = lease.keys;
+        }
+        Ok(response)
     }
 }
 
@@ -71,8 +78,8 @@ impl UnaryHandler for rpc::LeaseLeasesRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseLeasesResponse> {
-        let leases = api.member.leases().list().await?;
-        let leases = leases.into_iter().map(|id| rpc::LeaseStatus { id: id.0 }).collect();
+        let ids = api.member.leases().list().await?;
+        let leases = ids.into_iter().map(|id| rpc::LeaseStatus { id: id.0 }).collect();
         Ok(rpc::LeaseLeasesResponse { header: Some(api.header()), leases })
     }
 }
@@ -82,14 +89,15 @@ impl StreamHandler for rpc::LeaseKeepAliveRequest {
         Needs::of(Need::Mutate).with_lease(self.id, LeaseAccess::Write).for_users(UserRule::Login)
     }
 
-    /// One response for each request, in order; ends after the last request.
+    /// Renews leases until the client has finished sending. The client's timeout aborts the stream.
     async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
-        let deadline = call.deadline;
-        let timeout = returning(deadline.timeout(), Err(Closed));
-        Ok(future::or(keep_alive(api, caller, call), timeout).await?)
+        let timeout = returning(call.deadline.timeout(), Err(Closed));
+        future::or(keep_alive(api, caller, call), timeout).await?;
+        Ok(())
     }
 }
 
+/// Sends one response for each request, in order, and ends the stream after the last request.
 async fn keep_alive(
     api: &Api,
     caller: &Caller,
@@ -104,13 +112,16 @@ async fn keep_alive(
                 Err(_) if !is_first => return call.finish().await,
                 Err(error) => Err(error),
             };
+
             match response {
                 Ok(response) => call.respond(response).await?,
                 Err(error) => return call.fail(&api.explain(error)).await,
             }
             is_first = false;
         }
-        if !call.receive_more().await? {
+
+        let has_more = call.receive_more().await?;
+        if !has_more {
             return call.finish().await;
         }
     }
@@ -122,6 +133,7 @@ async fn renew(
     request: rpc::LeaseKeepAliveRequest,
 ) -> ApiResult<rpc::LeaseKeepAliveResponse> {
     api.authorize_with(caller, || request.needs()).await.map_err(ApiError::without_explanation)?;
+
     // A TTL of 0 tells the client that the lease does not exist.
     let ttl = api.member.leases().keep_alive(LeaseId(request.id)).await?.unwrap_or(0);
     Ok(rpc::LeaseKeepAliveResponse { header: Some(api.header()), id: request.id, ttl })

@@ -1,4 +1,7 @@
 //! RPC handlers for etcd's lock service. The algorithm is in `recipes`.
+//!
+//! Each client that wants a lock puts a key under the lock's name, attached to its lease. The
+//! client with the oldest key holds the lock, and unlocks by deleting that key.
 
 use solder_base::types::{Bytes, Command, DeleteRangeRequest, KeyRange, Outcome};
 use solder_client::rpc;
@@ -20,12 +23,17 @@ impl RawUnaryHandler for rpc::LockRequest {
         _: &Caller,
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult {
+        // Release the request's reservation in the memory budget, because the wait may be long.
         responder.hold_share(None);
+
         // Boxed, so that this future's memory is freed before the wait.
         let entry = Box::pin(api.enqueue(&self.name, self.lease, Bytes::new())).await?;
         let revision = entry.wait(ApiError::session_expired(), responder).await?;
-        let (header, key) = (Some(api.header_at(revision)), entry.position.key.clone());
-        responder.write_message(&rpc::LockResponse { header, key });
+
+        responder.write_message(&rpc::LockResponse {
+            header: Some(api.header_at(revision)),
+            key: entry.position.key.clone(),
+        });
         Ok(())
     }
 }
@@ -41,6 +49,7 @@ impl UnaryHandler for rpc::UnlockRequest {
         let Outcome::Delete(delete) = &applied.outcome else {
             panic!("unexpected result of a delete: {:?}", applied.outcome)
         };
+
         Ok(rpc::UnlockResponse { header: Some(api.header_at(delete.revision)) })
     }
 }

@@ -1,19 +1,24 @@
-//! RPC handlers for etcd's maintenance service: status, alarms, hashes, defragmentation and
-//! snapshots.
+//! RPC handlers for etcd's maintenance service: status, alarms, hashes, defragmentation, leadership
+//! transfer, downgrade and snapshots.
+//!
+//! A condition is a problem that this member currently has. An alarm is etcd's replicated flag for
+//! a full or corrupt store.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
 use ring::digest::{Context, SHA256};
-use solder_base::types::{AlarmAction, AlarmRequest, Error, KeyRange, NodeId, Revision};
+use solder_base::types::{
+    AlarmAction, AlarmKind, AlarmRequest, Bytes, Error, KeyRange, NodeId, Revision,
+};
 use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE};
 use solder_client::rpc::{self, DowngradeAction};
 use solder_core::store::RevisionHash;
 use solder_node::member::{SnapshotScope, Status};
 
 use super::{
-    Api, ApiError, Caller, HandlerResult, Need, Needs, StreamHandler, StreamingCall, UnaryHandler,
-    UserRule, convert,
+    Api, ApiError, ApiResult, Caller, HandlerResult, Need, Needs, StreamHandler, StreamingCall,
+    UnaryHandler, UserRule, convert,
 };
 use crate::api::codec::text::bad_request;
 use crate::api::{CLUSTER_VERSION, SERVER_VERSION};
@@ -25,13 +30,8 @@ impl UnaryHandler for rpc::StatusRequest {
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::StatusResponse> {
         let status = api.member.maintenance().status();
-        let conditions = api.member.health().conditions();
-        // A single-member cluster reports exactly what etcd does: alarms appear in `errors`, not in
-        // `notes`.
-        let is_alarm = |item: &rpc::Condition| item.is(ALARM_NOSPACE) || item.is(ALARM_CORRUPT);
-        let notes = conditions
-            .iter()
-            .filter(|item| !(is_alarm(item) && api.member.membership().is_alone()));
+        let notes = status_notes(api);
+
         Ok(rpc::StatusResponse {
             header: Some(api.header()),
             version: SERVER_VERSION.to_owned(),
@@ -40,10 +40,10 @@ impl UnaryHandler for rpc::StatusRequest {
             raft_index: status.raft_index,
             raft_term: status.term.0,
             raft_applied_index: status.applied_index,
-            errors: alarm_errors(&status),
+            errors: status_errors(&status),
             db_size_in_use: status.db_in_use_bytes as i64,
             is_learner: status.is_learner,
-            notes: notes.map(ToString::to_string).collect(),
+            notes,
             wear: api.wear.measure().and_then(|wear| wear.to_rpc()),
         })
     }
@@ -59,56 +59,89 @@ impl UnaryHandler for rpc::ConditionsRequest {
     }
 }
 
-/// Formats the alarms exactly as etcd does, including the trailing space, because tools search for
-/// this text.
-fn alarm_errors(status: &Status) -> Vec<String> {
-    let no_leader = status.leader.is_none().then(|| Error::NoLeader.to_string());
-    let alarms = status.alarms.iter().map(|&(member, kind)| {
+/// Describes this member's conditions. A single-member cluster reports exactly what etcd does:
+/// alarms appear in `errors`, not in `notes`.
+fn status_notes(api: &Api) -> Vec<String> {
+    let mut notes = Vec::new();
+    for condition in api.member.health().conditions() {
+        let is_alarm = condition.is(ALARM_NOSPACE) || condition.is(ALARM_CORRUPT);
+        if is_alarm && api.member.membership().is_alone() {
+            continue;
+        }
+        notes.push(condition.to_string());
+    }
+    notes
+}
+
+/// Describes a missing leader and the alarms exactly as etcd does, including the trailing space,
+/// because tools search for this text.
+fn status_errors(status: &Status) -> Vec<String> {
+    let mut errors = Vec::new();
+    if status.leader.is_none() {
+        errors.push(Error::NoLeader.to_string());
+    }
+
+    for &(member, kind) in &status.alarms {
         let name = convert::alarm_type(kind).name().unwrap_or_default();
-        format!("memberID:{} alarm:{name} ", member.0)
-    });
-    no_leader.into_iter().chain(alarms).collect()
+        errors.push(format!("memberID:{} alarm:{name} ", member.0));
+    }
+    errors
 }
 
 impl UnaryHandler for rpc::AlarmRequest {
     fn needs(&self) -> Needs {
-        Needs::of(if self.action == rpc::AlarmAction::Get {
-            Need::Authenticated
-        } else {
-            Need::Admin
-        })
+        match self.action {
+            rpc::AlarmAction::Get => Needs::of(Need::Authenticated),
+            _ => Needs::of(Need::Admin),
+        }
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AlarmResponse> {
-        let (member, kind) = (NodeId(self.member_id), convert::alarm_kind(self.alarm));
-        // Returns the alarm if the request changed it.
-        let change = async |action, kind| {
-            let changed =
-                api.member.maintenance().change_alarm(AlarmRequest { action, member, kind }).await;
-            let changed = changed.map_err(ApiError::from_write)?;
-            Ok::<_, ApiError>(changed.into_iter().map(|alarm| (alarm.member, alarm.kind)).collect())
-        };
+        let member = NodeId(self.member_id);
+        let kind = convert::alarm_kind(self.alarm);
+
         let alarms = match (self.action, kind) {
-            (rpc::AlarmAction::Get, kind) => {
-                let alarms =
-                    api.member.maintenance().alarms().await.map_err(ApiError::from_write)?;
-                alarms
-                    .into_iter()
-                    .filter(|&(_, raised)| kind.is_none_or(|kind| kind == raised))
-                    .collect()
+            (rpc::AlarmAction::Get, kind) => list_alarms(api, kind).await?,
+            (rpc::AlarmAction::Activate, Some(kind)) => {
+                let request = AlarmRequest { action: AlarmAction::Activate, member, kind };
+                change_alarm(api, request).await?
             }
-            (rpc::AlarmAction::Activate, Some(kind)) => change(AlarmAction::Activate, kind).await?,
             (rpc::AlarmAction::Deactivate, Some(kind)) => {
-                change(AlarmAction::Deactivate, kind).await?
+                let request = AlarmRequest { action: AlarmAction::Deactivate, member, kind };
+                change_alarm(api, request).await?
             }
+            // An unknown action or alarm type changes nothing.
             _ => Vec::new(),
         };
-        let alarms = alarms.into_iter().map(|(member, kind)| rpc::AlarmMember {
-            member_id: member.0,
-            alarm: convert::alarm_type(kind),
-        });
-        Ok(rpc::AlarmResponse { header: Some(api.header()), alarms: alarms.collect() })
+
+        Ok(rpc::AlarmResponse { header: Some(api.header()), alarms })
     }
+}
+
+/// Returns the active alarms of one kind, or all of them if `only` is `None`.
+async fn list_alarms(api: &Api, only: Option<AlarmKind>) -> ApiResult<Vec<rpc::AlarmMember>> {
+    let active = api.member.maintenance().alarms().await.map_err(ApiError::from_write)?;
+
+    let mut alarms = Vec::new();
+    for (member, kind) in active {
+        if only.is_none_or(|only| only == kind) {
+            alarms.push(to_rpc_alarm(member, kind));
+        }
+    }
+    Ok(alarms)
+}
+
+/// Activates or deactivates an alarm. Returns the alarm if the request changed it.
+async fn change_alarm(api: &Api, request: AlarmRequest) -> ApiResult<Vec<rpc::AlarmMember>> {
+    match api.member.maintenance().change_alarm(request).await {
+        Ok(Some(alarm)) => Ok(vec![to_rpc_alarm(alarm.member, alarm.kind)]),
+        Ok(None) => Ok(Vec::new()),
+        Err(error) => Err(ApiError::from_write(error)),
+    }
+}
+
+fn to_rpc_alarm(member: NodeId, kind: AlarmKind) -> rpc::AlarmMember {
+    rpc::AlarmMember { member_id: member.0, alarm: convert::alarm_type(kind) }
 }
 
 impl UnaryHandler for rpc::DefragmentRequest {
@@ -128,6 +161,7 @@ impl UnaryHandler for rpc::HashRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::HashResponse> {
+        // Revision 0 means the current revision.
         let hash = api.member.maintenance().hash_kv(Revision(0)).await?.hash;
         Ok(rpc::HashResponse { header: Some(api.header()), hash: client_hash(hash) })
     }
@@ -139,12 +173,16 @@ impl UnaryHandler for rpc::HashKVRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::HashKVResponse> {
-        let found = match api.hash_cache.find(Revision(self.revision)) {
+        let revision = Revision(self.revision);
+        let found = match api.hash_cache.find(revision) {
             Some(cached) => cached,
-            None => api
-                .hash_cache
-                .insert(api.member.maintenance().hash_kv(Revision(self.revision)).await?),
+            None => {
+                let computed = api.member.maintenance().hash_kv(revision).await?;
+                api.hash_cache.insert(computed);
+                computed
+            }
         };
+
         Ok(rpc::HashKVResponse {
             header: Some(api.header()),
             hash: client_hash(found.hash),
@@ -167,20 +205,20 @@ fn client_hash(hash: u32) -> u32 {
 pub(crate) struct HashCache(RefCell<VecDeque<RevisionHash>>);
 
 impl HashCache {
-    const MAX: usize = 10;
+    const CAPACITY: usize = 10;
 
     fn find(&self, revision: Revision) -> Option<RevisionHash> {
         self.0.borrow().iter().find(|cached| cached.revision == revision).copied()
     }
 
-    fn insert(&self, hash: RevisionHash) -> RevisionHash {
+    fn insert(&self, hash: RevisionHash) {
         let mut hashes = self.0.borrow_mut();
         hashes.retain(|cached| cached.revision != hash.revision);
-        if hashes.len() == HashCache::MAX {
+
+        if hashes.len() == HashCache::CAPACITY {
             hashes.pop_front();
         }
         hashes.push_back(hash);
-        hash
     }
 }
 
@@ -191,6 +229,9 @@ impl UnaryHandler for rpc::MoveLeaderRequest {
     }
 }
 
+/// The only major and minor version that etcd 3.5 can be downgraded to.
+const DOWNGRADE_TARGET: [u32; 2] = [3, 4];
+
 /// Validates the request as etcd does, but never downgrades: there is no older data format to
 /// return to.
 impl UnaryHandler for rpc::DowngradeRequest {
@@ -198,19 +239,23 @@ impl UnaryHandler for rpc::DowngradeRequest {
         if self.action == DowngradeAction::Cancel {
             return Err(ApiError::downgrade_none().into());
         }
-        let parts: Option<Vec<u32>> =
-            self.version.split('.').map(|part| part.parse().ok()).collect();
-        match (parts.as_deref(), self.action) {
-            (Some([3, 4, _]), DowngradeAction::Validate) => Ok(rpc::DowngradeResponse {
-                header: Some(api.header()),
-                version: CLUSTER_VERSION.to_owned(),
-            }),
-            (Some([3, 4, _]), _) => Err(ApiError::unimplemented().into()),
-            (Some([_, _, _]), _) => {
-                Err(bad_request("etcdserver: invalid downgrade target version").into())
-            }
-            _ => Err(bad_request("etcdserver: wrong downgrade target version format").into()),
+
+        let numbers: Option<Vec<u32>> =
+            self.version.split('.').map(|number| number.parse().ok()).collect();
+        let Some(&[major, minor, _patch]) = numbers.as_deref() else {
+            return Err(bad_request("etcdserver: wrong downgrade target version format").into());
+        };
+        if [major, minor] != DOWNGRADE_TARGET {
+            return Err(bad_request("etcdserver: invalid downgrade target version").into());
         }
+
+        if self.action != DowngradeAction::Validate {
+            return Err(ApiError::unimplemented().into());
+        }
+        Ok(rpc::DowngradeResponse {
+            header: Some(api.header()),
+            version: CLUSTER_VERSION.to_owned(),
+        })
     }
 }
 
@@ -223,27 +268,38 @@ impl StreamHandler for rpc::FullSnapshotRequest {
     async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
         let request: Self = call.single_request().await?;
         api.authorize_with(caller, || request.needs()).await?;
-        let content = if request.authority.is_empty() {
-            SnapshotScope::ClientVisible
-        } else {
-            match api.member.maintenance().verify_ca_proof(&request.authority) {
-                Some(true) => SnapshotScope::Full,
-                Some(false) => return Err(ApiError::wrong_ca().into()),
-                None => return Err(ApiError::no_ca_key().into()),
-            }
-        };
-        let chunk =
-            |remaining_bytes, blob| rpc::SnapshotResponse { header: None, remaining_bytes, blob };
-        let mut reader = api.member.maintenance().snapshot(content).await?;
+        let scope = snapshot_scope(api, &request)?;
+
+        let mut reader = api.member.maintenance().snapshot(scope).await?;
         let mut digest = Context::new(&SHA256);
         while let Some(blob) = reader.next().await? {
             digest.update(&blob);
-            call.respond(chunk(reader.remaining_bytes(), blob.into())).await?;
+            call.respond(snapshot_chunk(blob.into(), reader.remaining_bytes())).await?;
             call.backpressure().wait().await;
         }
-        call.respond(chunk(0, digest.finish().as_ref().into())).await?;
+
+        let checksum = Bytes::from(digest.finish().as_ref());
+        call.respond(snapshot_chunk(checksum, 0)).await?;
         Ok(call.finish().await?)
     }
+}
+
+/// Decides what a snapshot contains. It includes the cluster's internal data, such as invitations,
+/// only if the request's `authority` proves that the client has the cluster's CA key.
+fn snapshot_scope(api: &Api, request: &rpc::FullSnapshotRequest) -> ApiResult<SnapshotScope> {
+    if request.authority.is_empty() {
+        return Ok(SnapshotScope::ClientVisible);
+    }
+
+    match api.member.maintenance().verify_ca_proof(&request.authority) {
+        Some(true) => Ok(SnapshotScope::Full),
+        Some(false) => Err(ApiError::wrong_ca()),
+        None => Err(ApiError::no_ca_key()),
+    }
+}
+
+fn snapshot_chunk(blob: Bytes, remaining_bytes: u64) -> rpc::SnapshotResponse {
+    rpc::SnapshotResponse { header: None, remaining_bytes, blob }
 }
 
 #[cfg(test)]
@@ -251,22 +307,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_hashes_are_known() {
+    fn the_cache_keeps_the_ten_most_recent_hashes() {
         let hashes = HashCache::default();
         let at = |revision| RevisionHash {
             hash: 7,
             revision: Revision(revision),
             compact_revision: Revision(-1),
         };
+
         for revision in 1..=11 {
             hashes.insert(at(revision));
         }
+
         assert_eq!(hashes.find(Revision(0)), None);
         assert_eq!(hashes.find(Revision(1)), None);
         assert_eq!(hashes.find(Revision(2)), Some(at(2)));
+
         // A newer hash of the same revision replaces the older entry.
         let newer = RevisionHash { compact_revision: Revision(5), ..at(11) };
         hashes.insert(newer);
+
         assert_eq!(hashes.find(Revision(11)), Some(newer));
         assert_eq!(hashes.find(Revision(2)), Some(at(2)));
     }

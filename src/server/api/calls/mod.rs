@@ -1,11 +1,11 @@
 //! The RPCs ("calls"): etcd's v3 API, and Solder's extensions in the same style. Each call is
 //! declared in three parts:
 //!
-//! ```text
-//!   rpc::calls!    the path, etcd's service and method names, the request and response types; shared with clients
-//!   a handler      the permissions that a request needs, and the handler
-//!   CALLS          one entry, which drives routing, authorization, metrics and the tests' tables
-//! ```
+//! - `rpc::calls!` gives the path, etcd's service and method names, and the request and response
+//!   types. Clients share this part.
+//! - The request type implements a handler trait, which gives the permissions that a request needs
+//!   and the code that serves it.
+//! - An entry in `CALLS` drives routing, authorization, metrics and the tests' tables.
 //!
 //! Handlers do not depend on the transport, which can be JSON over HTTP, WebSocket or gRPC.
 
@@ -80,7 +80,8 @@ impl<C: UnaryHandler> RawUnaryHandler for C {
         caller: &Caller,
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult {
-        responder.write_message(&UnaryHandler::serve(self, api, caller).await?);
+        let response = UnaryHandler::serve(self, api, caller).await?;
+        responder.write_message(&response);
         Ok(())
     }
 }
@@ -122,12 +123,15 @@ enum HandlerFn {
 /// Serves a unary call, given the body of its request.
 type UnaryFn =
     for<'a> fn(&'a Api, &'a Caller, Vec<u8>, &'a mut Responder<'_, '_>) -> HandlerFuture<'a>;
+
+/// Serves a streaming call, which reads its own requests.
 type StreamFn = for<'a> fn(&'a Api, &'a Caller, &'a mut StreamingCall<'_, '_>) -> HandlerFuture<'a>;
 
 /// Boxed, so that each call allocates only as much as its future needs and small calls use little
 /// memory.
 type HandlerFuture<'a> = Pin<Box<dyn Future<Output = HandlerResult> + 'a>>;
 
+/// Returns the endpoint of the unary call whose request type is `C`.
 const fn unary<C: RawUnaryHandler + 'static>() -> Endpoint {
     let serve: UnaryFn = |api, caller, body, responder| {
         Box::pin(serve::handle_unary::<C>(api, caller, body, responder))
@@ -135,6 +139,7 @@ const fn unary<C: RawUnaryHandler + 'static>() -> Endpoint {
     endpoint::<C, C::Response>(C::TARGET, HandlerFn::Unary(serve), || C::default().needs())
 }
 
+/// Returns the endpoint of the streaming call whose request type is `C`.
 const fn stream<C: StreamHandler>() -> Endpoint {
     let serve: StreamFn = |api, caller, call| Box::pin(C::serve(api, caller, call));
     endpoint::<C, C::Response>(C::TARGET, HandlerFn::Stream(serve), || C::default().needs())
@@ -146,6 +151,7 @@ const fn endpoint<Request: Value, Response: Value>(
     needs: fn() -> Needs,
 ) -> Endpoint {
     let is_authorized_once = matches!(handler, HandlerFn::Unary(_));
+
     Endpoint {
         target,
         alias: None,
@@ -181,6 +187,7 @@ impl Endpoint {
         self.is_authorized_once
     }
 
+    /// Returns whether the call can stay open indefinitely.
     pub(crate) fn is_long_lived(&self) -> bool {
         self.is_queued || matches!(self.handler, HandlerFn::Stream(_))
     }
@@ -259,6 +266,7 @@ static CALLS: &[Endpoint] = &[
     stream::<rpc::HealthCheckRequest>().on_learners(),
 ];
 
+/// Finds a call by its HTTP path, such as `/v3/kv/range`.
 pub(crate) fn find(path: &str) -> Option<&'static Endpoint> {
     CALLS.iter().find(|endpoint| endpoint.target.path == path || endpoint.alias == Some(path))
 }
@@ -281,6 +289,7 @@ pub struct CallInfo {
     pub response: Schema,
 }
 
+/// Describes all calls.
 pub fn calls() -> impl Iterator<Item = CallInfo> {
     CALLS.iter().map(|endpoint| CallInfo {
         target: endpoint.target,

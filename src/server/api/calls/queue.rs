@@ -1,8 +1,10 @@
 //! The code that `Lock` and `Campaign` share: join a queue of keys, wait to reach its front (the
 //! client's "turn"), and clean up if the client gives up.
+//!
+//! Short-lived futures are boxed here, so that a waiting call does not reserve memory for them.
 
 use futures_lite::future::or;
-use smol::lock::Semaphore;
+use smol::lock::{Semaphore, SemaphoreGuard};
 use solder_base::signal::finished;
 use solder_base::types::{Bytes, LeaseId, Revision};
 use solder_node::recipes::{self, AcquireError, Contender};
@@ -24,6 +26,13 @@ const WAITERS_MAX: usize = 1024;
 /// Limits the number of calls that are waiting for a lock or an election.
 pub(crate) struct WaiterLimit(Semaphore);
 
+impl WaiterLimit {
+    /// Admits one more waiting call until the guard is dropped. Returns `None` at the limit.
+    fn try_acquire(&self) -> Option<SemaphoreGuard<'_>> {
+        self.0.try_acquire()
+    }
+}
+
 impl Default for WaiterLimit {
     fn default() -> WaiterLimit {
         WaiterLimit(Semaphore::new(WAITERS_MAX))
@@ -43,6 +52,7 @@ pub(super) fn needs(name: &[u8], lease: i64) -> Needs {
 /// A client's entry in a lock or election queue.
 pub(crate) struct QueueEntry<'a> {
     api: &'a Api,
+    /// The client's key, whose create revision determines its position in the queue.
     pub(crate) position: Contender,
     pub(crate) lease: LeaseId,
     /// The server granted the lease. If the call fails, the client never learns its ID, so the
@@ -52,7 +62,9 @@ pub(crate) struct QueueEntry<'a> {
 
 /// How the wait ends.
 enum WaitOutcome {
-    First(Result<Revision, AcquireError>),
+    /// The entry is first in the queue, as of this revision.
+    First(Revision),
+    Failed(AcquireError),
     Interrupted(Interruption),
     /// The client's timeout expired, or the client requires a leader and there is none.
     Expired(ApiError),
@@ -69,6 +81,7 @@ impl Api {
         let is_implicit_lease = lease == 0;
         let lease =
             if is_implicit_lease { self.grant_lease(DEFAULT_TTL_S).await? } else { LeaseId(lease) };
+
         match Contender::enqueue(&self.member, name, lease, value).await {
             Ok(position) => Ok(QueueEntry { api: self, position, lease, is_implicit_lease }),
             Err(error) => {
@@ -83,7 +96,8 @@ impl Api {
     async fn revoke_implicit_lease(&self, lease: LeaseId) {
         if let Err(error) = self.member.leases().revoke(lease).await {
             log::debug!(
-                "cannot revoke lease {lease} of a failed call (it expires in {DEFAULT_TTL_S} s): {error}"
+                "cannot revoke lease {lease} of a failed call (it expires in {DEFAULT_TTL_S} s): \
+                 {error}"
             );
         }
     }
@@ -109,20 +123,23 @@ impl QueueEntry<'_> {
         deleted_error: ApiError,
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult<Revision> {
-        let outcome = match Box::pin(self.position.try_acquire()).await.transpose() {
-            Some(first) => WaitOutcome::First(first),
-            None => {
-                let Some(_waiting) = self.api.waiters.0.try_acquire() else {
+        let outcome = match Box::pin(self.position.try_acquire()).await {
+            Ok(Some(revision)) => WaitOutcome::First(revision),
+            Err(error) => WaitOutcome::Failed(error),
+            // Only a call that actually has to wait counts towards the limit.
+            Ok(None) => {
+                let Some(_permit) = self.api.waiters.try_acquire() else {
                     Box::pin(self.leave()).await;
                     return Err(ApiError::too_many_waiters().into());
                 };
-                self.race(responder).await
+                self.wait_for_outcome(responder).await
             }
         };
+
         match outcome {
-            WaitOutcome::First(Ok(revision)) => Ok(revision),
-            WaitOutcome::First(Err(AcquireError::KeyDeleted)) => Err(deleted_error.into()),
-            WaitOutcome::First(Err(AcquireError::Error(error))) => Err(error.into()),
+            WaitOutcome::First(revision) => Ok(revision),
+            WaitOutcome::Failed(AcquireError::KeyDeleted) => Err(deleted_error.into()),
+            WaitOutcome::Failed(AcquireError::Error(error)) => Err(error.into()),
             // Keep the entry, so that the client can retry on another member with the same lease
             // and keep its position.
             WaitOutcome::Interrupted(Interruption::Shutdown) => Err(ApiError::stopped().into()),
@@ -140,11 +157,18 @@ impl QueueEntry<'_> {
         }
     }
 
-    async fn race(&self, responder: &mut Responder<'_, '_>) -> WaitOutcome {
+    /// Waits for the client's turn, an interruption or the deadline, whichever comes first.
+    async fn wait_for_outcome(&self, responder: &mut Responder<'_, '_>) -> WaitOutcome {
         let mut deadline = responder.deadline.expiry(self.api);
-        let first = Box::pin(async { WaitOutcome::First(self.position.acquire().await) });
+        let first = Box::pin(async {
+            match self.position.acquire().await {
+                Ok(revision) => WaitOutcome::First(revision),
+                Err(error) => WaitOutcome::Failed(error),
+            }
+        });
         let interrupted = async { WaitOutcome::Interrupted(responder.interrupted().await) };
         let expired = async { WaitOutcome::Expired(finished(&mut deadline).await) };
+
         or(first, or(interrupted, expired)).await
     }
 
@@ -163,9 +187,12 @@ mod tests {
     #[test]
     fn the_number_of_waiting_calls_is_bounded() {
         let limit = WaiterLimit::default();
-        let mut waiting: Vec<_> = (0..WAITERS_MAX).filter_map(|_| limit.0.try_acquire()).collect();
-        assert!(waiting.len() == WAITERS_MAX && limit.0.try_acquire().is_none());
-        waiting.pop();
-        assert!(limit.0.try_acquire().is_some());
+
+        let mut permits: Vec<_> = (0..WAITERS_MAX).filter_map(|_| limit.try_acquire()).collect();
+        assert_eq!(permits.len(), WAITERS_MAX);
+        assert!(limit.try_acquire().is_none());
+
+        permits.pop();
+        assert!(limit.try_acquire().is_some());
     }
 }

@@ -49,6 +49,7 @@ struct PendingCall<'a> {
 }
 
 impl Api {
+    /// Serves a call as JSON, over HTTP or a WebSocket.
     pub(crate) async fn serve_call(
         &self,
         endpoint: &'static Endpoint,
@@ -67,6 +68,7 @@ impl Api {
 
         let guard = self.counters.start(endpoint.target);
         let request = PendingCall { api: self, endpoint, caller, deadline, guard };
+
         // Boxed, so that an idle connection does not reserve memory for these futures.
         if is_socket {
             Box::pin(request.serve_websocket(exchange)).await
@@ -111,12 +113,8 @@ impl Api {
             Ok(body) => Ok(Ok(body)),
             Err(BodyError::Closed) => Err(Closed),
             Err(BodyError::TooLarge { bytes_max }) => {
-                let length = exchange
-                    .header("content-length")
-                    .and_then(|text| std::str::from_utf8(text).ok());
-                let bytes = length
-                    .and_then(|text| text.parse().ok())
-                    .unwrap_or(bytes_max.saturating_add(1));
+                // Without a length, the body is only known to exceed the limit.
+                let bytes = content_length(exchange).unwrap_or(bytes_max.saturating_add(1));
                 // Report the size without base64, which encodes 3 bytes as 4, as etcd would count
                 // it.
                 Ok(Err(ApiError::too_large(bytes / 4 * 3, self.options.message_bytes_max())))
@@ -125,6 +123,11 @@ impl Api {
             Err(BodyError::Busy) => Ok(Err(ApiError::busy())),
         }
     }
+}
+
+fn content_length(exchange: &Exchange<'_>) -> Option<usize> {
+    let header = exchange.header("content-length")?;
+    str::from_utf8(header).ok()?.parse().ok()
 }
 
 impl PendingCall<'_> {
@@ -198,19 +201,21 @@ impl PendingCall<'_> {
     /// tries another member. A member is current if it receives and applies the cluster's changes.
     fn check_leader(&self) -> ApiResult {
         if self.deadline.requires_leader && !self.api.member.health().is_current() {
-            Err(self.api.explain(Error::NoLeader.into()))
-        } else {
-            Ok(())
+            return Err(self.api.explain(Error::NoLeader.into()));
         }
+        Ok(())
     }
 
     /// Rejects calls that a learner does not serve. Its data may be stale, so clients should not
     /// depend on it.
     fn check_learner(&self) -> Result<(), Error> {
-        let is_rejected = !self.endpoint.serves_on_learners && self.api.member.rejects_clients();
-        if is_rejected { Err(Error::IsLearner) } else { Ok(()) }
+        if !self.endpoint.serves_on_learners && self.api.member.rejects_clients() {
+            return Err(Error::IsLearner);
+        }
+        Ok(())
     }
 
+    /// Runs a unary handler within the client's timeout, counts its result, and sends the result.
     async fn run_unary(
         self,
         serve: UnaryFn,
@@ -234,15 +239,18 @@ impl PendingCall<'_> {
             }
         };
 
-        self.guard.finish(match &result {
+        let code = match &result {
             Ok(()) => Code::Ok,
             Err(HandlerError::Api(error)) => error.code,
             Err(HandlerError::Closed) => Code::Canceled,
-        });
+        };
+        self.guard.finish(code);
+
         let result = result.map_err(|failure| failure.map(|error| self.api.explain(error)));
         responder.finish(result).await
     }
 
+    /// Runs a stream handler. If the handler fails, ends the stream with its error.
     async fn run_stream(
         self,
         serve: StreamFn,
@@ -259,7 +267,9 @@ impl PendingCall<'_> {
             Err(HandlerError::Api(error)) => call.fail(&error).await,
             Err(HandlerError::Closed) => Err(Closed),
         };
-        self.guard.finish(if result.is_ok() { Code::Ok } else { Code::Canceled });
+
+        let code = if result.is_ok() { Code::Ok } else { Code::Canceled };
+        self.guard.finish(code);
         result
     }
 }

@@ -1,4 +1,5 @@
-//! RPC handlers for users, roles and logins, under `/v3/auth/`.
+//! RPC handlers for users, roles and logins, under `/v3/auth/`. A handler without `needs` is for
+//! operators only.
 //!
 //! Enabling authentication revokes all existing invitations. Otherwise their URLs could still be
 //! used to add a board, and every board holds all data.
@@ -10,7 +11,10 @@ use solder_node::auth::Credential;
 
 use super::{Api, ApiError, Caller, HandlerResult, Need, Needs, UnaryHandler, UserRule, invite};
 
-/// Applies a change to users or roles, and logs the caller.
+/// The reason that is logged when enabling authentication revokes all invitations.
+const ENABLED_REASON: &str = "authentication is enabled";
+
+/// Applies a change to users or roles, and logs the caller and the name of the call `C`.
 async fn apply_change<C: Call>(
     api: &Api,
     caller: &Caller,
@@ -24,22 +28,25 @@ async fn apply_change<C: Call>(
 impl UnaryHandler for rpc::AuthEnableRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<AuthChangeResponse> {
         let users = api.member.auth().users_linearizable().await?;
+
         // Try the change on a copy first, so that a rejected request does not revoke the
         // invitations.
         let is_changed = AuthState::clone(&users).apply(&AuthChange::Enable)?;
         if is_changed {
-            invite::revoke_all(api, "authentication is enabled").await?;
+            invite::revoke_all(api, ENABLED_REASON).await?;
         }
+
         api.member.change_users(AuthChange::Enable).await.map_err(ApiError::from_write)?;
         if is_changed {
             log::warn!(
-                "authentication is enabled. Every client now needs a credential, including commands and \
-                 scripts on this board. Use `--user NAME:PASSWORD`, SOLDER_USER, or an access token from \
-                 `solder access new NAME`"
+                "authentication is enabled. Every client now needs a credential, including \
+                 commands and scripts on this board. Use `--user NAME:PASSWORD`, SOLDER_USER, or \
+                 an access token from `solder access new NAME`"
             );
             // Also revoke invitations that were created concurrently.
-            invite::revoke_all(api, "authentication is enabled").await?;
+            invite::revoke_all(api, ENABLED_REASON).await?;
         }
+
         Ok(AuthChangeResponse { header: Some(api.header()) })
     }
 }
@@ -57,8 +64,11 @@ impl UnaryHandler for rpc::AuthStatusRequest {
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthStatusResponse> {
         let users = api.member.auth().users_linearizable().await?;
-        let (enabled, auth_revision) = (users.is_enabled, users.revision);
-        Ok(rpc::AuthStatusResponse { header: Some(api.header()), enabled, auth_revision })
+        Ok(rpc::AuthStatusResponse {
+            header: Some(api.header()),
+            enabled: users.is_enabled,
+            auth_revision: users.revision,
+        })
     }
 }
 
@@ -70,17 +80,20 @@ impl UnaryHandler for rpc::AuthenticateRequest {
     /// Also accepts the name and secret of an access token, and returns them joined as the token.
     /// An access token needs no login, but etcd clients have no other way to pass a credential.
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<rpc::AuthenticateResponse> {
-        let credential = Credential::from_parts(self.name.clone(), &self.password);
-        let credential =
-            credential.filter(|credential| api.access_caller(credential.clone()).is_some());
-        if let Some(token) = credential.map(|credential| credential.to_token()) {
+        if let Some(credential) = Credential::from_parts(self.name.clone(), &self.password)
+            && api.access_caller(credential.clone()).is_some()
+        {
+            let token = credential.to_token();
             return Ok(rpc::AuthenticateResponse { header: Some(api.header()), token });
         }
+
+        // With authentication disabled, this client needs an access token and has sent a wrong one.
         if matches!(caller, Caller::Unauthenticated(_)) && !api.member.auth().users().is_enabled {
             return Err(AuthError::WrongPassword.into());
         }
-        let revision = api.check_password(&self.name, self.password).await?;
-        let token = api.issue_token(Login { user: self.name, auth_revision: revision }).await?;
+
+        let auth_revision = api.check_password(&self.name, self.password).await?;
+        let token = api.issue_token(Login { user: self.name, auth_revision }).await?;
         Ok(rpc::AuthenticateResponse { header: Some(api.header()), token })
     }
 }
@@ -94,10 +107,13 @@ impl UnaryHandler for rpc::AuthUserAddRequest {
         if api.member.auth().users().users.contains_key(&self.name) {
             return Err(AuthError::UserExists.into());
         }
+
         let is_passwordless = self.options.is_some_and(|options| options.no_password);
         let password =
             if is_passwordless { None } else { Some(api.passwords.hash(self.password).await?) };
-        apply_change::<Self>(api, caller, AuthChange::AddUser { name: self.name, password }).await
+
+        let change = AuthChange::AddUser { name: self.name, password };
+        apply_change::<Self>(api, caller, change).await
     }
 }
 
@@ -109,6 +125,7 @@ impl UnaryHandler for rpc::AuthUserGetRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthUserGetResponse> {
         let users = api.member.auth().users_linearizable().await?;
         let user = users.users.get(&self.name).ok_or(AuthError::UserNotFound)?;
+
         let roles = user.roles.iter().cloned().collect();
         Ok(rpc::AuthUserGetResponse { header: Some(api.header()), roles })
     }
@@ -116,7 +133,8 @@ impl UnaryHandler for rpc::AuthUserGetRequest {
 
 impl UnaryHandler for rpc::AuthUserListRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthUserListResponse> {
-        let users = api.member.auth().users_linearizable().await?.users.keys().cloned().collect();
+        let state = api.member.auth().users_linearizable().await?;
+        let users = state.users.keys().cloned().collect();
         Ok(rpc::AuthUserListResponse { header: Some(api.header()), users })
     }
 }
@@ -129,34 +147,29 @@ impl UnaryHandler for rpc::AuthUserDeleteRequest {
 
 impl UnaryHandler for rpc::AuthUserChangePasswordRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
-        if !api.member.auth().users_linearizable().await?.users.contains_key(&self.name) {
+        // Check the name first, because hashing the password is slow.
+        let exists = api.member.auth().users_linearizable().await?.users.contains_key(&self.name);
+        if !exists {
             return Err(AuthError::UserNotFound.into());
         }
+
         let password = api.passwords.hash(self.password).await?;
-        apply_change::<Self>(api, caller, AuthChange::SetPassword { name: self.name, password })
-            .await
+        let change = AuthChange::SetPassword { name: self.name, password };
+        apply_change::<Self>(api, caller, change).await
     }
 }
 
 impl UnaryHandler for rpc::AuthUserGrantRoleRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
-        apply_change::<Self>(
-            api,
-            caller,
-            AuthChange::GrantRole { user: self.user, role: self.role },
-        )
-        .await
+        let change = AuthChange::GrantRole { user: self.user, role: self.role };
+        apply_change::<Self>(api, caller, change).await
     }
 }
 
 impl UnaryHandler for rpc::AuthUserRevokeRoleRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
-        apply_change::<Self>(
-            api,
-            caller,
-            AuthChange::RevokeRole { user: self.name, role: self.role },
-        )
-        .await
+        let change = AuthChange::RevokeRole { user: self.name, role: self.role };
+        apply_change::<Self>(api, caller, change).await
     }
 }
 
@@ -174,6 +187,7 @@ impl UnaryHandler for rpc::AuthRoleGetRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthRoleGetResponse> {
         let users = api.member.auth().users_linearizable().await?;
         let permissions = users.roles.get(&self.role).ok_or(AuthError::RoleNotFound)?;
+
         let perm = permissions.iter().map(to_rpc_permission).collect();
         Ok(rpc::AuthRoleGetResponse { header: Some(api.header()), perm })
     }
@@ -181,7 +195,8 @@ impl UnaryHandler for rpc::AuthRoleGetRequest {
 
 impl UnaryHandler for rpc::AuthRoleListRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthRoleListResponse> {
-        let roles = api.member.auth().users_linearizable().await?.roles.keys().cloned().collect();
+        let state = api.member.auth().users_linearizable().await?;
+        let roles = state.roles.keys().cloned().collect();
         Ok(rpc::AuthRoleListResponse { header: Some(api.header()), roles })
     }
 }
@@ -194,42 +209,40 @@ impl UnaryHandler for rpc::AuthRoleDeleteRequest {
 
 impl UnaryHandler for rpc::AuthRoleGrantPermissionRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
-        let permission = from_rpc_permission(self.perm.ok_or(AuthError::PermissionNotGiven)?);
-        apply_change::<Self>(
-            api,
-            caller,
-            AuthChange::GrantPermission { role: self.name, permission },
-        )
-        .await
+        let requested = self.perm.ok_or(AuthError::PermissionNotGiven)?;
+        let permission = from_rpc_permission(requested);
+
+        let change = AuthChange::GrantPermission { role: self.name, permission };
+        apply_change::<Self>(api, caller, change).await
     }
 }
 
 impl UnaryHandler for rpc::AuthRoleRevokePermissionRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         let range = KeyRange { key: self.key, range_end: self.range_end };
-        apply_change::<Self>(api, caller, AuthChange::RevokePermission { role: self.role, range })
-            .await
+        let change = AuthChange::RevokePermission { role: self.role, range };
+        apply_change::<Self>(api, caller, change).await
     }
 }
 
 /// As in etcd, an unknown type permits nothing.
 fn from_rpc_permission(requested: rpc::Permission) -> Permission {
-    let reads = matches!(requested.perm_type, PermissionType::Read | PermissionType::ReadWrite);
-    let writes = matches!(requested.perm_type, PermissionType::Write | PermissionType::ReadWrite);
     Permission {
         range: KeyRange { key: requested.key, range_end: requested.range_end },
-        reads,
-        writes,
+        reads: matches!(requested.perm_type, PermissionType::Read | PermissionType::ReadWrite),
+        writes: matches!(requested.perm_type, PermissionType::Write | PermissionType::ReadWrite),
     }
 }
 
 fn to_rpc_permission(permission: &Permission) -> rpc::Permission {
-    let Permission { range: KeyRange { key, range_end }, reads, writes } = permission.clone();
-    let perm_type = match (reads, writes) {
+    let perm_type = match (permission.reads, permission.writes) {
         (true, true) => PermissionType::ReadWrite,
         (false, true) => PermissionType::Write,
         (true, false) => PermissionType::Read,
+        // The unknown type that was granted is not stored. 3 is the first number without a meaning.
         (false, false) => PermissionType::Unknown(3),
     };
+
+    let KeyRange { key, range_end } = permission.range.clone();
     rpc::Permission { perm_type, key, range_end }
 }

@@ -23,15 +23,12 @@ pub(crate) struct Deadline {
 
 impl Deadline {
     pub(crate) fn from_headers(requester: &Requester<'_>) -> ApiResult<Deadline> {
-        let timeout = requester.header("grpc-timeout").filter(|text| !text.is_empty());
-        let invalid =
-            |text| bad_request(format!("invalid grpc-timeout: {}", String::from_utf8_lossy(text)));
-        let timeout = timeout.map(|text| parse_timeout(text).ok_or_else(|| invalid(text)));
-        let timeout = timeout.transpose()?.filter(|time| !time.is_zero());
+        let timeout = requested_timeout(requester)?;
         // etcd clients send this metadata to require a leader.
         let requires_leader = requester.header("grpc-metadata-hasleader") == Some(b"true");
         // A timeout that overflows the clock counts as no timeout.
         let expires_at = timeout.and_then(|time| Instant::now().checked_add(time));
+
         Ok(Deadline { requires_leader, expires_at })
     }
 
@@ -43,15 +40,22 @@ impl Deadline {
     /// Returns after the client's timeout.
     pub(crate) async fn timeout(self) -> ApiError {
         match self.expires_at {
-            Some(until) => drop(Timer::at(until).await),
+            Some(expires_at) => {
+                Timer::at(expires_at).await;
+            }
             None => pending().await,
         }
+
         ApiError::from_write(Error::Timeout)
     }
 
     /// Returns a future that completes when a stream or a waiting call has to end. Returns `None`
     /// if the request has neither header, so that it needs no allocation.
     pub(crate) fn expiry(self, api: &Api) -> Option<Pin<Box<dyn Future<Output = ApiError> + '_>>> {
+        if !self.requires_leader && !self.has_timeout() {
+            return None;
+        }
+
         let leader_lost = async move {
             if self.requires_leader {
                 api.member.health().wait_leader_lost().await
@@ -60,17 +64,31 @@ impl Deadline {
             }
             ApiError::from(Error::NoLeader)
         };
-        (self.requires_leader || self.has_timeout()).then(|| {
-            Box::pin(or(leader_lost, self.timeout()))
-                as Pin<Box<dyn Future<Output = ApiError> + '_>>
-        })
+        Some(Box::pin(or(leader_lost, self.timeout())))
+    }
+}
+
+/// Reads the `Grpc-Timeout` header. An empty header and a timeout of zero both mean no timeout.
+fn requested_timeout(requester: &Requester<'_>) -> ApiResult<Option<Duration>> {
+    let header = requester.header("grpc-timeout").unwrap_or_default();
+    if header.is_empty() {
+        return Ok(None);
+    }
+
+    match parse_timeout(header) {
+        Some(timeout) if timeout.is_zero() => Ok(None),
+        Some(timeout) => Ok(Some(timeout)),
+        None => {
+            let text = String::from_utf8_lossy(header);
+            Err(bad_request(format!("invalid grpc-timeout: {text}")))
+        }
     }
 }
 
 /// Parses a gRPC timeout, which is a number and a unit: `5S`, `100m`.
 fn parse_timeout(text: &[u8]) -> Option<Duration> {
     let (unit, digits) = text.split_last()?;
-    let nanoseconds: u64 = match unit {
+    let unit_ns: u64 = match unit {
         b'H' => 3_600_000_000_000,
         b'M' => 60_000_000_000,
         b'S' => 1_000_000_000,
@@ -79,12 +97,14 @@ fn parse_timeout(text: &[u8]) -> Option<Duration> {
         b'n' => 1,
         _ => return None,
     };
+
     let number: i64 = str::from_utf8(digits).ok()?.parse().ok()?;
-    Some(match u64::try_from(number) {
-        Ok(number) => Duration::from_nanos(number.saturating_mul(nanoseconds)),
-        // A negative timeout has already expired.
-        Err(_) => Duration::from_nanos(1),
-    })
+    let timeout_ns = match u64::try_from(number) {
+        Ok(number) => number.saturating_mul(unit_ns),
+        // A negative timeout has already expired. Zero would mean no timeout.
+        Err(_) => 1,
+    };
+    Some(Duration::from_nanos(timeout_ns))
 }
 
 #[cfg(test)]
@@ -92,8 +112,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_as_in_grpc() {
-        let good = [
+    fn parses_a_number_and_a_unit() {
+        let cases = [
             ("5S", 5000),
             ("100m", 100),
             ("2M", 120_000),
@@ -101,14 +121,22 @@ mod tests {
             ("7000u", 7),
             ("0m", 0),
         ];
-        for (text, ms) in good {
+
+        for (text, ms) in cases {
             assert_eq!(parse_timeout(text.as_bytes()), Some(Duration::from_millis(ms)), "{text}");
         }
-        assert!(
-            parse_timeout(b"99999999999999H")
-                .is_some_and(|time| time > Duration::from_secs(1 << 30))
-        );
+    }
+
+    #[test]
+    fn clamps_huge_and_negative_timeouts() {
+        let huge = parse_timeout(b"99999999999999H").unwrap();
+
+        assert!(huge > Duration::from_secs(1 << 30));
         assert_eq!(parse_timeout(b"-5S"), Some(Duration::from_nanos(1)));
+    }
+
+    #[test]
+    fn rejects_malformed_timeouts() {
         for bad in ["", "S", "5", "5s", "5 S", "1.5S", "99999999999999999999S"] {
             assert_eq!(parse_timeout(bad.as_bytes()), None, "{bad}");
         }

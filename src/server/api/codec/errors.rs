@@ -13,7 +13,9 @@ use solder_node::join::InviteError;
 
 use crate::http::{BodyError, Closed};
 
-/// HTTP statuses for responses that do not come from an `ApiError`.
+const SECONDS_PER_DAY: i64 = 24 * 60 * 60;
+
+/// HTTP status codes.
 pub(crate) mod status {
     pub(crate) const OK: u16 = 200;
     pub(crate) const ACCEPTED: u16 = 202;
@@ -27,7 +29,12 @@ pub(crate) mod status {
     pub(crate) const METHOD_NOT_ALLOWED: u16 = 405;
     pub(crate) const PRECONDITION_FAILED: u16 = 412;
     pub(crate) const UNSUPPORTED_MEDIA_TYPE: u16 = 415;
+    pub(super) const TOO_MANY_REQUESTS: u16 = 429;
+    pub(super) const CLIENT_CLOSED_REQUEST: u16 = 499;
+    pub(super) const INTERNAL_SERVER_ERROR: u16 = 500;
+    pub(super) const NOT_IMPLEMENTED: u16 = 501;
     pub(crate) const UNAVAILABLE: u16 = 503;
+    pub(super) const GATEWAY_TIMEOUT: u16 = 504;
 }
 
 /// gRPC's codes. They display as in the label `grpc_code` of etcd's metrics.
@@ -52,20 +59,20 @@ pub(crate) enum Code {
 }
 
 impl Code {
-    /// As grpc-gateway's `HTTPStatusFromCode`.
+    /// Returns the HTTP status, as grpc-gateway's `HTTPStatusFromCode` does.
     pub(crate) fn status(self) -> u16 {
         match self {
             Code::Ok => status::OK,
-            Code::Canceled => 499,
-            Code::Unknown | Code::Internal | Code::DataLoss => 500,
+            Code::Canceled => status::CLIENT_CLOSED_REQUEST,
+            Code::Unknown | Code::Internal | Code::DataLoss => status::INTERNAL_SERVER_ERROR,
             Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
                 status::BAD_REQUEST
             }
-            Code::DeadlineExceeded => 504,
+            Code::DeadlineExceeded => status::GATEWAY_TIMEOUT,
             Code::NotFound => status::NOT_FOUND,
             Code::PermissionDenied => status::FORBIDDEN,
-            Code::ResourceExhausted => 429,
-            Code::Unimplemented => 501,
+            Code::ResourceExhausted => status::TOO_MANY_REQUESTS,
+            Code::Unimplemented => status::NOT_IMPLEMENTED,
             Code::Unavailable => status::UNAVAILABLE,
             Code::Unauthenticated => status::UNAUTHORIZED,
         }
@@ -80,6 +87,7 @@ impl Code {
 #[deref_mut(forward)]
 pub(crate) struct ApiError(Box<Details>);
 
+/// The fields of an [`ApiError`], which dereferences to this type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Details {
     pub(crate) code: Code,
@@ -96,10 +104,9 @@ pub(crate) struct Details {
 
 impl ApiError {
     pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> ApiError {
-        let message = message.into();
         ApiError(Box::new(Details {
             code,
-            message,
+            message: message.into(),
             explanation: None,
             retry_after_s: None,
             cause: None,
@@ -121,9 +128,9 @@ impl ApiError {
         self
     }
 
-    /// The limit on tokens is reached.
+    /// The limit on the number of discovery tokens is reached.
     pub(crate) fn too_many_tokens(limit: u64) -> ApiError {
-        let days = limits::DISCOVERY_TTL_S / 86_400;
+        let days = limits::DISCOVERY_TTL_S / SECONDS_PER_DAY;
         let message = format!(
             "the limit of {limit} discovery tokens is reached. Each token expires after {days} days"
         );
@@ -133,8 +140,11 @@ impl ApiError {
     /// A remote client has reached its rate limit for discovery tokens. It may create the next
     /// token after `wait`.
     pub(crate) fn token_rate_limited(wait: Duration) -> ApiError {
+        // Round up, so that the client does not retry too early.
         let seconds = (wait + Duration::from_millis(999)).as_secs();
-        let (limit, minutes) = (limits::DISCOVERY_BURST_MAX, seconds.div_ceil(60));
+        let minutes = seconds.div_ceil(60);
+
+        let limit = limits::DISCOVERY_BURST_MAX;
         let message = format!(
             "this address has created {limit} discovery tokens. Try again in {minutes} minutes"
         );
@@ -232,20 +242,25 @@ impl ApiError {
 
     /// The last line of a failed stream.
     pub(crate) fn stream_line(&self) -> Vec<u8> {
-        [b"{\"error\":", &self.json(String::new())[..], b"}"].concat()
+        let error = self.json(String::new());
+        [b"{\"error\":", error.as_slice(), b"}"].concat()
     }
 
-    /// `error` repeats the message in the field where older clients look for it.
+    /// Encodes the error as a JSON object. `error` repeats the message in the field where older
+    /// clients look for it, and is omitted if it is empty.
     fn json(&self, error: String) -> Vec<u8> {
         let failure =
             rpc::Failure { error, code: self.code as i32, message: self.message.to_string() };
         let mut json = rpc::encode(&failure);
+
         if let Some(reason) = &self.explanation {
+            // etcd's message type has no such field, so reopen the object to append it.
             json.pop();
             rpc::key(&mut json, "\"explanation\":");
             rpc::text(&mut json, reason);
             json.push(b'}');
         }
+
         json
     }
 }
@@ -391,6 +406,7 @@ impl HandlerError {
     /// becomes `Unknown`, because the usual codes would make clients repeat the write.
     pub(crate) fn after_write(self) -> HandlerError {
         let HandlerError::Api(error) = self else { return self };
+
         let message =
             format!("the write was applied, but its response could not be read: {}", error.message);
         ApiError::unknown(message).into()
@@ -430,14 +446,16 @@ impl From<Closed> for HandlerError {
 
 #[cfg(test)]
 mod tests {
+    use solder_base::types::Revision;
+
     use super::*;
 
     #[test]
-    fn codes_statuses_and_texts() {
+    fn errors_have_the_codes_statuses_and_messages_of_etcd() {
         let cases = [
             (Error::EmptyKey.into(), 3, 400, "etcdserver: key is not provided"),
             (
-                Error::Compacted(solder_base::types::Revision(7)).into(),
+                Error::Compacted(Revision(7)).into(),
                 11,
                 400,
                 "etcdserver: mvcc: required revision has been compacted",
@@ -468,6 +486,7 @@ mod tests {
                 "grpc: received message larger than max (2200017 vs. 2097152)",
             ),
         ];
+
         for (error, code, status, text) in cases {
             let error: ApiError = error;
             assert_eq!((error.code as i32, error.status(), &*error.message), (code, status, text));
@@ -475,23 +494,32 @@ mod tests {
     }
 
     #[test]
-    fn bodies() {
+    fn encodes_an_error_as_a_body_and_as_a_stream_line() {
         let error = ApiError::from(Error::EmptyKey);
         let text = "etcdserver: key is not provided";
+
         let body = format!(r#"{{"error":"{text}","code":3,"message":"{text}"}}"#);
         assert_eq!(String::from_utf8(error.body()), Ok(body));
+
         let line = format!(r#"{{"error":{{"code":3,"message":"{text}"}}}}"#);
         assert_eq!(String::from_utf8(error.stream_line()), Ok(line));
-        // The explanation follows the fields that clients match on.
-        let error = error.because("1 of 3 \"voters\"");
+    }
+
+    #[test]
+    fn the_explanation_follows_the_fields_that_clients_match_on() {
+        let error = ApiError::from(Error::EmptyKey).because("1 of 3 \"voters\"");
+        let text = "etcdserver: key is not provided";
+
         let body = format!(
             r#"{{"error":"{text}","code":3,"message":"{text}","explanation":"1 of 3 \"voters\""}}"#
         );
         assert_eq!(String::from_utf8(error.body()), Ok(body));
+
         let line = format!(
             r#"{{"error":{{"code":3,"message":"{text}","explanation":"1 of 3 \"voters\""}}}}"#
         );
         assert_eq!(String::from_utf8(error.stream_line()), Ok(line));
+
         assert_eq!(error.text(), format!("{text}: 1 of 3 \"voters\""));
     }
 
@@ -499,8 +527,9 @@ mod tests {
     fn a_failure_after_a_write_does_not_invite_a_retry() {
         for error in [Error::NoLeader, Error::Timeout, Error::NotReady, Error::TooManyRequests] {
             let HandlerError::Api(error) = HandlerError::from(error).after_write() else {
-                panic!("it has a message")
+                panic!("expected an API error")
             };
+
             assert_eq!((error.code, error.status()), (Code::Unknown, 500));
             assert!(error.message.starts_with("the write was applied"), "{}", error.message);
         }

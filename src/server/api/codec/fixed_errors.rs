@@ -1,4 +1,7 @@
-//! The API errors that always have the same message.
+//! Constructors for the API errors that always have the same message.
+//!
+//! Messages that start with `etcdserver:`, `mutex:` or `election:` follow etcd, whose clients match
+//! on the text.
 
 use super::errors::{ApiError, Code};
 
@@ -44,6 +47,7 @@ impl ApiError {
         )
     }
 
+    /// There is no downgrade to cancel.
     pub(crate) fn downgrade_none() -> ApiError {
         ApiError::new(Code::FailedPrecondition, "etcdserver: no inflight downgrade job")
     }
@@ -52,6 +56,7 @@ impl ApiError {
         ApiError::new(Code::InvalidArgument, "the chunked request body is malformed")
     }
 
+    /// The memory budget for request bodies is exhausted.
     pub(crate) fn busy() -> ApiError {
         ApiError::new(Code::Unavailable, "too many requests have large bodies: try again later")
     }
@@ -75,18 +80,22 @@ impl ApiError {
         )
     }
 
+    /// The caller's key was deleted while the caller waited for a lock.
     pub(crate) fn session_expired() -> ApiError {
         ApiError::new(Code::Unknown, "mutex: session is expired")
     }
 
+    /// The caller is not the leader of an election. This is unrelated to the Raft leader.
     pub(crate) fn not_leader() -> ApiError {
         ApiError::new(Code::Unknown, "election: not leader")
     }
 
+    /// An election has no candidates.
     pub(crate) fn no_leader() -> ApiError {
         ApiError::new(Code::Unknown, "election: no leader")
     }
 
+    /// An election request does not name the leader's key.
     pub(crate) fn missing_leader() -> ApiError {
         ApiError::new(Code::Unknown, "\"leader\" field must be provided")
     }

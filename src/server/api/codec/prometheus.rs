@@ -1,4 +1,12 @@
 //! Writes metrics in the Prometheus text format.
+//!
+//! Each metric has a description, followed by one sample for each combination of its labels:
+//!
+//! ```text
+//! # HELP requests_total The number of requests.
+//! # TYPE requests_total counter
+//! requests_total{method="Put"} 7
+//! ```
 
 use std::fmt::{Display, Write};
 use std::time::Duration;
@@ -8,23 +16,25 @@ use solder_base::types::Histogram;
 /// A response body in the Prometheus text format.
 pub(crate) struct MetricsWriter(pub(crate) String);
 
-/// Writing to a `String` cannot fail.
 const INFALLIBLE: &str = "writing to a String cannot fail";
 
-/// Writes metrics: kind, name, value or values, and help.
+/// Writes a list of metrics, each given as `kind "name" = value, "help";`. `kind` is a method of
+/// [`MetricsWriter`], such as `gauge` or `counters`.
 macro_rules! metrics {
-    ($page:ident, $($kind:ident $name:literal = $value:expr, $help:literal;)*) => {
-        $($page.$kind($name, $help, $value);)*
+    ($writer:ident, $($kind:ident $name:literal = $value:expr, $help:literal;)*) => {
+        $($writer.$kind($name, $help, $value);)*
     };
 }
 pub(crate) use metrics;
 
 impl MetricsWriter {
+    /// Writes a metric that has one sample and no labels.
     fn single(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
         self.describe(name, kind, help);
         writeln!(self.0, "{name} {value}").expect(INFALLIBLE);
     }
 
+    /// Writes the description that precedes the samples of a metric.
     pub(crate) fn describe(&mut self, name: &str, kind: &str, help: &str) {
         writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}").expect(INFALLIBLE);
     }
@@ -47,7 +57,7 @@ impl MetricsWriter {
         self.buckets(name, "", histogram);
     }
 
-    /// `label` is empty, or ends with a comma.
+    /// Writes the samples of a histogram. `label` is empty, or ends with a comma.
     pub(crate) fn buckets<const FIRST_US: u64, const BUCKETS: usize>(
         &mut self,
         name: &str,
@@ -55,18 +65,22 @@ impl MetricsWriter {
         histogram: &Histogram<FIRST_US, BUCKETS>,
     ) {
         for (bound, count) in histogram.buckets() {
-            writeln!(self.0, "{name}_bucket{{{label}le=\"{}\"}} {count}", seconds(bound))
-                .expect(INFALLIBLE);
+            let bound_s = seconds(bound);
+            writeln!(self.0, "{name}_bucket{{{label}le=\"{bound_s}\"}} {count}").expect(INFALLIBLE);
         }
-        let (count, sum) = (histogram.count(), seconds(histogram.sum()));
-        let labels =
-            label.strip_suffix(',').map(|label| format!("{{{label}}}")).unwrap_or_default();
-        let infinite = format!("{name}_bucket{{{label}le=\"+Inf\"}} {count}");
-        writeln!(self.0, "{infinite}\n{name}_sum{labels} {sum}\n{name}_count{labels} {count}")
-            .expect(INFALLIBLE);
+        let count = histogram.count();
+        writeln!(self.0, "{name}_bucket{{{label}le=\"+Inf\"}} {count}").expect(INFALLIBLE);
+
+        let labels = match label.strip_suffix(',') {
+            Some(label) => format!("{{{label}}}"),
+            None => String::new(),
+        };
+        let sum_s = seconds(histogram.sum());
+        writeln!(self.0, "{name}_sum{labels} {sum_s}").expect(INFALLIBLE);
+        writeln!(self.0, "{name}_count{labels} {count}").expect(INFALLIBLE);
     }
 
-    /// Values of one metric, each with its labels.
+    /// Writes the samples of one metric, given as pairs of labels and value.
     pub(crate) fn samples(
         &mut self,
         name: &str,
@@ -98,6 +112,7 @@ impl MetricsWriter {
     }
 }
 
+/// Escapes the value of a label.
 pub(crate) fn escape(label: &str) -> String {
     label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

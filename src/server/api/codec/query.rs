@@ -5,16 +5,17 @@ use solder_base::input;
 use super::errors::{ApiError, ApiResult};
 use crate::http::decode_query;
 
+/// The decoded names and values of the parameters, in order. A name may occur more than once.
 #[derive(Debug)]
 pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
     pub(crate) fn first(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| &**value)
+        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| &**value)
+        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     /// Reads a boolean parameter. It is true if present, unless its value is one such as `false` or
@@ -32,17 +33,21 @@ impl Query {
 
 /// Parses a query. If any parameter cannot be decoded, the whole query is ignored.
 pub(crate) fn parse_lenient(query: Option<&str>) -> Query {
-    Query(query.and_then(|query| decode_query(query).ok()).unwrap_or_default())
+    let pairs = query.and_then(|query| decode_query(query).ok());
+    Query(pairs.unwrap_or_default())
 }
 
 /// Parses a query, and rejects parameters that cannot be decoded or are not in `allowed`. If the
 /// typo `?tll=10s` were ignored, the value would never expire.
 pub(crate) fn parse_strict(query: Option<&str>, allowed: &[&str]) -> ApiResult<Query> {
     let pairs = decode_query(query.unwrap_or_default()).map_err(|_| ApiError::bad_escape())?;
-    match pairs.iter().find(|(key, _)| !allowed.contains(&&**key)) {
-        Some((key, _)) => Err(ApiError::unknown_parameter(key, allowed)),
-        None => Ok(Query(pairs)),
+
+    for (name, _) in &pairs {
+        if !allowed.contains(&name.as_str()) {
+            return Err(ApiError::unknown_parameter(name, allowed));
+        }
     }
+    Ok(Query(pairs))
 }
 
 #[cfg(test)]
@@ -50,20 +55,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parameters() {
+    fn lenient_parsing_ignores_a_query_with_a_bad_escape() {
         let query = parse_lenient(Some("exclude=A&verbose&exclude=B&x=%zz"));
+
         assert!(query.first("exclude").is_none());
+    }
+
+    #[test]
+    fn reads_repeated_parameters_and_flags() {
         let query = parse_lenient(Some("exclude=A&verbose&exclude=B+C&f=No&g=perhaps"));
+
         assert_eq!(query.all("exclude").collect::<Vec<_>>(), ["A", "B C"]);
-        assert_eq!((query.first("verbose"), query.first("none")), (Some(""), None));
-        assert_eq!(
-            ["verbose", "f", "none"].map(|name| query.flag(name)),
-            [Ok(true), Ok(false), Ok(false)]
-        );
+        assert_eq!(query.first("verbose"), Some(""));
+        assert_eq!(query.first("none"), None);
+
+        assert_eq!(query.flag("verbose"), Ok(true));
+        assert_eq!(query.flag("f"), Ok(false));
+        assert_eq!(query.flag("none"), Ok(false));
+
         let error = query.flag("g").unwrap_err();
         assert_eq!(error.message, "g must be true or false, not \"perhaps\"");
+    }
+
+    #[test]
+    fn strict_parsing_rejects_unknown_parameters() {
         assert!(parse_strict(None, &[]).is_ok());
         assert!(parse_strict(Some("prefix"), &["prefix"]).is_ok());
+
         let error = parse_strict(Some("tll=1"), &["prefix", "ttl"]).unwrap_err();
         assert_eq!(error.message, "unknown parameter \"tll\". Allowed parameters: prefix, ttl");
     }

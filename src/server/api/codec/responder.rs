@@ -1,9 +1,12 @@
 //! Writes the response to a unary call. Over HTTP and WebSocket it is one JSON object.
 //!
-//! A response that fits in one slice is sent with its length. The length of a larger response is
-//! unknown until the end, so it is sent in HTTP chunks, or as fragments of one WebSocket message.
-//! After the first bytes are sent, the response can no longer become an error. If it cannot be
-//! finished, the connection is closed, so that the client does not mistake it for complete.
+//! A response that fits in one slice (64 KiB) is sent with its length. The length of a larger
+//! response is unknown until the end, so it is sent in HTTP chunks, or as fragments of one
+//! WebSocket message. After the first bytes are sent, the response can no longer become an error.
+//! If it cannot be finished, the connection is closed, so that the client does not mistake it for
+//! complete.
+
+use std::mem;
 
 use solder_base::budget::BudgetPermit;
 use solder_base::types::Error;
@@ -34,10 +37,12 @@ pub(crate) const JSON_HEAD: ResponseHead<'static> = ResponseHead {
 
 /// The writer of a unary response, for any transport.
 pub(crate) struct Responder<'w, 'x> {
+    /// The encoded part of the response that has not been sent yet.
     pub(crate) out: Vec<u8>,
     /// The client's timeout and leader requirement, for calls that wait.
     pub(crate) deadline: Deadline,
     transport: UnaryTransport<'w, 'x>,
+    /// Whether a slice has been sent over HTTP or the WebSocket.
     is_started: bool,
 }
 
@@ -106,6 +111,7 @@ impl<'w, 'x> Responder<'w, 'x> {
                 exchange.is_stopping()
             }
             UnaryTransport::Socket(socket) => {
+                // Discard further messages until the socket closes.
                 while let Ok(Some(_)) = socket.receive().await {}
                 socket.is_stopping()
             }
@@ -115,6 +121,7 @@ impl<'w, 'x> Responder<'w, 'x> {
                 grpc.stream.is_stopping()
             }
         };
+
         if is_stopping { Interruption::Shutdown } else { Interruption::Disconnect }
     }
 
@@ -134,37 +141,42 @@ impl<'w, 'x> Responder<'w, 'x> {
         if self.out.len() < SLICE_BYTES {
             return Ok(());
         }
-        let was_started = std::mem::replace(&mut self.is_started, true);
-        let exchange = match &mut self.transport {
-            UnaryTransport::Http(exchange) => exchange,
+
+        let is_first = !self.is_started;
+        self.is_started = true;
+
+        match &mut self.transport {
+            UnaryTransport::Http(exchange) => {
+                exchange.ensure_started(JSON_HEAD).await?;
+                // Waiting for buffer space also triggers the closing of slow connections, so wait
+                // before sending too.
+                exchange.backpressure().wait().await;
+                exchange.chunk(&self.out).await?;
+                self.out.clear();
+                exchange.backpressure().wait().await;
+            }
             UnaryTransport::Socket(socket) => {
-                let position = PartPosition { is_first: !was_started, is_last: false };
-                socket.send_fragment(std::mem::take(&mut self.out), position).await?;
-                return Ok(());
+                let position = PartPosition { is_first, is_last: false };
+                socket.send_fragment(mem::take(&mut self.out), position).await?;
             }
             #[cfg(feature = "grpc")]
             UnaryTransport::Grpc(_) => {
                 unreachable!("the length of a message in parts was not sent before it")
             }
-        };
-        exchange.ensure_started(JSON_HEAD).await?;
-        // Waiting for buffer space also triggers the closing of slow connections, so wait before
-        // sending too.
-        exchange.backpressure().wait().await;
-        exchange.chunk(&self.out).await?;
-        self.out.clear();
-        exchange.backpressure().wait().await;
+        }
         Ok(())
     }
 
-    /// Writes one row. Sends a large value in pieces.
+    /// Writes one key-value pair as JSON. Sends a large value in pieces.
     pub(crate) async fn write_row(&mut self, row: rpc::KeyValueAt<'_>) -> HandlerResult {
         if row.value.len() < LARGE_VALUE_BYTES {
             row.write(&mut self.out);
             return Ok(());
         }
+
         for chunk in row.pieces() {
             self.out.extend_from_slice(&chunk);
+            // Free the piece before waiting for the client.
             drop(chunk);
             self.flush_if_full().await?;
         }
@@ -185,8 +197,20 @@ impl<'w, 'x> Responder<'w, 'x> {
 
     /// Sends the rest of the response, or the error if nothing has been sent yet.
     pub(crate) async fn finish(self, result: HandlerResult) -> Result<(), Closed> {
-        let exchange = match self.transport {
-            UnaryTransport::Http(exchange) => exchange,
+        match self.transport {
+            UnaryTransport::Http(exchange) => match result {
+                Ok(()) if self.is_started => {
+                    exchange.chunk(&self.out).await?;
+                    exchange.finish().await
+                }
+                Ok(()) => exchange.reply(JSON_HEAD, &self.out).await,
+                // Boxed, because most calls succeed.
+                Err(HandlerError::Api(error)) if !self.is_started => {
+                    Box::pin(send_error(exchange, &error)).await
+                }
+                Err(HandlerError::Api(_) | HandlerError::Closed) => Err(Closed),
+            },
+
             UnaryTransport::Socket(socket) => {
                 match result {
                     Ok(()) if self.is_started => {
@@ -199,33 +223,20 @@ impl<'w, 'x> Responder<'w, 'x> {
                     }
                     Err(HandlerError::Api(_) | HandlerError::Closed) => return Err(Closed),
                 }
-                return socket.close().await;
+                socket.close().await
             }
+
             #[cfg(feature = "grpc")]
-            UnaryTransport::Grpc(grpc) => {
-                return match result {
-                    Ok(()) => {
-                        grpc.send(self.out).await?;
-                        grpc.finish(Ok(()))
-                    }
-                    Err(HandlerError::Api(error)) if !grpc.stream.is_started() => {
-                        grpc.finish(Err(&error))
-                    }
-                    Err(HandlerError::Api(_) | HandlerError::Closed) => Err(Closed),
-                };
-            }
-        };
-        match result {
-            Ok(()) if self.is_started => {
-                exchange.chunk(&self.out).await?;
-                exchange.finish().await
-            }
-            Ok(()) => exchange.reply(JSON_HEAD, &self.out).await,
-            // Boxed, because most calls succeed.
-            Err(HandlerError::Api(error)) if !self.is_started => {
-                Box::pin(send_error(exchange, &error)).await
-            }
-            Err(HandlerError::Api(_) | HandlerError::Closed) => Err(Closed),
+            UnaryTransport::Grpc(grpc) => match result {
+                Ok(()) => {
+                    grpc.send(self.out).await?;
+                    grpc.finish(Ok(()))
+                }
+                Err(HandlerError::Api(error)) if !grpc.stream.is_started() => {
+                    grpc.finish(Err(&error))
+                }
+                Err(HandlerError::Api(_) | HandlerError::Closed) => Err(Closed),
+            },
         }
     }
 }
@@ -235,7 +246,10 @@ impl<'w, 'x> Responder<'w, 'x> {
 pub(super) fn decode_bounded<M, E: Into<ApiError>>(
     decode: impl FnOnce() -> Result<M, E>,
 ) -> ApiResult<M> {
-    rpc::with_item_limit(ITEMS_MAX, decode).ok_or(Error::TooManyOps)?.map_err(Into::into)
+    match rpc::with_item_limit(ITEMS_MAX, decode) {
+        Some(decoded) => decoded.map_err(Into::into),
+        None => Err(Error::TooManyOps.into()),
+    }
 }
 
 /// Sends the JSON error response of a unary call.
@@ -243,9 +257,10 @@ pub(crate) async fn send_error(
     exchange: &mut Exchange<'_>,
     error: &ApiError,
 ) -> Result<(), Closed> {
-    // As in etcd's gateway.
+    // etcd's gateway repeats the message of an authentication error in this header.
     let challenge = [("WWW-Authenticate", &*error.message)];
     let headers = if error.code == Code::Unauthenticated { &challenge[..] } else { &[] };
+
     send_error_with(exchange, error, ResponseHead { headers, ..JSON_HEAD }, &error.body()).await
 }
 
@@ -257,13 +272,16 @@ pub(crate) async fn send_error_with(
     head: ResponseHead<'_>,
     body: &[u8],
 ) -> Result<(), Closed> {
-    let seconds = error.retry_after_s.map(|seconds| seconds.to_string());
-    let retry_after = seconds.as_deref().map(|seconds| ("Retry-After", seconds));
-    let headers: Vec<(&str, &str)> = head.headers.iter().copied().chain(retry_after).collect();
+    let retry_after = error.retry_after_s.map(|seconds| seconds.to_string());
+    let mut headers = head.headers.to_vec();
+    if let Some(seconds) = &retry_after {
+        headers.push(("Retry-After", seconds));
+    }
+
     exchange.reply(ResponseHead { status: error.status(), headers: &headers, ..head }, body).await
 }
 
 /// Converts JSON to a string for a WebSocket text frame.
 fn as_text(json: &[u8]) -> &str {
-    std::str::from_utf8(json).expect("JSON was written from text and base64")
+    str::from_utf8(json).expect("JSON was written from text and base64")
 }

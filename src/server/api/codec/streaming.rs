@@ -3,6 +3,11 @@
 //! Over HTTP, the requests are in the body and each response is one line of JSON. Over a WebSocket,
 //! each message is a text frame. Over gRPC, both are gRPC messages. An idle stream holds no
 //! buffers.
+//!
+//! A large JSON message is sent in several parts, so that it never has to be in memory as a whole.
+//! A [`PartPosition`] says whether a part begins or ends its message.
+
+use std::mem;
 
 use solder_client::rpc::{self, Documents, Message, StreamMessage, Value};
 
@@ -12,16 +17,6 @@ use super::errors::{ApiError, ApiResult, HandlerError, HandlerResult};
 use super::grpc::GrpcCall;
 use super::responder::{JSON_HEAD, decode_bounded, send_error_with};
 use crate::http::{Backpressure, Closed, Exchange, PartPosition, ResponseHead, WebSocket};
-
-/// The request and response streams of one streaming call, on any transport.
-pub(crate) struct StreamingCall<'w, 'x> {
-    /// When the client's headers require the stream to end.
-    pub(crate) deadline: Deadline,
-    transport: StreamTransport<'w, 'x>,
-    /// The bytes of the received requests, and how many of them have been decoded.
-    received: Vec<u8>,
-    decoded_bytes: usize,
-}
 
 const NOT_JSON: &str = "a gRPC client never receives JSON";
 
@@ -33,6 +28,21 @@ const STREAM_HEAD: ResponseHead<'static> = ResponseHead {
     ..JSON_HEAD
 };
 
+/// The number of bytes of a `PartWriter` to buffer before sending. This is the memory cost of a
+/// client that stops reading.
+const CHUNK_BYTES: usize = 16 << 10;
+
+/// The request and response streams of one streaming call, on any transport.
+pub(crate) struct StreamingCall<'w, 'x> {
+    /// When the client's headers require the stream to end.
+    pub(crate) deadline: Deadline,
+    transport: StreamTransport<'w, 'x>,
+    /// The JSON of the received requests.
+    received: Vec<u8>,
+    /// How much of `received` has been decoded.
+    decoded_bytes: usize,
+}
+
 /// Writes a message part that is too large to hold in memory. Over HTTP the part is a single chunk,
 /// as clients of etcd's gateway expect.
 pub(crate) struct PartWriter<'l, 'w, 'x> {
@@ -43,16 +53,15 @@ pub(crate) struct PartWriter<'l, 'w, 'x> {
     out: Vec<u8>,
 }
 
-/// The number of bytes of a `PartWriter` to buffer before sending. This is the memory cost of a
-/// client that stops reading.
-const CHUNK_BYTES: usize = 16 << 10;
-
 enum StreamTransport<'w, 'x> {
     Http(&'w mut Exchange<'x>),
     Socket(WebSocket<'w>),
-    /// The second field is the request that has been received but not yet decoded.
     #[cfg(feature = "grpc")]
-    Grpc(&'w mut GrpcCall<'x>, Option<ApiResult<Vec<u8>>>),
+    Grpc {
+        grpc: &'w mut GrpcCall<'x>,
+        /// The request that has been received but not yet decoded.
+        received: Option<ApiResult<Vec<u8>>>,
+    },
 }
 
 impl<'w, 'x> StreamingCall<'w, 'x> {
@@ -72,7 +81,7 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
 
     #[cfg(feature = "grpc")]
     pub(crate) fn grpc(grpc: &'w mut GrpcCall<'x>) -> Self {
-        Self::new(StreamTransport::Grpc(grpc, None), Vec::new())
+        Self::new(StreamTransport::Grpc { grpc, received: None }, Vec::new())
     }
 
     /// Returns the gRPC call if the client uses gRPC. Handlers that encode by hand must then write
@@ -80,7 +89,7 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
     #[cfg(feature = "grpc")]
     pub(crate) fn as_grpc(&mut self) -> Option<&mut GrpcCall<'x>> {
         match &mut self.transport {
-            StreamTransport::Grpc(grpc, _) => Some(grpc),
+            StreamTransport::Grpc { grpc, .. } => Some(grpc),
             StreamTransport::Http(_) | StreamTransport::Socket(_) => None,
         }
     }
@@ -88,16 +97,17 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
     /// Decodes the next received request. Anything after an invalid request is discarded.
     pub(crate) fn next_request<M: Message + Value>(&mut self) -> Option<ApiResult<M>> {
         #[cfg(feature = "grpc")]
-        if let StreamTransport::Grpc(grpc, received) = &mut self.transport {
+        if let StreamTransport::Grpc { grpc, received } = &mut self.transport {
             let message = received.take()?;
             // Release the memory share, because the stream may stay open for a long time.
             grpc.hold_share(None);
-            return Some(
-                message.and_then(|message| decode_bounded(|| rpc::proto::decode(&message))),
-            );
+            let request = message.and_then(|bytes| decode_bounded(|| rpc::proto::decode(&bytes)));
+            return Some(request);
         }
+
         let mut documents = Documents::new(&self.received[self.decoded_bytes..]);
         let request = decode_bounded(|| documents.next().transpose()).transpose();
+
         self.decoded_bytes = self.received.len() - documents.left();
         if self.decoded_bytes == self.received.len() {
             self.clear_received();
@@ -107,33 +117,42 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
 
     /// Frees the request buffer, because the stream may stay open for a long time.
     fn clear_received(&mut self) {
-        (self.received, self.decoded_bytes) = (Vec::new(), 0);
+        self.received = Vec::new();
+        self.decoded_bytes = 0;
     }
 
+    /// Returns whether received data is waiting for `next_request`.
     pub(crate) fn has_request(&self) -> bool {
         match &self.transport {
             StreamTransport::Http(_) | StreamTransport::Socket(_) => !self.received.is_empty(),
             #[cfg(feature = "grpc")]
-            StreamTransport::Grpc(_, received) => received.is_some(),
+            StreamTransport::Grpc { received, .. } => received.is_some(),
         }
     }
 
     /// Returns the single request of a server-streaming call. Anything after it is ignored.
     pub(crate) async fn single_request<M: Message + Value>(&mut self) -> HandlerResult<M> {
+        // On the other transports, the request was received before the call was created.
         #[cfg(feature = "grpc")]
-        if matches!(self.transport, StreamTransport::Grpc(..)) {
+        if matches!(self.transport, StreamTransport::Grpc { .. }) {
             self.receive_more().await?;
         }
-        let request = self.next_request().unwrap_or_else(|| Ok(M::default()))?;
+
+        let request = match self.next_request() {
+            Some(decoded) => decoded?,
+            None => M::default(),
+        };
         self.clear_received();
         Ok(request)
     }
 
+    /// Sends one complete response message.
     pub(crate) async fn respond<M: Message + Value>(&mut self, response: M) -> Result<(), Closed> {
         #[cfg(feature = "grpc")]
-        if let StreamTransport::Grpc(grpc, _) = &mut self.transport {
+        if let StreamTransport::Grpc { grpc, .. } = &mut self.transport {
             return grpc.send(GrpcCall::message(&response)).await;
         }
+
         let json = rpc::encode(&StreamMessage { result: Some(response), error: None });
         self.send_part(json, PartPosition::WHOLE).await
     }
@@ -155,7 +174,7 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
             }
             StreamTransport::Socket(socket) => socket.send_fragment(bytes, position).await,
             #[cfg(feature = "grpc")]
-            StreamTransport::Grpc(..) => unreachable!("{NOT_JSON}"),
+            StreamTransport::Grpc { .. } => unreachable!("{NOT_JSON}"),
         }
     }
 
@@ -168,8 +187,10 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
         if let StreamTransport::Http(exchange) = &mut self.transport {
             exchange.ensure_started(STREAM_HEAD).await?;
             // The last part is one byte longer, for the newline that ends the message.
-            exchange.begin_chunk(bytes + usize::from(position.is_last)).await?;
+            let chunk_bytes = if position.is_last { bytes + 1 } else { bytes };
+            exchange.begin_chunk(chunk_bytes).await?;
         }
+
         Ok(PartWriter { call: self, position, is_started: false, out: Vec::new() })
     }
 
@@ -179,7 +200,7 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
             StreamTransport::Http(exchange) => exchange.backpressure(),
             StreamTransport::Socket(socket) => socket.backpressure(),
             #[cfg(feature = "grpc")]
-            StreamTransport::Grpc(grpc, _) => grpc.stream.backpressure(),
+            StreamTransport::Grpc { grpc, .. } => grpc.stream.backpressure(),
         }
     }
 
@@ -195,11 +216,12 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
             StreamTransport::Socket(_) => self.receive_more().await,
             // A client may close its request stream and still wait for responses.
             #[cfg(feature = "grpc")]
-            StreamTransport::Grpc(..) => {
+            StreamTransport::Grpc { .. } => {
                 if self.receive_more().await? {
                     return Ok(true);
                 }
-                if let StreamTransport::Grpc(grpc, _) = &mut self.transport {
+
+                if let StreamTransport::Grpc { grpc, .. } = &mut self.transport {
                     grpc.stream.cancelled().await;
                 }
                 Ok(false)
@@ -214,7 +236,7 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
             StreamTransport::Http(_) => None,
             StreamTransport::Socket(socket) => socket.receive().await?,
             #[cfg(feature = "grpc")]
-            StreamTransport::Grpc(grpc, received) => {
+            StreamTransport::Grpc { grpc, received } => {
                 *received = match grpc.receive().await {
                     Ok(message) => message.map(Ok),
                     Err(HandlerError::Api(error)) => Some(Err(error)),
@@ -223,9 +245,11 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
                 return Ok(received.is_some());
             }
         };
-        let more = received.is_some();
-        (self.received, self.decoded_bytes) = (received.unwrap_or_default(), 0);
-        Ok(more)
+
+        let has_more = received.is_some();
+        self.received = received.unwrap_or_default();
+        self.decoded_bytes = 0;
+        Ok(has_more)
     }
 
     /// Ends the stream normally.
@@ -238,11 +262,11 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
             StreamTransport::Socket(socket) => socket.close().await,
             // etcd clients switch to another member only if the stream ends with this error.
             #[cfg(feature = "grpc")]
-            StreamTransport::Grpc(grpc, _) if grpc.stream.is_stopping() => {
+            StreamTransport::Grpc { grpc, .. } if grpc.stream.is_stopping() => {
                 grpc.finish(Err(&ApiError::stopped()))
             }
             #[cfg(feature = "grpc")]
-            StreamTransport::Grpc(grpc, _) => grpc.finish(Ok(())),
+            StreamTransport::Grpc { grpc, .. } => grpc.finish(Ok(())),
         }
     }
 
@@ -250,58 +274,64 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
     /// last message.
     pub(crate) async fn fail(&mut self, error: &ApiError) -> Result<(), Closed> {
         // Boxed, so that a running stream does not reserve memory for this future.
-        let failing = async {
-            match &mut self.transport {
-                StreamTransport::Http(exchange) if !exchange.has_responded() => {
-                    let mut line = error.stream_line();
-                    line.push(b'\n');
-                    send_error_with(
-                        exchange,
-                        error,
-                        ResponseHead { headers: &[], ..JSON_HEAD },
-                        &line,
-                    )
-                    .await
-                }
-                #[cfg(feature = "grpc")]
-                StreamTransport::Grpc(grpc, _) => grpc.finish(Err(error)),
-                _ => {
-                    self.send_part(error.stream_line(), PartPosition::WHOLE).await?;
-                    self.finish().await
-                }
+        Box::pin(self.send_final_error(error)).await
+    }
+
+    async fn send_final_error(&mut self, error: &ApiError) -> Result<(), Closed> {
+        match &mut self.transport {
+            StreamTransport::Http(exchange) if !exchange.has_responded() => {
+                let mut line = error.stream_line();
+                line.push(b'\n');
+                let head = ResponseHead { headers: &[], ..JSON_HEAD };
+                send_error_with(exchange, error, head, &line).await
             }
-        };
-        Box::pin(failing).await
+            #[cfg(feature = "grpc")]
+            StreamTransport::Grpc { grpc, .. } => grpc.finish(Err(error)),
+            _ => {
+                self.send_part(error.stream_line(), PartPosition::WHOLE).await?;
+                self.finish().await
+            }
+        }
     }
 }
 
 impl PartWriter<'_, '_, '_> {
-    /// `bytes` must end on a character boundary.
+    /// Appends `bytes`, which must end on a character boundary, to the part.
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), Closed> {
         self.out.extend_from_slice(bytes);
-        if self.out.len() < CHUNK_BYTES { Ok(()) } else { self.send(false).await }
+        if self.out.len() >= CHUNK_BYTES {
+            self.send(false).await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn finish(mut self) -> Result<(), Closed> {
         self.send(true).await
     }
 
-    /// Sends the collected bytes. `is_end`: they complete the part.
-    async fn send(&mut self, is_end: bool) -> Result<(), Closed> {
-        let mut out = std::mem::take(&mut self.out);
-        let is_first = !std::mem::replace(&mut self.is_started, true) && self.position.is_first;
-        let is_last = is_end && self.position.is_last;
+    /// Sends the buffered bytes.
+    async fn send(&mut self, ends_part: bool) -> Result<(), Closed> {
+        let mut out = mem::take(&mut self.out);
+        let is_first = !self.is_started && self.position.is_first;
+        let is_last = ends_part && self.position.is_last;
+        self.is_started = true;
+
         match &mut self.call.transport {
             StreamTransport::Http(exchange) => {
-                out.extend(is_last.then_some(b'\n'));
+                if is_last {
+                    out.push(b'\n');
+                }
                 exchange.write(&out).await?;
-                if is_end { exchange.end_chunk().await } else { Ok(()) }
+                if ends_part {
+                    exchange.end_chunk().await?;
+                }
+                Ok(())
             }
             StreamTransport::Socket(socket) => {
                 socket.send_fragment(out, PartPosition { is_first, is_last }).await
             }
             #[cfg(feature = "grpc")]
-            StreamTransport::Grpc(..) => unreachable!("{NOT_JSON}"),
+            StreamTransport::Grpc { .. } => unreachable!("{NOT_JSON}"),
         }
     }
 }

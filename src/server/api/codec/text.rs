@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::api::Api;
 use crate::api::codec::{ApiError, Code, HandlerError, HandlerResult, send_error_with, status};
-use crate::http::{Closed, Exchange, ResponseHead};
+use crate::http::{BodyError, Closed, Exchange, ResponseHead};
 
 pub(crate) const NO_SNIFF: (&str, &str) = ("X-Content-Type-Options", "nosniff");
 pub(crate) const NO_STORE: (&str, &str) = ("Cache-Control", "no-store");
@@ -14,7 +14,8 @@ pub(crate) const NO_STORE: (&str, &str) = ("Cache-Control", "no-store");
 /// The longest value that the web UI can edit. Longer values are available in full at `/kv/`.
 pub(crate) const TEXT_BYTES_MAX: usize = 64 << 10;
 
-/// The maximum size of a request body: the longest editable value, escaped as JSON.
+/// The maximum size of a request body: the longest editable value, escaped as JSON (`\u0000` takes
+/// six bytes), plus space for the other fields.
 const BODY_BYTES_MAX: usize = 6 * TEXT_BYTES_MAX + 4096;
 
 /// Returns an `InvalidArgument` error.
@@ -24,12 +25,16 @@ pub(crate) fn bad_request(reason: impl Display) -> ApiError {
 
 /// Reads the request body, which must be one JSON object.
 pub(crate) async fn read_json(exchange: &mut Exchange<'_>) -> HandlerResult<Value> {
-    let body = exchange.body(BODY_BYTES_MAX).await.map_err(|error| match error {
-        crate::http::BodyError::Closed => HandlerError::Closed,
-        error => bad_request(error.to_string()).into(),
-    })?;
-    let object = serde_json::from_slice(&body).ok().filter(Value::is_object);
-    object.ok_or_else(|| bad_request("the body is not a JSON object").into())
+    let body = match exchange.body(BODY_BYTES_MAX).await {
+        Ok(body) => body,
+        Err(BodyError::Closed) => return Err(HandlerError::Closed),
+        Err(error) => return Err(bad_request(error).into()),
+    };
+
+    match serde_json::from_slice::<Value>(&body) {
+        Ok(json) if json.is_object() => Ok(json),
+        _ => Err(bad_request("the body is not a JSON object").into()),
+    }
 }
 
 /// The head of a successful JSON response outside of etcd's calls.
@@ -39,7 +44,9 @@ pub(crate) const fn json_head<'a>(headers: &'a [(&'a str, &'a str)]) -> Response
 
 /// Sends JSON that must not be cached.
 pub(crate) async fn send_json(exchange: &mut Exchange<'_>, json: impl Display) -> HandlerResult {
-    Ok(exchange.reply(json_head(&[NO_STORE, NO_SNIFF]), json.to_string().as_bytes()).await?)
+    let body = json.to_string();
+    exchange.reply(json_head(&[NO_STORE, NO_SNIFF]), body.as_bytes()).await?;
+    Ok(())
 }
 
 /// The head of a plain-text response.
@@ -79,6 +86,7 @@ pub(crate) async fn method_not_allowed(
     exchange.reply(head, b"Method Not Allowed\n").await
 }
 
+/// Redirects permanently to `location`, keeping the request's query string.
 pub(crate) async fn redirect(
     exchange: &mut Exchange<'_>,
     mut location: String,
@@ -87,8 +95,11 @@ pub(crate) async fn redirect(
         location.push('?');
         location.push_str(query);
     }
-    let headers = &[("Location", &*location)];
-    exchange
-        .reply(ResponseHead { status: status::MOVED_PERMANENTLY, content_type: "", headers }, b"")
-        .await
+
+    let head = ResponseHead {
+        status: status::MOVED_PERMANENTLY,
+        content_type: "",
+        headers: &[("Location", &location)],
+    };
+    exchange.reply(head, b"").await
 }

@@ -4,10 +4,16 @@
 //! passes. The first pass builds a `MessagePlan`: it encodes small results completely, and only
 //! measures large ones. The second pass sends the plan, and reads the rows of large results again
 //! as it reaches them.
+//!
+//! A row is a key-value pair, and the store returns rows in slices. A share is a reservation in the
+//! server's memory budget.
+
+use std::mem;
 
 use solder_base::budget::BudgetPermit;
 use solder_client::rpc::proto::Writer;
 use solder_client::rpc::{self, Message};
+use solder_core::store::RecordRef;
 
 use super::{Api, Encoder, Field, HandlerResult, KeyRev, RangeAt, RangeReader, RangeTotals, Value};
 use crate::api::calls::convert;
@@ -16,6 +22,12 @@ use crate::api::codec::GrpcCall;
 /// Rows up to this size are encoded in the first pass, and encoded parts up to this size are
 /// merged.
 const INLINE_BYTES_MAX: usize = 16 << 10;
+
+/// The field number of the header in every response.
+const HEADER_FIELD: u32 = 1;
+
+/// The field number of the list of responses in a TxnResponse.
+const TXN_RESPONSES_FIELD: u32 = 3;
 
 /// The fields of a message, in the order in which they are sent.
 pub(super) struct MessagePlan {
@@ -28,12 +40,15 @@ pub(super) struct MessagePlan {
     pub(super) share: Option<BudgetPermit>,
 }
 
+/// Consecutive fields of a message.
 enum Segment {
+    /// Fields that are already encoded.
     Bytes(Vec<u8>),
-    /// Rows to read again and encode with this field number. Until then, the reader protects them
-    /// from compaction.
-    Rows(u32, Box<RangeReader>),
-    Row(u32, KeyRev),
+    /// Rows to read again and encode with this field number. Until then, the reader that measured
+    /// them protects them from compaction.
+    Rows { field: u32, measured: Box<RangeReader> },
+    /// A single large row to read again.
+    Row { field: u32, at: KeyRev },
 }
 
 impl MessagePlan {
@@ -53,36 +68,37 @@ impl MessagePlan {
     }
 
     fn with_header(mut self, header: rpc::ResponseHeader) -> MessagePlan {
-        self.write(|out| out.nested(1, &|out| header.put_fields(out)));
+        self.write(|out| out.nested(HEADER_FIELD, &|out| header.put_fields(out)));
         self
     }
 
-    /// Appends fields.
-    fn write(&mut self, write: impl FnOnce(&mut Writer)) {
-        let out = match self.segments.pop() {
-            Some(Segment::Bytes(out)) => out,
-            other => {
-                self.segments.extend(other);
-                Vec::new()
-            }
+    /// Appends the fields that `encode` writes. They extend the last segment if it holds bytes.
+    fn write(&mut self, encode: impl FnOnce(&mut Writer)) {
+        let buffer = match self.segments.pop_if(|last| matches!(last, Segment::Bytes(_))) {
+            Some(Segment::Bytes(buffer)) => buffer,
+            _ => Vec::new(),
         };
-        let (before, mut writer) = (out.len(), Writer::after(out));
-        write(&mut writer);
-        self.bytes += writer.out.len() - before;
+        let old_length = buffer.len();
+
+        let mut writer = Writer::after(buffer);
+        encode(&mut writer);
+
+        self.bytes += writer.out.len() - old_length;
         self.segments.push(Segment::Bytes(writer.out));
     }
 
     /// Appends a message as a field.
     fn nest(&mut self, field: u32, message: MessagePlan) {
         self.write(|out| out.begin(field, message.bytes));
+
         for segment in message.segments {
-            match (segment, self.segments.last_mut()) {
-                (Segment::Bytes(small), Some(Segment::Bytes(out)))
-                    if small.len() <= INLINE_BYTES_MAX =>
-                {
-                    out.extend_from_slice(&small);
-                }
-                (segment, _) => self.segments.push(segment),
+            if let Segment::Bytes(bytes) = &segment
+                && bytes.len() <= INLINE_BYTES_MAX
+                && let Some(Segment::Bytes(last)) = self.segments.last_mut()
+            {
+                last.extend_from_slice(bytes);
+            } else {
+                self.segments.push(segment);
             }
         }
         self.bytes += message.bytes;
@@ -91,117 +107,169 @@ impl MessagePlan {
     /// Sends the response. While it waits, it must not hold a resource that other requests are
     /// waiting for.
     pub(super) async fn send(mut self, api: &Api, grpc: &mut GrpcCall<'_>) -> HandlerResult {
+        // The first segment starts with the gRPC message prefix.
         if let Some(Segment::Bytes(first)) = self.segments.first_mut() {
             GrpcCall::set_length(first, self.bytes);
         }
-        let mut out = Writer::default();
+
+        let mut writer = Writer::default();
         for segment in self.segments {
             match segment {
-                // The first piece starts with the gRPC message prefix.
-                Segment::Bytes(bytes) if out.out.is_empty() => out = Writer::after(bytes),
-                Segment::Bytes(bytes) => out.out.extend_from_slice(&bytes),
-                Segment::Row(field, at) => {
-                    let (record, share) = api.member.record(at).await?;
-                    grpc.hold_share(share);
-                    out.nested(field, &|out| {
-                        convert::key_value_ref(record.as_record()).put_fields(out)
-                    });
-                    drop(record);
-                    grpc.send(std::mem::take(&mut out.out)).await?;
-                    grpc.hold_share(None);
-                }
-                Segment::Rows(field, measured) => {
-                    let mut reader = api.member.range_at(measured.range().clone()).await?;
-                    drop(measured);
-                    let mut is_done = false;
-                    while !is_done {
-                        let slice = reader.next().await?;
-                        grpc.hold_share(reader.take_share());
-                        for row in slice.rows.iter() {
-                            out.nested(field, &|out| convert::key_value_ref(row).put_fields(out));
-                        }
-                        is_done = slice.end.is_some();
-                        drop(slice);
-                        grpc.send(std::mem::take(&mut out.out)).await?;
-                        grpc.hold_share(None);
-                    }
+                // Take over the buffer instead of copying it.
+                Segment::Bytes(bytes) if writer.out.is_empty() => writer = Writer::after(bytes),
+                Segment::Bytes(bytes) => writer.out.extend_from_slice(&bytes),
+                Segment::Row { field, at } => send_row(api, field, at, &mut writer, grpc).await?,
+                Segment::Rows { field, measured } => {
+                    send_rows(api, field, measured, &mut writer, grpc).await?;
                 }
             }
         }
-        Ok(grpc.send(out.out).await?)
+
+        grpc.send(writer.out).await?;
+        Ok(())
+    }
+}
+
+/// Reads one row, and sends it after the bytes that are already in `writer`.
+async fn send_row(
+    api: &Api,
+    field: u32,
+    at: KeyRev,
+    writer: &mut Writer,
+    grpc: &mut GrpcCall<'_>,
+) -> HandlerResult {
+    let (record, share) = api.member.record(at).await?;
+    grpc.hold_share(share);
+    encode_row(writer, field, record.as_record());
+
+    // Free the row before waiting for the client.
+    drop(record);
+    grpc.send(mem::take(&mut writer.out)).await?;
+    grpc.hold_share(None);
+    Ok(())
+}
+
+/// Reads the range of `measured` again, and sends it after the bytes that are already in `writer`.
+async fn send_rows(
+    api: &Api,
+    field: u32,
+    measured: Box<RangeReader>,
+    writer: &mut Writer,
+    grpc: &mut GrpcCall<'_>,
+) -> HandlerResult {
+    // The new reader takes over the protection from compaction.
+    let mut reader = api.member.range_at(measured.range().clone()).await?;
+    drop(measured);
+
+    loop {
+        let slice = reader.next().await?;
+        grpc.hold_share(reader.take_share());
+        for row in slice.rows.iter() {
+            encode_row(writer, field, row);
+        }
+        let is_last = slice.end.is_some();
+
+        // Free the rows before waiting for the client.
+        drop(slice);
+        grpc.send(mem::take(&mut writer.out)).await?;
+        grpc.hold_share(None);
+
+        if is_last {
+            return Ok(());
+        }
     }
 }
 
 impl Encoder for MessagePlan {
     type Parent = MessagePlan;
 
-    fn scalar(&mut self, Field(field, _): Field, value: impl Value + Into<u64>) {
-        self.write(|out| out.given(field, value.into()));
+    fn scalar(&mut self, field: Field, value: impl Value + Into<u64>) {
+        self.write(|out| out.given(field.number, value.into()));
     }
 
+    /// Measures the rows. Encodes them immediately if they are small enough and fit in one slice.
     async fn rows(
         &mut self,
-        Field(field, _): Field,
+        field: Field,
         mut reader: Box<RangeReader>,
     ) -> HandlerResult<RangeTotals> {
-        let (mut bytes, mut is_first) = (0, true);
+        let field = field.number;
+        let mut bytes = 0;
+        let mut is_single_slice = true;
+
         loop {
             let slice = reader.next().await?;
-            let rows = || slice.rows.iter().map(convert::key_value_ref);
-            bytes += rows().map(|row| row_bytes(field, row)).sum::<usize>();
-            match slice.end {
-                Some(done) if is_first && bytes <= self.inline_bytes_max => {
-                    self.write(|out| {
-                        rows().for_each(|row| out.nested(field, &|out| row.put_fields(out)))
-                    });
-                    self.share = reader.take_share();
-                    return Ok(done);
-                }
-                Some(done) => {
-                    drop(reader.take_share());
-                    self.segments.push(Segment::Rows(field, reader));
-                    self.bytes += bytes;
-                    return Ok(done);
-                }
-                None => is_first = false,
+            for row in slice.rows.iter() {
+                bytes += row_bytes(field, row);
             }
+            let Some(totals) = slice.end else {
+                is_single_slice = false;
+                continue;
+            };
+
+            if is_single_slice && bytes <= self.inline_bytes_max {
+                self.write(|out| {
+                    for row in slice.rows.iter() {
+                        encode_row(out, field, row);
+                    }
+                });
+                self.share = reader.take_share();
+            } else {
+                // The second pass reads the rows again, with new shares.
+                drop(reader.take_share());
+                self.segments.push(Segment::Rows { field, measured: reader });
+                self.bytes += bytes;
+            }
+            return Ok(totals);
         }
     }
 
-    async fn prev_row(&mut self, api: &Api, Field(field, _): Field, at: KeyRev) -> HandlerResult {
+    async fn prev_row(&mut self, api: &Api, field: Field, at: KeyRev) -> HandlerResult {
         let (record, _share) = api.member.record(at).await?;
-        let row = convert::key_value_ref(record.as_record());
-        let bytes = row_bytes(field, row);
+        let bytes = row_bytes(field.number, record.as_record());
+
         if bytes <= self.inline_bytes_max.min(INLINE_BYTES_MAX) {
-            self.write(|out| out.nested(field, &|out| row.put_fields(out)));
+            self.write(|out| encode_row(out, field.number, record.as_record()));
         } else {
-            self.segments.push(Segment::Row(field, at));
+            self.segments.push(Segment::Row { field: field.number, at });
             self.bytes += bytes;
         }
         Ok(())
     }
 
     async fn prev_rows(&mut self, api: &Api, field: Field, range: &RangeAt) -> HandlerResult {
+        // These rows keep no share, so encode them in the first pass only if they are small.
         self.inline_bytes_max = self.inline_bytes_max.min(INLINE_BYTES_MAX);
-        self.rows(field, api.member.range_at(range.clone()).await?.into()).await?;
+
+        let reader = Box::new(api.member.range_at(range.clone()).await?);
+        self.rows(field, reader).await?;
         self.share = None;
         Ok(())
     }
 
+    /// Turns `self` into the plan of the nested response, and returns the enclosing plan.
     fn begin_op(&mut self, _: bool, _: Field, header: rpc::ResponseHeader) -> MessagePlan {
-        std::mem::replace(self, self.child().with_header(header))
+        let child = self.child().with_header(header);
+        mem::replace(self, child)
     }
 
-    async fn end_op(&mut self, parent: MessagePlan, Field(field, _): Field) -> HandlerResult {
-        const RESPONSES: u32 = 3;
-        let response = std::mem::replace(self, parent);
+    async fn end_op(&mut self, parent: MessagePlan, field: Field) -> HandlerResult {
+        let response = mem::replace(self, parent);
+
+        // Each response in the list is wrapped in a ResponseOp message.
         let mut op = self.child();
-        op.nest(field, response);
-        self.nest(RESPONSES, op);
+        op.nest(field.number, response);
+        self.nest(TXN_RESPONSES_FIELD, op);
         Ok(())
     }
 }
 
-fn row_bytes(field: u32, row: rpc::KeyValueAt<'_>) -> usize {
-    Writer::count(|out| out.nested(field, &|out| row.put_fields(out)))
+/// Encodes a row as a field of type KeyValue.
+fn encode_row(writer: &mut Writer, field: u32, row: RecordRef<'_>) {
+    let key_value = convert::key_value_ref(row);
+    writer.nested(field, &|writer| key_value.put_fields(writer));
+}
+
+fn row_bytes(field: u32, row: RecordRef<'_>) -> usize {
+    Writer::count(|writer| encode_row(writer, field, row))
 }

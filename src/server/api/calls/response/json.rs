@@ -1,4 +1,8 @@
-//! Encodes KV responses as JSON. Rows are sent slice by slice, as they are read.
+//! Encodes KV responses as JSON.
+//!
+//! The store returns rows (key-value pairs) in slices, and each slice is sent as it is read. A
+//! slice may come with a share, which is a reservation in the server's memory budget. The encoder
+//! releases each share before it waits for the next share.
 
 use solder_client::rpc;
 
@@ -17,8 +21,8 @@ pub(super) fn begin(out: &mut Vec<u8>, header: &ResponseHeader) {
 impl Encoder for Responder<'_, '_> {
     type Parent = ();
 
-    fn scalar(&mut self, Field(_, key): Field, value: impl Value + Into<u64>) {
-        rpc::member(&mut self.out, key, &value);
+    fn scalar(&mut self, field: Field, value: impl Value + Into<u64>) {
+        rpc::member(&mut self.out, field.json, &value);
     }
 
     async fn rows(
@@ -26,38 +30,38 @@ impl Encoder for Responder<'_, '_> {
         field: Field,
         mut reader: Box<RangeReader>,
     ) -> HandlerResult<RangeTotals> {
-        write_rows(field.1, &mut reader, self).await
+        write_rows(field.json, &mut reader, self).await
     }
 
-    async fn prev_row(&mut self, api: &Api, Field(_, key): Field, at: KeyRev) -> HandlerResult {
+    async fn prev_row(&mut self, api: &Api, field: Field, at: KeyRev) -> HandlerResult {
         self.hold_share(None);
         let (record, share) = api.member.record(at).await?;
         self.hold_share(share);
-        rpc::key(&mut self.out, key);
+
+        rpc::key(&mut self.out, field.json);
         self.write_row(convert::key_value_ref(record.as_record())).await
     }
 
-    async fn prev_rows(
-        &mut self,
-        api: &Api,
-        Field(_, key): Field,
-        range: &RangeAt,
-    ) -> HandlerResult {
+    async fn prev_rows(&mut self, api: &Api, field: Field, range: &RangeAt) -> HandlerResult {
         self.hold_share(None);
-        write_rows(key, &mut api.member.range_at(range.clone()).await?, self).await.map(drop)
+        let mut reader = api.member.range_at(range.clone()).await?;
+        write_rows(field.json, &mut reader, self).await?;
+        Ok(())
     }
 
     fn release_rows(&mut self) {
         self.hold_share(None);
     }
 
-    fn begin_op(&mut self, is_first: bool, Field(_, key): Field, header: ResponseHeader) {
-        rpc::key(&mut self.out, if is_first { "\"responses\":[{" } else { "{" });
-        rpc::key(&mut self.out, key);
+    fn begin_op(&mut self, is_first: bool, field: Field, header: ResponseHeader) {
+        let opening = if is_first { "\"responses\":[{" } else { "{" };
+        rpc::key(&mut self.out, opening);
+        rpc::key(&mut self.out, field.json);
         begin(&mut self.out, &header);
     }
 
-    async fn end_op(&mut self, (): (), _: Field) -> HandlerResult {
+    async fn end_op(&mut self, _parent: (), _: Field) -> HandlerResult {
+        // Close the response, and the object that wraps it in the list.
         self.out.extend_from_slice(b"}}");
         self.flush_if_full().await
     }
@@ -74,22 +78,26 @@ async fn write_rows(
     reader: &mut RangeReader,
     responder: &mut Responder<'_, '_>,
 ) -> HandlerResult<RangeTotals> {
-    let mut any = false;
+    let mut is_list_open = false;
     loop {
         let slice = reader.next().await?;
         responder.hold_share(reader.take_share());
+
         for row in slice.rows.iter() {
             // A comma, and before the first row also the field's name.
-            rpc::key(&mut responder.out, if any { "" } else { opening });
-            any = true;
+            rpc::key(&mut responder.out, if is_list_open { "" } else { opening });
+            is_list_open = true;
             responder.write_row(convert::key_value_ref(row)).await?;
         }
-        if let Some(done) = slice.end {
-            if any {
+
+        if let Some(totals) = slice.end {
+            if is_list_open {
                 responder.out.push(b']');
             }
-            return Ok(done);
+            return Ok(totals);
         }
+
+        // Free the rows before waiting for the client.
         drop(slice);
         responder.flush_if_full().await?;
         responder.hold_share(None);

@@ -1,4 +1,5 @@
-//! Writes the KV responses that can contain rows: range, put, delete range and transaction.
+//! Writes the KV responses that can contain rows (key-value pairs): range, put, delete range and
+//! transaction.
 //!
 //! `encode` walks a response once, and passes its fields to an `Encoder`. The JSON encoder sends
 //! them as it goes. The protobuf encoder has to measure them first.
@@ -34,7 +35,8 @@ impl<'a> ResponseBody<'a> {
     ) -> Result<(ResponseHeader, Self), Error> {
         let (revision, body) = match part {
             OpOutcome::Range { revision, range } => {
-                (*revision, Self::Range(api.member.range_at(range.clone()).await?.into()))
+                let reader = api.member.range_at(range.clone()).await?;
+                (*revision, Self::Range(Box::new(reader)))
             }
             OpOutcome::Put(put) => (put.revision, Self::Put(put.prev)),
             OpOutcome::Delete(delete) => (delete.revision, Self::Delete(delete)),
@@ -42,23 +44,43 @@ impl<'a> ResponseBody<'a> {
                 (Revision(0), Self::Txn { succeeded: *succeeded, parts })
             }
         };
-        Ok((ResponseHeader { revision: revision.0, ..Default::default() }, body))
+
+        let header = ResponseHeader { revision: revision.0, ..Default::default() };
+        Ok((header, body))
     }
 
     /// The field of a ResponseOp that holds this kind of response.
     fn field(&self) -> Field {
         match self {
-            ResponseBody::Range(_) => Field(1, "\"response_range\":"),
-            ResponseBody::Put(_) => Field(2, "\"response_put\":"),
-            ResponseBody::Delete(_) => Field(3, "\"response_delete_range\":"),
-            ResponseBody::Txn { .. } => Field(4, "\"response_txn\":"),
+            ResponseBody::Range(_) => OP_RANGE,
+            ResponseBody::Put(_) => OP_PUT,
+            ResponseBody::Delete(_) => OP_DELETE,
+            ResponseBody::Txn { .. } => OP_TXN,
         }
     }
 }
 
-/// A field's protobuf number, and the JSON text that precedes its value.
+/// A field of a response, in both encodings.
 #[derive(Clone, Copy)]
-pub(super) struct Field(pub(super) u32, pub(super) &'static str);
+pub(super) struct Field {
+    /// The protobuf field number.
+    pub(super) number: u32,
+    /// The JSON text that precedes the value.
+    pub(super) json: &'static str,
+}
+
+// The fields of etcd's responses, named after the message and the field.
+const RANGE_KVS: Field = Field { number: 2, json: "\"kvs\":[" };
+const RANGE_MORE: Field = Field { number: 3, json: "\"more\":" };
+const RANGE_COUNT: Field = Field { number: 4, json: "\"count\":" };
+const PUT_PREV_KV: Field = Field { number: 2, json: "\"prev_kv\":" };
+const DELETE_DELETED: Field = Field { number: 2, json: "\"deleted\":" };
+const DELETE_PREV_KVS: Field = Field { number: 3, json: "\"prev_kvs\":[" };
+const TXN_SUCCEEDED: Field = Field { number: 2, json: "\"succeeded\":" };
+const OP_RANGE: Field = Field { number: 1, json: "\"response_range\":" };
+const OP_PUT: Field = Field { number: 2, json: "\"response_put\":" };
+const OP_DELETE: Field = Field { number: 3, json: "\"response_delete_range\":" };
+const OP_TXN: Field = Field { number: 4, json: "\"response_txn\":" };
 
 /// Encodes the fields of one response. A field with a zero value, or without rows, is omitted.
 trait Encoder {
@@ -66,6 +88,7 @@ trait Encoder {
     /// operations.
     type Parent;
 
+    /// Writes a number or a boolean.
     fn scalar(&mut self, field: Field, value: impl Value + Into<u64>);
 
     /// Writes the rows of a range request.
@@ -102,36 +125,40 @@ pub(super) async fn respond(
         let mut plan = grpc::MessagePlan::response(header);
         let is_range = matches!(body, ResponseBody::Range(_));
         encode(api, body, &mut plan).await?;
+
+        // Only the plan of a range can hold many encoded rows, which stay in the memory budget
+        // until they are sent.
         if is_range {
             grpc.hold_share(plan.share.take());
         }
         return plan.send(api, grpc).await;
     }
+
     json::begin(&mut responder.out, &header);
     encode(api, body, responder).await?;
     responder.out.push(b'}');
     Ok(())
 }
 
+/// Passes the fields after the header to `encoder`.
 async fn encode(api: &Api, body: ResponseBody<'_>, encoder: &mut impl Encoder) -> HandlerResult {
     match body {
         ResponseBody::Range(reader) => {
-            let RangeTotals { count, more } = encoder.rows(Field(2, "\"kvs\":["), reader).await?;
-            encoder.scalar(Field(3, "\"more\":"), more);
-            encoder.scalar(Field(4, "\"count\":"), count);
+            let RangeTotals { count, more } = encoder.rows(RANGE_KVS, reader).await?;
+            encoder.scalar(RANGE_MORE, more);
+            encoder.scalar(RANGE_COUNT, count);
         }
         ResponseBody::Put(None) => {}
-        ResponseBody::Put(Some(prev)) => {
-            encoder.prev_row(api, Field(2, "\"prev_kv\":"), prev).await?
-        }
+        ResponseBody::Put(Some(prev)) => encoder.prev_row(api, PUT_PREV_KV, prev).await?,
         ResponseBody::Delete(delete) => {
-            encoder.scalar(Field(2, "\"deleted\":"), delete.deleted);
+            encoder.scalar(DELETE_DELETED, delete.deleted);
             if let Some(prev) = &delete.prev {
-                encoder.prev_rows(api, Field(3, "\"prev_kvs\":["), prev).await?;
+                encoder.prev_rows(api, DELETE_PREV_KVS, prev).await?;
             }
         }
         ResponseBody::Txn { succeeded, parts } => {
-            encoder.scalar(Field(2, "\"succeeded\":"), succeeded);
+            encoder.scalar(TXN_SUCCEEDED, succeeded);
+            // Boxed, because the two functions are recursive.
             Box::pin(encode_ops(api, parts, encoder)).await?;
         }
     }
@@ -145,11 +172,13 @@ async fn encode_ops(api: &Api, parts: &[OpOutcome], encoder: &mut impl Encoder) 
             encoder.release_rows();
         }
         let (header, body) = ResponseBody::from_txn_part(api, part).await?;
+
         let field = body.field();
         let parent = encoder.begin_op(index == 0, field, header);
         encode(api, body, encoder).await?;
         encoder.end_op(parent, field).await?;
     }
+
     if !parts.is_empty() {
         encoder.end_ops();
     }

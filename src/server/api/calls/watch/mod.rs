@@ -11,8 +11,10 @@
 //! Nothing else can be sent in the middle of that message, so an error at that point closes the
 //! connection.
 
+mod event;
 #[cfg(feature = "grpc")]
 mod grpc;
+mod json;
 mod sender;
 
 use std::collections::BTreeMap;
@@ -24,7 +26,8 @@ use solder_base::types::{Bytes, Error, KeyRange, Revision, limits};
 use solder_client::rpc::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse};
 use solder_node::member::{self, WatchId, WatchMessage, WatchStream, WatchUpdate};
 
-use self::sender::{Envelope, EventSender, WatchFlags};
+use self::event::{Envelope, WatchFlags};
+use self::sender::EventSender;
 use super::{
     Api, ApiError, Caller, Closed, HandlerError, HandlerResult, Need, Needs, StreamHandler,
     StreamingCall,
@@ -50,14 +53,21 @@ enum CreateWatchError {
     Store(#[from] Error),
 }
 
+/// The state of one `Watch` stream.
 struct WatchSession {
     stream: WatchStream,
-    /// The active watches, by ID. The request is kept so that `sender` can measure a message in the
-    /// store.
-    watches: BTreeMap<i64, (WatchFlags, Box<member::WatchRequest>)>,
+    /// The active watches, by ID.
+    watches: BTreeMap<i64, ActiveWatch>,
+    /// Where the search for an unused ID starts.
     next_id: i64,
     progress_interval: Duration,
     sender: EventSender,
+}
+
+struct ActiveWatch {
+    flags: WatchFlags,
+    /// Kept so that `sender` can measure a message in the store.
+    request: Box<member::WatchRequest>,
 }
 
 /// The reason why the stream's loop woke up.
@@ -71,33 +81,31 @@ enum Wakeup {
 
 impl StreamHandler for WatchRequest {
     fn needs(&self) -> Needs {
-        Needs::of(match self {
+        let need = match self {
             WatchRequest::Create(create) => {
                 Need::Read(watch_range(create.key.clone(), create.range_end.clone()))
             }
             WatchRequest::None | WatchRequest::Cancel(_) | WatchRequest::Progress(_) => {
                 Need::Authenticated
             }
-        })
+        };
+        Needs::of(need)
     }
 
     async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
         if api.member.health().is_corrupt() {
             return Err(Error::Corrupt.into());
         }
+
         // Wait for WAL replay. Otherwise a new watch could receive events from before this member
         // started.
         api.member.wait_replayed().await;
+
         let backpressure = call.backpressure();
-        let mut session = WatchSession {
-            stream: api.member.watch_stream(),
-            watches: BTreeMap::new(),
-            next_id: 0,
-            progress_interval: api.options.watch_progress_interval,
-            sender: EventSender::default(),
-        };
+        let mut session = WatchSession::new(api);
         // Created once for the whole stream, so that its timer does not restart with each message.
         let mut deadline = call.deadline.expiry(api);
+
         loop {
             // A request that arrives in the middle of a message waits for its end. No other request
             // is read until then.
@@ -107,6 +115,7 @@ impl StreamHandler for WatchRequest {
             if !message_open && call.has_request() {
                 Box::pin(session.handle_requests(api, caller, call)).await?;
             }
+
             let can_receive = !call.has_request();
             let request = async {
                 if can_receive {
@@ -119,21 +128,18 @@ impl StreamHandler for WatchRequest {
                 async { Wakeup::Message(next_message(&mut session.stream, &backpressure).await) };
             let expired = async { Wakeup::Expired(finished(&mut deadline).await) };
             let wakeup = future::or(request, future::or(message, expired)).await;
+
             match wakeup {
-                Wakeup::Request(more) => match more? {
-                    true => {}
-                    // An incomplete message must not look complete.
-                    false if message_open => return Err(HandlerError::Closed),
-                    false => return Ok(call.finish().await?),
-                },
-                Wakeup::Expired(_) | Wakeup::Message(Err(_)) if message_open => {
-                    return Err(HandlerError::Closed);
+                Wakeup::Request(Ok(true)) => {}
+                Wakeup::Message(Ok(message)) => {
+                    Box::pin(session.send_message(api, message, call)).await?;
                 }
+                // Everything else ends the stream. An incomplete message must not look complete.
+                _ if message_open => return Err(HandlerError::Closed),
+                Wakeup::Request(Ok(false)) => return Ok(call.finish().await?),
+                Wakeup::Request(Err(Closed)) => return Err(HandlerError::Closed),
                 Wakeup::Expired(error) => return Err(api.explain(error).into()),
                 Wakeup::Message(Err(error)) => return Err(error.into()),
-                Wakeup::Message(Ok(message)) => {
-                    Box::pin(session.send_message(api, message, call)).await?
-                }
             }
         }
     }
@@ -155,9 +161,12 @@ pub(crate) async fn next_message(
         if !backpressure.has_capacity() && stream.is_next_large() {
             backpressure.wait().await;
         }
-        if stream.reserve_next(&mut share).await
-            && let Some(message) = stream.take_with(&mut share)
-        {
+
+        let is_reserved = stream.reserve_next(&mut share).await;
+        if !is_reserved {
+            continue;
+        }
+        if let Some(message) = stream.take_with(&mut share) {
             return Ok(message);
         }
     }
@@ -174,6 +183,16 @@ pub(crate) async fn next_while_connected(
 }
 
 impl WatchSession {
+    fn new(api: &Api) -> WatchSession {
+        WatchSession {
+            stream: api.member.watch_stream(),
+            watches: BTreeMap::new(),
+            next_id: 0,
+            progress_interval: api.options.watch_progress_interval,
+            sender: EventSender::default(),
+        }
+    }
+
     /// Handles the requests that have arrived. Fails if the first request is invalid. As in etcd,
     /// an invalid request after a valid one is ignored, along with everything after it.
     async fn handle_requests(
@@ -184,25 +203,20 @@ impl WatchSession {
     ) -> HandlerResult {
         let mut is_first = true;
         while let Some(request) = call.next_request::<WatchRequest>() {
-            match request {
-                Ok(request) => {
-                    if let Err(error) = api.authorize_with(caller, || request.needs()).await {
-                        let rejected = rejection(api, rejection_reason(caller, &error));
-                        // The real revision would show an unauthenticated client when something
-                        // changes. Report the revision of an empty store instead.
-                        let header = match caller {
-                            Caller::Unauthenticated(_) => Some(api.header_at(Revision(1))),
-                            _ => rejected.header,
-                        };
-                        call.respond(WatchResponse { header, ..rejected }).await?;
-                    } else if let Some(response) = self.handle_request(api, request) {
-                        call.respond(response).await?;
-                    }
-                }
+            let request = match request {
+                Ok(request) => request,
                 Err(error) if is_first => return Err(error.into()),
-                Err(_) => {}
-            }
+                Err(_) => continue,
+            };
             is_first = false;
+
+            let response = match api.authorize_with(caller, || request.needs()).await {
+                Ok(()) => self.handle_request(api, request),
+                Err(error) => Some(unauthorized(api, caller, &error)),
+            };
+            if let Some(response) = response {
+                call.respond(response).await?;
+            }
         }
         Ok(())
     }
@@ -210,16 +224,18 @@ impl WatchSession {
     /// Handles one request and returns its response, if it has one.
     fn handle_request(&mut self, api: &Api, request: WatchRequest) -> Option<WatchResponse> {
         let header = Some(api.header());
+
         match request {
             WatchRequest::None => None,
-            WatchRequest::Create(create) => Some(match self.create(create) {
+            WatchRequest::Create(create) => match self.create(create) {
                 Ok(watch_id) => {
-                    WatchResponse { header, watch_id, created: true, ..Default::default() }
+                    Some(WatchResponse { header, watch_id, created: true, ..Default::default() })
                 }
-                Err(error) => rejection(api, error.to_string()),
-            }),
+                Err(error) => Some(rejection(api, error.to_string())),
+            },
             WatchRequest::Cancel(cancel) => {
                 let watch_id = cancel.watch_id;
+                // Canceling an unknown watch has no response.
                 self.watches.remove(&watch_id)?;
                 self.stream.cancel(WatchId(watch_id));
                 Some(WatchResponse { header, watch_id, canceled: true, ..Default::default() })
@@ -237,9 +253,10 @@ impl WatchSession {
         if range.is_empty() {
             return Err(CreateWatchError::EmptyRange);
         }
-        let lengths = [range.key.len(), range.range_end.len()];
-        if let Some(bytes) = lengths.into_iter().find(|&len| len > limits::KEY_BYTES_MAX) {
-            return Err(Error::KeyTooLong { bytes }.into());
+        for bytes in [range.key.len(), range.range_end.len()] {
+            if bytes > limits::KEY_BYTES_MAX {
+                return Err(Error::KeyTooLong { bytes }.into());
+            }
         }
         if self.watches.len() >= STREAM_WATCHES_MAX {
             return Err(CreateWatchError::TooManyWatches);
@@ -260,7 +277,7 @@ impl WatchSession {
         self.stream.create(WatchId(id), request.clone())?;
 
         let flags = WatchFlags { prev_kv: create.prev_kv, fragment: create.fragment };
-        self.watches.insert(id, (flags, Box::new(request)));
+        self.watches.insert(id, ActiveWatch { flags, request: Box::new(request) });
         Ok(id)
     }
 
@@ -276,10 +293,12 @@ impl WatchSession {
         while self.watches.contains_key(&self.next_id) {
             self.next_id += 1;
         }
+        let id = self.next_id;
         self.next_id += 1;
-        Ok(self.next_id - 1)
+        Ok(id)
     }
 
+    /// Sends an update from the store to the client. Drops the events of a canceled watch.
     async fn send_message(
         &mut self,
         api: &Api,
@@ -288,10 +307,12 @@ impl WatchSession {
     ) -> Result<(), Closed> {
         let WatchMessage { watch: WatchId(watch_id), revision, payload } = message;
         let header = api.header_at(revision);
+
         match payload {
             WatchUpdate::Progress => {
-                call.respond(WatchResponse { header: Some(header), watch_id, ..Default::default() })
-                    .await
+                let response =
+                    WatchResponse { header: Some(header), watch_id, ..Default::default() };
+                call.respond(response).await
             }
             WatchUpdate::Compacted(_) if self.sender.is_mid_message() => {
                 log::warn!(
@@ -312,16 +333,31 @@ impl WatchSession {
             }
             // A part of a message. The `Events` update that follows completes the message.
             WatchUpdate::Fragment(events) => {
-                let Some(&(flags, ref watch)) = self.watches.get(&watch_id) else { return Ok(()) };
-                let envelope = Envelope { header, watch_id, flags };
-                self.sender.send_partial(&envelope, (&self.stream, watch), events, call).await
+                let Some(watch) = self.watches.get(&watch_id) else { return Ok(()) };
+                let envelope = Envelope { header, watch_id, flags: watch.flags };
+                self.sender
+                    .send_partial(&envelope, &self.stream, &watch.request, events, call)
+                    .await
             }
             WatchUpdate::Events(events) => {
-                let Some(&(flags, _)) = self.watches.get(&watch_id) else { return Ok(()) };
-                self.sender.send_final(&Envelope { header, watch_id, flags }, events, call).await
+                let Some(watch) = self.watches.get(&watch_id) else { return Ok(()) };
+                let envelope = Envelope { header, watch_id, flags: watch.flags };
+                self.sender.send_final(&envelope, events, call).await
             }
         }
     }
+}
+
+/// Returns the response to a request that `caller` may not make.
+fn unauthorized(api: &Api, caller: &Caller, error: &ApiError) -> WatchResponse {
+    let mut response = rejection(api, rejection_reason(caller, error));
+
+    // The real revision would show an unauthenticated client when something changes. Report the
+    // revision of an empty store instead.
+    if matches!(caller, Caller::Unauthenticated(_)) {
+        response.header = Some(api.header_at(Revision(1)));
+    }
+    response
 }
 
 /// Returns the `cancel_reason` for a rejected watch. Users and unauthenticated clients get etcd's
@@ -337,9 +373,8 @@ fn rejection_reason(caller: &Caller, error: &ApiError) -> String {
 
 /// As in etcd, a rejected watch is reported as both created and canceled.
 fn rejection(api: &Api, cancel_reason: String) -> WatchResponse {
-    let header = Some(api.header());
     WatchResponse {
-        header,
+        header: Some(api.header()),
         watch_id: NO_WATCH,
         created: true,
         canceled: true,
@@ -350,5 +385,6 @@ fn rejection(api: &Api, cancel_reason: String) -> WatchResponse {
 
 /// An empty key stands for the key of one zero byte.
 fn watch_range(key: Bytes, range_end: Bytes) -> KeyRange {
-    KeyRange { key: if key.is_empty() { b"\0".into() } else { key }, range_end }
+    let key = if key.is_empty() { b"\0".into() } else { key };
+    KeyRange { key, range_end }
 }

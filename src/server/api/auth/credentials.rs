@@ -1,0 +1,99 @@
+//! Finds the credential in a request's headers, and rejects clients that lack a valid credential.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::time::Instant;
+
+use solder_node::auth::Credential;
+
+use super::cookie::access_cookie;
+use crate::api::Api;
+use crate::api::codec::text::{NO_SNIFF, text_head};
+use crate::api::codec::{ApiError, Code, send_error, send_error_with};
+use crate::api::routes::Route;
+use crate::http::{Closed, Exchange, Requester, ResponseHead};
+
+/// Returns the client's credential header. In order of precedence: the token header of etcd
+/// clients, `Authorization`, or the token in a WebSocket handshake.
+pub(crate) fn authorization<'x>(requester: &Requester<'x>) -> Option<Cow<'x, [u8]>> {
+    if let Some(token) = requester.header("grpc-metadata-token") {
+        return Some(Cow::Borrowed(token));
+    }
+    if let Some(header) = requester.header("authorization") {
+        return Some(Cow::Borrowed(header));
+    }
+
+    let token = requester.websocket_token()?;
+    Some(Cow::Owned([b"Bearer ", token].concat()))
+}
+
+/// Returns the access token in `header`, which is the result of [`authorization`]. Requests from
+/// the web UI carry the token in a cookie instead.
+pub(super) fn access_token(
+    route: &Route,
+    header: Option<&[u8]>,
+    requester: &Requester<'_>,
+) -> Option<Credential> {
+    match (header, route) {
+        (Some(header), _) => Credential::from_header(header),
+        (None, Route::WebUi(_)) => access_cookie(requester),
+        (None, _) => None,
+    }
+}
+
+/// Rejects a client without a valid credential, in the route's format. On most routes, browsers
+/// then prompt for one.
+pub(crate) async fn send_unauthorized(
+    route: &Route,
+    exchange: &mut Exchange<'_>,
+    error: &ApiError,
+) -> Result<(), Closed> {
+    match route {
+        Route::Call(_) | Route::UnknownCall => send_error(exchange, error).await,
+        // The web UI explains what to do. The browser's password prompt would only get in the way.
+        Route::WebUi(_) => {
+            let text = match access_cookie(&exchange.requester()) {
+                Some(_) => b"this device's access token has expired or was revoked\n".as_slice(),
+                None => b"this device is not connected yet\n",
+            };
+            exchange.reply(text_head(error.status()), text).await
+        }
+        _ => {
+            let headers = &[("WWW-Authenticate", "Basic realm=\"solder\""), NO_SNIFF];
+            let head = ResponseHead { headers, ..text_head(error.status()) };
+            let text = format!("{}\n", error.text());
+            send_error_with(exchange, error, head, text.as_bytes()).await
+        }
+    }
+}
+
+impl Api {
+    pub(crate) fn log_wrong_credential(&self, requester: &Requester<'_>) {
+        self.log_failed_login(requester.peer(), format_args!("a wrong or revoked credential"));
+    }
+
+    /// Logs what a client sent instead of a valid credential. The warning is rate-limited.
+    pub(super) fn log_failed_login(&self, client: impl fmt::Display, sent: fmt::Arguments<'_>) {
+        if let Some(suppressed) = self.auth_log_limit.borrow_mut().try_acquire(Instant::now()) {
+            log::warn!("a client at {client} sent {sent}{suppressed}");
+        }
+    }
+}
+
+impl ApiError {
+    /// The error for a client without a valid credential. `is_presented`: the client did send a
+    /// credential.
+    pub(crate) fn no_credential(is_presented: bool) -> ApiError {
+        let problem = if is_presented {
+            "this credential is wrong, or was revoked"
+        } else {
+            "this address needs a credential"
+        };
+        let reason = format!(
+            "{problem}. Create an access token with `solder access new NAME` on a board. Then run \
+             `solder login` here, or use `curl -u NAME:SECRET`"
+        );
+
+        ApiError::new(Code::Unauthenticated, "etcdserver: invalid auth token").because(reason)
+    }
+}
