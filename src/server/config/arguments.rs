@@ -1,7 +1,7 @@
 //! Command-line flags for settings. Generates clap's arguments from the table in `keys.rs`.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use solder_base::input;
@@ -22,11 +22,15 @@ impl Flags {
     /// Builds the flags for a command other than `serve` from names and values. Skips values that
     /// are `None`.
     pub fn from_pairs(pairs: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Flags {
-        let pairs = pairs.into_iter().filter_map(|(name, text)| {
+        let mut values = BTreeMap::new();
+        for (name, text) in pairs {
             assert!(Key::find(name).is_some(), "there is no key {name}");
-            Some((name, text?))
-        });
-        Flags { values: pairs.collect(), discovery_only: false }
+            if let Some(text) = text {
+                values.insert(name, text);
+            }
+        }
+
+        Flags { values, discovery_only: false }
     }
 
     /// Like `from_pairs`, but with the defaults of a standalone discovery service.
@@ -38,7 +42,8 @@ impl Flags {
 impl FromArgMatches for Flags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Flags, clap::Error> {
         let names = KEYS.iter().flat_map(Key::names);
-        Ok(Flags::from_pairs(names.map(|name| (name, matches.get_one::<String>(name).cloned()))))
+        let pairs = names.map(|name| (name, matches.get_one::<String>(name).cloned()));
+        Ok(Flags::from_pairs(pairs))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -48,13 +53,18 @@ impl FromArgMatches for Flags {
 }
 
 impl Args for Flags {
-    fn augment_args(command: Command) -> Command {
-        let command = KEYS
-            .iter()
-            .fold(command, |command, key| command.args(key.names().map(|name| arg(key, name))));
+    fn augment_args(mut command: Command) -> Command {
+        for key in KEYS {
+            for name in key.names() {
+                command = command.arg(clap_arg(key, name));
+            }
+        }
+
         command.after_help(
-            "Each flag is also an environment variable (SOLDER_DATA_DIR for --data-dir) and a config file key (data-dir).\n\
-             Flags override variables, variables override the file, and the file overrides the board profile.",
+            "Each flag is also an environment variable (SOLDER_DATA_DIR for --data-dir) and a \
+             config file key (data-dir).\n\
+             Flags override variables, variables override the file, and the file overrides the \
+             board profile.",
         )
     }
 
@@ -63,7 +73,8 @@ impl Args for Flags {
     }
 }
 
-fn arg(key: &'static Key, name: &'static str) -> Arg {
+/// Builds the flag for one of the names of `key`.
+fn clap_arg(key: &'static Key, name: &'static str) -> Arg {
     // As in Go: the last repeat of a flag wins, a boolean needs `=` before its value, and a value
     // may start with `-`.
     let arg = Arg::new(name)
@@ -76,6 +87,8 @@ fn arg(key: &'static Key, name: &'static str) -> Arg {
     } else {
         arg.num_args(1)
     };
+
+    // The help lists neither aliases nor the keys that Solder ignores or rejects.
     match &key.handling {
         Handling::Supported(spec) if name == key.name => {
             let help = match spec.default {
@@ -99,67 +112,84 @@ pub fn normalize_args(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsSt
     if implies_serve(&arguments) {
         arguments.insert(1, "serve".into());
     }
-    let mut arguments = arguments.into_iter().peekable();
-    // The program's name and the command.
-    let mut result: Vec<OsString> = arguments.by_ref().take(2).collect();
+
     let takes_settings =
-        result.get(1).is_some_and(|command| command == "serve" || command == "check-config");
-    if !takes_settings {
-        result.extend(arguments);
-        return result;
+        arguments.get(1).is_some_and(|command| command == "serve" || command == "check-config");
+    if takes_settings {
+        // The settings follow the program's name and the command.
+        let settings = arguments.split_off(2);
+        arguments.extend(normalize_settings(settings));
     }
+    arguments
+}
+
+/// Normalizes the arguments of a command that takes settings.
+fn normalize_settings(arguments: Vec<OsString>) -> Vec<OsString> {
+    let mut normalized = Vec::new();
+    let mut arguments = arguments.into_iter().peekable();
+
     while let Some(argument) = arguments.next() {
         let text = argument.to_str();
         if text.is_some_and(JoinUrl::looks_like_url) {
-            result.push("--discovery".into());
+            normalized.push("--discovery".into());
         }
         let Some((key, flag)) = text.and_then(parse_flag) else {
-            result.push(argument);
+            normalized.push(argument);
             continue;
         };
-        let lacks_value = !flag.contains('=');
-        // Accept `--strict-reconfig-check false`, because `false` cannot belong to anything else.
-        let is_boolean =
-            |word: &OsString| word.to_str().is_some_and(|word| input::parse_bool(word).is_some());
-        if let Some(value) = arguments.next_if(|word| key.switch && lacks_value && is_boolean(word))
-        {
-            result.push(format!("{flag}={}", value.display()).into());
-            continue;
+
+        if flag.contains('=') {
+            normalized.push(flag.into());
+        } else if key.switch {
+            // Accept `--pre-vote false`, because `false` cannot belong to anything else.
+            match arguments.next_if(|word| is_boolean(word)) {
+                Some(value) => normalized.push(format!("{flag}={}", value.display()).into()),
+                None => normalized.push(flag.into()),
+            }
+        } else {
+            // Copy the flag's value unchanged, even if it looks like a flag or a URL.
+            normalized.push(flag.into());
+            if let Some(value) = arguments.next() {
+                normalized.push(value);
+            }
         }
-        result.push(flag.into());
-        // If the next argument is this flag's value, copy it unchanged, even if it looks like a
-        // flag or a URL.
-        result.extend(arguments.by_ref().take(usize::from(!key.switch && lacks_value)));
     }
-    result
+    normalized
+}
+
+fn is_boolean(word: &OsStr) -> bool {
+    word.to_str().and_then(input::parse_bool).is_some()
 }
 
 /// True for `solder --discovery URL` and `solder --name x`: the first word is a setting, and no
 /// command follows. (etcdctl's flags may come before its commands.)
 fn implies_serve(arguments: &[OsString]) -> bool {
     let mut words = arguments.iter().skip(1).map(|word| word.to_str().unwrap_or_default());
-    let mut is_setting = false;
+    let mut has_setting = false;
+
     while let Some(word) = words.next() {
-        match parse_flag(word) {
-            Some((key, flag)) if key.spec().is_some() => {
-                is_setting = true;
-                if !key.switch && !flag.contains('=') {
-                    words.next();
-                }
-            }
+        let supported_flag = parse_flag(word).filter(|(key, _)| key.spec().is_some());
+        let Some((key, flag)) = supported_flag else {
             // After a setting, another flag or a join URL still implies `serve`. Any other word is
             // a command.
-            _ => return is_setting && (word.starts_with('-') || JoinUrl::looks_like_url(word)),
+            return has_setting && (word.starts_with('-') || JoinUrl::looks_like_url(word));
+        };
+
+        has_setting = true;
+        let value_follows = !key.switch && !flag.contains('=');
+        if value_follows {
+            words.next();
         }
     }
-    is_setting
+    has_setting
 }
 
 /// If `argument` is a known flag, returns its key and the argument rewritten with two dashes.
 fn parse_flag(argument: &str) -> Option<(&'static Key, String)> {
     let flag = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-'))?;
     let name = flag.split_once('=').map_or(flag, |(name, _)| name);
-    Some((Key::find(name)?, format!("--{flag}")))
+    let key = Key::find(name)?;
+    Some((key, format!("--{flag}")))
 }
 
 #[cfg(test)]
@@ -167,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_dash_or_two() {
+    fn normalizes_dashes_urls_and_a_missing_command() {
         for (line, expected) in [
             ("solder serve -name x --data-dir y", "solder serve --name x --data-dir y"),
             ("solder serve -name=x -h", "solder serve --name=x -h"),
@@ -190,16 +220,19 @@ mod tests {
         ] {
             let arguments = line.split(' ').map(OsString::from);
             let expected: Vec<OsString> = expected.split(' ').map(OsString::from).collect();
+
             assert_eq!(normalize_args(arguments), expected, "{line}");
         }
     }
 
     #[test]
-    fn names_are_names_of_one_key_only() {
+    fn flag_names_are_unique() {
         let mut names: Vec<&str> = KEYS.iter().flat_map(Key::names).collect();
         let count = names.len();
+
         names.sort_unstable();
         names.dedup();
+
         assert_eq!(names.len(), count);
         Flags::augment_args(Command::new("serve")).debug_assert();
     }

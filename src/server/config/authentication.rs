@@ -54,58 +54,94 @@ pub enum TokenOptionError {
 }
 
 pub(super) fn settings(reader: &mut SettingsReader<'_>) -> Result<auth::Options, ConfigError> {
-    let cost =
-        reader.number("bcrypt-cost", password::COST_MIN.into()..=password::COST_MAX.into())?;
-    let ttl = reader.number("auth-token-ttl", 1..=TTL_S_MAX)?;
-    let jwt = jwt(&reader.text(TOKEN_KEY), reader.host)
-        .map_err(|error| reader.error(TOKEN_KEY, error))?;
-    Ok(auth::Options { bcrypt_cost: cost as u32, token_ttl: Duration::from_secs(ttl as u64), jwt })
+    let cost_range = password::COST_MIN.into()..=password::COST_MAX.into();
+    let bcrypt_cost = reader.number("bcrypt-cost", cost_range)? as u32;
+    let ttl_s = reader.number("auth-token-ttl", 1..=TTL_S_MAX)? as u64;
+
+    let token_text = reader.text(TOKEN_KEY);
+    let jwt = jwt(&token_text, reader.host).map_err(|error| reader.error(TOKEN_KEY, error))?;
+
+    Ok(auth::Options { bcrypt_cost, token_ttl: Duration::from_secs(ttl_s), jwt })
 }
 
 /// Parses `--auth-token`, reads the key files, and checks that they are usable. Returns `None` for
 /// simple tokens.
 fn jwt(text: &str, host: &HostInfo) -> Result<Option<JwtKeys>, TokenOptionError> {
     let mut options = text.split(',').map(str::trim);
-    match options.next().map(str::to_ascii_lowercase).as_deref() {
-        Some("" | "simple") => return Ok(None),
-        Some("jwt") => {}
-        _ => return Err(TokenOptionError::UnknownType { text: text.into() }),
-    }
-    let mut keys = JwtKeys { method: String::new(), private: None, public: None, ttl: JWT_TTL };
-    let (mut private, mut public) = (None, None);
-    for option in options {
-        let (name, value) = option
-            .split_once('=')
-            .ok_or_else(|| TokenOptionError::NoValue { option: option.into() })?;
-        match name {
-            "sign-method" => keys.method = value.to_ascii_uppercase(),
-            "priv-key" => private = Some(host.resolve_path(value)?),
-            "pub-key" => public = Some(host.resolve_path(value)?),
-            "ttl" => keys.ttl = input::parse_duration(value, input::SECOND)?,
-            _ => return Err(TokenOptionError::UnknownOption { option: name.into() }),
+    let token_type = options.next().unwrap_or_default().to_ascii_lowercase();
+
+    match token_type.as_str() {
+        "" | "simple" => Ok(None),
+        "jwt" => {
+            let keys = JwtOptions::parse(options, host)?.read_keys()?;
+            // Only check that the keys suit the signing method.
+            Jwt::new(&keys)?;
+            Ok(Some(keys))
         }
+        _ => Err(TokenOptionError::UnknownType { text: text.into() }),
     }
-    if keys.method.starts_with("HS") {
-        // The whole file is the secret, as in etcd.
-        let path = private.ok_or(TokenOptionError::NoSecret)?;
-        let secret =
-            fs::read(&path).map_err(|source| TokenOptionError::ReadSecret { path, source })?;
-        keys.private = Some(secret);
-    } else {
-        keys.private = private.map(|path| read_signing_key(&path)).transpose()?.map(|(_, der)| der);
-        keys.public = match public.map(|path| read_signing_key(&path)).transpose()? {
-            Some((SectionKind::PublicKey, der)) => {
-                Some(public_key(&der).ok_or(TokenOptionError::InvalidPublicKey)?.to_vec())
+}
+
+/// The options that follow `jwt` in `--auth-token`.
+struct JwtOptions {
+    method: String,
+    private_key: Option<PathBuf>,
+    public_key: Option<PathBuf>,
+    ttl: Duration,
+}
+
+impl JwtOptions {
+    fn parse<'a>(
+        options: impl Iterator<Item = &'a str>,
+        host: &HostInfo,
+    ) -> Result<JwtOptions, TokenOptionError> {
+        let mut parsed =
+            JwtOptions { method: String::new(), private_key: None, public_key: None, ttl: JWT_TTL };
+
+        for option in options {
+            let Some((name, value)) = option.split_once('=') else {
+                return Err(TokenOptionError::NoValue { option: option.into() });
+            };
+
+            match name {
+                "sign-method" => parsed.method = value.to_ascii_uppercase(),
+                "priv-key" => parsed.private_key = Some(host.resolve_path(value)?),
+                "pub-key" => parsed.public_key = Some(host.resolve_path(value)?),
+                "ttl" => parsed.ttl = input::parse_duration(value, input::SECOND)?,
+                _ => return Err(TokenOptionError::UnknownOption { option: name.into() }),
             }
-            // A `pub-key` file that holds a private key is ignored if `priv-key` is set, and an
-            // error otherwise.
-            Some(_) if keys.private.is_none() => {
-                return Err(TokenOptionError::PublicKeyIsPrivate);
-            }
-            _ => None,
-        };
+        }
+        Ok(parsed)
     }
 
-    Jwt::new(&keys)?;
-    Ok(Some(keys))
+    fn read_keys(self) -> Result<JwtKeys, TokenOptionError> {
+        let mut keys = JwtKeys { method: self.method, private: None, public: None, ttl: self.ttl };
+
+        // The HMAC methods have no key pair. The whole file is the secret, as in etcd.
+        if keys.method.starts_with("HS") {
+            let path = self.private_key.ok_or(TokenOptionError::NoSecret)?;
+            let secret =
+                fs::read(&path).map_err(|source| TokenOptionError::ReadSecret { path, source })?;
+            keys.private = Some(secret);
+            return Ok(keys);
+        }
+
+        if let Some(path) = &self.private_key {
+            let (_, der) = read_signing_key(path)?;
+            keys.private = Some(der);
+        }
+
+        // A `pub-key` file that holds a private key is ignored if `priv-key` is set, and an error
+        // otherwise.
+        if let Some(path) = &self.public_key {
+            let (kind, der) = read_signing_key(path)?;
+            if kind == SectionKind::PublicKey {
+                let key = public_key(&der).ok_or(TokenOptionError::InvalidPublicKey)?;
+                keys.public = Some(key.to_vec());
+            } else if keys.private.is_none() {
+                return Err(TokenOptionError::PublicKeyIsPrivate);
+            }
+        }
+        Ok(keys)
+    }
 }

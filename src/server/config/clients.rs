@@ -20,12 +20,12 @@ pub(super) fn settings(reader: &mut SettingsReader<'_>) -> Result<ClientSettings
         return Err(reader.error(KEY, ValueError::NoClientUrl));
     }
 
-    let https_only = urls
-        .iter()
-        .zip(&listen_client)
-        .filter(|(url, _)| url.is_tls)
-        .map(|(_, address)| *address)
-        .collect();
+    let mut https_only = Vec::new();
+    for (url, address) in urls.iter().zip(&listen_client) {
+        if url.is_tls {
+            https_only.push(*address);
+        }
+    }
 
     Ok(ClientSettings {
         listen_client,
@@ -62,6 +62,7 @@ fn listen_metrics(reader: &mut SettingsReader<'_>) -> Result<Vec<SocketAddr>, Co
     if let Some(url) = urls.iter().find(|url| url.is_tls) {
         return Err(reader.error(KEY, ValueError::MetricsOverTls { url: url.clone() }));
     }
+
     reader.bind_addresses(KEY, &urls)
 }
 
@@ -70,23 +71,27 @@ fn listen_metrics(reader: &mut SettingsReader<'_>) -> Result<Vec<SocketAddr>, Co
 /// address, which may change.
 fn advertise_client_urls(
     reader: &mut SettingsReader<'_>,
-    listen: Vec<Url>,
+    mut listen: Vec<Url>,
 ) -> Result<Vec<String>, ConfigError> {
     const KEY: &str = "advertise-client-urls";
     let urls = reader.urls(KEY)?;
     if !urls.is_empty() {
         return Ok(urls.into_iter().map(format_wildcard_url).collect());
     }
+
     // With the default listen address, a member advertises etcd's default.
     if !reader.is_explicit("listen-client-urls") && !reader.raw.discovery_only {
         let urls = vec!["http://localhost:2379".to_string()];
         reader.record_derived(KEY, urls.clone(), "default");
         return Ok(urls);
     }
+
     // Other boards cannot use a loopback address.
-    let has_external = listen.iter().any(|url| !url.is_loopback());
-    let urls = listen.into_iter().filter(|url| !has_external || !url.is_loopback());
-    let urls: Vec<String> = urls.map(format_wildcard_url).collect();
+    if listen.iter().any(|url| !url.is_loopback()) {
+        listen.retain(|url| !url.is_loopback());
+    }
+
+    let urls: Vec<String> = listen.into_iter().map(format_wildcard_url).collect();
     reader.record_derived(KEY, urls.clone(), "listen-client-urls");
     Ok(urls)
 }
@@ -106,78 +111,103 @@ fn format_wildcard_url(url: Url) -> String {
 fn client_tls(
     reader: &mut SettingsReader<'_>,
 ) -> Result<(Option<ClientTls>, ClientPolicy), ConfigError> {
-    let requested = reader.parse_bool("client-cert-auth")?;
-    let (cert, key) = (reader.optional_path("cert-file")?, reader.optional_path("key-file")?);
+    let requires_certificate = reader.parse_bool("client-cert-auth")?;
+    let cert = reader.optional_path("cert-file")?;
+    let key = reader.optional_path("key-file")?;
     let trusted_ca = reader.optional_path("trusted-ca-file")?;
-    let requires_tls13 =
-        reader.parse("tls-min-version", |text| match &*text.to_ascii_uppercase() {
-            "" | "TLS1.2" | "1.2" => Ok(false),
-            "TLS1.3" | "1.3" => Ok(true),
-            _ => Err(ValueError::InvalidTlsVersion { text: text.into() }),
-        })?;
-    reader.record("tls-min-version", if requires_tls13 { "TLS1.3" } else { "TLS1.2" });
+    let requires_tls13 = requires_tls13(reader)?;
+
     if cert.is_none() && trusted_ca.is_some() {
-        reader
-            .warnings
-            .push("--trusted-ca-file is ignored without --cert-file and --key-file".to_owned());
+        let warning = "--trusted-ca-file is ignored without --cert-file and --key-file";
+        reader.warnings.push(warning.to_owned());
     }
 
-    let missing = |key, required_by| Err(ConflictError::Missing { key, required_by });
     let files = match (cert, key) {
-        (None, None) if requested => missing("cert-file", "client-cert-auth"),
-        (None, None) => Ok(None),
-        (None, Some(_)) => missing("cert-file", "key-file"),
-        (Some(_), None) => missing("key-file", "cert-file"),
-        (Some(_), Some(_)) if requested && trusted_ca.is_none() => {
-            missing("trusted-ca-file", "client-cert-auth")
-        }
-        (Some(cert), Some(key)) => Ok(Some(ClientTls { cert, key, trusted_ca })),
+        (Some(cert), Some(key)) => Some(ClientTls { cert, key, trusted_ca }),
+        (None, None) => None,
+        (None, Some(_)) => return Err(missing("cert-file", "key-file")),
+        (Some(_), None) => return Err(missing("key-file", "cert-file")),
     };
-    Ok((files?, ClientPolicy { requires_certificate: requested, requires_tls13 }))
+
+    if requires_certificate {
+        let Some(files) = &files else { return Err(missing("cert-file", "client-cert-auth")) };
+        if files.trusted_ca.is_none() {
+            return Err(missing("trusted-ca-file", "client-cert-auth"));
+        }
+    }
+
+    Ok((files, ClientPolicy { requires_certificate, requires_tls13 }))
+}
+
+fn missing(key: &'static str, required_by: &'static str) -> ConfigError {
+    ConflictError::Missing { key, required_by }.into()
+}
+
+fn requires_tls13(reader: &mut SettingsReader<'_>) -> Result<bool, ConfigError> {
+    const KEY: &str = "tls-min-version";
+    let is_required = reader.parse(KEY, |text| match text.to_ascii_uppercase().as_str() {
+        "" | "TLS1.2" | "1.2" => Ok(false),
+        "TLS1.3" | "1.3" => Ok(true),
+        _ => Err(ValueError::InvalidTlsVersion { text: text.into() }),
+    })?;
+
+    reader.record(KEY, if is_required { "TLS1.3" } else { "TLS1.2" });
+    Ok(is_required)
 }
 
 fn cors_origins(reader: &mut SettingsReader<'_>) -> Result<Vec<String>, ConfigError> {
-    let cors_origins = reader.list("cors");
-    for origin in &cors_origins {
-        let normalized = origin.trim_end_matches('/').to_ascii_lowercase();
-        let host =
-            normalized.strip_prefix("http://").or_else(|| normalized.strip_prefix("https://"));
-        if origin != "*" && host.is_none_or(|host| host.is_empty() || host.contains('/')) {
-            return Err(
-                reader.error("cors", ValueError::InvalidCorsOrigin { text: origin.clone() })
-            );
-        }
+    let origins = reader.list("cors");
+    if let Some(invalid) = origins.iter().find(|origin| !is_valid_origin(origin)) {
+        return Err(reader.error("cors", ValueError::InvalidCorsOrigin { text: invalid.clone() }));
     }
-    Ok(cors_origins)
+    Ok(origins)
+}
+
+/// Accepts `*`, or an HTTP or HTTPS URL without a path.
+fn is_valid_origin(origin: &str) -> bool {
+    if origin == "*" {
+        return true;
+    }
+
+    let normalized = origin.trim_end_matches('/').to_ascii_lowercase();
+    match normalized.split_once("://") {
+        Some(("http" | "https", host)) => !host.is_empty() && !host.contains('/'),
+        _ => false,
+    }
 }
 
 /// Warns about patterns such as `*.local` and `10.0.0.0/24`, which match no host. They are not
 /// errors, because version 0.1 accepted them.
 fn warn_about_patterns(reader: &mut SettingsReader<'_>) {
     for key in ["cors", "host-whitelist"] {
-        let is_pattern = |entry: &String| {
-            let host =
-                entry.split_once("://").map_or(&**entry, |(_, host)| host).trim_end_matches('/');
-            entry != "*" && host.contains(['*', '/'])
-        };
         let location = reader.location(key);
-        let patterns = reader.list(key).into_iter().filter(is_pattern);
-        reader.warnings.extend(patterns.map(|entry| {
-            format!(
-                "{location}: {entry:?} matches no host, because patterns are not supported. List each name, \
-                 or use * for all"
-            )
-        }));
+        for entry in reader.list(key) {
+            if is_pattern(&entry) {
+                reader.warnings.push(format!(
+                    "{location}: {entry:?} matches no host, because patterns are not supported. \
+                     List each name, or use * for all"
+                ));
+            }
+        }
     }
+}
+
+fn is_pattern(entry: &str) -> bool {
+    let without_scheme = entry.split_once("://").map_or(entry, |(_, rest)| rest);
+    let host = without_scheme.trim_end_matches('/');
+    entry != "*" && host.contains(['*', '/'])
 }
 
 /// As in etcd, 0 selects the default.
 fn watch_progress_interval(reader: &mut SettingsReader<'_>) -> Result<Duration, ConfigError> {
     const KEY: &str = "watch-progress-notify-interval";
+    const DEFAULT: Duration = Duration::from_secs(10 * 60);
+
     let interval = reader.duration(KEY, Duration::ZERO)?;
     if !interval.is_zero() {
         return Ok(interval);
     }
+
     reader.record_derived(KEY, "10m", "default");
-    Ok(Duration::from_secs(600))
+    Ok(DEFAULT)
 }

@@ -1,5 +1,6 @@
 //! Resolves how this board founds or joins a cluster, and how that cluster manages its members.
 
+use std::fs;
 use std::time::Duration;
 
 use solder_base::input;
@@ -22,10 +23,10 @@ pub(super) fn settings(
     let Roles { autopilot, starts_with_autopilot, learners_max } = roles(reader)?;
 
     let force_new_cluster = reader.parse_bool("force-new-cluster")?;
-    let force_new_cluster_source = match reader.source("force-new-cluster") {
-        Origin::Flag { .. } => None,
-        _ => force_new_cluster.then(|| reader.location("force-new-cluster")),
-    };
+    let location = reader.location("force-new-cluster");
+    let is_flag = matches!(location.origin, Origin::Flag { .. });
+    let force_new_cluster_source =
+        if force_new_cluster && !is_flag { Some(location) } else { None };
 
     Ok(ClusterSettings {
         discovery,
@@ -41,20 +42,28 @@ pub(super) fn settings(
     })
 }
 
+/// Parses `--discovery`, which is a join URL or the name of a file that contains the URL.
 pub(super) fn discovery(reader: &mut SettingsReader<'_>) -> Result<Option<JoinUrl>, ConfigError> {
     let text = reader.text("discovery");
     if text.is_empty() {
         return Ok(None);
     }
+
     let from_file = if JoinUrl::looks_like_url(&text) {
         None
     } else {
         reader.parse("discovery", |name| discovery_file(reader.host, name))?
     };
     let text = input::clean_url(&from_file.unwrap_or(text));
-    // Reports must not show the secret.
-    reader.record("discovery", text.split('#').next().unwrap_or_default());
-    JoinUrl::parse(&text).map(Some).map_err(|error| reader.error("discovery", error))
+
+    reader.record("discovery", without_secret(&text));
+    let url = JoinUrl::parse(&text).map_err(|error| reader.error("discovery", error))?;
+    Ok(Some(url))
+}
+
+/// Removes the part of a join URL that reports and errors must not show.
+fn without_secret(url: &str) -> &str {
+    url.split('#').next().unwrap_or_default()
 }
 
 /// Reads the URL from the file `name`, if it exists. Using a file keeps the secret out of the
@@ -62,15 +71,15 @@ pub(super) fn discovery(reader: &mut SettingsReader<'_>) -> Result<Option<JoinUr
 fn discovery_file(host: &HostInfo, name: &str) -> Result<Option<String>, ValueError> {
     let path = host.resolve_path(name)?;
     if !path.is_file() {
+        // The user meant a URL, so let the URL parser report what is wrong with it.
         if name.contains("://") {
             return Ok(None);
         }
-        let without_secret = name.split('#').next().unwrap_or_default();
-        return Err(ValueError::NotUrlOrFile { text: without_secret.into() });
+        return Err(ValueError::NotUrlOrFile { text: without_secret(name).into() });
     }
 
-    let content = std::fs::read(&path)
-        .map_err(|source| ValueError::ReadUrlFile { path: path.clone(), source })?;
+    let content =
+        fs::read(&path).map_err(|source| ValueError::ReadUrlFile { path: path.clone(), source })?;
     let url = input::decode_text(&content)
         .map_err(|source| ValueError::DecodeUrlFile { path, source })?;
     Ok(Some(url))
@@ -90,26 +99,38 @@ fn roles(reader: &mut SettingsReader<'_>) -> Result<Roles, ConfigError> {
     const LEARNERS: &str = "max-learners";
     let voters = reader.number("voters", 0..=limits::VOTERS_MAX.into())? as u32;
     let learners = reader.number(LEARNERS, 1..=limits::LEARNERS_MAX.into())? as u32;
-    let replace_after = reader
-        .duration("replace-after", Duration::from_secs(limits::REPLACE_AFTER_S_MIN.into()))?;
-    if replace_after > Duration::from_secs(limits::REPLACE_AFTER_S_MAX.into()) {
-        return Err(reader.error("replace-after", ValueError::ReplaceAfterTooLong));
-    }
+    let replace_after = replace_after(reader)?;
+
+    let starts_with_autopilot = voters > 0;
+    let has_explicit_learners = reader.is_explicit(LEARNERS);
     let default = AutopilotOptions::default();
-    let is_explicit = reader.is_explicit(LEARNERS);
     let autopilot = AutopilotOptions {
-        voters_max: if voters == 0 { default.voters_max } else { voters },
+        voters_max: if starts_with_autopilot { voters } else { default.voters_max },
         replace_after_s: replace_after.as_secs() as u32,
-        learners_max: if is_explicit { learners } else { default.learners_max },
-    };
-    // etcd's default of one learner suits manual promotion. Autopilot needs two learners at first,
-    // and all learners may stay in the cluster.
-    let learners_max = if is_explicit || voters == 0 {
-        learners
-    } else {
-        reader.record_derived(LEARNERS, i64::from(autopilot.learners_max), "--voters");
-        autopilot.learners_max
+        learners_max: if has_explicit_learners { learners } else { default.learners_max },
     };
 
-    Ok(Roles { autopilot, starts_with_autopilot: voters > 0, learners_max: learners_max as usize })
+    // etcd's default of one learner suits manual promotion. Autopilot needs two learners at first,
+    // and all learners may stay in the cluster.
+    let learners_max = if starts_with_autopilot && !has_explicit_learners {
+        reader.record_derived(LEARNERS, i64::from(autopilot.learners_max), "--voters");
+        autopilot.learners_max
+    } else {
+        learners
+    };
+
+    Ok(Roles { autopilot, starts_with_autopilot, learners_max: learners_max as usize })
+}
+
+/// Returns how long autopilot waits before it replaces an unreachable voter.
+fn replace_after(reader: &mut SettingsReader<'_>) -> Result<Duration, ConfigError> {
+    const KEY: &str = "replace-after";
+    let min = Duration::from_secs(limits::REPLACE_AFTER_S_MIN.into());
+    let max = Duration::from_secs(limits::REPLACE_AFTER_S_MAX.into());
+
+    let duration = reader.duration(KEY, min)?;
+    if duration > max {
+        return Err(reader.error(KEY, ValueError::ReplaceAfterTooLong));
+    }
+    Ok(duration)
 }

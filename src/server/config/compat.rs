@@ -4,7 +4,6 @@
 
 use std::path::{Path, PathBuf};
 
-use super::HostInfo;
 use super::member::DEFAULT_NAME;
 use super::reader::SettingsReader;
 
@@ -16,30 +15,46 @@ pub(super) fn legacy_dir(
     name: &str,
     data_dir: &Path,
 ) -> Option<PathBuf> {
-    let HostInfo { current_dir, environment, .. } = reader.host;
-    let raw_text = |key| reader.raw.value(key).as_written;
-    let default_dir = |name: &str| reader.raw.default_data_dir(name);
-    // The systemd unit sets both variables. It must not adopt a store that someone created in `/`.
-    let is_service = ["STATE_DIRECTORY", "CONFIGURATION_DIRECTORY"]
+    let candidates = legacy_candidates(reader, name);
+    let legacy = candidates
         .iter()
-        .all(|key| environment.contains_key(*key));
-    // Where that release would have put the store: at --data-dir as written, or else in the default
-    // directory for --name (unquoted or as written), or else in that for etcd's default name.
-    let candidates = match (reader.is_explicit("data-dir"), reader.is_explicit("name")) {
-        (true, _) => vec![raw_text("data-dir")],
-        _ if is_service => return None,
-        (false, true) => vec![default_dir(name), default_dir(&raw_text("name"))],
-        (false, false) => vec![default_dir(DEFAULT_NAME)],
-    };
-    let mut candidates = candidates.iter().map(|path| current_dir.join(path));
-    let legacy = candidates.find(|path| has_data(path) && !has_data(data_dir))?;
-    let (old, new) = (legacy.display(), data_dir.display());
+        .map(|path| reader.host.current_dir.join(path))
+        .find(|path| has_data(path))?;
+    if has_data(data_dir) {
+        return None;
+    }
+
+    let legacy_text = legacy.display().to_string();
     reader.warnings.push(format!(
-        "using the data in {old}, because an older version resolved this setting to that directory. To move \
-         the data to {new}, stop Solder and rename the directory"
+        "using the data in {legacy_text}, because an older version resolved this setting to that \
+         directory. To move the data to {}, stop Solder and rename the directory",
+        data_dir.display()
     ));
-    reader.record_derived("data-dir", old.to_string(), "location of the existing data");
+    reader.record_derived("data-dir", legacy_text, "location of the existing data");
     Some(legacy)
+}
+
+/// Returns the paths at which version 0.1 may have put the store, given the same settings.
+fn legacy_candidates(reader: &SettingsReader<'_>, name: &str) -> Vec<String> {
+    let raw = reader.raw;
+    if reader.is_explicit("data-dir") {
+        return vec![raw.value("data-dir").as_written];
+    }
+
+    // The systemd unit sets both variables. It must not adopt a store that someone created in `/`.
+    let environment = &reader.host.environment;
+    let is_service = environment.contains_key("STATE_DIRECTORY")
+        && environment.contains_key("CONFIGURATION_DIRECTORY");
+    if is_service {
+        return Vec::new();
+    }
+
+    if reader.is_explicit("name") {
+        let name_as_written = raw.value("name").as_written;
+        vec![raw.default_data_dir(name), raw.default_data_dir(&name_as_written)]
+    } else {
+        vec![raw.default_data_dir(DEFAULT_NAME)]
+    }
 }
 
 pub(super) fn has_data(directory: &Path) -> bool {

@@ -11,6 +11,10 @@
 //! bias = "pull-up"
 //! active-low = true
 //! ```
+//!
+//! One key, such as `line`, `pwm` or `sensor`, selects the *kind* of device. The kind determines
+//! which other keys the table may have. Every device has a `line` in its configuration. For a
+//! device without a GPIO line, that is the name of its LED, channel, file or program.
 
 use std::time::Duration;
 
@@ -101,10 +105,45 @@ const RULE_KEYS: [&str; 9] = [
     "when-cut-off",
 ];
 
-const FAILSAFE_AFTER: Duration = Duration::from_secs(30);
-const PROGRAM_TIME_LIMIT: Duration = Duration::from_secs(10);
+/// With `wires-only`, an output rejects commands from other machines while its board is cut off
+/// from the cluster.
+const CUT_OFF_MODES: [(&str, bool); 2] = [("obey", false), ("wires-only", true)];
+/// After a restart, an output returns to the last requested level (`wanted`) or to `initial`.
+const RESTORE_MODES: [(&str, bool); 2] = [("wanted", true), ("initial", false)];
+const DIRECTIONS: [(&str, Direction); 2] =
+    [("input", Direction::Input), ("output", Direction::Output)];
+const DRIVES: [(&str, Drive); 3] = [
+    ("push-pull", Drive::PushPull),
+    ("open-drain", Drive::OpenDrain),
+    ("open-source", Drive::OpenSource),
+];
+const BIASES: [(&str, Bias); 4] = [
+    ("as-is", Bias::AsIs),
+    ("none", Bias::None),
+    ("pull-up", Bias::PullUp),
+    ("pull-down", Bias::PullDown),
+];
+
+const DEFAULT_FAILSAFE_AFTER: Duration = Duration::from_secs(30);
+const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(10);
 const DEFAULT_RETRIES: i64 = 2;
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(60);
+/// LEDs and fans work well with this period.
+const DEFAULT_PWM_PERIOD: Duration = Duration::from_millis(1);
+/// Servos expect 50 pulses per second.
+const DEFAULT_SERVO_PERIOD: Duration = Duration::from_millis(20);
+
+const RETRIES_MAX: i64 = 100;
+/// A shorter interval is raised to this value.
+const SENSOR_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// A shorter interval is rejected, to protect the SD card.
+const COUNTER_INTERVAL_MIN: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy)]
+enum Direction {
+    Input,
+    Output,
+}
 
 /// What is wrong with the table of a device.
 #[derive(Debug, thiserror::Error)]
@@ -154,26 +193,15 @@ pub enum DeviceTableError {
 pub(super) fn parse(section: &Section<'_>) -> Result<(String, DeviceConfig), ConfigError> {
     let name = validate_name(section.name)
         .map_err(|error| section.error(DeviceTableError::Name(error)))?;
-    let mut device = section.device()?;
 
-    let kind = if device.is_output() {
-        DeviceKind::Output
-    } else if device.counter.is_some() || matches!(device.kind, HardwareKind::Sensor(_)) {
-        DeviceKind::Sensor
-    } else {
-        DeviceKind::Input
-    };
-    let choices: Vec<_> = classes(kind).into_iter().map(|class| (class, class)).collect();
-    if let Some(class) = section.keyword("class", &choices)? {
-        if kind == DeviceKind::Sensor && !units_of(class).contains(&device.unit()) {
-            return Err(section.error(DeviceTableError::WrongUnit { class }));
-        }
+    let mut device = section.device()?;
+    if let Some(class) = section.class(&device)? {
         device.class = class.to_owned();
     }
-
     Ok((name, device))
 }
 
+/// Reads single values.
 impl Section<'_> {
     /// Parses the value of `key` with `read`. Returns `None` if the key is absent.
     fn get<T, E: Into<ValueError>>(
@@ -183,17 +211,21 @@ impl Section<'_> {
     ) -> Result<Option<T>, ConfigError> {
         let Some(entry) = self.entry(key) else { return Ok(None) };
 
-        read(&entry.text).map(Some).map_err(|error| {
-            let source = Box::new(error.into());
-            self.error_at(Some(entry), DeviceTableError::InvalidValue { key, source })
-        })
+        match read(&entry.text) {
+            Ok(value) => Ok(Some(value)),
+            Err(error) => {
+                let source = Box::new(error.into());
+                Err(self.error_at(Some(entry), DeviceTableError::InvalidValue { key, source }))
+            }
+        }
     }
 
     fn text(&self, key: &str) -> Option<&str> {
         self.entry(key).map(|entry| entry.text.as_str())
     }
 
-    /// Parses a value that must be one of `words`.
+    /// Parses a value that must be one of `words`. Ignores case, and treats `-`, `_` and a space
+    /// alike.
     fn keyword<T: Copy>(
         &self,
         key: &'static str,
@@ -201,8 +233,10 @@ impl Section<'_> {
     ) -> Result<Option<T>, ConfigError> {
         self.get(key, |text| {
             let normalized = input::unquote(text).to_ascii_lowercase().replace(['_', ' '], "-");
-            let found = words.iter().find(|(word, _)| word.replace('_', "-") == normalized);
-            found.map(|(_, value)| *value).ok_or_else(|| invalid_choice(text, words))
+            match words.iter().find(|(word, _)| word.replace('_', "-") == normalized) {
+                Some(&(_, value)) => Ok(value),
+                None => Err(invalid_choice(text, words)),
+            }
         })
     }
 
@@ -210,11 +244,24 @@ impl Section<'_> {
         self.get(key, |text| input::parse_duration(text, input::SECOND))
     }
 
+    fn number(&self, key: &'static str) -> Result<Option<f64>, ConfigError> {
+        self.get(key, parse_number)
+    }
+
+    /// Returns the first of `keys` that the table has.
+    fn first_present(&self, keys: &[&'static str]) -> Option<&'static str> {
+        keys.iter().copied().find(|key| self.entry(key).is_some())
+    }
+}
+
+/// Builds a device from the values.
+impl Section<'_> {
     /// Determines the kind of device, rejects keys that this kind does not allow, and parses the
     /// table.
     fn device(&self) -> Result<DeviceConfig, ConfigError> {
         let mut kinds = KINDS.iter().filter(|kind| self.entry(kind.key).is_some());
         let Some(kind) = kinds.next() else {
+            // The cause is probably a wrong or misspelled key, so report such a key first.
             if let Some(entry) = self.entry("pin").or_else(|| self.entry("gpio")) {
                 return Err(self.unknown_key(entry, Hint::Similar("line")));
             }
@@ -227,13 +274,31 @@ impl Section<'_> {
         // `counter` allow `line`.
         let allowed = kind.allowed_keys();
         if let Some(other) = kinds.find(|other| !allowed.contains(&other.key)) {
-            return Err(
-                self.error(DeviceTableError::TwoKinds { first: kind.key, second: other.key })
-            );
+            let error = DeviceTableError::TwoKinds { first: kind.key, second: other.key };
+            return Err(self.error(error));
         }
         self.reject_unknown_keys(&allowed)?;
 
         (kind.parse)(self)
+    }
+
+    /// Parses the Home Assistant device class, and checks that it suits `device`.
+    fn class(&self, device: &DeviceConfig) -> Result<Option<&'static str>, ConfigError> {
+        let kind = if device.is_output() {
+            DeviceKind::Output
+        } else if device.counter.is_some() || matches!(device.kind, HardwareKind::Sensor(_)) {
+            DeviceKind::Sensor
+        } else {
+            DeviceKind::Input
+        };
+
+        let choices: Vec<_> = classes(kind).into_iter().map(|class| (class, class)).collect();
+        let Some(class) = self.keyword("class", &choices)? else { return Ok(None) };
+
+        if kind == DeviceKind::Sensor && !units_of(class).contains(&device.unit()) {
+            return Err(self.error(DeviceTableError::WrongUnit { class }));
+        }
+        Ok(Some(class))
     }
 
     fn unknown_key(&self, entry: &FileEntry, hint: Hint) -> ConfigError {
@@ -256,10 +321,12 @@ impl Section<'_> {
 
     fn pwm_output(&self) -> Result<DeviceConfig, ConfigError> {
         let pwm = self.pwm()?;
-        let line =
-            self.get("line", parse_line_name)?.unwrap_or(format!("{}:{}", pwm.chip, pwm.channel));
-        let is_active_low = self.get("active-low", parse_bool)?.unwrap_or_default();
-        Ok(DeviceConfig { is_active_low, ..self.output(&line, HardwareKind::Pwm(pwm))? })
+        let channel_name = format!("{}:{}", pwm.chip, pwm.channel);
+        let line = self.get("line", parse_line_name)?.unwrap_or(channel_name);
+        let is_active_low = self.get("active-low", parse_bool)?.unwrap_or(false);
+
+        let device = self.output(&line, HardwareKind::Pwm(pwm))?;
+        Ok(DeviceConfig { is_active_low, ..device })
     }
 
     fn program_output(&self) -> Result<DeviceConfig, ConfigError> {
@@ -282,109 +349,121 @@ impl Section<'_> {
     }
 
     fn line(&self) -> Result<DeviceConfig, ConfigError> {
-        let is_output = self.is_output()?;
+        let direction = self.direction()?;
         let line = self.get("line", parse_line_name)?.unwrap_or_default();
         let debounce = self.duration("debounce")?.unwrap_or_default();
-        let device = if is_output {
-            self.output(
-                &line,
-                HardwareKind::Output(self.keyword("drive", &DRIVES)?.unwrap_or_default()),
-            )?
-        } else {
-            DeviceConfig::new(&line, HardwareKind::Input(debounce))
+
+        let device = match direction {
+            Direction::Input => DeviceConfig::new(&line, HardwareKind::Input(debounce)),
+            Direction::Output => {
+                let drive = self.keyword("drive", &DRIVES)?.unwrap_or_default();
+                self.output(&line, HardwareKind::Output(drive))?
+            }
         };
+
         Ok(DeviceConfig {
-            is_active_low: self.get("active-low", parse_bool)?.unwrap_or_default(),
+            is_active_low: self.get("active-low", parse_bool)?.unwrap_or(false),
             bias: self.keyword("bias", &BIASES)?.unwrap_or_default(),
             ..device
         })
     }
 
     fn pwm(&self) -> Result<Pwm, ConfigError> {
-        let channel = |text: &str| -> Result<_, ValueError> {
-            let invalid = || ValueError::InvalidPwmChannel { text: text.into() };
-            let (chip, number) = input::unquote(text).rsplit_once(':').ok_or_else(invalid)?;
-            Ok((chip.to_owned(), number.parse().map_err(|_| invalid())?))
-        };
-        let (chip, channel) = self.get("pwm", channel)?.unwrap_or_default();
-        let servo_range = match (self.duration("shortest-pulse")?, self.duration("longest-pulse")?)
-        {
-            (None, None) => None,
-            (Some(shortest), Some(longest)) if shortest < longest => Some((shortest, longest)),
-            _ => return Err(self.error(DeviceTableError::InvalidServoRange)),
-        };
-        // Servos need a period of 20 ms. LEDs and fans work well with 1 ms.
-        let default_period = Duration::from_millis(if servo_range.is_some() { 20 } else { 1 });
+        let (chip, channel) = self.get("pwm", parse_pwm_channel)?.unwrap_or_default();
+        let servo_range = self.servo_range()?;
+
+        let default_period =
+            if servo_range.is_some() { DEFAULT_SERVO_PERIOD } else { DEFAULT_PWM_PERIOD };
         let period = self.duration("period")?.unwrap_or(default_period);
-        match servo_range {
-            _ if period.is_zero() => Err(self.error(DeviceTableError::Zero { key: "period" })),
-            Some((_, longest)) if longest > period => {
-                Err(self.error(DeviceTableError::PulseExceedsPeriod))
-            }
-            _ => Ok(Pwm { chip, channel, period, servo_range }),
+        if period.is_zero() {
+            return Err(self.error(DeviceTableError::Zero { key: "period" }));
+        }
+        if servo_range.is_some_and(|(_, longest)| longest > period) {
+            return Err(self.error(DeviceTableError::PulseExceedsPeriod));
+        }
+
+        Ok(Pwm { chip, channel, period, servo_range })
+    }
+
+    /// Returns the shortest and longest pulse, or `None` if the output is not a servo.
+    fn servo_range(&self) -> Result<Option<(Duration, Duration)>, ConfigError> {
+        let shortest = self.duration("shortest-pulse")?;
+        let longest = self.duration("longest-pulse")?;
+
+        match (shortest, longest) {
+            (None, None) => Ok(None),
+            (Some(shortest), Some(longest)) if shortest < longest => Ok(Some((shortest, longest))),
+            _ => Err(self.error(DeviceTableError::InvalidServoRange)),
         }
     }
 
     fn program(&self, key: &'static str) -> Result<Program, ConfigError> {
-        let time_limit = self.duration("time-limit")?.unwrap_or(PROGRAM_TIME_LIMIT);
+        let time_limit = self.duration("time-limit")?.unwrap_or(DEFAULT_TIME_LIMIT);
         if time_limit.is_zero() {
             return Err(self.error(DeviceTableError::Zero { key: "time-limit" }));
         }
+
         let program = self.get(key, |text| Program::parse(text, time_limit))?;
         Ok(program.unwrap_or(Program { argv: Vec::new(), time_limit }))
     }
 
-    fn number(&self, key: &'static str) -> Result<Option<f64>, ConfigError> {
-        self.get(key, |text| {
-            let number = input::unquote(text)
-                .replace('−', "-")
-                .parse()
-                .ok()
-                .filter(|number: &f64| number.is_finite());
-            number.ok_or_else(|| ValueError::NotANumber { text: text.into() })
-        })
-    }
-
     fn sensor(&self, line: &str, source: SensorSource) -> Result<DeviceConfig, ConfigError> {
-        // The kernel's unit no longer applies if the user sets a scale.
-        // A sensor that is given by its absolute path has no such unit either.
-        let kernel_unit = unit_of_sensor(line)
-            .filter(|_| self.entry("scale").is_none() && !line.starts_with('/'));
-        let parse_retries = |text: &str| input::parse_integer(text, 0..=100);
-        let sensor = SensorConfig {
-            source,
-            scale: self.number("scale")?.unwrap_or(1.0),
-            offset: self.number("offset")?.unwrap_or_default(),
-            plausible: self.number("min")?.unwrap_or(f64::NEG_INFINITY)
-                ..=self.number("max")?.unwrap_or(f64::INFINITY),
-            retries: self.get("retries", parse_retries)?.unwrap_or(DEFAULT_RETRIES) as u32,
-            unit: self.text("unit").or(kernel_unit).unwrap_or_default().to_owned(),
-            interval: self
-                .duration("interval")?
-                .unwrap_or(DEFAULT_INTERVAL)
-                .max(Duration::from_secs(1)),
-            min_change: self.number("change")?.unwrap_or_default(),
-        };
-        if sensor.plausible.is_empty() {
+        let scale = self.number("scale")?.unwrap_or(1.0);
+        let offset = self.number("offset")?.unwrap_or(0.0);
+        let min = self.number("min")?.unwrap_or(f64::NEG_INFINITY);
+        let max = self.number("max")?.unwrap_or(f64::INFINITY);
+        let retries = self.get("retries", |text| input::parse_integer(text, 0..=RETRIES_MAX))?;
+        let interval = self.duration("interval")?.unwrap_or(DEFAULT_INTERVAL);
+        let min_change = self.number("change")?.unwrap_or(0.0);
+
+        if min > max {
             return Err(self.error(DeviceTableError::MinExceedsMax));
         }
+
+        let sensor = SensorConfig {
+            source,
+            scale,
+            offset,
+            plausible: min..=max,
+            retries: retries.unwrap_or(DEFAULT_RETRIES) as u32,
+            unit: self.sensor_unit(line).unwrap_or_default().to_owned(),
+            interval: interval.max(SENSOR_INTERVAL_MIN),
+            min_change,
+        };
         Ok(DeviceConfig::new(line, HardwareKind::Sensor(sensor)))
+    }
+
+    /// Returns the configured unit, or else the kernel's unit for this sensor.
+    fn sensor_unit(&self, line: &str) -> Option<&str> {
+        if let Some(unit) = self.text("unit") {
+            return Some(unit);
+        }
+
+        // The kernel's unit no longer applies if the user sets a scale. A sensor that is given by
+        // its absolute path has no such unit either.
+        if self.entry("scale").is_some() || line.starts_with('/') {
+            return None;
+        }
+        unit_of_sensor(line)
     }
 
     /// Parses an input that counts pulses. With `counter = false`, the table describes an ordinary
     /// line.
     fn counter(&self) -> Result<DeviceConfig, ConfigError> {
-        if self.get("counter", parse_bool)? != Some(true) {
-            return self.line();
+        let is_counter = self.get("counter", parse_bool)?.unwrap_or(false);
+        let device = self.line()?;
+        if !is_counter {
+            return Ok(device);
         }
-        let (device, interval) =
-            (self.line()?, self.duration("interval")?.unwrap_or(DEFAULT_INTERVAL));
+
+        let interval = self.duration("interval")?.unwrap_or(DEFAULT_INTERVAL);
         if device.line.is_empty() || device.is_output() {
             return Err(self.error(DeviceTableError::CounterWithoutInput));
         }
-        if interval < DEFAULT_INTERVAL {
+        if interval < COUNTER_INTERVAL_MIN {
             return Err(self.error(DeviceTableError::CounterTooFrequent));
         }
+
         let counter = CounterSpec {
             unit: self.text("unit").unwrap_or_default().to_owned(),
             scale: self.number("scale")?.unwrap_or(1.0),
@@ -395,71 +474,84 @@ impl Section<'_> {
     }
 
     /// A line is an input unless `direction` or an output-only key makes it an output.
-    fn is_output(&self) -> Result<bool, ConfigError> {
-        let has =
-            |keys: &[&'static str]| keys.iter().copied().find(|key| self.entry(key).is_some());
-        let given = self.keyword("direction", &[("input", false), ("output", true)])?;
-        match (given, has(&INPUT_KEYS), has(&OUTPUT_KEYS).or_else(|| has(&RULE_KEYS))) {
-            (Some(false), _, Some(key)) => Err(self.error(DeviceTableError::NotForInputs { key })),
-            (Some(true), Some(key), _) => Err(self.error(DeviceTableError::NotForOutputs { key })),
+    fn direction(&self) -> Result<Direction, ConfigError> {
+        let explicit = self.keyword("direction", &DIRECTIONS)?;
+        let input_key = self.first_present(&INPUT_KEYS);
+        let output_key = self.first_present(&OUTPUT_KEYS).or(self.first_present(&RULE_KEYS));
+
+        let direction = match (explicit, input_key, output_key) {
+            (Some(Direction::Input), _, Some(key)) => Err(DeviceTableError::NotForInputs { key }),
+            (Some(Direction::Output), Some(key), _) => Err(DeviceTableError::NotForOutputs { key }),
+            (Some(direction), _, _) => Ok(direction),
             (None, Some(input), Some(output)) => {
-                Err(self.error(DeviceTableError::TwoDirections { input, output }))
+                Err(DeviceTableError::TwoDirections { input, output })
             }
-            (given, _, output) => Ok(given.unwrap_or(output.is_some())),
-        }
+            (None, None, Some(_)) => Ok(Direction::Output),
+            (None, _, None) => Ok(Direction::Input),
+        };
+        direction.map_err(|error| self.error(error))
     }
 
-    /// Parses the keys in `RULE_KEYS`, which all kinds of output share. `failsafe = "hold"` means
-    /// no failsafe level.
+    /// Parses the keys in `RULE_KEYS`, which all kinds of output share.
     fn rules(&self) -> Result<OutputRules, ConfigError> {
+        let rules = OutputRules {
+            failsafe: self.failsafe()?,
+            interlock: self.interlock()?,
+            initial: self.get("initial", parse_level)?.unwrap_or(Level::OFF),
+            is_restored: self.keyword("restore", &RESTORE_MODES)?.unwrap_or(true),
+            longest_on: self.duration("longest-on")?,
+            wires_only_when_cut_off: self.keyword("when-cut-off", &CUT_OFF_MODES)?.unwrap_or(false),
+            pulse: self.duration("pulse")?,
+            runs_at_startup: self.get("run-at-startup", parse_bool)?.unwrap_or(true),
+        };
+
+        rules.validate().map_err(|error| self.error(DeviceTableError::Rules(error)))?;
+        Ok(rules)
+    }
+
+    fn failsafe(&self) -> Result<Option<Failsafe>, ConfigError> {
         let after = self.duration("failsafe-after")?;
-        let failsafe = self.get("failsafe", |text| {
-            if input::unquote(text).eq_ignore_ascii_case("hold") {
-                Ok(None)
-            } else {
-                parse_level(text).map(Some)
-            }
-        })?;
-        let failsafe = failsafe.flatten();
-        if after.is_some() && failsafe.is_none() {
+        let level = self.get("failsafe", parse_failsafe_level)?.flatten();
+        if after.is_some() && level.is_none() {
             return Err(self.error(DeviceTableError::NoFailsafe));
         }
+
+        let after = after.unwrap_or(DEFAULT_FAILSAFE_AFTER);
+        Ok(level.map(|level| Failsafe { level, after }))
+    }
+
+    fn interlock(&self) -> Result<Option<Interlock>, ConfigError> {
         let pause = self.duration("interlock-pause")?;
         let group = self.text("interlock").map(|text| input::unquote(text).to_lowercase());
         if pause.is_some() && group.is_none() {
             return Err(self.error(DeviceTableError::NoInterlock));
         }
-        let rules = OutputRules {
-            initial: self.get("initial", parse_level)?.unwrap_or(Level::OFF),
-            // After a restart, the output returns to the last requested level (`wanted`) or to
-            // `initial`.
-            is_restored: self
-                .keyword("restore", &[("wanted", true), ("initial", false)])?
-                .unwrap_or(true),
-            failsafe: failsafe
-                .map(|level| Failsafe { level, after: after.unwrap_or(FAILSAFE_AFTER) }),
-            longest_on: self.duration("longest-on")?,
-            interlock: group.map(|group| Interlock { group, pause: pause.unwrap_or_default() }),
-            wires_only_when_cut_off: self.keyword("when-cut-off", &CUT_OFF_MODES)? == Some(true),
-            pulse: self.duration("pulse")?,
-            runs_at_startup: self.get("run-at-startup", parse_bool)?.unwrap_or(true),
-        };
-        rules.validate().map_err(|error| self.error(DeviceTableError::Rules(error)))?;
-        Ok(rules)
+
+        let pause = pause.unwrap_or_default();
+        Ok(group.map(|group| Interlock { group, pause }))
     }
 }
 
-/// With `wires-only`, an output rejects commands from other machines while its board is cut off
-/// from the cluster.
-const CUT_OFF_MODES: [(&str, bool); 2] = [("obey", false), ("wires-only", true)];
-const DRIVES: [(&str, Drive); 3] = [
-    ("push-pull", Drive::PushPull),
-    ("open-drain", Drive::OpenDrain),
-    ("open-source", Drive::OpenSource),
-];
-const BIASES: [(&str, Bias); 4] = [
-    ("as-is", Bias::AsIs),
-    ("none", Bias::None),
-    ("pull-up", Bias::PullUp),
-    ("pull-down", Bias::PullDown),
-];
+/// Parses a finite number. Accepts the typographic minus sign too.
+fn parse_number(text: &str) -> Result<f64, ValueError> {
+    match input::unquote(text).replace('−', "-").parse::<f64>() {
+        Ok(number) if number.is_finite() => Ok(number),
+        _ => Err(ValueError::NotANumber { text: text.into() }),
+    }
+}
+
+/// Parses `pwmchip0:1` into the chip and the channel.
+fn parse_pwm_channel(text: &str) -> Result<(String, u32), ValueError> {
+    let invalid = || ValueError::InvalidPwmChannel { text: text.into() };
+    let (chip, channel) = input::unquote(text).rsplit_once(':').ok_or_else(invalid)?;
+    let channel = channel.parse().map_err(|_| invalid())?;
+    Ok((chip.to_owned(), channel))
+}
+
+/// Returns `None` for `hold`, which means that the output has no failsafe level.
+fn parse_failsafe_level(text: &str) -> Result<Option<Level>, ValueError> {
+    if input::unquote(text).eq_ignore_ascii_case("hold") {
+        return Ok(None);
+    }
+    Ok(Some(parse_level(text)?))
+}

@@ -9,48 +9,66 @@ use super::file::{self, FileEntry, FileError, LineError};
 /// there is none, the setting goes below a commented-out example of the key, or else at the end of
 /// the top-level settings.
 pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, FileError> {
-    let is_key = |entry: &&FileEntry| entry.table.is_none() && entry.key.eq_ignore_ascii_case(key);
     let entries = file::parse_entries(file)?;
+    let existing_line = entries.iter().find(|entry| sets_key(entry, key)).map(|entry| entry.line);
+
     let text = input::decode_text(file)?;
-    let mut lines: Vec<&str> = text.lines().collect();
     let setting = format!("{key} = {}", toml::Value::from(value));
-    let index = entries.iter().find(is_key).map(|entry| entry.line - 1);
-    match index {
-        Some(index) => lines[index] = &setting,
-        None => {
-            // Everything after the first table header belongs to a table, so insert before it.
-            let end = lines
-                .iter()
-                .position(|line| line.trim_start().starts_with('['))
-                .unwrap_or(lines.len());
-            let example = lines[..end].iter().rposition(|line| is_example_of(line, key));
-            lines.insert(example.map_or(end, |example| example + 1), &setting);
-        }
+    let mut lines: Vec<&str> = text.lines().collect();
+    match existing_line {
+        Some(line) => lines[line - 1] = &setting,
+        None => lines.insert(insertion_index(&lines, key), &setting),
     }
-    let changed = lines.join("\n") + "\n";
-    // Only the first line of a multi-line value was replaced. Parse the result to check that
-    // nothing else changed.
-    let others = |entries: Vec<FileEntry>| -> Vec<_> {
-        let others = entries.into_iter().filter(|entry| !is_key(&entry));
-        others.map(|entry| (entry.table, entry.key, entry.text)).collect()
-    };
-    let is_intact = file::parse_entries(changed.as_bytes()).is_ok_and(|new| {
-        new.iter().find(is_key).is_some_and(|entry| entry.text == value)
-            && others(new) == others(entries)
-    });
-    if is_intact {
-        return Ok(changed);
+    let edited = lines.join("\n") + "\n";
+
+    // If the old value had several lines, only the first has been replaced.
+    if !changes_only_key(&entries, &edited, key, value) {
+        let line = existing_line.unwrap_or(lines.len());
+        return Err(LineError::NotEditable { key: key.into() }.at(line));
     }
-    let line = index.map_or(lines.len(), |index| index + 1);
-    Err(LineError::NotEditable { key: key.into() }.at(line))
+    Ok(edited)
+}
+
+/// Returns true if `entry` is the top-level setting `key`.
+fn sets_key(entry: &FileEntry, key: &str) -> bool {
+    entry.table.is_none() && entry.key.eq_ignore_ascii_case(key)
+}
+
+/// Returns the index at which to insert a new line that sets `key`.
+fn insertion_index(lines: &[&str], key: &str) -> usize {
+    // Everything after the first table header belongs to a table.
+    let first_table = lines.iter().position(|line| line.trim_start().starts_with('['));
+    let top_level = &lines[..first_table.unwrap_or(lines.len())];
+
+    match top_level.iter().rposition(|line| is_example_of(line, key)) {
+        Some(example) => example + 1,
+        None => top_level.len(),
+    }
 }
 
 /// Returns true if `line` is a commented-out example of `key`, such as `#discovery = ..`.
 fn is_example_of(line: &str, key: &str) -> bool {
-    let setting = line.trim_start().strip_prefix('#').map(str::trim_start);
-    setting
-        .and_then(|line| line.strip_prefix(key))
-        .is_some_and(|rest| rest.trim_start().starts_with('='))
+    let Some(comment) = line.trim_start().strip_prefix('#') else { return false };
+    let Some(after_key) = comment.trim_start().strip_prefix(key) else { return false };
+    after_key.trim_start().starts_with('=')
+}
+
+/// Returns true if `edited` sets `key` to `value`, and otherwise has the same settings as `before`.
+fn changes_only_key(before: &[FileEntry], edited: &str, key: &str, value: &str) -> bool {
+    let Ok(after) = file::parse_entries(edited.as_bytes()) else { return false };
+
+    let new_entry = after.iter().find(|entry| sets_key(entry, key));
+    let has_new_value = new_entry.is_some_and(|entry| entry.text == value);
+    has_new_value && other_settings(&after, key) == other_settings(before, key)
+}
+
+/// Returns all entries except `key`. Clears their line numbers, which an inserted line shifts.
+fn other_settings(entries: &[FileEntry], key: &str) -> Vec<FileEntry> {
+    entries
+        .iter()
+        .filter(|entry| !sets_key(entry, key))
+        .map(|entry| FileEntry { line: 0, ..entry.clone() })
+        .collect()
 }
 
 #[cfg(test)]
@@ -58,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_line_changes() {
+    fn replaces_or_inserts_one_line() {
         for (file, expected) in [
             ("", "discovery = \"u\"\n"),
             ("name = 'x'", "name = 'x'\ndiscovery = \"u\"\n"),
@@ -77,16 +95,13 @@ mod tests {
             ),
             ("#discovery-public = true\n", "#discovery-public = true\ndiscovery = \"u\"\n"),
         ] {
-            assert_eq!(
-                with_setting(file.as_bytes(), "discovery", "u").unwrap(),
-                expected,
-                "{file:?}"
-            );
+            let edited = with_setting(file.as_bytes(), "discovery", "u").unwrap();
+            assert_eq!(edited, expected, "{file:?}");
         }
     }
 
     #[test]
-    fn a_file_that_would_mean_something_else_is_refused() {
+    fn rejects_multi_line_values_and_invalid_files() {
         let error = with_setting(b"a = 1\ndiscovery = '''\nold'''\n", "discovery", "u")
             .expect_err("two lines");
         assert!(error.to_string().starts_with("line 2: cannot change `discovery`"), "{error}");

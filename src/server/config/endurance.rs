@@ -14,17 +14,21 @@ const BYTES_MIN: i64 = 1 << 30;
 /// Returns the endurance in bytes, or `None` if it is unknown.
 pub(super) fn settings(reader: &mut SettingsReader<'_>) -> Result<Option<u64>, ConfigError> {
     let bytes = reader.read(KEY, parse_size)?;
-    Ok(u64::try_from(bytes).ok().filter(|bytes| *bytes > 0))
+    if bytes > 0 { Ok(Some(bytes as u64)) } else { Ok(None) }
 }
 
 fn parse_size(text: &str) -> Result<i64, ValueError> {
     let text = input::unquote(text);
+
+    // `TBW` means "terabytes written". Without the `W`, it is an ordinary size.
     let has_tbw_suffix = text.len() > 2 && text.to_ascii_lowercase().ends_with("bw");
     let size = if has_tbw_suffix { &text[..text.len() - 1] } else { text };
-    match input::parse_size(size)? {
-        bytes @ (0 | BYTES_MIN..) => Ok(bytes),
-        _ => Err(ValueError::EnduranceTooSmall { text: text.into() }),
+
+    let bytes = input::parse_size(size)?;
+    if bytes != 0 && bytes < BYTES_MIN {
+        return Err(ValueError::EnduranceTooSmall { text: text.into() });
     }
+    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -32,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_data_sheets_and_people_write_it() {
+    fn accepts_sizes_and_data_sheet_ratings() {
         const TIB: i64 = 1 << 40;
         for (text, expected) in [
             ("0", 0),
@@ -45,6 +49,10 @@ mod tests {
         ] {
             assert_eq!(parse_size(text).expect(text), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn rejects_small_and_malformed_sizes() {
         for text in ["30", "-30TB", "1MB", "30W", "BW", "30,5TB", "much", "", "30TBWW", "éBW"] {
             let error = parse_size(text).expect_err(text).to_string();
             assert!(

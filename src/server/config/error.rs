@@ -11,11 +11,15 @@ use solder_base::input::{
 };
 use solder_base::types;
 use solder_control::device::{ActionError, LocationError};
+#[cfg(feature = "gpio")]
+use solder_edge::devices;
 use solder_edge::programs::ParseProgramError;
 use solder_edge::services::{self, DefinitionError};
 use solder_node::join::JoinUrlError;
 
 use super::authentication::TokenOptionError;
+#[cfg(feature = "gpio")]
+use super::device_table::DeviceTableError;
 use super::file::{FileError, TableName};
 use super::origin::{Origin, SettingLocation};
 use super::profile::ProfileError;
@@ -117,7 +121,7 @@ pub enum ConflictError {
 pub enum TableError {
     #[cfg(feature = "gpio")]
     #[error(transparent)]
-    Device(#[from] super::device_table::DeviceTableError),
+    Device(#[from] DeviceTableError),
     #[error(transparent)]
     Service(#[from] DefinitionError),
     #[error(transparent)]
@@ -226,7 +230,7 @@ pub enum ValueError {
     InvalidPwmChannel { text: String },
     #[cfg(feature = "gpio")]
     #[error(transparent)]
-    LineName(#[from] solder_edge::devices::NameError),
+    LineName(#[from] devices::NameError),
     #[error(transparent)]
     Level(#[from] ActionError),
     #[error(transparent)]
@@ -284,6 +288,7 @@ mod tests {
             ("[service.web]\nport = 80\nweight = 'heavy'", 3),
         ] {
             std::fs::write(&path, text).unwrap();
+
             let error = resolve(&flags, &host(&[])).unwrap_err();
             assert_eq!(error.origin(), Some(Origin::File { path: path.clone(), line }), "{error}");
         }

@@ -13,10 +13,9 @@
 //!
 //! The parser is lenient about missing or typographic quotation marks, so `name = door` works too.
 //!
-//! A file that is not valid TOML is rewritten line by line and parsed again. This also accepts
+//! A file that is not valid TOML is rewritten by `repair.rs` and parsed again. This also accepts
 //! etcd's YAML format.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -25,8 +24,8 @@ use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
 use super::error::{ConfigError, TableError};
+use super::repair;
 use super::suggest::Hint;
-use super::yaml;
 
 /// What is wrong with the content of a config file or board profile.
 #[derive(Debug, thiserror::Error)]
@@ -122,7 +121,7 @@ impl TableKind {
         }
     }
 
-    fn parse(key: &str) -> Option<TableKind> {
+    pub(super) fn parse(key: &str) -> Option<TableKind> {
         match key.to_ascii_lowercase().as_str() {
             "device" | "devices" => Some(TableKind::Device),
             "service" | "services" => Some(TableKind::Service),
@@ -140,6 +139,17 @@ pub(super) struct FileEntry {
     pub(super) key: String,
     pub(super) text: String,
     pub(super) line: usize,
+}
+
+impl FileEntry {
+    /// Returns an entry that stands for a table without settings, so that the table is not lost.
+    fn placeholder(table: TableName, line: usize) -> FileEntry {
+        FileEntry { table: Some(table), key: String::new(), text: String::new(), line }
+    }
+
+    pub(super) fn is_placeholder(&self) -> bool {
+        self.key.is_empty()
+    }
 }
 
 /// All entries of one device or service table.
@@ -179,135 +189,110 @@ impl Section<'_> {
 /// Parses a file into entries, in file order.
 pub(super) fn parse_entries(file: &[u8]) -> Result<Vec<FileEntry>, FileError> {
     let file = input::decode_text(file)?;
-    let entries = parse_toml(&file).or_else(|_| {
-        let lines = yaml::flatten(&file);
-        parse_toml(&lines.iter().map(|line| repair_line(line)).collect::<Vec<_>>().join("\n"))
-    })?;
-    // TOML refuses a key that is given twice, but not in different letter cases.
-    let mut lines = BTreeMap::new();
-    for FileEntry { table, key, line, .. } in &entries {
-        if let Some(first_line) = lines.insert((table, key.to_ascii_lowercase()), *line) {
-            return Err(
-                LineError::DuplicateKeyInOtherCase { key: key.clone(), first_line }.at(*line)
-            );
-        }
-    }
+    let entries = match parse_toml(&file) {
+        Ok(entries) => entries,
+        Err(_) => parse_toml(&repair::to_toml(&file))?,
+    };
+
+    reject_duplicate_keys(&entries)?;
     Ok(entries)
 }
 
-/// Converts `key = text`, `key: text` and `key = "text";` to valid TOML. Drops Markdown fences
-/// around pasted text.
-fn repair_line(line: &str) -> Cow<'_, str> {
-    if line.starts_with("```") {
-        return Cow::Borrowed("");
+/// Rejects keys that differ only in case. The TOML parser has already rejected identical keys.
+fn reject_duplicate_keys(entries: &[FileEntry]) -> Result<(), FileError> {
+    let mut lines_by_key = BTreeMap::new();
+    for FileEntry { table, key, line, .. } in entries {
+        let previous = lines_by_key.insert((table, key.to_ascii_lowercase()), *line);
+        if let Some(first_line) = previous {
+            let error = LineError::DuplicateKeyInOtherCase { key: key.clone(), first_line };
+            return Err(error.at(*line));
+        }
     }
-    let line = input::straighten_quotes(line);
-    let text = line.trim_start();
-    if let Some(header) = quote_table_header(text) {
-        return Cow::Owned(header);
-    }
-    let is_key_char = |char: char| char.is_ascii_alphanumeric() || "-_".contains(char);
-    let (name, rest) = text.split_at(text.find(|char| !is_key_char(char)).unwrap_or(text.len()));
-    let value = rest.trim_start().strip_prefix('=').or_else(|| rest.strip_prefix(": "));
-    let value = without_comment(value.unwrap_or_default());
-    // Keep the line if it has no value or is valid already. Otherwise use the repaired line, but
-    // only if that parses.
-    if value.is_empty() || DeTable::parse(&line).is_ok() {
-        return line;
-    }
-    let is_toml = value.starts_with(['"', '\'', '[', '{']);
-    let value = if is_toml { value.to_owned() } else { toml::Value::from(value).to_string() };
-    let plain = format!("{name} = {value}");
-    if DeTable::parse(&plain).is_ok() { Cow::Owned(plain) } else { line }
-}
-
-/// Rewrites `[devices.küche]` as `[devices."küche"]`, because TOML allows few characters in
-/// unquoted keys.
-fn quote_table_header(text: &str) -> Option<String> {
-    let (word, rest) = text.strip_prefix('[')?.split_once('.')?;
-    let (name, _) = rest.split_once(']')?;
-    let is_plain = !name.contains(['"', '\'', '[', '.']) && !name.trim().is_empty();
-    let needs_quotes =
-        is_plain && TableKind::parse(word.trim()).is_some() && DeTable::parse(text).is_err();
-    needs_quotes.then(|| format!("[{}.{}]", word.trim(), toml::Value::from(name.trim())))
-}
-
-/// Removes a trailing comment and a trailing `;` or `,`. A comment starts with `#`, `;` or `//`
-/// after whitespace, so the `#` in a URL is kept.
-fn without_comment(value: &str) -> &str {
-    let is_comment = |offset: &usize| {
-        let (before, rest) = value.split_at(*offset);
-        before.chars().next_back().is_none_or(char::is_whitespace)
-            && ["#", ";", "//"].iter().any(|mark| rest.starts_with(mark))
-    };
-    let end =
-        value.char_indices().map(|(offset, _)| offset).find(is_comment).unwrap_or(value.len());
-    value[..end].trim().trim_end_matches([',', ';'])
+    Ok(())
 }
 
 /// Parses strict TOML into entries.
 fn parse_toml(file: &str) -> Result<Vec<FileEntry>, FileError> {
-    let line = |offset: usize| 1 + file.bytes().take(offset).filter(|byte| *byte == b'\n').count();
-    let table = DeTable::parse(file).map_err(|error| {
-        let offset = error.span().map_or(0, |span| span.start);
-        let problem = match error.message() {
-            "duplicate key" => LineError::DuplicateKey,
-            message => {
-                let is_table = file
-                    .lines()
-                    .nth(line(offset) - 1)
-                    .is_some_and(|line| line.trim().starts_with('['));
-                let example = if is_table { "[service.web]" } else { "name = \"kitchen\"" };
-                LineError::Syntax { message: message.replace('\n', ", "), example }
-            }
-        };
-        problem.at(line(offset))
-    })?;
+    let document = DeTable::parse(file).map_err(|error| syntax_error(file, &error))?;
+
     let mut entries = Vec::new();
-    for (key, value) in table.get_ref() {
-        match (value.get_ref(), TableKind::parse(key.get_ref())) {
-            (DeValue::Table(tables), Some(kind)) => {
-                for (name, value) in tables {
-                    let DeValue::Table(table) = value.get_ref() else {
-                        let error = LineError::NotATable { kind, name: name.get_ref().to_string() };
-                        return Err(error.at(line(name.span().start)));
-                    };
-                    let table_name = || Some(TableName { kind, name: name.get_ref().to_string() });
-                    if table.is_empty() {
-                        let (table, line) = (table_name(), line(name.span().start));
-                        entries.push(FileEntry {
-                            table,
-                            key: String::new(),
-                            text: String::new(),
-                            line,
-                        });
-                    }
-                    for entry in table {
-                        entries.push(parse_entry(table_name(), entry, &line)?);
-                    }
-                }
+    for (key, value) in document.get_ref() {
+        if let DeValue::Table(tables) = value.get_ref()
+            && let Some(kind) = TableKind::parse(key.get_ref())
+        {
+            for (name, table) in tables {
+                entries.extend(parse_table(file, kind, name, table.get_ref())?);
             }
-            _ => entries.push(parse_entry(None, (key, value), &line)?),
+        } else {
+            entries.push(parse_entry(file, None, key, value.get_ref())?);
         }
     }
+
     entries.sort_by_key(|entry| entry.line);
     Ok(entries)
 }
 
-fn parse_entry(
-    table: Option<TableName>,
-    (key, value): (&Spanned<DeString<'_>>, &Spanned<DeValue<'_>>),
-    line: &impl Fn(usize) -> usize,
-) -> Result<FileEntry, FileError> {
-    let line = line(key.span().start);
-    let text = match (value.get_ref(), &table) {
-        (DeValue::Table(pairs), Some(TableName { kind: TableKind::Service, .. })) => {
-            pairs_text(pairs)
-        }
-        (value, _) => text(value),
+/// Adds the line number, and an example that suits the line, to an error from the TOML parser.
+fn syntax_error(file: &str, error: &toml::de::Error) -> FileError {
+    let offset = error.span().map_or(0, |span| span.start);
+    let line = line_number(file, offset);
+
+    // The parser's errors have no kind, only a message.
+    if error.message() == "duplicate key" {
+        return LineError::DuplicateKey.at(line);
+    }
+
+    let text = file.lines().nth(line - 1).unwrap_or_default();
+    let is_table_header = text.trim().starts_with('[');
+    let example = if is_table_header { "[service.web]" } else { "name = \"kitchen\"" };
+    LineError::Syntax { message: error.message().replace('\n', ", "), example }.at(line)
+}
+
+/// Returns the line that contains the byte at `offset`, counted from 1.
+fn line_number(file: &str, offset: usize) -> usize {
+    1 + file.bytes().take(offset).filter(|byte| *byte == b'\n').count()
+}
+
+/// Returns the entries of one device or service.
+fn parse_table(
+    file: &str,
+    kind: TableKind,
+    name: &Spanned<DeString<'_>>,
+    value: &DeValue<'_>,
+) -> Result<Vec<FileEntry>, FileError> {
+    let line = line_number(file, name.span().start);
+    let name = name.get_ref().to_string();
+    let DeValue::Table(settings) = value else {
+        return Err(LineError::NotATable { kind, name }.at(line));
     };
 
+    let table = TableName { kind, name };
+    if settings.is_empty() {
+        return Ok(vec![FileEntry::placeholder(table, line)]);
+    }
+
+    settings
+        .iter()
+        .map(|(key, value)| parse_entry(file, Some(table.clone()), key, value.get_ref()))
+        .collect()
+}
+
+fn parse_entry(
+    file: &str,
+    table: Option<TableName>,
+    key: &Spanned<DeString<'_>>,
+    value: &DeValue<'_>,
+) -> Result<FileEntry, FileError> {
+    let line = line_number(file, key.span().start);
     let key = key.get_ref().to_string();
+
+    // Only a service has a setting whose value is a table: `meta`.
+    let is_in_service = table.as_ref().is_some_and(|table| table.kind == TableKind::Service);
+    let text = match value {
+        DeValue::Table(pairs) if is_in_service => pairs_text(pairs),
+        _ => value_text(value),
+    };
+
     match text {
         Ok(text) => Ok(FileEntry { table, key, text, line }),
         Err(source) => Err(LineError::Value { key, source }.at(line)),
@@ -315,19 +300,16 @@ fn parse_entry(
 }
 
 /// Converts a TOML value to the text that the equivalent flag would take.
-fn text(value: &DeValue<'_>) -> Result<String, TomlValueError> {
+fn value_text(value: &DeValue<'_>) -> Result<String, TomlValueError> {
     match value {
         DeValue::String(text) => Ok(text.to_string()),
-        DeValue::Boolean(on) => Ok(on.to_string()),
-        DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
-            .map(|number| number.to_string())
-            .map_err(|_| TomlValueError::TooLarge { number: number.to_string() }),
+        DeValue::Boolean(boolean) => Ok(boolean.to_string()),
+        DeValue::Integer(number) => match i64::from_str_radix(number.as_str(), number.radix()) {
+            Ok(integer) => Ok(integer.to_string()),
+            Err(_) => Err(TomlValueError::TooLarge { number: number.to_string() }),
+        },
         DeValue::Float(number) => Ok(number.as_str().to_owned()),
-        DeValue::Array(items) => Ok(items
-            .iter()
-            .map(|item| item_text(item.get_ref()))
-            .collect::<Result<Vec<_>, _>>()?
-            .join(",")),
+        DeValue::Array(items) => list_text(items),
         DeValue::Table(_) => Err(TomlValueError::Table),
         other => Err(TomlValueError::UnsupportedType { type_name: other.type_str() }),
     }
@@ -335,46 +317,54 @@ fn text(value: &DeValue<'_>) -> Result<String, TomlValueError> {
 
 /// Converts `{path = "/shop", version = 2}` to `path=/shop,version=2`.
 fn pairs_text(pairs: &DeTable<'_>) -> Result<String, TomlValueError> {
-    let pair = |(key, value): (&Spanned<DeString<'_>>, &Spanned<DeValue<'_>>)| {
-        let text = text(value.get_ref())?;
+    let mut texts = Vec::new();
+    for (key, value) in pairs {
+        let key = key.get_ref();
+        let text = value_text(value.get_ref())?;
         if text.contains(',') {
-            return Err(TomlValueError::CommaInPair { key: key.get_ref().to_string() });
+            return Err(TomlValueError::CommaInPair { key: key.to_string() });
         }
-        Ok(format!("{}={text}", key.get_ref()))
-    };
-    Ok(pairs.iter().map(pair).collect::<Result<Vec<_>, _>>()?.join(","))
+        texts.push(format!("{key}={text}"));
+    }
+
+    Ok(texts.join(","))
 }
 
-fn item_text(value: &DeValue<'_>) -> Result<String, TomlValueError> {
-    match value {
-        DeValue::String(text) if !text.contains(',') => Ok(text.to_string()),
-        _ => Err(TomlValueError::InvalidListItem),
+/// Converts `["a", "b"]` to `a,b`.
+fn list_text(items: &[Spanned<DeValue<'_>>]) -> Result<String, TomlValueError> {
+    let mut texts: Vec<&str> = Vec::new();
+    for item in items {
+        match item.get_ref() {
+            DeValue::String(text) if !text.contains(',') => texts.push(text),
+            _ => return Err(TomlValueError::InvalidListItem),
+        }
     }
+
+    Ok(texts.join(","))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Describes the entries of `file`, or the error.
     fn parsed(file: &str) -> String {
         match parse_entries(file.as_bytes()) {
-            Ok(entries) => {
-                let lines = entries.iter().map(|entry| {
-                    let table = entry
-                        .table
-                        .as_ref()
-                        .map(|table| format!("{}.", table.name))
-                        .unwrap_or_default();
-                    format!("{}:{table}{}={}", entry.line, entry.key, entry.text)
-                });
-                lines.collect::<Vec<_>>().join(" ")
-            }
+            Ok(entries) => entries.iter().map(describe).collect::<Vec<_>>().join(" "),
             Err(error) => error.to_string(),
         }
     }
 
+    fn describe(entry: &FileEntry) -> String {
+        let FileEntry { table, key, text, line } = entry;
+        match table {
+            Some(table) => format!("{line}:{}.{key}={text}", table.name),
+            None => format!("{line}:{key}={text}"),
+        }
+    }
+
     #[test]
-    fn lines_and_what_is_wrong_with_them() {
+    fn parses_entries_or_reports_the_invalid_line() {
         for (file, expected) in [
             ("", ""),
             ("# x\nb = true\na = 'x'\n", "2:b=true 3:a=x"),
@@ -388,11 +378,13 @@ mod tests {
             ("a = 99999999999999999999", "line 1: a: 99999999999999999999 is too large"),
             (
                 "[a]\nb = 1",
-                "line 1: a: settings cannot be inside a table. Remove the table header or the braces",
+                "line 1: a: settings cannot be inside a table. Remove the table header or the \
+                 braces",
             ),
             (
                 "a.b = 1",
-                "line 1: a: settings cannot be inside a table. Remove the table header or the braces",
+                "line 1: a: settings cannot be inside a table. Remove the table header or the \
+                 braces",
             ),
             ("a = x\n[devices.lamp]\nline = GPIO17\na = 1", "1:a=x 3:lamp.line=GPIO17 4:lamp.a=1"),
             ("[Services.web]\nport = 80\n[device.web]\nport = 80", "2:web.port=80 4:web.port=80"),
@@ -407,7 +399,8 @@ mod tests {
             ("[service.x]\nmeta = {a = 'b,c'}", "line 2: meta: a has a comma in its value"),
             (
                 "[devices.x]\na = {b = 1}",
-                "line 2: a: settings cannot be inside a table. Remove the table header or the braces",
+                "line 2: a: settings cannot be inside a table. Remove the table header or the \
+                 braces",
             ),
             (
                 "[service web]\nport = 1",
@@ -416,7 +409,12 @@ mod tests {
             ("[devices.küche] # links\nline = 'x'", "2:küche.line=x"),
             ("[devices.hot water]\nline = 'x'", "2:hot water.line=x"),
             (
-                "name: 'x'\ndata-dir:\nclient-transport-security:\n  # A file.\n  cert-file: /a\npeer-transport-security:\n  cert-file: /b\ncors: [\n  x,\n  'y' ]\nwal-dir:",
+                "name: 'x'\n\
+                 data-dir:\n\
+                 client-transport-security:\n  # A file.\n  cert-file: /a\n\
+                 peer-transport-security:\n  cert-file: /b\n\
+                 cors: [\n  x,\n  'y' ]\n\
+                 wal-dir:",
                 "1:name=x 5:cert-file=/a 7:peer-cert-file=/b 8:cors=x,y",
             ),
             ("a = 1\na = 2", "line 2: this key is already set above"),

@@ -13,6 +13,9 @@ use solder_base::input::{self, PathError};
 use super::error::ConfigError;
 use super::quota::DiskSpace;
 
+/// The unit of a file's block count in `stat`, whatever the block size of the file system.
+const STAT_BLOCK_BYTES: u64 = 512;
+
 #[derive(Clone, Debug)]
 pub struct HostInfo {
     /// `SOLDER_...`, etcd's `ETCD_...`, systemd's variables for directories, and `HOME`.
@@ -24,13 +27,16 @@ pub struct HostInfo {
     pub model: Option<String>,
     pub memory_bytes: Option<u64>,
     pub arch: String,
+    /// The width of an address: 32 or 64.
     pub word_bits: u32,
+    /// Measures the disk of a data directory.
     pub disk_space: fn(&Path) -> Option<DiskSpace>,
 }
 
 impl HostInfo {
     pub fn detect() -> Result<HostInfo, ConfigError> {
         let current_dir = env::current_dir().map_err(ConfigError::CurrentDir)?;
+
         Ok(HostInfo {
             environment: environment()?,
             current_dir,
@@ -49,35 +55,50 @@ impl HostInfo {
         let home = self.environment.get("HOME").map(Path::new);
         Ok(self.current_dir.join(input::expand_home(text, home)?))
     }
+
+    /// Returns the first directory in one of systemd's variables, which are colon-separated lists.
+    pub(super) fn systemd_directory(&self, variable: &str) -> Option<&Path> {
+        let first = self.environment.get(variable)?.split(':').next()?;
+        if first.is_empty() { None } else { Some(Path::new(first)) }
+    }
 }
 
+/// Collects the variables for [`HostInfo::environment`].
 fn environment() -> Result<BTreeMap<String, String>, ConfigError> {
-    let mut found = BTreeMap::new();
+    let mut variables = BTreeMap::new();
     for (name, value) in env::vars_os() {
         let Ok(name) = name.into_string() else { continue };
-        // `ETCD_` variables only cause a warning, so their values are not needed.
+
         if name.starts_with("ETCD_") {
-            found.insert(name, String::new());
-        } else if name.to_ascii_uppercase().starts_with("SOLDER_")
-            || name == "STATE_DIRECTORY"
-            || name == "CONFIGURATION_DIRECTORY"
-        {
+            // These variables only cause a warning, so their values are not needed.
+            variables.insert(name, String::new());
+        } else if affects_settings(&name) {
             let Ok(value) = value.into_string() else {
                 return Err(ConfigError::VariableNotUtf8 { name });
             };
-            found.insert(name, value);
+            variables.insert(name, value);
         }
     }
-    let home = input::home().and_then(|home| home.into_os_string().into_string().ok());
-    found.extend(home.map(|home| ("HOME".to_owned(), home)));
-    Ok(found)
+
+    if let Some(home) = input::home()
+        && let Some(home) = home.to_str()
+    {
+        variables.insert("HOME".to_owned(), home.to_owned());
+    }
+    Ok(variables)
+}
+
+fn affects_settings(variable: &str) -> bool {
+    variable.to_ascii_uppercase().starts_with("SOLDER_")
+        || matches!(variable, "STATE_DIRECTORY" | "CONFIGURATION_DIRECTORY")
 }
 
 /// Reads the device tree model. The kernel terminates the text with a NUL byte.
 fn model(path: &Path) -> Option<String> {
     let bytes = fs::read(path).ok()?;
     let text = String::from_utf8_lossy(&bytes);
-    Some(text.trim_end_matches('\0').trim().to_string()).filter(|model| !model.is_empty())
+    let model = text.trim_end_matches('\0').trim();
+    if model.is_empty() { None } else { Some(model.to_owned()) }
 }
 
 fn memory_bytes(meminfo: &str) -> Option<u64> {
@@ -88,12 +109,14 @@ fn memory_bytes(meminfo: &str) -> Option<u64> {
 
 /// The free space on the disk of the database, and the database's size.
 fn disk_space(data_dir: &Path) -> Option<DiskSpace> {
+    // The data directory does not exist before the first start.
     let existing = data_dir.ancestors().find(|directory| directory.exists())?;
     let disk = statvfs(existing).ok()?;
     let database = fs::metadata(data_dir.join("db/data.mdb"));
+
     Some(DiskSpace {
         free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
-        database_bytes: database.map_or(0, |file| file.blocks().saturating_mul(512)),
+        database_bytes: database.map_or(0, |file| file.blocks().saturating_mul(STAT_BLOCK_BYTES)),
     })
 }
 
@@ -102,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_as_the_kernel_tells_it() {
+    fn parses_total_memory_from_meminfo() {
         assert_eq!(
             memory_bytes("MemTotal:         437052 kB\nMemFree: 1 kB\n"),
             Some(437_052 * 1024)
@@ -112,23 +135,30 @@ mod tests {
     }
 
     #[test]
-    fn a_model_ends_before_its_zero() {
+    fn model_excludes_the_trailing_nul() {
         let directory = tempfile::TempDir::new().expect("a temporary directory");
         let path = directory.path().join("model");
         assert_eq!(model(&path), None);
-        fs::write(&path, b"Raspberry Pi Zero 2 W Rev 1.0\0").expect("room");
+
+        fs::write(&path, b"Raspberry Pi Zero 2 W Rev 1.0\0").unwrap();
         assert_eq!(model(&path).as_deref(), Some("Raspberry Pi Zero 2 W Rev 1.0"));
-        fs::write(&path, b"\0").expect("room");
+
+        fs::write(&path, b"\0").unwrap();
         assert_eq!(model(&path), None);
     }
 
     #[test]
-    fn room_of_a_directory_that_is_not_there_yet() {
+    fn measures_disk_space_before_and_after_the_database_exists() {
         let directory = tempfile::TempDir::new().expect("a temporary directory");
-        let found = disk_space(&directory.path().join("a/b")).expect("its file system is there");
-        assert!(found.free_bytes > 0 && found.database_bytes == 0, "{found:?}");
-        fs::create_dir_all(directory.path().join("a/b/db")).expect("room");
-        fs::write(directory.path().join("a/b/db/data.mdb"), vec![1; 100_000]).expect("room");
-        assert!(disk_space(&directory.path().join("a/b")).expect("the same").database_bytes > 0);
+        let data_dir = directory.path().join("a/b");
+
+        let before = disk_space(&data_dir).unwrap();
+        assert!(before.free_bytes > 0 && before.database_bytes == 0, "{before:?}");
+
+        fs::create_dir_all(data_dir.join("db")).unwrap();
+        fs::write(data_dir.join("db/data.mdb"), vec![1; 100_000]).unwrap();
+
+        let after = disk_space(&data_dir).unwrap();
+        assert!(after.database_bytes > 0);
     }
 }

@@ -1,10 +1,11 @@
-//! Parses the pigpio and MQTT settings.
+//! Parses the settings through which other programs reach the devices: the listeners for the
+//! protocol of pigpiod (a GPIO daemon), and the MQTT broker for Home Assistant.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use solder_base::input;
 use solder_edge::mqtt::{Broker, Tls};
-use solder_edge::pigpio;
+use solder_edge::pigpio::PigpioSettings;
 
 use super::error::{ConfigError, ValueError};
 use super::reader::SettingsReader;
@@ -15,19 +16,15 @@ const MQTT_PORT: u16 = 1883;
 const MQTTS_PORT: u16 = 8883;
 
 /// Parses the listen addresses and options for pigpiod's protocol.
-pub(super) fn pigpio(
-    reader: &mut SettingsReader<'_>,
-) -> Result<pigpio::PigpioSettings, ConfigError> {
+pub(super) fn pigpio(reader: &mut SettingsReader<'_>) -> Result<PigpioSettings, ConfigError> {
     let mut listen = Vec::new();
     for item in reader.list("pigpio") {
-        let (address, board) =
-            item.split_once('=').map_or((&*item, None), |(address, board)| (address, Some(board)));
-        let invalid =
-            || reader.error("pigpio", ValueError::InvalidPigpioAddress { text: item.clone() });
-        let address = parse_listen_address(address, PIGPIO_PORT).ok_or_else(invalid)?;
-        let board = board.map(|board| input::unquote(board).to_owned());
-        listen.push((address, board));
+        let Some(listener) = parse_pigpio_listener(&item) else {
+            return Err(reader.error("pigpio", ValueError::InvalidPigpioAddress { text: item }));
+        };
+        listen.push(listener);
     }
+
     let mut allow: Vec<IpAddr> = Vec::new();
     for item in reader.list("pigpio-allow") {
         let Ok(address) = item.parse() else {
@@ -35,15 +32,29 @@ pub(super) fn pigpio(
         };
         allow.push(address);
     }
-    let exposed =
-        listen.iter().map(|(address, _)| address).find(|address| !address.ip().is_loopback());
-    if let Some(address) = exposed.filter(|_| allow.is_empty()) {
-        return Err(reader.error("pigpio", ValueError::PigpioExposed { address: *address }));
+
+    // The protocol has no authentication, so a listener on the network needs a list of clients.
+    for &(address, _) in &listen {
+        if allow.is_empty() && !address.ip().is_loopback() {
+            return Err(reader.error("pigpio", ValueError::PigpioExposed { address }));
+        }
     }
+
     // With `keep`, a connection's first write to a line cannot switch it off.
     let ignores_first_off =
         reader.choice("pigpio-first-write", &[("obey", false), ("keep", true)])?;
-    Ok(pigpio::PigpioSettings { listen, allow, ignores_first_off })
+    Ok(PigpioSettings { listen, allow, ignores_first_off })
+}
+
+/// Parses `ADDRESS`, or `ADDRESS=BOARD` for a listener that serves another board's lines.
+fn parse_pigpio_listener(text: &str) -> Option<(SocketAddr, Option<String>)> {
+    let (address, board) = match text.split_once('=') {
+        Some((address, board)) => (address, Some(input::unquote(board).to_owned())),
+        None => (text, None),
+    };
+
+    let address = parse_listen_address(address, PIGPIO_PORT)?;
+    Some((address, board))
 }
 
 /// `mqtt://user:password@host:1883`, or `mqtts://` for TLS.
@@ -53,33 +64,46 @@ pub(super) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, Co
     if text.is_empty() {
         return Ok(None);
     }
-    let invalid = |error: ValueError| reader.error("mqtt", error);
-    let (scheme, rest) = text.split_once("://").unwrap_or(("mqtt", &text));
-    let tls = match (&*scheme.to_ascii_lowercase(), ca) {
+
+    let (scheme, authority) = text.split_once("://").unwrap_or(("mqtt", &text));
+    let tls = match (scheme.to_ascii_lowercase().as_str(), ca) {
         ("mqtt", None) => Tls::Off,
         ("mqtt", Some(_)) => return Err(reader.error("mqtt-ca", ValueError::MqttCaWithoutTls)),
         ("mqtts", None) => Tls::SystemCas,
         ("mqtts", Some(file)) => Tls::Ca(file),
-        _ => return Err(invalid(ValueError::InvalidMqttScheme)),
+        _ => return Err(reader.error("mqtt", ValueError::InvalidMqttScheme)),
     };
-    let (user, address) =
-        rest.rsplit_once('@').map_or((None, rest), |(user, address)| (Some(user), address));
-    let user = user.map(|user| user.split_once(':').unwrap_or((user, "")));
+    let broker = parse_broker(authority, tls).map_err(|error| reader.error("mqtt", error))?;
+
+    // Reports must not show the password, which the broker's `Debug` output omits.
+    reader.record("mqtt", format!("{broker:?}"));
+    Ok(Some(broker))
+}
+
+/// Parses `[USER[:PASSWORD]@]HOST[:PORT]`.
+fn parse_broker(authority: &str, tls: Tls) -> Result<Broker, ValueError> {
+    let (user, address) = match authority.rsplit_once('@') {
+        Some((credentials, address)) => {
+            let (name, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+            (Some((name.to_owned(), password.to_owned())), address)
+        }
+        None => (None, authority),
+    };
+
     let address = address.trim_end_matches('/');
+    let default_port = if tls == Tls::Off { MQTT_PORT } else { MQTTS_PORT };
     let (host, port) = match address.rsplit_once(':') {
         // A colon inside an IPv6 address does not start the port.
         Some((host, port)) if !port.ends_with(']') => {
-            (host, port.parse().map_err(|_| invalid(ValueError::InvalidMqttPort))?)
+            let port = port.parse().map_err(|_| ValueError::InvalidMqttPort)?;
+            (host, port)
         }
-        _ => (address, if tls == Tls::Off { MQTT_PORT } else { MQTTS_PORT }),
+        _ => (address, default_port),
     };
+
     let host = host.trim_matches(['[', ']']).to_owned();
     if host.is_empty() {
-        return Err(invalid(ValueError::NoMqttHost));
+        return Err(ValueError::NoMqttHost);
     }
-    let user = user.map(|(name, password)| (name.to_owned(), password.to_owned()));
-    let broker = Broker { host, port, user, tls };
-    // Reports must not show the password.
-    reader.record("mqtt", format!("{broker:?}"));
-    Ok(Some(broker))
+    Ok(Broker { host, port, user, tls })
 }

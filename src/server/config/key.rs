@@ -1,4 +1,6 @@
-//! Describes one key of the table in `keys.rs`.
+//! Describes a *key*: the name of a setting, and how Solder handles that setting.
+//!
+//! The `const` methods are the builder with which `keys.rs` writes the table of all keys.
 
 use super::KEYS;
 
@@ -30,6 +32,7 @@ pub enum Handling {
 #[derive(Debug)]
 pub struct KeySpec {
     pub default: &'static str,
+    /// The heading under which `--help` and `solder check-config` list the key.
     pub group: &'static str,
     /// The placeholder for the value in `--help`.
     pub value_name: &'static str,
@@ -97,15 +100,17 @@ impl Key {
         }
     }
 
-    /// The environment variable of a name.
+    /// Returns the environment variable for a name, such as `SOLDER_DATA_DIR` for `data-dir`.
     pub fn env_name(name: &str) -> String {
         format!("SOLDER_{}", name.to_ascii_uppercase().replace('-', "_"))
     }
 
+    /// Returns the key's name, followed by its alias if it has one.
     pub(super) fn names(&self) -> impl Iterator<Item = &'static str> {
         [Some(self.name), self.alias].into_iter().flatten()
     }
 
+    /// Returns `None` if Solder ignores or rejects the key.
     pub(super) fn spec(&self) -> Option<&KeySpec> {
         match &self.handling {
             Handling::Supported(spec) => Some(spec),
@@ -113,6 +118,11 @@ impl Key {
         }
     }
 
+    pub(super) fn is_allowed_in_profiles(&self) -> bool {
+        self.spec().is_some_and(|spec| spec.in_profiles)
+    }
+
+    /// Looks up a key by its name or alias, ignoring case.
     pub fn find(name: &str) -> Option<&'static Key> {
         KEYS.iter().find(|key| key.names().any(|known| known.eq_ignore_ascii_case(name)))
     }

@@ -5,13 +5,14 @@
 
 use super::Key;
 
+// Reasons for ignoring or rejecting a key, which several keys share.
 const NO_TLS: &str =
     "Solder does not support this TLS setting. Remove it only if you do not rely on it";
-const NO_TUNING: &str = "Solder does not use bbolt";
+const NO_BBOLT: &str = "Solder does not use bbolt";
 const NO_GRPC: &str = "Solder's gRPC server has no such setting";
 const NO_V2: &str = "Solder has no v2 store";
 const NO_PROXY: &str = "Solder has no v2 proxy";
-const NOT_FILES: &str = "Solder logs to standard error, one line per event";
+const NO_LOG_FILES: &str = "Solder logs to standard error, one line per event";
 const NO_OTHER_DISCOVERY: &str =
     "Solder finds members with --discovery or --initial-cluster. Remove this setting";
 const NO_MLOCK: &str = "Solder lets the kernel manage the page cache. Remove this setting";
@@ -338,8 +339,8 @@ pub const KEYS: &[Key] = &[
     ),
     Key::ignored("max-snapshots", "Solder keeps no snapshot files"),
     Key::ignored("max-wals", "Solder reuses its WAL files"),
-    Key::ignored("backend-bbolt-freelist-type", NO_TUNING),
-    Key::ignored("experimental-backend-bbolt-freelist-type", NO_TUNING),
+    Key::ignored("backend-bbolt-freelist-type", NO_BBOLT),
+    Key::ignored("experimental-backend-bbolt-freelist-type", NO_BBOLT),
     Key::ignored("backend-batch-interval", "use --flush-interval instead"),
     Key::ignored("backend-batch-limit", "use --flush-pages-max instead"),
     Key::ignored("initial-election-tick-advance", "a single board never waits for an election")
@@ -367,12 +368,12 @@ pub const KEYS: &[Key] = &[
     Key::ignored("self-signed-cert-validity", "Solder sets the validity of its certificates"),
     Key::ignored("enable-pprof", "Solder is not a Go program, so it has no pprof").switch(),
     Key::ignored("metrics", "metrics have only one level of detail"),
-    Key::ignored("logger", NOT_FILES),
-    Key::ignored("log-outputs", NOT_FILES),
+    Key::ignored("logger", NO_LOG_FILES),
+    Key::ignored("log-outputs", NO_LOG_FILES),
     Key::ignored("log-package-levels", "use --log-level instead"),
     Key::ignored("debug", "use --log-level instead").switch(),
-    Key::ignored("enable-log-rotation", NOT_FILES).switch(),
-    Key::ignored("log-rotation-config-json", NOT_FILES),
+    Key::ignored("enable-log-rotation", NO_LOG_FILES).switch(),
+    Key::ignored("log-rotation-config-json", NO_LOG_FILES),
     Key::ignored("proxy-failure-wait", NO_PROXY),
     Key::ignored("proxy-refresh-interval", NO_PROXY),
     Key::ignored("proxy-dial-timeout", NO_PROXY),
@@ -432,7 +433,7 @@ pub const KEYS: &[Key] = &[
         "use --warning-unary-request-duration instead",
     ),
     Key::ignored("warning-apply-duration", "use --warning-unary-request-duration instead"),
-    Key::ignored("experimental-txn-mode-write-with-shared-buffer", NO_TUNING).switch(),
+    Key::ignored("experimental-txn-mode-write-with-shared-buffer", NO_BBOLT).switch(),
     Key::ignored(
         "experimental-bootstrap-defrag-threshold-megabytes",
         "use `solder defrag` instead",

@@ -47,6 +47,7 @@ mod profile;
 mod quota;
 mod raw;
 mod reader;
+mod repair;
 mod report;
 mod resolve;
 mod services;
@@ -66,6 +67,7 @@ pub use keys::KEYS;
 pub use origin::{Origin, SettingLocation};
 pub use profile::Profile;
 pub use quota::{DiskSpace, default_quota_bytes};
+use raw::RawSettings;
 pub use settings::{
     ApiSettings, BoardSettings, ClientSettings, ClientTls, ClusterSettings, IntegrationSettings,
     PeerSettings, ResourceLimits, Settings, StoreSettings,
@@ -79,20 +81,21 @@ pub fn load(flags: &Flags) -> Result<Settings, ConfigError> {
 
 /// Like `load`, but for the machine that `host` describes.
 pub fn resolve(flags: &Flags, host: &HostInfo) -> Result<Settings, ConfigError> {
-    let raw = raw::RawSettings::load(flags, host)?;
-    resolve::settings(&raw, host).map(|(settings, _)| settings)
+    let raw = RawSettings::load(flags, host)?;
+    let (settings, _) = resolve::settings(&raw, host)?;
+    Ok(settings)
 }
 
 /// Returns true if a flag or environment variable sets any server setting or the config directory.
 pub fn has_explicit_settings(flags: &Flags, host: &HostInfo) -> bool {
-    !raw::RawSettings::from_flags_and_env(flags, host).is_empty()
-        || host.environment.contains_key("CONFIGURATION_DIRECTORY")
+    let overrides = RawSettings::from_flags_and_env(flags, host);
+    !overrides.is_empty() || host.environment.contains_key("CONFIGURATION_DIRECTORY")
 }
 
 /// The output of `solder check-config`: a configuration file with all settings, each with its
 /// source.
 pub fn check(flags: &Flags, host: &HostInfo) -> Result<String, ConfigError> {
-    let raw = raw::RawSettings::load(flags, host)?;
+    let raw = RawSettings::load(flags, host)?;
     let (settings, report) = resolve::settings(&raw, host)?;
     Ok(report::text(&settings, &report, &raw))
 }

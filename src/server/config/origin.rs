@@ -1,4 +1,5 @@
-//! Where a setting came from.
+//! Records where a setting came from, so that errors and `solder check-config` can name the flag,
+//! variable or line to change.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -16,6 +16,9 @@ use super::reader::{SettingsReader, url_strings};
 /// etcd's defaults, used with --initial-cluster.
 const DEFAULT_LISTEN_PEER: &str = "http://127.0.0.1:2380";
 const DEFAULT_ADVERTISED_PEER: &str = "http://localhost:2380";
+const DEFAULT_PEER_PORT: u16 = 2380;
+
+const ADVERTISE_KEY: &str = "initial-advertise-peer-urls";
 
 type PeerUrlsByName = BTreeMap<String, Vec<String>>;
 
@@ -33,14 +36,16 @@ pub(super) fn settings(
         return Err(ConflictError::DiscoveryWithPeerTls.into());
     }
     if discovery.is_none() && peer_tls.is_none() {
-        let member_urls = initial_cluster.values().flatten().cloned();
-        let mut urls = url_strings(&listen_peer).into_iter().chain(member_urls);
-        if let Some(url) = urls.find(|url| url.starts_with("https:")) {
-            return Err(ConflictError::PeerTlsRequired { url }.into());
+        reject_https(&url_strings(&listen_peer))?;
+        for urls in initial_cluster.values() {
+            reject_https(urls)?;
         }
     }
-    let network =
-        peer_tls.is_none().then(|| network(&listen_peer, &advertise_peer_urls, discovery));
+
+    let network = match peer_tls {
+        Some(_) => None,
+        None => Some(network(&listen_peer, &advertise_peer_urls, discovery)),
+    };
 
     let (heartbeat_interval, election_timeout) = intervals(reader)?;
     let has_explicit_timeouts =
@@ -58,13 +63,24 @@ pub(super) fn settings(
     })
 }
 
-/// Validates the peer listen URLs. They are bound later.
+/// Checks the peer URLs of a member that has no certificate.
+fn reject_https(urls: &[String]) -> Result<(), ConflictError> {
+    match urls.iter().find(|url| url.starts_with("https:")) {
+        Some(url) => Err(ConflictError::PeerTlsRequired { url: url.clone() }),
+        None => Ok(()),
+    }
+}
+
+/// Returns the peer listen URLs, with IP addresses as their hosts. They are bound later.
 fn listen_peer(reader: &mut SettingsReader<'_>) -> Result<Vec<Url>, ConfigError> {
     const KEY: &str = "listen-peer-urls";
-    let urls = reader.urls(KEY)?;
+    let mut urls = reader.urls(KEY)?;
     let addresses = reader.bind_addresses(KEY, &urls)?;
-    let pairs = urls.into_iter().zip(addresses);
-    Ok(pairs.map(|(url, address)| Url { host: address.ip().to_string(), ..url }).collect())
+
+    for (url, address) in urls.iter_mut().zip(addresses) {
+        url.host = address.ip().to_string();
+    }
+    Ok(urls)
 }
 
 /// Returns this member's peer URLs and the cluster's initial members. --initial-advertise-peer-urls
@@ -74,42 +90,52 @@ fn members(
     reader: &mut SettingsReader<'_>,
     name: &str,
 ) -> Result<(Vec<String>, PeerUrlsByName), ConfigError> {
-    const KEY: &str = "initial-advertise-peer-urls";
-    let urls = reader.urls(KEY)?;
-    if urls.is_empty() {
-        return Err(reader.error(KEY, ValueError::NoPeerUrl));
-    }
-    if let Some(url) = urls.iter().find(|url| url.is_unspecified()) {
-        return Err(reader.error(KEY, ValueError::UnspecifiedPeerUrl { url: url.clone() }));
-    }
+    let advertised = advertised_urls(reader)?;
+    let mut own_urls = url_strings(&advertised);
+
     let cluster = initial_cluster(reader)?;
     if cluster.is_empty() {
-        let text: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();
-        reader.record_derived(
-            "initial-cluster",
-            text.join(","),
-            "name, initial-advertise-peer-urls",
-        );
-        return Ok((
-            url_strings(&urls),
-            PeerUrlsByName::from([(name.to_owned(), url_strings(&urls))]),
-        ));
+        let entries: Vec<String> = own_urls.iter().map(|url| format!("{name}={url}")).collect();
+        let origin = "name, initial-advertise-peer-urls";
+        reader.record_derived("initial-cluster", entries.join(","), origin);
+
+        let members = PeerUrlsByName::from([(name.to_owned(), own_urls.clone())]);
+        return Ok((own_urls, members));
     }
+
     let Some(listed) = cluster.get(name) else {
         let members = cluster.keys().cloned().collect();
         let error = ValueError::NameNotListed { name: name.into(), members };
         return Err(reader.error("initial-cluster", error));
     };
-    let is_same =
-        urls.iter().all(|url| listed.contains(url)) && listed.iter().all(|url| urls.contains(url));
-    if !is_same && reader.is_explicit(KEY) {
-        return Err(reader.error("initial-cluster", ValueError::PeerUrlsDiffer));
+    if !has_same_urls(&advertised, listed) {
+        if reader.is_explicit(ADVERTISE_KEY) {
+            return Err(reader.error("initial-cluster", ValueError::PeerUrlsDiffer));
+        }
+        own_urls = url_strings(listed);
+        reader.record_derived(ADVERTISE_KEY, own_urls.clone(), "initial-cluster");
     }
-    let own = url_strings(if is_same { &urls } else { listed });
-    if !is_same {
-        reader.record_derived(KEY, own.clone(), "initial-cluster");
+
+    let members = cluster.into_iter().map(|(name, urls)| (name, url_strings(&urls))).collect();
+    Ok((own_urls, members))
+}
+
+fn advertised_urls(reader: &mut SettingsReader<'_>) -> Result<Vec<Url>, ConfigError> {
+    let urls = reader.urls(ADVERTISE_KEY)?;
+    if urls.is_empty() {
+        return Err(reader.error(ADVERTISE_KEY, ValueError::NoPeerUrl));
     }
-    Ok((own, cluster.iter().map(|(name, urls)| (name.clone(), url_strings(urls))).collect()))
+
+    if let Some(url) = urls.iter().find(|url| url.is_unspecified()) {
+        let error = ValueError::UnspecifiedPeerUrl { url: url.clone() };
+        return Err(reader.error(ADVERTISE_KEY, error));
+    }
+    Ok(urls)
+}
+
+/// Compares two lists, ignoring their order.
+fn has_same_urls(left: &[Url], right: &[Url]) -> bool {
+    left.iter().all(|url| right.contains(url)) && right.iter().all(|url| left.contains(url))
 }
 
 /// Parses `a=http://x:1,a=http://y:1,b=http://z:1`.
@@ -118,15 +144,10 @@ fn initial_cluster(
 ) -> Result<BTreeMap<String, Vec<Url>>, ConfigError> {
     const KEY: &str = "initial-cluster";
     let text = reader.text(KEY);
+
     let mut cluster: BTreeMap<String, Vec<Url>> = BTreeMap::new();
     for item in input::split_commas(&text) {
-        let malformed = || reader.error(KEY, ValueError::InvalidMember { text: item.into() });
-        let (name, url) = item.split_once('=').ok_or_else(malformed)?;
-        let (name, url) = (input::unquote(name), input::clean_url(url));
-        if name.is_empty() {
-            return Err(malformed());
-        }
-        let url = Url::parse_listen(&url).map_err(|error| reader.error(KEY, error))?;
+        let (name, url) = parse_member(item).map_err(|error| reader.error(KEY, error))?;
         if cluster.values().flatten().any(|other| *other == url) {
             return Err(reader.error(KEY, ValueError::DuplicateUrl { url }));
         }
@@ -135,38 +156,71 @@ fn initial_cluster(
     Ok(cluster)
 }
 
+/// Parses `NAME=URL`.
+fn parse_member(text: &str) -> Result<(&str, Url), ValueError> {
+    let malformed = || ValueError::InvalidMember { text: text.into() };
+    let (name, url) = text.split_once('=').ok_or_else(malformed)?;
+
+    let name = input::unquote(name);
+    if name.is_empty() {
+        return Err(malformed());
+    }
+
+    let url = Url::parse_listen(&input::clean_url(url))?;
+    Ok((name, url))
+}
+
 /// Requires all three files or none. Peers must always present a certificate, so
 /// `--peer-client-cert-auth=false` has no effect.
 fn peer_tls(reader: &mut SettingsReader<'_>) -> Result<Option<TlsFiles>, ConfigError> {
-    const KEYS: [&str; 3] = ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"];
-    let requested = reader.parse_bool("peer-client-cert-auth")?;
-    let texts = KEYS.map(|key| reader.text(key));
-    if let Some(first_missing) = texts.iter().position(String::is_empty) {
-        if texts.iter().all(String::is_empty) && !requested {
-            return Ok(None);
-        }
-        return Err(ConflictError::PeerTlsIncomplete { missing: KEYS[first_missing] }.into());
+    const CERT: &str = "peer-cert-file";
+    const KEY: &str = "peer-key-file";
+    const TRUSTED_CA: &str = "peer-trusted-ca-file";
+
+    let requires_certificate = reader.parse_bool("peer-client-cert-auth")?;
+    let cert = reader.text(CERT);
+    let key = reader.text(KEY);
+    let trusted_ca = reader.text(TRUSTED_CA);
+
+    let has_no_files = cert.is_empty() && key.is_empty() && trusted_ca.is_empty();
+    if has_no_files && !requires_certificate {
+        return Ok(None);
     }
-    let path = |index: usize| reader.path(KEYS[index], &texts[index]);
-    Ok(Some(TlsFiles { cert: path(0)?, key: path(1)?, trusted_ca: path(2)? }))
+
+    for (setting, text) in [(CERT, &cert), (KEY, &key), (TRUSTED_CA, &trusted_ca)] {
+        if text.is_empty() {
+            return Err(ConflictError::PeerTlsIncomplete { missing: setting }.into());
+        }
+    }
+
+    Ok(Some(TlsFiles {
+        cert: reader.path(CERT, &cert)?,
+        key: reader.path(KEY, &key)?,
+        trusted_ca: reader.path(TRUSTED_CA, &trusted_ca)?,
+    }))
 }
 
 /// Computes how peers reach this board once it has invited others. It then always uses TLS, and
 /// listens on all addresses unless the user set specific ones. A value equal to the default counts
 /// as unset, so that a config file that lists every default behaves the same as an empty one.
 fn network(listen_peer: &[Url], advertised: &[String], discovery: Option<&JoinUrl>) -> PeerNetwork {
-    let to_https = |url: &Url| Url { is_tls: true, ..url.clone() };
     let listen = if url_strings(listen_peer) == [DEFAULT_LISTEN_PEER] {
-        vec![Url { is_tls: true, host: "::".into(), port: 2380 }]
+        vec![Url { is_tls: true, host: "::".into(), port: DEFAULT_PEER_PORT }]
     } else {
-        listen_peer.iter().map(to_https).collect()
+        listen_peer.iter().map(|url| Url { is_tls: true, ..url.clone() }).collect()
     };
-    let fixed = advertised.iter().filter(|url| **url != DEFAULT_ADVERTISED_PEER);
+
+    let fixed_urls = advertised
+        .iter()
+        .filter(|url| **url != DEFAULT_ADVERTISED_PEER)
+        .map(|url| url.replacen("http://", "https://", 1))
+        .collect();
+
     PeerNetwork {
         listen,
-        fixed_urls: fixed.map(|url| url.replacen("http://", "https://", 1)).collect(),
+        fixed_urls,
         standalone_listen: listen_peer.to_vec(),
-        hints: discovery.map_or_else(Vec::new, JoinUrl::member_hosts),
+        hints: discovery.map(JoinUrl::member_hosts).unwrap_or_default(),
         is_announced: discovery.is_some_and(JoinUrl::uses_mdns),
     }
 }
@@ -175,10 +229,11 @@ fn network(listen_peer: &[Url], advertised: &[String], discovery: Option<&JoinUr
 fn intervals(reader: &mut SettingsReader<'_>) -> Result<(Duration, Duration), ConfigError> {
     let heartbeat = reader.milliseconds("heartbeat-interval", limits::ELECTION_MS_MAX.into())?;
     let election = reader.milliseconds("election-timeout", limits::ELECTION_MS_MAX.into())?;
+
     if election < i64::from(limits::ELECTION_HEARTBEATS_MIN) * heartbeat {
         let error = Error::BadTimeouts { heartbeat: heartbeat as u32, election: election as u32 };
         return Err(ConflictError::Timeouts(error).into());
     }
-    let duration = |ms: i64| Duration::from_millis(ms as u64);
-    Ok((duration(heartbeat), duration(election)))
+
+    Ok((Duration::from_millis(heartbeat as u64), Duration::from_millis(election as u64)))
 }

@@ -38,6 +38,7 @@ pub struct Profile {
     pub(super) entries: Vec<(&'static Key, FileEntry)>,
 }
 
+/// The name and TOML text of each built-in profile.
 const BUILT_IN: [(&str, &str); 8] = [
     ("rpi-zero-w", include_str!("../boards/rpi-zero-w.toml")),
     ("rpi-zero-2w", include_str!("../boards/rpi-zero-2w.toml")),
@@ -49,8 +50,10 @@ const BUILT_IN: [(&str, &str); 8] = [
     ("x86", include_str!("../boards/x86.toml")),
 ];
 
-/// An unknown board with less than this many bytes of memory gets this profile.
-const LOW_MEMORY_PROFILE: (u64, &str) = (700 << 20, "rpi-zero-2w");
+/// An unknown board with less memory than this gets `LOW_MEMORY_PROFILE`. The limit separates
+/// boards with 512 MiB from boards with 1 GiB.
+const LOW_MEMORY_BYTES: u64 = 700 << 20;
+const LOW_MEMORY_PROFILE: &str = "rpi-zero-2w";
 
 impl Profile {
     /// The names of the built-in profiles.
@@ -61,11 +64,10 @@ impl Profile {
     /// A built-in profile.
     pub fn built_in(name: &str) -> Option<Profile> {
         let (name, file) = BUILT_IN.iter().find(|(built_in, _)| *built_in == name)?;
-        let profile = Profile::parse(name, file.as_bytes());
-        Some(
-            profile
-                .unwrap_or_else(|error| panic!("the built-in profile {name} is invalid: {error}")),
-        )
+        match Profile::parse(name, file.as_bytes()) {
+            Ok(profile) => Some(profile),
+            Err(error) => panic!("the built-in profile {name} is invalid: {error}"),
+        }
     }
 
     /// The profile for the value of `--board`; `None` for `none`.
@@ -74,12 +76,16 @@ impl Profile {
             "none" => Ok(None),
             "auto" => Ok(Profile::detect(host)),
             path if path.contains('/') || path.ends_with(".toml") => {
-                Profile::read(host.resolve_path(requested)?).map(Some)
+                let path = host.resolve_path(requested)?;
+                Ok(Some(Profile::read(path)?))
             }
-            name => Profile::built_in(name).map(Some).ok_or_else(|| {
-                let hint = Hint::similar(name, Profile::names().chain(["auto", "none"]));
-                ProfileError::Unknown { name: name.into(), hint }
-            }),
+            name => {
+                let Some(profile) = Profile::built_in(name) else {
+                    let hint = Hint::similar(name, Profile::names().chain(["auto", "none"]));
+                    return Err(ProfileError::Unknown { name: name.into(), hint });
+                };
+                Ok(Some(profile))
+            }
         }
     }
 
@@ -94,8 +100,11 @@ impl Profile {
     fn parse(name: &str, file: &[u8]) -> Result<Profile, FileError> {
         let mut profile = Profile { name: name.into(), ..Profile::default() };
         for entry in file::parse_entries(file)? {
+            if entry.table.is_some() {
+                return Err(LineError::TableInProfile.at(entry.line));
+            }
+
             match entry.key.as_str() {
-                _ if entry.table.is_some() => return Err(LineError::TableInProfile.at(entry.line)),
                 "description" => profile.description = entry.text,
                 "models" => profile.models = entry.text.split(',').map(str::to_string).collect(),
                 _ => profile.entries.push((profile_key(&entry)?, entry)),
@@ -106,43 +115,49 @@ impl Profile {
 
     /// Chooses a profile by the device tree's model, else by memory, else by processor.
     fn detect(host: &HostInfo) -> Option<Profile> {
-        by_model(host.model.as_deref().unwrap_or_default()).or_else(|| {
-            let generic = match host.arch.as_str() {
-                "aarch64" => "generic-arm64",
-                "arm" => "generic-armv7",
-                "x86" | "x86_64" => "x86",
-                _ => return None,
-            };
-            let small = host.memory_bytes.is_some_and(|bytes| bytes < LOW_MEMORY_PROFILE.0);
-            Profile::built_in(if small { LOW_MEMORY_PROFILE.1 } else { generic })
-        })
+        let model = host.model.as_deref().unwrap_or_default();
+        if let Some(profile) = by_model(model) {
+            return Some(profile);
+        }
+
+        let generic = match host.arch.as_str() {
+            "aarch64" => "generic-arm64",
+            "arm" => "generic-armv7",
+            "x86" | "x86_64" => "x86",
+            _ => return None,
+        };
+        let has_low_memory = host.memory_bytes.is_some_and(|bytes| bytes < LOW_MEMORY_BYTES);
+        Profile::built_in(if has_low_memory { LOW_MEMORY_PROFILE } else { generic })
+    }
+
+    /// Returns the length of the longest prefix of `model` in `self.models`, or 0 if there is none.
+    fn match_length(&self, model: &str) -> usize {
+        let matching = self.models.iter().filter(|prefix| model.starts_with(*prefix));
+        matching.map(String::len).max().unwrap_or(0)
     }
 }
 
 /// Returns the profile with the longest matching prefix, so `Raspberry Pi Zero 2 W` wins over
 /// `Raspberry Pi Zero`.
 fn by_model(model: &str) -> Option<Profile> {
-    let match_length = |profile: &Profile| {
-        let prefixes = profile.models.iter().filter(|prefix| !prefix.is_empty());
-        prefixes.filter(|prefix| model.starts_with(*prefix)).map(String::len).max()
-    };
-    let profiles = Profile::names().filter_map(Profile::built_in);
-    let matching = profiles.filter_map(|profile| Some((match_length(&profile)?, profile)));
-    matching.max_by_key(|(length, _)| *length).map(|(_, profile)| profile)
+    Profile::names()
+        .filter_map(Profile::built_in)
+        .filter(|profile| profile.match_length(model) > 0)
+        .max_by_key(|profile| profile.match_length(model))
 }
 
 /// Returns the key of a profile's entry. Fails unless profiles may set that key.
 fn profile_key(entry: &FileEntry) -> Result<&'static Key, FileError> {
-    let line = entry.line;
-    match Key::find(&entry.key) {
-        Some(key) if key.spec().is_some_and(|spec| spec.in_profiles) => Ok(key),
-        Some(_) => Err(LineError::NotAllowedInProfile { key: entry.key.clone() }.at(line)),
-        None => {
-            let names = KEYS.iter().filter(|key| key.spec().is_some_and(|spec| spec.in_profiles));
-            let hint = Hint::similar(&entry.key, names.map(|key| key.name));
-            Err(LineError::UnknownKey { key: entry.key.clone(), hint }.at(line))
-        }
+    let Some(key) = Key::find(&entry.key) else {
+        let allowed = KEYS.iter().filter(|key| key.is_allowed_in_profiles());
+        let hint = Hint::similar(&entry.key, allowed.map(|key| key.name));
+        return Err(LineError::UnknownKey { key: entry.key.clone(), hint }.at(entry.line));
+    };
+
+    if !key.is_allowed_in_profiles() {
+        return Err(LineError::NotAllowedInProfile { key: entry.key.clone() }.at(entry.line));
     }
+    Ok(key)
 }
 
 #[cfg(test)]
@@ -156,17 +171,18 @@ mod tests {
             environment: Default::default(),
             current_dir: "/".into(),
             hostname: "board".into(),
-            model: Some(model.into()).filter(|model: &String| !model.is_empty()),
+            model: if model.is_empty() { None } else { Some(model.into()) },
             memory_bytes: Some(mebibytes << 20),
             arch: arch.into(),
             word_bits: 64,
             disk_space: |_: &Path| None,
         };
+
         Profile::detect(&host).map_or("none".into(), |profile| profile.name)
     }
 
     #[test]
-    fn boards_by_their_models() {
+    fn detects_the_profile_by_model_memory_and_processor() {
         for (model, arch, mebibytes, expected) in [
             ("Raspberry Pi Zero W Rev 1.1", "arm", 427, "rpi-zero-w"),
             ("Raspberry Pi Model B Plus Rev 1.2", "arm", 427, "rpi-zero-w"),
@@ -190,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_profile_may_not_say() {
+    fn rejects_unknown_and_disallowed_keys() {
         for (file, expected) in [
             ("name = 'x'", "line 1: `name` is not allowed in a board profile"),
             ("snapshot-count = 1", "line 1: `snapshot-count` is not allowed in a board profile"),
@@ -199,7 +215,8 @@ mod tests {
                 "line 2: unknown key `flush-page-max`: did you mean `flush-pages-max`?",
             ),
         ] {
-            assert_eq!(Profile::parse("x", file.as_bytes()).expect_err(file).to_string(), expected);
+            let error = Profile::parse("x", file.as_bytes()).expect_err(file);
+            assert_eq!(error.to_string(), expected);
         }
     }
 }

@@ -1,16 +1,20 @@
 //! Computes the default quota: the database size at which writes are rejected.
 
+const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
+const TIB: u64 = 1 << 40;
+
 /// etcd's default.
-pub(super) const QUOTA_DEFAULT_BYTES: u64 = 2 << 30;
+pub(super) const QUOTA_DEFAULT_BYTES: u64 = 2 * GIB;
 
 /// The smallest useful quota. If the disk is too small even for this, writes fail with a disk error
 /// instead.
-const QUOTA_BYTES_MIN: u64 = 16 << 20;
+const QUOTA_BYTES_MIN: u64 = 16 * MIB;
 
 /// The size limit of the database's memory map. A 32-bit process has 2 or 3 GiB of fragmented
 /// address space.
 pub(super) fn map_bytes_max(word_bits: u32) -> u64 {
-    if word_bits == 32 { 1 << 30 } else { 1 << 46 }
+    if word_bits == 32 { GIB } else { 64 * TIB }
 }
 
 /// Disk space figures for the data directory.
@@ -36,16 +40,19 @@ pub fn default_quota_bytes(
     map_bytes: u64,
     disk: Option<DiskSpace>,
 ) -> u64 {
-    let by_map = profile_bytes.unwrap_or(QUOTA_DEFAULT_BYTES).min(map_bytes / 2);
-    match (profile_bytes, disk) {
-        (Some(_), Some(disk)) => {
-            let by_disk = disk.free_bytes.saturating_add(disk.database_bytes) / 2;
-            // In whole MiB, so that the value does not change with every restart.
-            let by_disk = (by_disk >> 20 << 20).max(QUOTA_BYTES_MIN);
-            by_map.min(by_disk)
-        }
-        _ => by_map,
+    let quota = profile_bytes.unwrap_or(QUOTA_DEFAULT_BYTES).min(map_bytes / 2);
+    match disk {
+        Some(disk) if profile_bytes.is_some() => quota.min(disk_limit_bytes(disk)),
+        _ => quota,
     }
+}
+
+fn disk_limit_bytes(disk: DiskSpace) -> u64 {
+    let half = disk.free_bytes.saturating_add(disk.database_bytes) / 2;
+
+    // Round down to whole MiB, so that the value does not change with every restart.
+    let rounded = half / MIB * MIB;
+    rounded.max(QUOTA_BYTES_MIN)
 }
 
 #[cfg(test)]
@@ -53,9 +60,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_least_of_three() {
+    fn default_quota_fits_the_profile_the_map_and_the_disk() {
         let disk = |free_bytes, database_bytes| Some(DiskSpace { free_bytes, database_bytes });
-        const MIB: u64 = 1 << 20;
+
         for (profile, map, disk, expected) in [
             (None, 16 << 30, None, 2048 * MIB),
             (None, 16 << 30, disk(MIB, 0), 2048 * MIB),
@@ -67,11 +74,8 @@ mod tests {
             (Some(256 * MIB), 1 << 30, disk(0, 0), 16 * MIB),
             (Some(256 * MIB), 1 << 30, disk(u64::MAX, 5), 256 * MIB),
         ] {
-            assert_eq!(
-                default_quota_bytes(profile, map, disk),
-                expected,
-                "{profile:?} {map} {disk:?}"
-            );
+            let quota = default_quota_bytes(profile, map, disk);
+            assert_eq!(quota, expected, "{profile:?} {map} {disk:?}");
         }
     }
 }

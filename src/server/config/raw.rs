@@ -52,7 +52,8 @@ pub(super) struct RawSettings {
 impl RawSettings {
     /// Reads and merges all sources. A source with higher precedence overrides the lower ones.
     pub(super) fn load(flags: &Flags, host: &HostInfo) -> Result<RawSettings, ConfigError> {
-        let mut raw = RawSettings::merge(flags, host, &sources::read_files(flags, host)?)?;
+        let files = sources::read_files(flags, host)?;
+        let mut raw = RawSettings::merge(flags, host, &files)?;
         raw.add_profile(host)?;
         Ok(raw)
     }
@@ -63,18 +64,19 @@ impl RawSettings {
         host: &HostInfo,
         files: &[ConfigFile],
     ) -> Result<RawSettings, ConfigError> {
-        let overrides = RawSettings::from_flags_and_env(flags, host);
-        let warnings = variable_warnings(host);
         let mut raw = RawSettings {
             discovery_only: flags.discovery_only,
-            warnings,
+            warnings: variable_warnings(host),
             ..RawSettings::default()
         };
+
         for file in files {
             raw.add_file(file)
                 .map_err(|source| ConfigError::File { path: file.path.clone(), source })?;
         }
-        raw.values.extend(overrides);
+
+        // Flags and variables override the file.
+        raw.values.extend(RawSettings::from_flags_and_env(flags, host));
         Ok(raw)
     }
 
@@ -87,13 +89,15 @@ impl RawSettings {
         for key in KEYS {
             for name in key.names() {
                 let variable = Key::env_name(name);
+                let Some(text) = host.environment.get(&variable) else { continue };
+
                 // As in etcd, an empty variable is ignored.
-                let text = host.environment.get(&variable);
-                if let Some(text) = text.filter(|text| !input::unquote(text).is_empty()) {
-                    overrides
-                        .insert(key.name, RawValue::new(text, Origin::Variable { name: variable }));
+                let value = RawValue::new(text, Origin::Variable { name: variable });
+                if !value.text.is_empty() {
+                    overrides.insert(key.name, value);
                 }
             }
+
             for name in key.names() {
                 if let Some(text) = flags.values.get(name) {
                     overrides.insert(key.name, RawValue::new(text, Origin::Flag { name }));
@@ -104,8 +108,10 @@ impl RawSettings {
     }
 
     fn add_file(&mut self, ConfigFile { path, content }: &ConfigFile) -> Result<(), FileError> {
+        let entries = file::parse_entries(content)?;
         let (tables, settings): (Vec<FileEntry>, Vec<FileEntry>) =
-            file::parse_entries(content)?.into_iter().partition(|entry| entry.table.is_some());
+            entries.into_iter().partition(|entry| entry.table.is_some());
+
         for FileEntry { key: name, text, line, .. } in settings {
             let Some(key) = Key::find(&name) else {
                 let hint = Hint::similar(&name, KEYS.iter().flat_map(Key::names));
@@ -114,9 +120,11 @@ impl RawSettings {
             if key.name == "config-file" {
                 return Err(LineError::NestedConfigFile.at(line));
             }
+
             let source = Origin::File { path: path.clone(), line };
             self.values.insert(key.name, RawValue::new(&text, source));
         }
+
         self.config_file.clone_from(path);
         self.tables = tables;
         Ok(())
@@ -125,9 +133,9 @@ impl RawSettings {
     /// Adds the profile's values for keys that were not set otherwise.
     pub(super) fn add_profile(&mut self, host: &HostInfo) -> Result<(), ConfigError> {
         let Some(board) = self.values.get("board") else { return Ok(()) };
-        let found = Profile::find(&board.text, host);
-        self.profile =
-            found.map_err(|error| ConfigError::setting("board", board.source.clone(), error))?;
+        self.profile = Profile::find(&board.text, host)
+            .map_err(|error| ConfigError::setting("board", board.source.clone(), error))?;
+
         let Some(profile) = &self.profile else { return Ok(()) };
         for (key, entry) in &profile.entries {
             let value = RawValue::new(&entry.text, Origin::Profile { name: profile.name.clone() });
@@ -139,11 +147,19 @@ impl RawSettings {
     /// The value of this key, or its default.
     pub(super) fn value(&self, name: &str) -> RawValue {
         let key = Key::find(name).unwrap_or_else(|| panic!("unknown key {name}"));
-        let special =
-            DISCOVERY_DEFAULTS.iter().find(|(name, _)| self.discovery_only && *name == key.name);
-        let default = special.map(|(_, text)| *text).or(key.spec().map(|spec| spec.default));
-        let explicit = self.values.get(key.name).cloned();
-        explicit.unwrap_or_else(|| RawValue::new(default.unwrap_or_default(), Origin::Default))
+        match self.values.get(key.name) {
+            Some(value) => value.clone(),
+            None => RawValue::new(self.default_text(key), Origin::Default),
+        }
+    }
+
+    fn default_text(&self, key: &Key) -> &'static str {
+        if self.discovery_only
+            && let Some((_, text)) = DISCOVERY_DEFAULTS.iter().find(|(name, _)| *name == key.name)
+        {
+            return text;
+        }
+        key.spec().map_or("", |spec| spec.default)
     }
 
     pub(super) fn default_data_dir(&self, name: &str) -> String {
@@ -155,10 +171,13 @@ impl RawSettings {
         let path = &self.config_file;
         let mut sections: BTreeMap<&str, Vec<&FileEntry>> = BTreeMap::new();
         for entry in &self.tables {
-            if let Some(table) = entry.table.as_ref().filter(|table| table.kind == kind) {
+            if let Some(table) = &entry.table
+                && table.kind == kind
+            {
                 sections.entry(&table.name).or_default().push(entry);
             }
         }
+
         sections.into_iter().map(|(name, entries)| Section { path, kind, name, entries }).collect()
     }
 
@@ -172,18 +191,18 @@ impl RawSettings {
 /// not exist.
 pub(super) fn config_path(flags: &Flags, host: &HostInfo) -> Result<Option<PathBuf>, ConfigError> {
     let overrides = RawSettings::from_flags_and_env(flags, host);
-    if let Some(RawValue { text, source, .. }) = overrides.get("config-file") {
-        let invalid =
-            |error: ValueError| ConfigError::setting("config-file", source.clone(), error);
-        if text.is_empty() {
-            return Err(invalid(ValueError::Empty));
-        }
-        return host.resolve_path(text).map(Some).map_err(|error| invalid(error.into()));
+    let Some(RawValue { text, source, .. }) = overrides.get("config-file") else {
+        let directory = host.systemd_directory("CONFIGURATION_DIRECTORY");
+        return Ok(directory.map(|directory| directory.join("solder.toml")));
+    };
+
+    if text.is_empty() {
+        return Err(ConfigError::setting("config-file", source.clone(), ValueError::Empty));
     }
-    let directory = host.environment.get("CONFIGURATION_DIRECTORY");
-    let directory =
-        directory.and_then(|list| list.split(':').next()).filter(|first| !first.is_empty());
-    Ok(directory.map(|first| PathBuf::from(first).join("solder.toml")))
+    match host.resolve_path(text) {
+        Ok(path) => Ok(Some(path)),
+        Err(error) => Err(ConfigError::setting("config-file", source.clone(), error)),
+    }
 }
 
 /// Warns about `SOLDER_` variables that look misspelled. This is not an error, because other
@@ -191,15 +210,31 @@ pub(super) fn config_path(flags: &Flags, host: &HostInfo) -> Result<Option<PathB
 /// `SOLDER_` equivalent of each.
 fn variable_warnings(host: &HostInfo) -> Vec<String> {
     let known: Vec<String> = KEYS.iter().flat_map(Key::names).map(Key::env_name).collect();
-    let suffixes = || known.iter().filter_map(|name| name.strip_prefix("SOLDER_"));
-    let unknown = || host.environment.keys().filter(|name| !known.contains(name));
-    let misspelled = unknown().filter_map(|name| {
-        let best = nearest(name.to_ascii_uppercase().strip_prefix("SOLDER_")?, suffixes())?;
-        Some(format!("{name} is unknown: did you mean SOLDER_{best}?"))
-    });
-    let for_etcd = unknown().filter_map(|name| {
-        let ours = format!("SOLDER_{}", name.strip_prefix("ETCD_")?);
-        known.contains(&ours).then(|| format!("{name} is ignored. Use {ours} instead"))
-    });
-    misspelled.chain(for_etcd).collect()
+    let mut warnings = Vec::new();
+
+    for name in host.environment.keys() {
+        if !known.contains(name)
+            && let Some(suffix) = nearest_variable_suffix(name, &known)
+        {
+            warnings.push(format!("{name} is unknown: did you mean SOLDER_{suffix}?"));
+        }
+    }
+
+    for name in host.environment.keys() {
+        let Some(suffix) = name.strip_prefix("ETCD_") else { continue };
+        let equivalent = format!("SOLDER_{suffix}");
+        if known.contains(&equivalent) {
+            warnings.push(format!("{name} is ignored. Use {equivalent} instead"));
+        }
+    }
+    warnings
+}
+
+/// Finds a known variable that is similar to `name`. Compares and returns only the part after
+/// `SOLDER_`, because the common prefix would make any two short names look similar.
+fn nearest_variable_suffix<'a>(name: &str, known: &'a [String]) -> Option<&'a str> {
+    let name = name.to_ascii_uppercase();
+    let suffix = name.strip_prefix("SOLDER_")?;
+    let known_suffixes = known.iter().filter_map(|name| name.strip_prefix("SOLDER_"));
+    nearest(suffix, known_suffixes)
 }

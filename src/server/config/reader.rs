@@ -14,8 +14,17 @@ use super::error::{ConfigError, ValueError};
 use super::raw::RawSettings;
 use super::{HostInfo, Origin, SettingLocation};
 
-/// For each key, the value as TOML and its source.
-pub(super) type SettingsReport = BTreeMap<&'static str, (Value, String)>;
+const NANOS_PER_MILLISECOND: u32 = 1_000_000;
+
+/// What `solder check-config` prints for each key.
+pub(super) type SettingsReport = BTreeMap<&'static str, ReportEntry>;
+
+pub(super) struct ReportEntry {
+    /// The effective value.
+    pub(super) value: Value,
+    /// Where the value was set, or what it was derived from.
+    pub(super) origin: String,
+}
 
 /// Reads typed values from the raw settings, and collects the report and warnings.
 pub(super) struct SettingsReader<'a> {
@@ -25,7 +34,11 @@ pub(super) struct SettingsReader<'a> {
     pub(super) warnings: Vec<String>,
 }
 
-impl SettingsReader<'_> {
+impl<'a> SettingsReader<'a> {
+    pub(super) fn new(raw: &'a RawSettings, host: &'a HostInfo) -> SettingsReader<'a> {
+        SettingsReader { raw, host, report: SettingsReport::new(), warnings: raw.warnings.clone() }
+    }
+
     pub(super) fn source(&self, key: &str) -> Origin {
         self.raw.value(key).source
     }
@@ -50,7 +63,7 @@ impl SettingsReader<'_> {
         value: impl Into<Value>,
         origin: impl ToString,
     ) {
-        self.report.insert(key, (value.into(), origin.to_string()));
+        self.report.insert(key, ReportEntry { value: value.into(), origin: origin.to_string() });
     }
 
     /// Records the effective value of a key in the report.
@@ -78,6 +91,7 @@ impl SettingsReader<'_> {
         Ok(value)
     }
 
+    /// Returns the key's unparsed text, and records it in the report.
     pub(super) fn text(&mut self, key: &'static str) -> String {
         let text = self.raw.value(key).text;
         self.record(key, text.clone());
@@ -90,10 +104,12 @@ impl SettingsReader<'_> {
         key: &'static str,
         choices: &[(&'static str, T)],
     ) -> Result<T, ConfigError> {
-        let (word, value) = self.parse(key, |text| {
-            let found = choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(text));
-            found.copied().ok_or_else(|| invalid_choice(text, choices))
-        })?;
+        let text = self.raw.value(key).text;
+        let choice = choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(&text));
+        let Some(&(word, value)) = choice else {
+            return Err(self.error(key, invalid_choice(&text, choices)));
+        };
+
         self.record(key, word);
         Ok(value)
     }
@@ -113,11 +129,13 @@ impl SettingsReader<'_> {
     /// A number of milliseconds, or a duration with a unit.
     pub(super) fn milliseconds(&mut self, key: &'static str, max: i64) -> Result<i64, ConfigError> {
         self.read(key, |text| {
-            let time = input::parse_duration(text, input::MILLISECOND)?;
-            if time.subsec_nanos() % 1_000_000 != 0 {
+            let duration = input::parse_duration(text, input::MILLISECOND)?;
+            if duration.subsec_nanos() % NANOS_PER_MILLISECOND != 0 {
                 return Err(ValueError::NotWholeMilliseconds { text: text.into() });
             }
-            check_range(i64::try_from(time.as_millis()).unwrap_or(i64::MAX), 1..=max)
+
+            let milliseconds = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+            check_range(milliseconds, 1..=max)
         })
     }
 
@@ -139,6 +157,7 @@ impl SettingsReader<'_> {
         if duration < min {
             return Err(self.error(key, ValueError::TooShort { duration, min }));
         }
+
         self.record(key, write_duration(duration));
         Ok(duration)
     }
@@ -162,13 +181,17 @@ impl SettingsReader<'_> {
         key: &'static str,
         read: impl FnOnce(&str) -> Result<T, E>,
     ) -> Result<Option<T>, ConfigError> {
-        if self.text(key).is_empty() { Ok(None) } else { self.parse(key, read).map(Some) }
+        let text = self.text(key);
+        if text.is_empty() {
+            return Ok(None);
+        }
+        self.parse(key, read).map(Some)
     }
 
     /// Splits a list of URLs or hosts. Empty items are ignored.
     pub(super) fn list(&mut self, key: &'static str) -> Vec<String> {
-        let items: Vec<String> =
-            input::split_words(&self.raw.value(key).text).map(str::to_string).collect();
+        let text = self.raw.value(key).text;
+        let items: Vec<String> = input::split_words(&text).map(str::to_string).collect();
         self.record(key, items.clone());
         items
     }
@@ -182,6 +205,7 @@ impl SettingsReader<'_> {
             }
             urls.push(url);
         }
+
         self.record(key, url_strings(&urls));
         Ok(urls)
     }
@@ -209,7 +233,8 @@ pub(super) fn invalid_choice<T>(text: &str, choices: &[(&'static str, T)]) -> Va
     ValueError::NotAChoice { text: text.into(), choices }
 }
 
-/// Checks the range of a number that was converted from another unit.
+/// Checks the range of a number that was converted from another unit. Uses the integer parser, so
+/// that the error is the same as for any other number.
 fn check_range(number: i64, range: RangeInclusive<i64>) -> Result<i64, ValueError> {
     Ok(input::parse_integer(&number.to_string(), range)?)
 }

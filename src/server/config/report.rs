@@ -4,38 +4,62 @@
 use std::fmt::Write as _;
 
 use solder_base::logging::hide_secrets;
+use toml::Value;
 
 use super::Settings;
 use super::keys::KEYS;
 use super::raw::RawSettings;
-use super::reader::SettingsReport;
+use super::reader::{ReportEntry, SettingsReport};
+
+/// Settings are padded to this many columns, to align the comments that give their origins.
+const SETTING_WIDTH: usize = 60;
 
 pub(super) fn text(settings: &Settings, report: &SettingsReport, raw: &RawSettings) -> String {
     let mut text = String::new();
     for warning in &settings.warnings {
         let _ = writeln!(text, "# warning: {warning}");
     }
+    write_settings(&mut text, report);
+    write_tables(&mut text, raw);
+
+    hide_secrets(text.trim_start())
+}
+
+/// Writes the top-level settings, with a heading wherever the group changes.
+fn write_settings(text: &mut String, report: &SettingsReport) {
     let mut group = "";
-    for (key, spec) in KEYS.iter().filter_map(|key| Some((key, key.spec()?))) {
-        let Some((value, source)) = report.get(key.name) else { continue };
+    for key in KEYS {
+        let Some(spec) = key.spec() else { continue };
+        let Some(ReportEntry { value, origin }) = report.get(key.name) else { continue };
+
         if group != spec.group {
             group = spec.group;
             let _ = writeln!(text, "\n# {group}");
         }
-        let _ = writeln!(text, "{:<60} # {source}", format!("{} = {value}", key.name));
+        write_setting(text, key.name, value, origin);
     }
-    let (mut current_table, path) = (None, raw.config_file.display());
+}
+
+/// Writes the device and service tables, in the order of the config file.
+fn write_tables(text: &mut String, raw: &RawSettings) {
+    let mut current_table = None;
     for entry in &raw.tables {
-        if let Some(table) = entry.table.as_ref().filter(|table| current_table != Some(*table)) {
+        if let Some(table) = &entry.table
+            && current_table != Some(table)
+        {
             current_table = Some(table);
-            let _ =
-                writeln!(text, "\n[{}.{}]", table.kind.prefix(), toml::Value::from(&*table.name));
+            let quoted_name = Value::from(table.name.as_str());
+            let _ = writeln!(text, "\n[{}.{quoted_name}]", table.kind.prefix());
         }
-        if entry.key.is_empty() {
-            continue;
+
+        if !entry.is_placeholder() {
+            let origin = format!("{} line {}", raw.config_file.display(), entry.line);
+            write_setting(text, &entry.key, &Value::from(entry.text.as_str()), &origin);
         }
-        let setting = format!("{} = {}", entry.key, toml::Value::from(&*entry.text));
-        let _ = writeln!(text, "{setting:<60} # {path} line {}", entry.line);
     }
-    hide_secrets(text.trim_start())
+}
+
+fn write_setting(text: &mut String, key: &str, value: &Value, origin: &str) {
+    let setting = format!("{key} = {value}");
+    let _ = writeln!(text, "{setting:<SETTING_WIDTH$} # {origin}");
 }

@@ -28,11 +28,15 @@ pub(super) fn settings(
     raw: &RawSettings,
     host: &HostInfo,
 ) -> Result<(Settings, SettingsReport), ConfigError> {
-    let warnings = raw.warnings.clone();
-    let reader = &mut SettingsReader { raw, host, report: SettingsReport::new(), warnings };
+    let mut reader = SettingsReader::new(raw, host);
+    let settings = read_settings(&mut reader)?;
+    Ok((settings, reader.report))
+}
+
+fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigError> {
     reject_unsupported(reader)?;
-    if let Some(device) =
-        raw.sections(TableKind::Device).first().filter(|_| !cfg!(feature = "gpio"))
+    if !cfg!(feature = "gpio")
+        && let Some(device) = reader.raw.sections(TableKind::Device).first()
     {
         return Err(ConfigError::DevicesUnsupported { path: device.path.to_owned() });
     }
@@ -52,14 +56,10 @@ pub(super) fn settings(
     let store = store::settings(reader, &resources, &data_dir)?;
     let api = clients::api_settings(reader)?;
     let log = log_options(reader)?;
-    let board = BoardSettings {
-        profile: profile_name(reader),
-        is_explicit: reader.is_explicit("board"),
-        card_endurance_bytes: endurance::settings(reader)?,
-    };
+    let board = board_settings(reader)?;
     let on_alert = on_alert(reader)?;
 
-    let settings = Settings {
+    Ok(Settings {
         name,
         is_default_name: !reader.is_explicit("name"),
         data_dir,
@@ -81,9 +81,9 @@ pub(super) fn settings(
             #[cfg(feature = "gpio")]
             mqtt: integrations::mqtt(reader)?,
         },
+        // This field comes last, because reading the others can add warnings.
         warnings: reader.warnings.iter().map(|warning| logging::hide_secrets(warning)).collect(),
-    };
-    Ok((settings, std::mem::take(&mut reader.report)))
+    })
 }
 
 /// Like `settings`, but resolves only the settings for programs and outputs.
@@ -91,8 +91,7 @@ pub(super) fn program_settings(
     raw: &RawSettings,
     host: &HostInfo,
 ) -> Result<ProgramSettings, ConfigError> {
-    let reader =
-        &mut SettingsReader { raw, host, report: SettingsReport::new(), warnings: Vec::new() };
+    let reader = &mut SettingsReader::new(raw, host);
     let name = member::name(reader)?;
     let joins_by_url = reader.is_explicit("discovery");
 
@@ -113,19 +112,22 @@ fn on_alert(reader: &mut SettingsReader<'_>) -> Result<Option<Program>, ConfigEr
 /// Refuses settings that Solder does not support, and warns about each that it does not need.
 fn reject_unsupported(reader: &mut SettingsReader<'_>) -> Result<(), ConfigError> {
     for (key, value) in reader.raw.explicit_values() {
-        let location = reader.location(key.name);
         match &key.handling {
             Handling::Supported(_) => {}
             Handling::Ignored(reason) => {
-                reader.warnings.push(format!("{location} is ignored: {reason}"))
+                let location = reader.location(key.name);
+                reader.warnings.push(format!("{location} is ignored: {reason}"));
             }
             Handling::Rejected { unless, because } => {
+                // A boolean has several spellings, but `unless` lists only `false`.
                 let text = if key.switch {
                     reader.parse(key.name, parse_bool)?.to_string()
                 } else {
                     value.text.clone()
                 };
-                if !unless.iter().any(|word| word.eq_ignore_ascii_case(&text)) {
+
+                let is_harmless = unless.iter().any(|word| word.eq_ignore_ascii_case(&text));
+                if !is_harmless {
                     return Err(reader.error(key.name, ValueError::Unsupported { because }));
                 }
             }
@@ -140,14 +142,23 @@ fn log_options(reader: &mut SettingsReader<'_>) -> Result<logging::Options, Conf
     Ok(logging::Options { level, format })
 }
 
+fn board_settings(reader: &mut SettingsReader<'_>) -> Result<BoardSettings, ConfigError> {
+    Ok(BoardSettings {
+        profile: profile_name(reader),
+        is_explicit: reader.is_explicit("board"),
+        card_endurance_bytes: endurance::settings(reader)?,
+    })
+}
+
 /// Returns the name of the board profile, and records in the report which profile `auto` has
 /// selected.
 fn profile_name(reader: &mut SettingsReader<'_>) -> Option<String> {
     let requested = reader.text("board");
-    let found = reader.raw.profile.as_ref().map(|profile| profile.name.clone());
+    let selected = reader.raw.profile.as_ref().map(|profile| profile.name.clone());
+
     if requested == "auto" {
         let origin = format!("auto, {}", reader.source("board"));
-        reader.record_derived("board", found.clone().unwrap_or("none".into()), origin);
+        reader.record_derived("board", selected.as_deref().unwrap_or("none"), origin);
     }
-    found
+    selected
 }

@@ -15,46 +15,58 @@ use solder_base::input;
 use solder_edge::services::{KEYS, Service, ServiceSettings, validate_name};
 
 use super::error::{ConfigError, TableError, ValueError};
-use super::file::TableKind;
+use super::file::{FileEntry, Section, TableKind};
 use super::reader::SettingsReader;
 use super::suggest::Hint;
 
 const DNS_PORT: u16 = 8600;
 
-/// Parses the service settings. `by_url` is true if this board's cluster is one that boards join by
-/// URL.
+/// Parses the service settings. `joins_by_url` is true if the board has a discovery URL.
 pub(super) fn settings(
     reader: &mut SettingsReader<'_>,
-    by_url: bool,
+    joins_by_url: bool,
 ) -> Result<ServiceSettings, ConfigError> {
     let services = services(reader)?;
-    let configured = reader.list("dns");
-    let dns_by_default = by_url || !services.is_empty() || reader.raw.profile.is_some();
-    let dns_is_optional = configured.is_empty();
-    // Without the `dns` setting, DNS listens on localhost if the board joins by URL, has services
-    // or has a profile. Failing to bind that default address is not an error.
-    let dns = match &configured[..] {
-        [] if dns_by_default => {
-            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, DNS_PORT));
-            reader.record_derived(
-                "dns",
-                Vec::<String>::new(),
-                format!("default: {address} on this board"),
-            );
-            vec![address]
-        }
-        [off] if input::parse_bool(off) == Some(false) => Vec::new(),
-        addresses => {
-            let read = |text: &String| {
-                let invalid = || ValueError::InvalidDnsAddress { text: text.clone() };
-                parse_listen_address(text, DNS_PORT).ok_or_else(|| reader.error("dns", invalid()))
-            };
-            addresses.iter().map(read).collect::<Result<_, _>>()?
-        }
+
+    let configured_dns = reader.list("dns");
+    let dns_by_default = joins_by_url || !services.is_empty() || reader.raw.profile.is_some();
+    let dns = if configured_dns.is_empty() && dns_by_default {
+        vec![default_dns_address(reader)]
+    } else {
+        parse_dns_addresses(&configured_dns).map_err(|error| reader.error("dns", error))?
     };
+    // Failing to bind the default address is not an error.
+    let dns_is_optional = configured_dns.is_empty();
+
     let mdns_enabled = !reader.parse_bool("no-mdns")?;
     let command_socket = if cfg!(feature = "gpio") { command_socket(reader)? } else { None };
     Ok(ServiceSettings { services, command_socket, dns, dns_is_optional, mdns_enabled })
+}
+
+/// Returns the default address, and mentions it in the report.
+fn default_dns_address(reader: &mut SettingsReader<'_>) -> SocketAddr {
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, DNS_PORT));
+    let origin = format!("default: {address} on this board");
+    reader.record_derived("dns", Vec::<String>::new(), origin);
+    address
+}
+
+/// Parses a list of addresses, or a single word such as `off`, which disables DNS.
+fn parse_dns_addresses(items: &[String]) -> Result<Vec<SocketAddr>, ValueError> {
+    if let [word] = items
+        && input::parse_bool(word) == Some(false)
+    {
+        return Ok(Vec::new());
+    }
+
+    let mut addresses = Vec::new();
+    for text in items {
+        let Some(address) = parse_listen_address(text, DNS_PORT) else {
+            return Err(ValueError::InvalidDnsAddress { text: text.clone() });
+        };
+        addresses.push(address);
+    }
+    Ok(addresses)
 }
 
 /// The socket of the systemd unit that runs external programs. With `None`, they run as children of
@@ -65,44 +77,58 @@ pub(super) fn command_socket(
     reader.optional("command-socket", |path| input::expand_home(path, None))
 }
 
-/// Parses a listen address such as `127.0.0.1:8600`, `localhost` or `8600`. `port` is the default
-/// port.
-pub(super) fn parse_listen_address(text: &str, port: u16) -> Option<SocketAddr> {
+/// Parses a listen address such as `127.0.0.1:8600`, `localhost` or `8600`.
+pub(super) fn parse_listen_address(text: &str, default_port: u16) -> Option<SocketAddr> {
     let text = input::unquote(text).replace("localhost", "127.0.0.1");
-    let address = text.parse().ok().or_else(|| Some(SocketAddr::new(text.parse().ok()?, port)));
-    address.or_else(|| Some(SocketAddr::new(IpAddr::from([127, 0, 0, 1]), text.parse().ok()?)))
+
+    if let Ok(address) = text.parse::<SocketAddr>() {
+        Some(address)
+    } else if let Ok(ip) = text.parse::<IpAddr>() {
+        Some(SocketAddr::new(ip, default_port))
+    } else if let Ok(port) = text.parse::<u16>() {
+        Some(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
+    } else {
+        None
+    }
 }
 
 fn services(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, Service>, ConfigError> {
-    let mut all = BTreeMap::new();
+    let mut services = BTreeMap::new();
     for section in reader.raw.sections(TableKind::Service) {
         let name = validate_name(section.name).map_err(|error| section.error(error))?;
-
-        // Skip the placeholder entry of an empty table.
-        let settings = || section.entries.iter().filter(|entry| !entry.key.is_empty());
-        if let Some(unknown) =
-            settings().find(|entry| !KEYS.contains(&&*entry.key.to_ascii_lowercase()))
-        {
-            let hint = match Hint::for_table_key(&unknown.key, &KEYS) {
-                Hint::None => Hint::ValidKeys(&KEYS),
-                hint => hint,
-            };
-            let error = TableError::UnknownServiceKey { key: unknown.key.clone(), hint };
-            return Err(section.error_at(Some(unknown), error));
-        }
-        let pairs =
-            settings().map(|entry| (entry.key.to_ascii_lowercase(), entry.text.clone())).collect();
-        // Only a service from the config file may run a program or check another machine.
-        let is_trusted = true;
-        let service = Service::parse(&pairs, is_trusted).map_err(|error| {
-            let entry = error.key().and_then(|key| section.entry(key));
-            section.error_at(entry, error)
-        })?;
+        let service = parse_service(&section)?;
 
         // `[service.web]` and `[service.Web]` name the same service.
-        if all.insert(name.clone(), service).is_some() {
+        if services.contains_key(&name) {
             return Err(section.error(TableError::DuplicateService { name }));
         }
+        services.insert(name, service);
     }
-    Ok(all)
+    Ok(services)
+}
+
+fn parse_service(section: &Section<'_>) -> Result<Service, ConfigError> {
+    let mut settings = BTreeMap::new();
+    for entry in section.entries.iter().filter(|entry| !entry.is_placeholder()) {
+        let key = entry.key.to_ascii_lowercase();
+        if !KEYS.contains(&key.as_str()) {
+            return Err(unknown_key(section, entry));
+        }
+        settings.insert(key, entry.text.clone());
+    }
+
+    // Only a service from the config file may run a program or check another machine.
+    let is_trusted = true;
+    Service::parse(&settings, is_trusted).map_err(|error| {
+        let entry = error.key().and_then(|key| section.entry(key));
+        section.error_at(entry, error)
+    })
+}
+
+fn unknown_key(section: &Section<'_>, entry: &FileEntry) -> ConfigError {
+    let hint = match Hint::for_table_key(&entry.key, &KEYS) {
+        Hint::None => Hint::ValidKeys(&KEYS),
+        hint => hint,
+    };
+    section.error_at(Some(entry), TableError::UnknownServiceKey { key: entry.key.clone(), hint })
 }

@@ -1,4 +1,6 @@
 //! The effective settings: validated, typed, and with absolute paths.
+//!
+//! `resolve.rs` builds them, and the `run` module passes them on to the server's components.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -6,7 +8,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use solder_base::logging;
-use solder_edge::services;
+use solder_base::tls::ClientPolicy;
+use solder_edge::programs::Program;
+use solder_edge::services::ServiceSettings;
+#[cfg(feature = "gpio")]
+use solder_edge::{devices::DeviceSettings, mqtt::Broker, pigpio::PigpioSettings};
 use solder_node::auth;
 use solder_node::board::{AutoCompaction, AutopilotOptions, PeerNetwork};
 use solder_node::join::JoinUrl;
@@ -14,6 +20,10 @@ use solder_node::peer::{PeerUrl, TlsFiles};
 
 use super::SettingLocation;
 
+/// etcd's port for clients.
+const DEFAULT_CLIENT_PORT: u16 = 2379;
+
+/// All settings of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub name: String,
@@ -29,10 +39,10 @@ pub struct Settings {
     pub resources: ResourceLimits,
     pub log: logging::Options,
     pub board: BoardSettings,
-    pub services: services::ServiceSettings,
+    pub services: ServiceSettings,
     /// `None`: this board has no devices.
     #[cfg(feature = "gpio")]
-    pub devices: Option<solder_edge::devices::DeviceSettings>,
+    pub devices: Option<DeviceSettings>,
     pub integrations: IntegrationSettings,
     /// Logged once logging has started.
     pub warnings: Vec<String>,
@@ -46,7 +56,7 @@ pub struct ClientSettings {
     pub https_only: Vec<SocketAddr>,
     /// Certificates that an administrator provides for https.
     pub client_tls: Option<ClientTls>,
-    pub tls_policy: solder_base::tls::ClientPolicy,
+    pub tls_policy: ClientPolicy,
     /// Additional addresses for /metrics and /health only.
     pub listen_metrics: Vec<SocketAddr>,
     pub advertise_client_urls: Vec<String>,
@@ -55,7 +65,7 @@ pub struct ClientSettings {
 impl ClientSettings {
     /// The port for HTTPS on addresses that are not in `listen_client`.
     pub fn https_port(&self) -> u16 {
-        self.listen_client.first().map_or(2379, SocketAddr::port)
+        self.listen_client.first().map_or(DEFAULT_CLIENT_PORT, SocketAddr::port)
     }
 }
 
@@ -88,7 +98,8 @@ pub struct ClusterSettings {
     pub joins_existing: bool,
     /// The name of the member that this board replaces when it joins.
     pub replaces: Option<String>,
-    /// Autopilot's settings for a cluster that this board founds, once boards join it.
+    /// The settings of autopilot, which chooses the voters. They apply to a cluster that this board
+    /// founds, once boards join it.
     pub autopilot: AutopilotOptions,
     /// Autopilot is on from the founding of the cluster.
     pub starts_with_autopilot: bool,
@@ -146,12 +157,13 @@ pub struct BoardSettings {
 /// Connections to other programs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IntegrationSettings {
-    pub on_alert: Option<solder_edge::programs::Program>,
+    /// The program to run when a problem persists, and when it is resolved.
+    pub on_alert: Option<Program>,
     #[cfg(feature = "gpio")]
-    pub pigpio: solder_edge::pigpio::PigpioSettings,
+    pub pigpio: PigpioSettings,
     /// The MQTT broker to which the devices of all boards are published.
     #[cfg(feature = "gpio")]
-    pub mqtt: Option<solder_edge::mqtt::Broker>,
+    pub mqtt: Option<Broker>,
 }
 
 /// The certificate and key files for serving clients over HTTPS.
@@ -166,16 +178,16 @@ pub struct ClientTls {
 /// The resource limits for this kind of board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResourceLimits {
-    /// `store::Options::pending_bytes_max`.
+    /// Memory for changes that are not yet flushed to the database.
     pub pending_bytes_max: u64,
     /// Changes are flushed when half of `pending_bytes_max` is reached, and at the latest after
     /// this time.
     pub flush_interval: Duration,
-    /// `store::Options::flush_pages_max`.
+    /// The number of database pages that a flush writes at a time.
     pub flush_pages_max: u32,
-    /// `wal::Options::segment_bytes`.
+    /// The size of each WAL file.
     pub wal_segment_bytes: u32,
-    /// `store::LmdbOptions::map_bytes_max`.
+    /// The address space for the database's memory map.
     pub db_map_bytes_max: u64,
     pub connections_max: usize,
 }

@@ -17,7 +17,8 @@ use super::error::ConfigError;
 use super::raw::{self, RawSettings};
 use super::{Flags, HostInfo, KEYS, Key, Settings, resolve};
 
-/// After an upgrade, the new version reads what the old version has serialized.
+/// Everything that a server was configured with. The serialized form must stay compatible: after an
+/// upgrade, the new version reads what the old version has written.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sources {
     flags: BTreeMap<String, String>,
@@ -57,12 +58,9 @@ impl Sources {
             _ => read_files(flags, host)?,
         };
 
+        let flags = flags.values.iter().map(|(name, text)| (name.to_string(), text.clone()));
         Ok(Sources {
-            flags: flags
-                .values
-                .iter()
-                .map(|(name, text)| (name.to_string(), text.clone()))
-                .collect(),
+            flags: flags.collect(),
             environment: host.environment.clone(),
             current_dir: host.current_dir.clone(),
             config_path,
@@ -75,7 +73,9 @@ impl Sources {
         let host = self.host()?;
         let mut raw = RawSettings::merge(&self.flags(), &host, &self.files)?;
         raw.add_profile(&host)?;
-        resolve::settings(&raw, &host).map(|(settings, _)| settings)
+
+        let (settings, _) = resolve::settings(&raw, &host)?;
+        Ok(settings)
     }
 
     /// Unlike `settings`, this reads no file that a setting names, such as a key or a board
@@ -89,13 +89,13 @@ impl Sources {
     /// Returns the config path if both sources have read it, but have found different content.
     pub fn conflict_with(&self, other: &Sources) -> Option<&Path> {
         let conflicts = self.config_path == other.config_path && self.files != other.files;
-        self.config_path.as_deref().filter(|_| conflicts)
+        if conflicts { self.config_path.as_deref() } else { None }
     }
 
     /// Returns true if the config files still have the content that was read.
     pub fn is_up_to_date(&self) -> bool {
-        let files = self.host().and_then(|host| read_files(&self.flags(), &host));
-        files.is_ok_and(|files| files == self.files)
+        let Ok(host) = self.host() else { return false };
+        read_files(&self.flags(), &host).is_ok_and(|files| files == self.files)
     }
 
     fn flags(&self) -> Flags {
@@ -103,6 +103,7 @@ impl Sources {
         Flags::from_pairs(names.map(|name| (name, self.flags.get(name).cloned())))
     }
 
+    /// Describes this machine, with the server's environment and current directory.
     fn host(&self) -> Result<HostInfo, ConfigError> {
         Ok(HostInfo {
             environment: self.environment.clone(),
@@ -112,12 +113,14 @@ impl Sources {
     }
 }
 
+/// Reads the config file. A missing file is an error only if the user has named it.
 pub(super) fn read_files(flags: &Flags, host: &HostInfo) -> Result<Vec<ConfigFile>, ConfigError> {
+    let Some(path) = raw::config_path(flags, host)? else { return Ok(Vec::new()) };
+
     let is_explicit = RawSettings::from_flags_and_env(flags, host).contains_key("config-file");
-    let Some(path) = raw::config_path(flags, host)?.filter(|path| is_explicit || path.exists())
-    else {
+    if !is_explicit && !path.exists() {
         return Ok(Vec::new());
-    };
+    }
 
     match fs::read(&path) {
         Ok(content) => Ok(vec![ConfigFile { path, content }]),

@@ -1,5 +1,6 @@
 //! Resolves the size and history of the store, and the board's resource limits.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,6 +12,21 @@ use super::error::{ConfigError, ValueError};
 use super::quota::{QUOTA_DEFAULT_BYTES, default_quota_bytes, map_bytes_max};
 use super::reader::SettingsReader;
 use super::{Origin, ResourceLimits, StoreSettings};
+
+const KIB: i64 = 1 << 10;
+const MIB: i64 = 1 << 20;
+const GIB: i64 = 1 << 30;
+
+// The values that the resource limits accept.
+const PENDING_BYTES: RangeInclusive<i64> = 256 * KIB..=GIB;
+const SEGMENT_BYTES: RangeInclusive<i64> = wal::Options::SEGMENT_BYTES_MIN as i64..=64 * MIB;
+const MAP_BYTES: RangeInclusive<i64> = 32 * MIB..=i64::MAX;
+const FLUSH_PAGES: RangeInclusive<i64> = 64..=1 << 20;
+const CONNECTIONS: RangeInclusive<i64> = 1..=1 << 20;
+const FLUSH_INTERVAL_MIN: Duration = Duration::from_millis(10);
+
+/// A WAL segment consists of whole blocks of this size.
+const WAL_BLOCK_BYTES: i64 = 4 * KIB;
 
 pub(super) fn settings(
     reader: &mut SettingsReader<'_>,
@@ -25,25 +41,23 @@ pub(super) fn settings(
 }
 
 pub(super) fn resources(reader: &mut SettingsReader<'_>) -> Result<ResourceLimits, ConfigError> {
-    const PENDING_BYTES_MAX: i64 = 1 << 30;
-    let pending = reader.bytes("pending-bytes-max", 256 << 10..=PENDING_BYTES_MAX)?;
-    let segment = reader.bytes(
-        "wal-segment-bytes",
-        i64::from(wal::Options::SEGMENT_BYTES_MIN)..=i64::from(64_u32 << 20),
-    )?;
-    if segment % 4096 != 0 {
-        return Err(
-            reader.error("wal-segment-bytes", ValueError::UnalignedSegment { bytes: segment })
-        );
-    }
     Ok(ResourceLimits {
-        pending_bytes_max: pending as u64,
-        flush_interval: reader.duration("flush-interval", Duration::from_millis(10))?,
-        flush_pages_max: reader.number("flush-pages-max", 64..=1 << 20)? as u32,
-        wal_segment_bytes: segment as u32,
+        pending_bytes_max: reader.bytes("pending-bytes-max", PENDING_BYTES)? as u64,
+        wal_segment_bytes: wal_segment_bytes(reader)?,
+        flush_interval: reader.duration("flush-interval", FLUSH_INTERVAL_MIN)?,
+        flush_pages_max: reader.number("flush-pages-max", FLUSH_PAGES)? as u32,
         db_map_bytes_max: map_bytes(reader)?,
-        connections_max: reader.number("max-connections", 1..=1 << 20)? as usize,
+        connections_max: reader.number("max-connections", CONNECTIONS)? as usize,
     })
+}
+
+fn wal_segment_bytes(reader: &mut SettingsReader<'_>) -> Result<u32, ConfigError> {
+    const KEY: &str = "wal-segment-bytes";
+    let bytes = reader.bytes(KEY, SEGMENT_BYTES)?;
+    if bytes % WAL_BLOCK_BYTES != 0 {
+        return Err(reader.error(KEY, ValueError::UnalignedSegment { bytes }));
+    }
+    Ok(bytes as u32)
 }
 
 /// Returns the size of the database's memory map, which the word size limits. A default or profile
@@ -53,21 +67,25 @@ fn map_bytes(reader: &mut SettingsReader<'_>) -> Result<u64, ConfigError> {
     const KEY: &str = "db-map-bytes";
     let word_bits = reader.host.word_bits;
     let max = map_bytes_max(word_bits);
-    let requested = reader.bytes(KEY, 32 << 20..=i64::MAX)? as u64;
+
+    let requested = reader.bytes(KEY, MAP_BYTES)? as u64;
     if reader.is_explicit(KEY) {
         if requested > max {
             return Err(reader.error(KEY, ValueError::MapTooLarge { bytes: requested, max }));
         }
         return Ok(requested);
     }
+
     let mut bytes = requested;
     if reader.is_explicit("quota-backend-bytes") {
         let quota = reader.bytes("quota-backend-bytes", i64::MIN..=i64::MAX)?;
-        bytes = bytes.max(u64::try_from(quota).unwrap_or(0).saturating_mul(2));
-        if bytes > requested {
+        let twice_quota = u64::try_from(quota).unwrap_or(0).saturating_mul(2);
+        if twice_quota > requested {
+            bytes = twice_quota;
             reader.record_derived(KEY, bytes.min(max) as i64, "twice the quota");
         }
     }
+
     if bytes > max {
         reader.record_derived(KEY, max as i64, format!("maximum on {word_bits}-bit systems"));
     }
@@ -85,48 +103,64 @@ fn quota(
 ) -> Result<Option<u64>, ConfigError> {
     const KEY: &str = "quota-backend-bytes";
     let requested = reader.bytes(KEY, i64::MIN..=i64::MAX)?;
-    let half = map_bytes / 2;
     let Ok(requested) = u64::try_from(requested) else { return Ok(None) };
+
+    // An explicit 0 selects etcd's default and overrides the profile.
+    let max = map_bytes / 2;
     if requested > 0 && reader.is_explicit(KEY) {
-        if requested > half {
-            return Err(
-                reader.error(KEY, ValueError::QuotaTooLarge { bytes: requested, max: half })
-            );
+        if requested > max {
+            return Err(reader.error(KEY, ValueError::QuotaTooLarge { bytes: requested, max }));
         }
         return Ok(Some(requested));
     }
-    // An explicit 0 selects etcd's default and overrides the profile.
-    let profile = matches!(reader.source(KEY), Origin::Profile { .. }).then_some(requested);
-    let bytes = default_quota_bytes(profile, map_bytes, (reader.host.disk_space)(data_dir));
+
+    let profile_bytes = match reader.source(KEY) {
+        Origin::Profile { .. } => Some(requested),
+        _ => None,
+    };
+    let disk = (reader.host.disk_space)(data_dir);
+    let bytes = default_quota_bytes(profile_bytes, map_bytes, disk);
+
     // For the report, work out which of the limits has determined the value.
-    let origin = match bytes {
-        _ if Some(bytes) == profile => reader.source(KEY).to_string(),
-        QUOTA_DEFAULT_BYTES if profile.is_none() => "default".into(),
-        _ if bytes == half => "half of db-map-bytes".into(),
-        _ => "half of the free disk space".into(),
+    let origin = if profile_bytes == Some(bytes) {
+        reader.source(KEY).to_string()
+    } else if profile_bytes.is_none() && bytes == QUOTA_DEFAULT_BYTES {
+        "default".into()
+    } else if bytes == max {
+        "half of db-map-bytes".into()
+    } else {
+        "half of the free disk space".into()
     };
     reader.record_derived(KEY, bytes as i64, origin);
     Ok(Some(bytes))
 }
 
+/// Returns `None` if the retention is empty or 0, which keeps all history.
 fn auto_compaction(reader: &mut SettingsReader<'_>) -> Result<Option<AutoCompaction>, ConfigError> {
     const KEY: &str = "auto-compaction-retention";
     let is_periodic =
         reader.choice("auto-compaction-mode", &[("periodic", true), ("revision", false)])?;
-    if reader.text(KEY).is_empty() {
+    let retention = reader.text(KEY);
+    if retention.is_empty() {
         return Ok(None);
     }
+
     if !is_periodic {
         let count = reader.parse(KEY, |text| {
             input::parse_integer(text, 0..=i64::MAX).map_err(ValueError::InvalidRevisions)
         })?;
-        return Ok(Some(count).filter(|count| *count > 0).map(AutoCompaction::Revisions));
+        if count == 0 {
+            return Ok(None);
+        }
+        return Ok(Some(AutoCompaction::Revisions(count)));
     }
+
     // As in etcd, a number without a unit is in hours.
     let duration = reader.parse(KEY, |text| input::parse_duration(text, input::HOUR))?;
     if duration.is_zero() {
         return Ok(None);
     }
+
     reader.record(KEY, write_duration(duration));
     Ok(Some(AutoCompaction::Periodic(duration)))
 }

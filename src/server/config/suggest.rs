@@ -4,6 +4,9 @@ use strsim::osa_distance;
 
 use super::Key;
 
+/// A suggestion may need one edit for this many letters of the name. One edit is always allowed.
+const LETTERS_PER_EDIT: usize = 3;
+
 /// Returns the candidate with the smallest edit distance, if that distance is small enough.
 /// Swapping two adjacent letters counts as one edit.
 pub(super) fn nearest<'a>(
@@ -12,7 +15,9 @@ pub(super) fn nearest<'a>(
 ) -> Option<&'a str> {
     let (distance, best) =
         candidates.map(|candidate| (osa_distance(name, candidate), candidate)).min()?;
-    (distance <= (name.len() / 3).max(1)).then_some(best)
+
+    let distance_max = (name.len() / LETTERS_PER_EDIT).max(1);
+    if distance <= distance_max { Some(best) } else { None }
 }
 
 /// The advice that follows an error about an unknown name.
@@ -39,9 +44,12 @@ impl Hint {
 
     /// Suggests a similar key of the table, or else to move a top-level setting out of the table.
     pub(super) fn for_table_key(key: &str, allowed: &[&'static str]) -> Hint {
-        match (Hint::similar(key, allowed.iter().copied()), Key::find(key)) {
-            (Hint::None, Some(key)) => Hint::BoardSetting(key.name),
-            (hint, _) => hint,
+        if let Some(similar) = nearest(key, allowed.iter().copied()) {
+            Hint::Similar(similar)
+        } else if let Some(setting) = Key::find(key) {
+            Hint::BoardSetting(setting.name)
+        } else {
+            Hint::None
         }
     }
 }
@@ -51,8 +59,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_near() {
+    fn suggests_only_similar_names() {
         let names = ["name", "data-dir", "cors"];
+
         assert_eq!(nearest("data_dir", names.into_iter()), Some("data-dir"));
         assert_eq!(nearest("nmae", names.into_iter()), Some("name"));
         assert_eq!(nearest("core", names.into_iter()), Some("cors"));

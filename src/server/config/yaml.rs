@@ -1,7 +1,7 @@
 //! Accepts etcd's YAML config file by rewriting the few constructs in it that TOML lacks.
 //!
 //! ```yaml
-//! name: kitchen                  # file.rs parses this
+//! name: kitchen                  # repair.rs converts this
 //! wal-dir:                       # not set
 //! peer-transport-security:
 //!   cert-file: /etc/peer.crt     # --peer-cert-file
@@ -9,59 +9,92 @@
 //! ```
 
 use std::borrow::Cow;
+use std::str::Lines;
 
 use solder_base::input;
+use toml::Value;
 
-/// The nested sections of etcd's file, each with the prefix that turns its keys into flag names.
-const SECTIONS: [(&str, &str); 2] =
-    [("client-transport-security", ""), ("peer-transport-security", "peer-")];
-
-/// Returns the file's lines with nested keys moved to the top level. Keys without a value become
-/// empty lines.
+/// Returns the file's lines with nested keys moved to the top level. The number of lines stays the
+/// same, to keep line numbers in errors correct.
 pub(super) fn flatten(file: &str) -> Vec<Cow<'_, str>> {
-    let mut section = None;
+    let mut flattened = Vec::new();
+    let mut prefix = None;
+
     let mut lines = file.lines();
-    let mut plain = Vec::new();
     while let Some(line) = lines.next() {
-        let key = key_without_value(line);
-        let is_nested = line.starts_with([' ', '\t']);
-        // A top-level line ends the current section, and may begin one of `SECTIONS`.
-        if !is_nested && !line.is_empty() && !line.starts_with('#') {
-            section = key.and_then(|key| SECTIONS.iter().find(|(name, _)| *name == key));
+        // A top-level line ends the current section, and may begin another.
+        let is_top_level = !is_indented(line) && !line.is_empty() && !line.starts_with('#');
+        if is_top_level {
+            prefix = key_without_value(line).and_then(section_prefix);
         }
-        plain.push(match (key, section) {
-            (Some(_), _) => Cow::Borrowed(""),
-            (None, Some((_, prefix))) if is_nested && !line.trim_start().starts_with('#') => {
-                Cow::Owned(format!("{prefix}{}", line.trim_start()))
+
+        match line.split_once(": [") {
+            Some((key, first_items)) => {
+                let list_lines = flatten_list(key, first_items, &mut lines);
+                flattened.extend(list_lines);
             }
-            _ => Cow::Borrowed(line),
-        });
-        // A list in brackets may span lines. It becomes a TOML array of strings on its first line.
-        if let Some((key, first)) = line.split_once(": [") {
-            let last = plain.len() - 1;
-            let mut items = first.to_owned();
-            // Replace the list's continuation lines with empty lines, to keep line numbers in
-            // errors correct.
-            while !items.contains(']')
-                && let Some(more) = lines.next()
-            {
-                items = format!("{items} {more}");
-                plain.push(Cow::Borrowed(""));
-            }
-            let items = items.split(']').next().unwrap_or_default();
-            let items: Vec<toml::Value> =
-                input::split_commas(items).map(toml::Value::from).collect();
-            plain[last] = Cow::Owned(format!("{key} = {}", toml::Value::Array(items)));
+            None => flattened.push(flatten_line(line, prefix)),
         }
     }
-    plain
+    flattened
+}
+
+/// If `name` is a nested section of etcd's file, returns the prefix that turns its keys into flag
+/// names.
+fn section_prefix(name: &str) -> Option<&'static str> {
+    match name {
+        "client-transport-security" => Some(""),
+        "peer-transport-security" => Some("peer-"),
+        _ => None,
+    }
+}
+
+/// Adds the current section's `prefix` to a nested key. A key without a value becomes an empty
+/// line.
+fn flatten_line<'a>(line: &'a str, prefix: Option<&str>) -> Cow<'a, str> {
+    if key_without_value(line).is_some() {
+        return Cow::Borrowed("");
+    }
+
+    let text = line.trim_start();
+    let is_nested_key = is_indented(line) && !text.starts_with('#');
+    match prefix {
+        Some(prefix) if is_nested_key => Cow::Owned(format!("{prefix}{text}")),
+        _ => Cow::Borrowed(line),
+    }
+}
+
+/// Reads the rest of a list in brackets from `lines`. Returns a line with a TOML array of strings,
+/// followed by an empty line for each continuation line.
+fn flatten_list(key: &str, first_items: &str, lines: &mut Lines<'_>) -> Vec<Cow<'static, str>> {
+    let mut text = first_items.to_owned();
+    let mut line_count = 1;
+    while !text.contains(']') {
+        let Some(line) = lines.next() else { break };
+        text.push(' ');
+        text.push_str(line);
+        line_count += 1;
+    }
+
+    let items = text.split(']').next().unwrap_or_default();
+    let array = Value::Array(input::split_commas(items).map(Value::from).collect());
+
+    let mut flattened = vec![Cow::Owned(format!("{key} = {array}"))];
+    flattened.resize(line_count, Cow::Borrowed(""));
+    flattened
+}
+
+fn is_indented(line: &str) -> bool {
+    line.starts_with([' ', '\t'])
 }
 
 /// Returns the key if the line has a key but no value, such as `data-dir:`.
 fn key_without_value(line: &str) -> Option<&str> {
     let (key, rest) = line.trim_start().split_once(':')?;
-    let is_key = key.starts_with(|first: char| first.is_ascii_lowercase())
-        && key.chars().all(|char| char.is_ascii_alphanumeric() || char == '-');
     let rest = rest.trim_start();
-    (is_key && (rest.is_empty() || rest.starts_with('#'))).then_some(key)
+
+    let is_key = key.starts_with(|first: char| first.is_ascii_lowercase())
+        && key.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    let has_value = !rest.is_empty() && !rest.starts_with('#');
+    if is_key && !has_value { Some(key) } else { None }
 }

@@ -13,29 +13,37 @@ use solder_base::system::{if_exists, write_atomic};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::OUTPUT_ABANDONED;
 
+use super::notify;
+
 pub const FILE: &str = "/etc/solder/abandoned-outputs";
+
+/// Root writes the file, and the server reads it as another user.
+const FILE_MODE: u32 = 0o644;
 
 /// Adds an output to the file. The caller must be root.
 pub fn record(name: &str) -> io::Result<()> {
     let listed = if_exists(fs::read_to_string(FILE))?.unwrap_or_default();
-    let names: BTreeSet<&str> = listed.lines().chain([name]).collect();
+    let mut names: BTreeSet<&str> = listed.lines().collect();
+    names.insert(name);
     let text = Vec::from_iter(names).join("\n") + "\n";
 
     write_atomic(Path::new(FILE), &text)?;
-    fs::set_permissions(FILE, Permissions::from_mode(0o644))
+    fs::set_permissions(FILE, Permissions::from_mode(FILE_MODE))
 }
 
 pub(super) fn warning() -> Option<Condition> {
-    if !super::notify::has_service_manager() {
+    // The file is about the installed service, not about a server that was started by hand.
+    if !notify::has_service_manager() {
         return None;
     }
 
     let names = match if_exists(fs::read_to_string(FILE)) {
-        Ok(listed) => Vec::from_iter(listed?.lines()).join(", "),
+        Ok(Some(listed)) => Vec::from_iter(listed.lines()).join(", "),
         // A power cut may have left the file readable only by root.
         Err(_) if Path::new(FILE).exists() => format!("see {FILE}"),
-        Err(_) => return None,
+        Ok(None) | Err(_) => return None,
     };
+
     Some(OUTPUT_ABANDONED.with(
         format!("outputs that were removed from the config file may still be on: {names}"),
         format!("switch them off by hand, then delete {FILE} and restart Solder"),

@@ -15,11 +15,20 @@ use solder_node::member::Member;
 /// The polling interval. Each poll costs one system call per address.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) fn warning(missing: &[SocketAddr]) -> Condition {
-    let all: Vec<String> = missing.iter().map(ToString::to_string).collect();
+/// Returns the addresses in `bound` that this board does not have, and logs a warning about them.
+pub(super) fn find_missing(bound: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+    let missing: Vec<_> = bound.filter(|address| !is_own_address(address.ip())).collect();
+    if !missing.is_empty() {
+        log::warn!("{}", warning(&missing));
+    }
+    missing
+}
+
+fn warning(missing: &[SocketAddr]) -> Condition {
+    let addresses: Vec<String> = missing.iter().map(ToString::to_string).collect();
     let details = format!(
         "not serving at {} yet, because this board does not have the address",
-        all.join(", ")
+        addresses.join(", ")
     );
     ADDRESS_MISSING.with(
         details,
@@ -33,6 +42,7 @@ pub(super) async fn watch(member: Member, mut missing: Vec<SocketAddr>) {
     while !missing.is_empty() {
         member.health().report(warning(&missing));
         Timer::after(POLL_INTERVAL).await;
+
         let (appeared, remaining): (Vec<_>, Vec<_>) =
             missing.into_iter().partition(|address| is_own_address(address.ip()));
         for address in appeared {
@@ -40,5 +50,6 @@ pub(super) async fn watch(member: Member, mut missing: Vec<SocketAddr>) {
         }
         missing = remaining;
     }
+
     member.health().clear(ADDRESS_MISSING);
 }

@@ -1,4 +1,7 @@
-//! Delays serving while a running member's place in its cluster is undecided.
+//! Delays serving while the member runs, but its membership is not settled. There are two cases:
+//!
+//! - The board replaces a lost member, and has not taken over that member's name yet.
+//! - The board has devices, and its cluster removed or rejected it in an earlier run.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +23,8 @@ pub(super) fn is_pending(member: &Member, settings: &Settings) -> bool {
     member.joining().pending_replacement().is_some() || devices::was_rejected(member, settings)
 }
 
-/// Returns once the member may serve.
+/// Returns once the member may serve. `has_other_url` is true if --discovery names a cluster other
+/// than the one whose data this board has.
 pub(super) async fn wait(
     member: &Member,
     settings: &Settings,
@@ -36,16 +40,28 @@ pub(super) async fn wait(
     // Outputs normally resume without a quorum. On a removed board, they would come on at each
     // start.
     if devices::was_rejected(member, settings) {
-        let started_at = Instant::now();
-        waiting.set_reason("checking whether this board is still a member");
-        while member.read_barrier().await.is_err() {
-            if has_other_url && started_at.elapsed() >= OLD_CLUSTER_TIMEOUT {
-                return Err(ServeError::Rejected);
-            }
-            waiting.set_reason(&ServeError::Rejected.to_string());
-            Timer::after(RETRY_DELAY).await;
-        }
+        confirm_membership(member, waiting, has_other_url).await?;
         devices::set_rejected(settings, false).await;
+    }
+    Ok(())
+}
+
+/// Retries a linearizable read, which succeeds only if the cluster accepts this member.
+async fn confirm_membership(
+    member: &Member,
+    waiting: &WaitingServer<'_>,
+    has_other_url: bool,
+) -> Result<(), ServeError> {
+    let started_at = Instant::now();
+    waiting.set_reason("checking whether this board is still a member");
+
+    while member.read_barrier().await.is_err() {
+        if has_other_url && started_at.elapsed() >= OLD_CLUSTER_TIMEOUT {
+            return Err(ServeError::Rejected);
+        }
+
+        waiting.set_reason(&ServeError::Rejected.to_string());
+        Timer::after(RETRY_DELAY).await;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use futures_lite::future;
 use solder_client::rpc::conditions;
 use solder_node::board::{PeerNetwork, mdns_source_addresses, source_address_for};
-use solder_node::join::{Discovery, JoinUrl};
+use solder_node::join::Discovery;
 use solder_node::mdns;
 use solder_node::member::Member;
 
@@ -14,23 +14,24 @@ use crate::config::Settings;
 /// Announces this member by mDNS: always if the discovery URL asks for it, and otherwise while an
 /// invitation is open.
 pub(super) async fn advertise_mdns(member: Member, settings: Settings, is_first_start: bool) {
-    let port = settings.peers.network.as_ref().map_or(0, PeerNetwork::port);
+    let network = settings.peers.network.as_ref();
+    let port = network.map_or(0, PeerNetwork::port);
     let service = mdns::MdnsService::new(&member.name(), &member.id().to_string(), port);
-    let Some(url) = settings.cluster.discovery.as_ref().filter(|url| JoinUrl::uses_mdns(url))
-    else {
-        let can_move =
-            settings.peers.network.as_ref().is_some_and(|network| !network.has_fixed_urls());
-        if can_move && settings.services.mdns_enabled {
+
+    let mdns_url = settings.cluster.discovery.as_ref().filter(|url| url.uses_mdns());
+    let Some(url) = mdns_url else {
+        let address_can_change = network.is_some_and(|network| !network.has_fixed_urls());
+        if address_can_change && settings.services.mdns_enabled {
             member.joining().announce_while_inviting(&service).await;
         }
         return;
     };
 
-    let announcement = mdns::announce(&service);
+    let announcement = mdns::announce::<()>(&service);
     if is_first_start && url.discovery == Discovery::AnnounceOnly {
-        future::zip(announcement, warn_of_nearby_cluster(&member, port)).await.0
+        future::zip(announcement, warn_of_nearby_cluster(&member, port)).await;
     } else {
-        announcement.await
+        announcement.await;
     }
 }
 
@@ -38,19 +39,27 @@ pub(super) async fn advertise_mdns(member: Member, settings: Settings, is_first_
 /// may have been meant to join that cluster.
 async fn warn_of_nearby_cluster(member: &Member, port: u16) {
     let found = mdns::browse(&mdns_source_addresses()).await.unwrap_or_default();
-    let is_local = |address: &SocketAddr| source_address_for(address.ip()) == Some(address.ip());
-    let is_other = |address: &&SocketAddr| address.port() != port || !is_local(address);
-    let others: Vec<String> = found.iter().filter(is_other).map(ToString::to_string).collect();
-    if !others.is_empty() {
-        member.health().warn(conditions::OTHER_CLUSTER_NEARBY.with(
-            format!(
-                "this board started as a single-board cluster, but another cluster has members on this \
-                 network at {}",
-                others.join(", ")
-            ),
-            "to join that cluster, run `solder invite` on a member, and start this board with --discovery \
-             and the printed mdns:///join/... URL. This board then discards its own store, provided that no \
-             client has written to it",
-        ));
+    let others: Vec<String> = found
+        .iter()
+        .filter(|address| !is_this_member(address, port))
+        .map(ToString::to_string)
+        .collect();
+    if others.is_empty() {
+        return;
     }
+
+    let details = format!(
+        "this board started as a single-board cluster, but another cluster has members on this \
+         network at {}",
+        others.join(", ")
+    );
+    let fix = "to join that cluster, run `solder invite` on a member, and start this board with \
+               --discovery and the printed mdns:///join/... URL. This board then discards its own \
+               store, provided that no client has written to it";
+    member.health().warn(conditions::OTHER_CLUSTER_NEARBY.with(details, fix));
+}
+
+fn is_this_member(address: &SocketAddr, own_port: u16) -> bool {
+    // Packets to one of this board's own addresses have that address as their source too.
+    address.port() == own_port && source_address_for(address.ip()) == Some(address.ip())
 }

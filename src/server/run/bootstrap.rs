@@ -2,10 +2,10 @@
 //! lists. `solder_node::startup` decides what to do with the responses. The procedure depends on
 //! --initial-cluster-state:
 //!
-//! ```text
-//!   new        ask once; a response may forbid founding; if no board responds, this is a first start
-//!   existing   retry until a response identifies this board's member, the members reject it, or time runs out
-//! ```
+//! - `new`: ask once. A response may forbid founding the cluster. If no board responds, this is a
+//!   first start.
+//! - `existing`: retry until a response identifies this board's member, the members reject this
+//!   board, or time runs out.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -49,31 +49,50 @@ pub(super) fn start_mode(
     if board::has_data(&settings.data_dir) {
         return Ok(options.start.clone());
     }
-    let others = other_boards(settings)?;
-    if others.is_empty() && settings.cluster.joins_existing {
-        return Err(ServeError::NoOtherMember);
-    }
-    if !others.is_empty() {
-        let client = MemberListClient::new(
-            settings.peers.peer_tls.clone().map(Tls::Files),
-            SystemTime::now,
-        )?;
-        // Asks all other boards concurrently. Returns a member list or an error for each.
-        let poll_all =
-            async || join_all(others.iter().map(|urls| client.fetch(urls, REQUEST_TIMEOUT))).await;
+
+    let urls = other_board_urls(settings)?;
+    if urls.is_empty() {
         if settings.cluster.joins_existing {
-            return waiting.serve_during(Box::pin(join(poll_all, settings, options, waiting)));
+            return Err(ServeError::NoOtherMember);
         }
-        check_may_found(options, async_io::block_on(poll_all()))?;
+        return Ok(options.start.clone());
     }
+
+    let tls = settings.peers.peer_tls.clone().map(Tls::Files);
+    let others = OtherBoards { client: MemberListClient::new(tls, SystemTime::now)?, urls };
+    if settings.cluster.joins_existing {
+        let joining = Box::pin(join(&others, settings, options, waiting));
+        return waiting.serve_during(joining);
+    }
+
+    let responses = async_io::block_on(others.fetch_member_lists());
+    check_may_found(options, responses)?;
     Ok(options.start.clone())
 }
 
-/// Returns the peer URLs of each other board in --initial-cluster.
-fn other_boards(settings: &Settings) -> Result<Vec<Vec<PeerUrl>>, UrlError> {
-    let other_boards =
-        settings.peers.initial_cluster.iter().filter(|(name, _)| **name != settings.name);
-    other_boards.map(|(_, urls)| urls.iter().map(|url| PeerUrl::parse(url)).collect()).collect()
+/// The boards in --initial-cluster, except this board.
+struct OtherBoards {
+    client: MemberListClient,
+    /// The peer URLs of each board.
+    urls: Vec<Vec<PeerUrl>>,
+}
+
+impl OtherBoards {
+    /// Asks all boards concurrently. Returns a member list or an error for each.
+    async fn fetch_member_lists(&self) -> Vec<Result<MemberList, ExchangeError>> {
+        join_all(self.urls.iter().map(|urls| self.client.fetch(urls, REQUEST_TIMEOUT))).await
+    }
+}
+
+fn other_board_urls(settings: &Settings) -> Result<Vec<Vec<PeerUrl>>, UrlError> {
+    let mut boards = Vec::new();
+    for (name, urls) in &settings.peers.initial_cluster {
+        if *name != settings.name {
+            let parsed = urls.iter().map(|url| PeerUrl::parse(url)).collect::<Result<_, _>>()?;
+            boards.push(parsed);
+        }
+    }
+    Ok(boards)
 }
 
 /// Fails if a response shows that this board must not found the cluster.
@@ -92,7 +111,7 @@ fn check_may_found(
 
 /// Polls the other boards until one of them lists this board as a member.
 async fn join(
-    poll_all: impl AsyncFn() -> Vec<Result<MemberList, ExchangeError>>,
+    others: &OtherBoards,
     settings: &Settings,
     options: &Options,
     waiting: &WaitingServer<'_>,
@@ -104,15 +123,15 @@ async fn join(
     loop {
         let mut errors = Vec::new();
         let mut rejection = None;
-        for response in poll_all().await {
-            // The outer result says whether the board responded. The inner result says whether its
-            // list admits this board, and `None` means that the responding member has no list yet.
-            match response
-                .map(|list| find_own_member(options, &settings.peers.initial_cluster, &list))
-            {
-                Ok(Ok(Some(start_mode))) => return Ok(start_mode),
-                Ok(Ok(None)) => errors.push(MemberListError::NotReceived),
-                Ok(Err(error)) => rejection = Some(error),
+        for response in others.fetch_member_lists().await {
+            match response {
+                Ok(list) => {
+                    match find_own_member(options, &settings.peers.initial_cluster, &list) {
+                        Ok(Some(start_mode)) => return Ok(start_mode),
+                        Ok(None) => errors.push(MemberListError::NotReceived),
+                        Err(error) => rejection = Some(error),
+                    }
+                }
                 Err(error) => errors.push(MemberListError::Request(error)),
             }
         }
@@ -121,7 +140,8 @@ async fn join(
         waiting.set_reason(&reason);
 
         if let Some(error) = rejection {
-            if rejected_at.get_or_insert_with(Instant::now).elapsed() >= REJECTION_TIMEOUT {
+            let first_rejected_at = rejected_at.get_or_insert_with(Instant::now);
+            if first_rejected_at.elapsed() >= REJECTION_TIMEOUT {
                 return Err(ServeError::Bootstrap(error));
             }
         } else if started_at.elapsed() >= JOIN_TIMEOUT {
@@ -129,6 +149,7 @@ async fn join(
         } else if log_limit.try_acquire(Instant::now()).is_some() {
             log::warn!("waiting for a member of the cluster to send the list of members: {reason}");
         }
+
         Timer::after(RETRY_DELAY).await;
     }
 }

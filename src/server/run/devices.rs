@@ -1,5 +1,7 @@
-//! Starts the device tasks: the agent for this board's devices, the pigpio listeners and the MQTT
-//! publisher.
+//! Starts and stops the device tasks: the agent, the pigpio listeners and the MQTT publisher.
+//!
+//! The *agent* drives and reads this board's devices. The *view* has the state of all boards'
+//! devices, for the API and MQTT.
 //!
 //! A build without the `gpio` feature uses `no_devices.rs` in place of this file.
 
@@ -19,10 +21,8 @@ use crate::config::Settings;
 /// Returns true if the settings name a device or allow all lines. A board that only lists its GPIO
 /// lines has no commands or wires to lose, so it does not count.
 pub(super) fn has_devices(settings: &Settings) -> bool {
-    settings
-        .devices
-        .as_ref()
-        .is_some_and(|local| local.allows_free_lines || !local.devices.is_empty())
+    let Some(local) = &settings.devices else { return false };
+    local.allows_free_lines || !local.devices.is_empty()
 }
 
 /// Drives the outputs that may have been left on to their safe level. The agent must not be
@@ -43,17 +43,20 @@ pub(super) async fn make_outputs_safe(settings: &Settings) -> bool {
 
 /// Returns true if this board has devices, and its cluster has removed or rejected it.
 pub(super) fn was_rejected(member: &Member, settings: &Settings) -> bool {
-    has_devices(settings)
-        && (member.membership().was_removed(member.id())
-            || Marker::rejected(&settings.data_dir).is_set())
+    if !has_devices(settings) {
+        return false;
+    }
+    member.membership().was_removed(member.id()) || Marker::rejected(&settings.data_dir).is_set()
 }
 
 /// Records for later starts whether the cluster has rejected this board.
 pub(super) async fn set_rejected(settings: &Settings, is_rejected: bool) {
+    if !has_devices(settings) {
+        return;
+    }
+
     let marker = Marker::rejected(&settings.data_dir);
-    if has_devices(settings)
-        && let Err(error) = smol::unblock(move || marker.set(is_rejected)).await
-    {
+    if let Err(error) = smol::unblock(move || marker.set(is_rejected)).await {
         log::warn!(
             "cannot record whether this board's outputs may resume at the next start: {error}"
         );
@@ -73,15 +76,13 @@ pub(super) struct DeviceTasks {
 impl DeviceTasks {
     /// Binds the pigpio addresses. Nothing runs until `start`.
     pub(super) fn bind(settings: &Settings) -> Result<DeviceTasks, ServeError> {
-        let pigpio =
-            settings.integrations.pigpio.listen.iter().map(|(address, _)| pigpio::bind(*address));
+        let mut pigpio = Vec::new();
+        for (address, _) in &settings.integrations.pigpio.listen {
+            pigpio.push(pigpio::bind(*address)?);
+        }
+
         let history = HistoryRecorder::new(&settings.data_dir);
-        Ok(DeviceTasks {
-            pigpio: pigpio.collect::<Result<_, _>>()?,
-            agent: None,
-            history,
-            tasks: Vec::new(),
-        })
+        Ok(DeviceTasks { pigpio, agent: None, history, tasks: Vec::new() })
     }
 
     /// Spawns the tasks, and returns `api` with the device routes added.
@@ -92,52 +93,72 @@ impl DeviceTasks {
         settings: &Settings,
         executor: &Executor,
     ) -> Api {
-        let (cluster, tasks) = (Cluster::new(member), &mut self.tasks);
-        self.agent = settings.devices.clone().map(|devices| {
-            let (handle, requests) = AgentHandle::new(devices.report_bytes_per_day);
-            let serving =
-                devices::run(cluster.clone(), devices, settings.data_dir.clone(), requests);
-            tasks.push(executor.spawn(Box::pin(serving)));
-            handle
-        });
-        match &self.agent {
-            Some(handle) => tasks.push(executor.spawn(self.history.clone().run(handle.clone()))),
-            None => tasks.push(executor.spawn(devices::delete_published_keys(cluster.clone()))),
-        }
+        let cluster = Cluster::new(member);
+        self.start_agent(&cluster, settings, executor);
+
         let view = View::new(cluster.clone(), self.agent.clone(), self.history.clone());
-        tasks.push(executor.spawn(view.clone().run()));
-        for (listener, (_, board)) in
-            self.pigpio.drain(..).zip(&settings.integrations.pigpio.listen)
-        {
-            let pins = match (board.as_ref().filter(|board| **board != member.name()), &self.agent)
-            {
-                (Some(board), _) => {
-                    let remote = RemoteBoard::new(cluster.clone(), board);
-                    tasks.push(executor.spawn(remote.clone().follow()));
-                    PinBackend::Remote(remote)
-                }
-                (None, Some(handle)) => PinBackend::Local(handle.clone()),
-                (None, None) => continue,
-            };
-            let serving = pigpio::serve(
-                listener,
-                pins,
-                settings.integrations.pigpio.clone(),
-                executor.clone(),
-            );
-            tasks.push(executor.spawn(Box::pin(serving)));
-        }
+        self.tasks.push(executor.spawn(view.clone().run()));
+
+        self.start_pigpio(&cluster, &member.name(), settings, executor);
+
         if let Some(broker) = settings.integrations.mqtt.clone() {
             let publishing =
                 mqtt::publish(view.clone(), broker, settings.data_dir.clone(), executor.clone());
-            tasks.push(executor.spawn(Box::pin(publishing)));
+            self.tasks.push(executor.spawn(Box::pin(publishing)));
         }
+
         api.with_devices(view)
+    }
+
+    /// Starts the agent and records its history. If GPIO is off, deletes the keys that an earlier
+    /// run has published instead.
+    fn start_agent(&mut self, cluster: &Cluster, settings: &Settings, executor: &Executor) {
+        let Some(local) = settings.devices.clone() else {
+            self.tasks.push(executor.spawn(devices::delete_published_keys(cluster.clone())));
+            return;
+        };
+
+        let (agent, requests) = AgentHandle::new(local.report_bytes_per_day);
+        let serving = devices::run(cluster.clone(), local, settings.data_dir.clone(), requests);
+        self.tasks.push(executor.spawn(Box::pin(serving)));
+
+        let recording = self.history.clone().run(agent.clone());
+        self.tasks.push(executor.spawn(recording));
+        self.agent = Some(agent);
+    }
+
+    /// Serves each pigpio socket with the lines of the board that it names, or else of this board.
+    fn start_pigpio(
+        &mut self,
+        cluster: &Cluster,
+        own_name: &str,
+        settings: &Settings,
+        executor: &Executor,
+    ) {
+        let config = &settings.integrations.pigpio;
+        for (listener, (_, board)) in self.pigpio.drain(..).zip(&config.listen) {
+            let pins = if let Some(board) = board
+                && board != own_name
+            {
+                let remote = RemoteBoard::new(cluster.clone(), board);
+                self.tasks.push(executor.spawn(remote.clone().follow()));
+                PinBackend::Remote(remote)
+            } else if let Some(agent) = &self.agent {
+                PinBackend::Local(agent.clone())
+            } else {
+                // GPIO is off, so this board has no lines to serve.
+                continue;
+            };
+
+            let serving = pigpio::serve(listener, pins, config.clone(), executor.clone());
+            self.tasks.push(executor.spawn(Box::pin(serving)));
+        }
     }
 
     /// Drives the outputs that need it to their safe level, and saves the history.
     pub(super) async fn stop(&mut self, settings: &Settings) {
         let Some(agent) = &self.agent else { return };
+
         if agent.has_started() {
             agent.stop().await;
             self.history.flush().await;

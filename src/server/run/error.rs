@@ -6,6 +6,8 @@ use std::time::Duration;
 use solder_base::input::UrlError;
 use solder_base::tls::TlsFileError;
 use solder_edge::dns::DnsBindError;
+#[cfg(feature = "gpio")]
+use solder_edge::pigpio::PigpioBindError;
 use solder_node::board::OpenError;
 use solder_node::join::{JoinFailure, JoinFileError};
 use solder_node::member::FatalError;
@@ -30,7 +32,7 @@ pub enum ServeError {
     BindDns(#[from] DnsBindError),
     #[cfg(feature = "gpio")]
     #[error(transparent)]
-    BindPigpio(#[from] solder_edge::pigpio::PigpioBindError),
+    BindPigpio(#[from] PigpioBindError),
     #[error(transparent)]
     BindPeer(#[from] ListenError),
     #[error(transparent)]

@@ -1,10 +1,9 @@
 //! Decides what happens to a board's existing data when it is started with a join URL.
 //!
-//! ```text
-//!   already a member of that cluster, as far as it knows   serves; the URL only supplies member addresses
-//!   a single-board cluster with an unused store            deletes the store, and joins
-//!   anything else                                          serves; ignores the URL, and warns with the reason
-//! ```
+//! - If the board is a member of the URL's cluster, as far as it knows, it serves its data. The URL
+//!   only supplies member addresses.
+//! - If the board is a single-board cluster with an unused store, it deletes the store and joins.
+//! - Otherwise, the board serves its data, ignores the URL, and warns with the reason.
 
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::DISCOVERY_IGNORED;
@@ -38,46 +37,57 @@ pub(super) fn decide(
     if is_own_cluster(url, tls.as_ref(), &token) || settings.cluster.force_new_cluster {
         return Ok(DataDecision::Serve);
     }
-    let dir = settings.data_dir.display();
+
     // A certificate without the CA's key was issued by another member, so this cluster has had
     // other members.
     let has_joined = tls.is_some_and(|tls| tls.has_certificate() && !tls.has_ca_key());
-    // `None` means that the store is unused. A store that cannot be read counts as used, so it is
-    // never deleted.
-    let store_use = match find_store_use(&settings.data_dir, &url.token, &DeviceKeyLayout) {
+    let Some(store_use) = store_use(settings, url, has_joined) else {
+        dir_lock.clear()?;
+        log::warn!(
+            "deleted the single-board store in {}, because no client had written to it. Joining \
+             the cluster given by --discovery",
+            settings.data_dir.display()
+        );
+        return Ok(DataDecision::Join);
+    };
+
+    // A board that has joined with an invitation has no token to compare with a discovery URL, so
+    // the URL may belong to this same cluster.
+    let is_discovery_url = url.ca_fingerprint().is_none();
+    let joined_by_invitation = has_joined && token.is_empty();
+    if is_discovery_url && joined_by_invitation && matches!(store_use, StoreUse::OtherMembers) {
+        return Ok(DataDecision::Serve);
+    }
+
+    Ok(DataDecision::IgnoreUrl(ignored_url_warning(settings, &store_use)))
+}
+
+/// Returns how the store has been used, or `None` if it is unused.
+fn store_use(settings: &Settings, url: &JoinUrl, has_joined: bool) -> Option<StoreUse> {
+    match find_store_use(&settings.data_dir, &url.token, &DeviceKeyLayout) {
         Ok(None) if has_joined => Some(StoreUse::OtherMembers),
         Ok(store_use) => store_use,
+        // A store that cannot be read counts as used, so it is never deleted.
         Err(error) => Some(StoreUse::Standalone(error.to_string())),
-    };
+    }
+}
+
+fn ignored_url_warning(settings: &Settings, store_use: &StoreUse) -> Condition {
+    let dir = settings.data_dir.display();
     let reason = match store_use {
-        None => {
-            dir_lock.clear()?;
-            log::warn!(
-                "deleted the single-board store in {dir}, because no client had written to it. Joining the \
-                 cluster given by --discovery"
-            );
-            return Ok(DataDecision::Join);
-        }
-        // The URL is a discovery URL, but this board has joined without a token, so the two cannot
-        // be compared. The board may have joined this same cluster with an invitation instead of
-        // the discovery token.
-        Some(StoreUse::OtherMembers)
-            if url.ca_fingerprint().is_none() && token.is_empty() && has_joined =>
-        {
-            return Ok(DataDecision::Serve);
-        }
-        Some(StoreUse::OtherMembers) => "which has or had other members".to_owned(),
-        Some(StoreUse::Standalone(what)) => format!("whose only member is this board ({what})"),
+        StoreUse::OtherMembers => "which has or had other members".to_owned(),
+        StoreUse::Standalone(evidence) => format!("whose only member is this board ({evidence})"),
     };
-    Ok(DataDecision::IgnoreUrl(DISCOVERY_IGNORED.with(
-        format!(
-            "--discovery is ignored: {dir} has the data of another cluster, {reason}. This board serves \
-             that data and has not joined the URL's cluster"
-        ),
-        "to keep this data, remove the `discovery` setting. To discard it and join, run `sudo solder join \
-         --fresh`. If Solder does not run as a service, start it with another --data-dir instead. To let \
-         other boards join this board, run `solder invite` here",
-    )))
+
+    let details = format!(
+        "--discovery is ignored: {dir} has the data of another cluster, {reason}. This board \
+         serves that data and has not joined the URL's cluster"
+    );
+    let fix = "to keep this data, remove the `discovery` setting. To discard it and join, run \
+               `sudo solder join --fresh`. If Solder does not run as a service, start it with \
+               another --data-dir instead. To let other boards join this board, run \
+               `solder invite` here";
+    DISCOVERY_IGNORED.with(details, fix)
 }
 
 /// Returns true if the URL belongs to this board's cluster. An invitation is matched by the hash of
@@ -86,8 +96,12 @@ pub(super) fn decide(
 /// The former CA matches too, because a board that was recovered with a new CA still has the old
 /// URL in its config.
 fn is_own_cluster(url: &JoinUrl, tls: Option<&TlsIdentity>, token: &str) -> bool {
-    let Some(pin) = url.ca_fingerprint() else { return !token.is_empty() && token == url.token };
-    tls.is_some_and(|tls| {
-        [tls.ca_fingerprint(), tls.former_ca_fingerprint()].contains(&Some(pin.clone()))
-    })
+    let Some(fingerprint) = url.ca_fingerprint() else {
+        return !token.is_empty() && token == url.token;
+    };
+
+    let Some(tls) = tls else { return false };
+    let current = tls.ca_fingerprint();
+    let former = tls.former_ca_fingerprint();
+    current.as_ref() == Some(fingerprint) || former.as_ref() == Some(fingerprint)
 }

@@ -3,6 +3,9 @@
 //!
 //! The listeners of `--listen-client-urls` accept both HTTP and HTTPS. While any access token
 //! exists, a board that listens only on loopback also opens its other addresses, for HTTPS only.
+//!
+//! The certificate comes from `--cert-file`, or else from the cluster's CA. To *install* it is to
+//! put it in the [`CertificateSlot`], where the HTTP server finds it for new connections.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -11,7 +14,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use async_io::Timer;
-use futures_lite::future::or;
+use futures_lite::future;
 use rustls::ServerConfig;
 use solder_base::signal::within;
 use solder_base::tls::{self, ClientPolicy, Clock, Expiry, Reloadable, ServerTlsSettings};
@@ -20,7 +23,7 @@ use solder_node::board::addresses;
 use solder_node::member::Member;
 
 use super::error::ServeError;
-use super::until_ready;
+use super::readiness::until_ready;
 use crate::api::Api;
 use crate::config::{ClientTls, Settings};
 use crate::http::{CertificateSlot, HttpServer, Listener};
@@ -36,37 +39,42 @@ const IDLE_GRACE_PERIOD: Duration = Duration::from_secs(600);
 const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The certificate that an administrator provides.
-pub(super) struct ProvidedCert(Reloadable<Arc<ServerConfig>>);
+pub(super) struct ProvidedCert {
+    config: Reloadable<Arc<ServerConfig>>,
+}
 
 impl ProvidedCert {
-    /// Loads the certificate files.
-    pub(super) fn load(
-        files: &ClientTls,
-        policy: ClientPolicy,
-    ) -> Result<ProvidedCert, ServeError> {
-        let files = files.clone();
-        let paths = [Some(&files.cert), Some(&files.key), files.trusted_ca.as_ref()];
-        let paths = paths.into_iter().flatten().cloned().collect();
+    /// Loads the certificate files, if the settings name any.
+    pub(super) fn load(settings: &Settings) -> Result<Option<ProvidedCert>, ServeError> {
+        let Some(files) = settings.clients.client_tls.clone() else { return Ok(None) };
+
+        let mut paths = vec![files.cert.clone(), files.key.clone()];
+        if let Some(trusted_ca) = &files.trusted_ca {
+            paths.push(trusted_ca.clone());
+        }
+
+        let policy = settings.clients.tls_policy;
         let clock = Clock(SystemTime::now);
-        Reloadable::load("certificates for clients", paths, clock, move || {
-            load_config(&files, policy, clock)
-        })
-        .map(ProvidedCert)
+        let load = move || load_config(&files, policy, clock);
+        let config = Reloadable::load("certificates for clients", paths, clock, load)?;
+        Ok(Some(ProvidedCert { config }))
     }
 
     /// Installs the certificate, and reloads it whenever its files change.
-    async fn keep_installed<T>(mut self, slot: CertificateSlot) -> T {
+    async fn keep_installed(mut self, slot: CertificateSlot) {
         loop {
-            install(&slot, Some(self.0.current()));
-            self = smol::unblock(move || {
-                // This rereads the files if they have changed, so it runs off the main thread.
-                self.0.current();
-                self.0.warn_about_expiry();
-                self
-            })
-            .await;
+            install(&slot, Some(self.config.current()));
+            self = smol::unblock(move || self.refresh()).await;
             Timer::after(RELOAD_INTERVAL).await;
         }
+    }
+
+    /// Rereads the files if they have changed. Takes and returns `self`, so that it can run off the
+    /// main thread.
+    fn refresh(mut self) -> ProvidedCert {
+        self.config.current();
+        self.config.warn_about_expiry();
+        self
     }
 }
 
@@ -77,9 +85,12 @@ fn load_config(
 ) -> Result<(Arc<ServerConfig>, Expiry), ServeError> {
     let chain = tls::read_certificates(&files.cert)?;
     let expiry = tls::expiries(&files.cert, &chain).min();
-    let client_authorities =
-        files.trusted_ca.as_deref().map(tls::read_certificates).transpose()?.unwrap_or_default();
+    let client_authorities = match &files.trusted_ca {
+        Some(path) => tls::read_certificates(path)?,
+        None => Vec::new(),
+    };
     let key = tls::read_private_key(&files.key)?;
+
     let settings = ServerTlsSettings { chain, key, client_authorities, policy };
     let config = settings.config(clock).map_err(|error| ServeError::HttpsKeyMismatch {
         cert: files.cert.clone(),
@@ -93,7 +104,8 @@ fn load_config(
 /// CA's if it is included.
 pub(super) fn certificate_pin(files: &ClientTls) -> Result<[u8; 32], ServeError> {
     let chain = tls::read_certificates(&files.cert)?;
-    Ok(tls::sha256(chain.last().expect("a certificate file has at least one certificate")))
+    let last = chain.last().expect("a certificate file has at least one certificate");
+    Ok(tls::sha256(last))
 }
 
 fn install(slot: &CertificateSlot, config: Option<Arc<ServerConfig>>) {
@@ -101,103 +113,136 @@ fn install(slot: &CertificateSlot, config: Option<Arc<ServerConfig>>) {
 }
 
 /// Maintains the certificate and the HTTPS listeners for as long as the member runs.
-pub(super) async fn serve<T>(
+pub(super) async fn serve(
     member: Member,
     server: Rc<HttpServer<Api>>,
     slot: CertificateSlot,
     provided: Option<ProvidedCert>,
     settings: Settings,
-) -> T {
+) {
     until_ready(&member).await;
+
     let listening = manage_listeners(&member, &server, &settings);
     match provided {
-        Some(provided) => or(provided.keep_installed(slot), listening).await,
+        Some(provided) => future::or(provided.keep_installed(slot), listening).await,
         None => {
-            or(
-                keep_cluster_cert(&member, &slot, !settings.clients.https_only.is_empty()),
-                listening,
-            )
-            .await
+            let is_always_needed = !settings.clients.https_only.is_empty();
+            future::or(keep_cluster_cert(&member, &slot, is_always_needed), listening).await;
         }
     }
 }
 
 /// Keeps a certificate from the cluster's CA installed while access tokens exist, or permanently if
-/// `always` is set. `wait_client_tokens(true)` waits until an access token exists, and
-/// `wait_client_tokens(false)` until none does.
-async fn keep_cluster_cert<T>(member: &Member, slot: &CertificateSlot, always: bool) -> T {
+/// `is_always_needed` is set.
+async fn keep_cluster_cert(member: &Member, slot: &CertificateSlot, is_always_needed: bool) {
     loop {
-        if !always {
-            member.auth().wait_client_tokens(true).await;
+        if !is_always_needed {
+            until_token_exists(member).await;
         }
-        let unused = async {
-            if always { std::future::pending().await } else { until_unused(member).await }
+
+        let no_longer_needed = async {
+            if is_always_needed { future::pending().await } else { until_unused(member).await }
         };
         let on_renewal = |config| install(slot, Some(config));
-        or(member.certificates().maintain_https_certificate(on_renewal), unused).await;
+        future::or(member.certificates().maintain_https_certificate(on_renewal), no_longer_needed)
+            .await;
+
         install(slot, None);
     }
 }
 
 /// Keeps HTTPS listeners open on all of this board's addresses while access tokens exist.
-async fn manage_listeners<T>(member: &Member, server: &HttpServer<Api>, settings: &Settings) -> T {
-    let mut opened: BTreeMap<IpAddr, SocketAddr> = BTreeMap::new();
+async fn manage_listeners(member: &Member, server: &HttpServer<Api>, settings: &Settings) {
     loop {
-        member.auth().wait_client_tokens(true).await;
-        let poll = async {
-            loop {
-                sync_listeners(member, server, settings, &mut opened);
-                Timer::after(ADDRESS_POLL_INTERVAL).await;
-            }
-        };
-        or(until_unused(member), poll).await;
-        std::mem::take(&mut opened).into_values().for_each(|address| server.close(address));
+        until_token_exists(member).await;
+
+        let mut listeners = HttpsListeners { member, server, settings, open: BTreeMap::new() };
+        future::or(until_unused(member), listeners.follow_addresses()).await;
+
+        listeners.close_all_except(&[]);
         log::info!("stopped serving HTTPS, because no client has an access token any more");
     }
+}
+
+async fn until_token_exists(member: &Member) {
+    member.auth().wait_client_tokens(true).await;
+}
+
+async fn until_no_token_exists(member: &Member) {
+    member.auth().wait_client_tokens(false).await;
 }
 
 /// Returns once no access token has existed for `IDLE_GRACE_PERIOD`.
 async fn until_unused(member: &Member) {
     loop {
-        member.auth().wait_client_tokens(false).await;
-        if within(IDLE_GRACE_PERIOD, member.auth().wait_client_tokens(true)).await.is_none() {
+        until_no_token_exists(member).await;
+
+        let timed_out = within(IDLE_GRACE_PERIOD, until_token_exists(member)).await.is_none();
+        if timed_out {
             return;
         }
     }
 }
 
-/// Opens listeners on this board's new addresses, and closes those on addresses that it has lost.
-fn sync_listeners(
-    member: &Member,
-    server: &HttpServer<Api>,
-    settings: &Settings,
-    opened: &mut BTreeMap<IpAddr, SocketAddr>,
-) {
-    let port = settings.clients.https_port();
-    let current = addresses();
-    for lost in
-        opened.keys().copied().filter(|address| !current.contains(address)).collect::<Vec<_>>()
-    {
-        opened.remove(&lost).into_iter().for_each(|address| server.close(address));
+/// The listeners on the addresses that `--listen-client-urls` does not cover.
+struct HttpsListeners<'a> {
+    member: &'a Member,
+    server: &'a HttpServer<Api>,
+    settings: &'a Settings,
+    /// The address of the listener for each IP address.
+    open: BTreeMap<IpAddr, SocketAddr>,
+}
+
+impl HttpsListeners<'_> {
+    async fn follow_addresses(&mut self) {
+        loop {
+            self.sync();
+            Timer::after(ADDRESS_POLL_INTERVAL).await;
+        }
     }
-    let is_open = |address: &IpAddr| {
-        let covers = |at: &SocketAddr| at.ip().is_unspecified() || at.ip() == *address;
-        opened.contains_key(address) || settings.clients.listen_client.iter().any(covers)
-    };
-    member.health().clear(HTTPS_NOT_LISTENING);
-    let fix = "free the port. Solder retries every few seconds";
-    for address in current.iter().copied().filter(|address| !is_open(address)).collect::<Vec<_>>() {
-        let needs_tls = true;
-        match Listener::bind(SocketAddr::new(address, port), needs_tls) {
-            Ok(listener) => {
-                log::info!(
-                    "serving clients that have an access token at https://{}",
-                    listener.address()
-                );
-                opened.insert(address, listener.address());
-                server.open(listener);
+
+    /// Closes the listeners on addresses that this board has lost, and listens on its new ones.
+    fn sync(&mut self) {
+        let current = addresses();
+        self.close_all_except(&current);
+
+        // A bind that still fails reports the condition again.
+        self.member.health().clear(HTTPS_NOT_LISTENING);
+        let unserved: Vec<IpAddr> = current.into_iter().filter(|&ip| !self.is_served(ip)).collect();
+        for ip in unserved {
+            self.listen_on(ip);
+        }
+    }
+
+    fn close_all_except(&mut self, kept: &[IpAddr]) {
+        for (ip, address) in &self.open {
+            if !kept.contains(ip) {
+                self.server.close(*address);
             }
-            Err(error) => member.health().report(HTTPS_NOT_LISTENING.with(error.to_string(), fix)),
+        }
+        self.open.retain(|ip, _| kept.contains(ip));
+    }
+
+    fn is_served(&self, ip: IpAddr) -> bool {
+        let covers_ip = |address: &SocketAddr| address.ip().is_unspecified() || address.ip() == ip;
+        self.open.contains_key(&ip) || self.settings.clients.listen_client.iter().any(covers_ip)
+    }
+
+    fn listen_on(&mut self, ip: IpAddr) {
+        let port = self.settings.clients.https_port();
+        let needs_tls = true;
+
+        match Listener::bind(SocketAddr::new(ip, port), needs_tls) {
+            Ok(listener) => {
+                let address = listener.address();
+                log::info!("serving clients that have an access token at https://{address}");
+                self.open.insert(ip, address);
+                self.server.open(listener);
+            }
+            Err(error) => {
+                let fix = "free the port. Solder retries every few seconds";
+                self.member.health().report(HTTPS_NOT_LISTENING.with(error.to_string(), fix));
+            }
         }
     }
 }

@@ -1,30 +1,27 @@
 //! Binds the sockets for clients, and serves them once the member runs.
 
 use std::net::SocketAddr;
+use std::os::unix::net::UnixDatagram;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures_lite::future;
 use smol::Task;
-use solder_base::signal::within;
 use solder_base::system::{is_own_address, local_server};
-use solder_base::types::Revision;
 use solder_edge::dns::DnsSockets;
 use solder_edge::programs::ProgramRunner;
 use solder_node::member::Member;
 
 use super::devices::DeviceTasks;
 use super::error::ServeError;
+use super::https::{self, ProvidedCert};
+use super::readiness::{report_ready, until_ready};
 use super::shutdown::{Cause, Shutdown};
 use super::signals::StopSignal;
-use super::{Executor, https, notify, options, resources, services, until_ready, watchdog};
+use super::{Executor, notify, options, services, watchdog};
 use crate::api::{Api, MetricsHandler, send_alerts, watch_wear};
 use crate::config::Settings;
 use crate::http::{self, HttpServer, Listener};
-
-/// How long a member that has opened its data may delay the boot. With a full disk, it may never be
-/// ready.
-const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The listening sockets for clients, metrics, DNS and pigpio.
 pub(super) struct Listeners {
@@ -36,31 +33,31 @@ pub(super) struct Listeners {
 
 impl Listeners {
     pub(super) fn bind(settings: &Settings) -> Result<Listeners, ServeError> {
-        let bind = |addresses: &[SocketAddr]| {
-            let needs_tls = |address| settings.clients.https_only.contains(address);
-            let bound =
-                addresses.iter().map(|address| Listener::bind_early(*address, needs_tls(address)));
-            bound.collect::<Result<Vec<_>, _>>()
-        };
         Ok(Listeners {
-            clients: bind(&settings.clients.listen_client)?,
-            metrics: bind(&settings.clients.listen_metrics)?,
+            clients: bind_http(&settings.clients.listen_client, settings)?,
+            metrics: bind_http(&settings.clients.listen_metrics, settings)?,
             dns: services::bind_dns(settings)?,
             devices: DeviceTasks::bind(settings)?,
         })
     }
 
     /// Publishes the client addresses locally, so that commands on this board find the server
-    /// without --endpoints.
-    pub(super) fn publish_addresses(&self) -> Option<std::os::unix::net::UnixDatagram> {
+    /// without --endpoints. They stay published until the returned socket is dropped.
+    pub(super) fn publish_addresses(&self) -> Option<UnixDatagram> {
         let mut addresses: Vec<SocketAddr> = self.clients.iter().map(Listener::address).collect();
         // The addresses that this board has now come first.
         addresses.sort_by_key(|address| !is_own_address(address.ip()));
-        let problem =
-            "cannot announce this server's address, so commands on this board need --endpoints";
-        local_server::announce(&addresses)
-            .inspect_err(|error| log::debug!("{problem}: {error}"))
-            .ok()?
+
+        match local_server::announce(&addresses) {
+            Ok(socket) => socket,
+            Err(error) => {
+                log::debug!(
+                    "cannot announce this server's address, so commands on this board need \
+                     --endpoints: {error}"
+                );
+                None
+            }
+        }
     }
 
     /// The listeners that speak HTTP.
@@ -73,41 +70,24 @@ impl Listeners {
     pub(super) async fn serve(
         self,
         member: Member,
-        cert: Option<https::ProvidedCert>,
+        cert: Option<ProvidedCert>,
         settings: Settings,
         executor: Executor,
         shutdown: Shutdown,
         started_at: Instant,
     ) {
         let urls = client_urls(&self.clients, &settings);
+
+        // Services and devices add their routes to the API.
         let api = Api::new(member.clone(), options::api_options(&settings));
-        let (api, _services) = services::start(api, self.dns, &member, &settings, &executor);
+        let (api, _service_tasks) = services::start(api, self.dns, &member, &settings, &executor);
         let mut devices = self.devices;
         let api = Rc::new(devices.start(api, &member, &settings, &executor));
-        let metrics = Rc::new(MetricsHandler(api.clone()));
+
         let wear = executor.spawn(watch_wear(api.clone()));
-        let runner = ProgramRunner(settings.services.command_socket.clone());
-        let alerts = settings
-            .integrations
-            .on_alert
-            .clone()
-            .map(|program| send_alerts(api.clone(), program, runner));
-        let alerts = alerts.map(|sending| executor.spawn(Box::pin(sending)));
-        let stop = StopSignal::new();
-        let slot = http::CertificateSlot::default();
-        let client_options = options::http_options(&settings, Some(slot.clone()));
-        let traffic = client_options.traffic.clone();
-        let metrics_options = http::Options { traffic, ..options::http_options(&settings, None) };
-        let server = Rc::new(HttpServer::new(client_options, api.clone(), executor.clone()));
-        let https = https::serve(member.clone(), server.clone(), slot, cert, settings.clone());
-        let https: Task<()> = executor.spawn(Box::pin(https));
-        let stopped = stop.clone().triggered();
-        let serving_metrics =
-            http::serve(self.metrics, metrics_options, metrics, executor.clone(), stopped);
-        let sockets = [
-            executor.spawn(serve_clients(member.clone(), server, self.clients, stop.clone())),
-            executor.spawn(serving_metrics),
-        ];
+        let alerts = spawn_alerts(&api, &settings, &executor);
+        let http =
+            HttpTasks::spawn(self.clients, self.metrics, cert, &api, &member, &settings, &executor);
         let watchdog = executor.spawn(watchdog::run(member.clone()));
         let announcement =
             executor.spawn(report_ready(member.clone(), settings.clone(), urls, started_at));
@@ -119,37 +99,101 @@ impl Listeners {
                 log::info!("stopping: finishing requests in progress");
             }
             // systemd is not told, because the process may still wait for the operator.
-            Cause::FatalError => stop.trigger(),
+            Cause::FatalError => http.stop.trigger(),
         }
-        drop((watchdog, announcement, https, wear, alerts));
+
+        // Dropping a task cancels it.
+        drop((watchdog, announcement, http.https, wear, alerts));
         shutdown.stop_devices(&mut devices, &settings).await;
         if cause == Cause::FatalError {
             return;
         }
 
-        stop.trigger();
-        for server_task in sockets {
-            server_task.await;
-        }
+        http.stop.trigger();
+        http.clients.await;
+        http.metrics.await;
         member.stop().await;
     }
 }
 
-/// Returns the URLs of the client listeners whose addresses this board has now.
-fn client_urls(listeners: &[Listener], settings: &Settings) -> Vec<String> {
-    let scheme =
-        |address| if settings.clients.https_only.contains(&address) { "https" } else { "http" };
-    let present =
-        listeners.iter().map(Listener::address).filter(|address| is_own_address(address.ip()));
-    present.map(|address| format!("{}://{address}", scheme(address))).collect()
+/// The tasks that serve HTTP.
+struct HttpTasks {
+    /// Maintains the certificate and the additional HTTPS listeners.
+    https: Task<()>,
+    clients: Task<()>,
+    metrics: Task<()>,
+    /// Makes `clients` and `metrics` finish their requests and return.
+    stop: StopSignal,
 }
 
-/// Starts accepting clients once the member is ready.
-///
-/// After a restart, a single-member cluster must first find out how much of its WAL is committed.
-/// An earlier read could see revisions go backwards, so clients wait on the port, which is already
-/// bound. A member of a larger cluster accepts clients immediately, because it must serve
-/// serializable reads even when it is cut off from its peers.
+impl HttpTasks {
+    fn spawn(
+        client_listeners: Vec<Listener>,
+        metrics_listeners: Vec<Listener>,
+        cert: Option<ProvidedCert>,
+        api: &Rc<Api>,
+        member: &Member,
+        settings: &Settings,
+        executor: &Executor,
+    ) -> HttpTasks {
+        let stop = StopSignal::new();
+        let slot = http::CertificateSlot::default();
+
+        // Both servers share the traffic counters, but only the client server accepts TLS.
+        let client_options = options::http_options(settings, Some(slot.clone()));
+        let traffic = client_options.traffic.clone();
+        let metrics_options = http::Options { traffic, ..options::http_options(settings, None) };
+
+        let server = Rc::new(HttpServer::new(client_options, api.clone(), executor.clone()));
+        let https = https::serve(member.clone(), server.clone(), slot, cert, settings.clone());
+        let https = executor.spawn(Box::pin(https));
+
+        let handler = Rc::new(MetricsHandler(api.clone()));
+        let stopped = stop.clone().triggered();
+        let metrics =
+            http::serve(metrics_listeners, metrics_options, handler, executor.clone(), stopped);
+        let clients = serve_clients(member.clone(), server, client_listeners, stop.clone());
+
+        HttpTasks {
+            https,
+            clients: executor.spawn(clients),
+            metrics: executor.spawn(metrics),
+            stop,
+        }
+    }
+}
+
+fn bind_http(addresses: &[SocketAddr], settings: &Settings) -> Result<Vec<Listener>, ServeError> {
+    let mut listeners = Vec::new();
+    for address in addresses {
+        let needs_tls = settings.clients.https_only.contains(address);
+        listeners.push(Listener::bind_early(*address, needs_tls)?);
+    }
+    Ok(listeners)
+}
+
+/// Starts the task that runs the `on-alert` program, if one is configured.
+fn spawn_alerts(api: &Rc<Api>, settings: &Settings, executor: &Executor) -> Option<Task<()>> {
+    let program = settings.integrations.on_alert.clone()?;
+    let runner = ProgramRunner(settings.services.command_socket.clone());
+    Some(executor.spawn(Box::pin(send_alerts(api.clone(), program, runner))))
+}
+
+/// Returns the URLs of the client listeners whose addresses this board has now.
+fn client_urls(listeners: &[Listener], settings: &Settings) -> Vec<String> {
+    let mut urls = Vec::new();
+    for address in listeners.iter().map(Listener::address) {
+        if is_own_address(address.ip()) {
+            let needs_tls = settings.clients.https_only.contains(&address);
+            let scheme = if needs_tls { "https" } else { "http" };
+            urls.push(format!("{scheme}://{address}"));
+        }
+    }
+    urls
+}
+
+/// Starts accepting clients once the member is ready. Until then, clients wait on the port, which
+/// is already bound.
 async fn serve_clients(
     member: Member,
     server: Rc<HttpServer<Api>>,
@@ -157,33 +201,9 @@ async fn serve_clients(
     stop: StopSignal,
 ) {
     future::or(until_ready(&member), stop.clone().triggered()).await;
-    listeners.into_iter().for_each(|listener| server.open(listener));
+
+    for listener in listeners {
+        server.open(listener);
+    }
     server.run(stop.triggered()).await;
-}
-
-/// Waits until the member is ready, then logs that and notifies the service manager.
-async fn report_ready(member: Member, settings: Settings, urls: Vec<String>, started_at: Instant) {
-    if within(READY_TIMEOUT, until_ready(&member)).await.is_none() {
-        notify::waiting("serve: the store is not ready. See `journalctl -u solder`");
-        until_ready(&member).await;
-    }
-
-    let audience = if settings.api.discovery_only { "discovery" } else { "clients" };
-    let ready = if urls.is_empty() {
-        format!("waiting for a listen address to become available before serving {audience}")
-    } else {
-        format!("serving {audience} at {}", urls.join(", "))
-    };
-    let (dir, took_ms) = (settings.data_dir.display(), started_at.elapsed().as_millis());
-    log::info!("{ready}; data in {dir}; started in {took_ms} ms");
-    // As in etcd, a store that was never written has revision 1.
-    let is_empty = member.membership().is_alone() && member.header().revision <= Revision(1);
-    if is_empty && settings.cluster.discovery.is_none() && !settings.api.discovery_only {
-        log::info!(
-            "the store is empty, and this board is a single-board cluster. To join an existing cluster, run \
-             `solder invite` on a member, and start this board with --discovery and the printed URL"
-        );
-    }
-    notify::ready(&ready);
-    resources::return_free_pages();
 }

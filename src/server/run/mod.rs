@@ -32,6 +32,7 @@ mod needs_operator;
 pub mod notify;
 mod options;
 mod profile;
+mod readiness;
 mod resources;
 mod services;
 mod shutdown;
@@ -44,22 +45,22 @@ mod warnings;
 mod watchdog;
 mod wifi;
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use async_io::Timer;
 use futures_lite::future;
-use smol::LocalExecutor;
+use smol::{LocalExecutor, Task};
 use solder_base::logging;
-use solder_base::system::is_own_address;
 use solder_node::board;
 use solder_node::join::FounderState;
-use solder_node::member::Member;
+use solder_node::member::{FatalError, Member};
 use solder_node::peer::{PeerListener, Peers};
 
 use self::advertise::advertise_mdns;
 pub use self::error::ServeError;
+use self::https::ProvidedCert;
 use self::listeners::Listeners;
 pub use self::options::member_options;
 use self::shutdown::Shutdown;
@@ -76,93 +77,74 @@ type Executor = Rc<LocalExecutor<'static>>;
 /// the database.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The delay between checks of whether the member is ready to serve.
-const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
 /// Serves until a stop signal arrives.
 pub fn serve(settings: &Settings) -> Result<(), ServeError> {
     signals::init();
     logging::init(settings.log);
+
     if let Some((pause, reason)) = needs_operator::inherited_error() {
         return needs_operator::report_and_wait(settings, pause, &reason);
     }
 
-    let result = try_serve(settings);
+    let Err(error) = try_serve(settings) else { return Ok(()) };
+
     // A startup error may follow a power cut that left outputs on. But a second server that was
     // started by mistake must not touch the outputs of the first.
-    if result.is_err()
-        && board::has_data(&settings.data_dir)
-        && !board::is_in_use(&settings.data_dir)
-    {
+    if board::has_data(&settings.data_dir) && !board::is_in_use(&settings.data_dir) {
         async_io::block_on(devices::make_outputs_safe(settings));
     }
-    result.inspect_err(needs_operator::reexec_to_wait)
+
+    needs_operator::reexec_to_wait(&error);
+    Err(error)
 }
 
+/// Runs the steps in the diagram at the top of this file.
 fn try_serve(settings: &Settings) -> Result<(), ServeError> {
     let started_at = Instant::now();
-    resources::tune_allocator();
-    settings.warnings.iter().for_each(|warning| log::warn!("{warning}"));
-    resources::raise_open_file_limit(settings.resources.connections_max);
+    prepare_process(settings);
 
     let sockets = Listeners::bind(settings)?;
-    let load_cert = |files| https::ProvidedCert::load(files, settings.clients.tls_policy);
-    let cert = settings.clients.client_tls.as_ref().map(load_cert).transpose()?;
+    let cert = ProvidedCert::load(settings)?;
     let _published = sockets.publish_addresses();
     notify::extend_startup(START_TIMEOUT);
 
-    // Peer listeners are bound only after the board has bootstrapped or joined. Until then, other
-    // boards get "connection refused" immediately instead of waiting for a timeout.
+    // Bootstrap or join. This can block for as long as the other boards are unreachable.
     let is_first_start = !board::has_data(&settings.data_dir);
     let waiting = WaitingServer::new(&sockets, settings);
-    let StartupPlan { dir_lock, mut options, trust, tls, listen, founding, ignored_url } =
+    let StartupPlan { dir_lock, mut options, board_keys, tls, listen, founding, ignored_url } =
         startup::prepare(settings, &waiting)?;
-    options.https.pin =
-        settings.clients.client_tls.as_ref().map(https::certificate_pin).transpose()?;
-
-    let listeners = listen.iter().map(PeerListener::bind_early).collect::<Result<Vec<_>, _>>()?;
-    let bound =
-        sockets.http().map(Listener::address).chain(listeners.iter().map(PeerListener::address));
-    let missing: Vec<_> = bound.filter(|address| !is_own_address(address.ip())).collect();
-    if !missing.is_empty() {
-        log::warn!("{}", addresses::warning(&missing));
+    if let Some(files) = &settings.clients.client_tls {
+        options.https.pin = Some(https::certificate_pin(files)?);
     }
 
-    let warnings = startup_warnings(settings, &options.start);
-    let tls_dir = dir_lock.tls_dir();
-    let opened = dir_lock.open(options)?.with_board_tls(trust);
-    let executor = Rc::new(LocalExecutor::new());
-    let peers = Peers::start(
-        options::peer_options(tls, &opened),
-        listeners,
-        executor.clone(),
-        fastrand::Rng::new(),
-    )?;
-    let (member, engine) = opened.start(Some(peers));
+    // Peer listeners are bound only now. Until then, other boards get "connection refused"
+    // immediately instead of waiting for a timeout.
+    let peer_listeners =
+        listen.iter().map(PeerListener::bind_early).collect::<Result<Vec<_>, _>>()?;
+    let peer_addresses = peer_listeners.iter().map(PeerListener::address);
+    let http_addresses = sockets.http().map(Listener::address);
+    let missing_addresses = addresses::find_missing(http_addresses.chain(peer_addresses));
 
     let has_other_url = ignored_url.is_some();
-    warnings.into_iter().chain(ignored_url).for_each(|condition| member.health().warn(condition));
+    let warnings = startup_warnings(settings, &options.start, ignored_url);
+
+    // Open the data and start the member. It makes progress only while `engine` is polled.
+    let tls_dir = dir_lock.tls_dir();
+    let opened = dir_lock.open(options)?.with_board_tls(board_keys);
+    let executor = Rc::new(LocalExecutor::new());
+    let peer_options = options::peer_options(tls, &opened);
+    let peers = Peers::start(peer_options, peer_listeners, executor.clone(), fastrand::Rng::new())?;
+    let (member, engine) = opened.start(Some(peers));
     let mut engine = Box::pin(engine);
 
+    for warning in warnings {
+        member.health().warn(warning);
+    }
     if admission::is_pending(&member, settings) {
-        // Nothing stops the engine yet, so it can only end with an error.
-        let failed = async { engine.as_mut().await.map_err(ServeError::from) };
-        let admitted = Box::pin(admission::wait(&member, settings, &waiting, has_other_url));
-        let result = waiting.serve_during(executor.run(future::or(failed, admitted)));
-        if result.is_err() {
-            async_io::block_on(devices::make_outputs_safe(settings));
-            return result;
-        }
+        wait_for_admission(engine.as_mut(), &member, settings, &waiting, &executor, has_other_url)?;
     }
 
-    let mut tasks = vec![
-        executor.spawn(addresses::watch(member.clone(), missing)),
-        executor.spawn(wifi::watch(member.clone())),
-        executor.spawn(member.clone().correct_role_times()),
-    ];
-    if let Some(warning) = plain_http_warning(settings) {
-        tasks.push(executor.spawn(warn_while_auth_disabled(member.clone(), warning)));
-    }
+    let mut tasks = spawn_monitors(&member, settings, &executor, missing_addresses);
     if let Some(founding) = founding {
         tasks.push(executor.spawn(Box::pin(finish_founding(member.clone(), founding, tls_dir))));
     }
@@ -180,6 +162,7 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
     );
     tasks.push(executor.spawn(Box::pin(serving)));
 
+    // The engine runs until it fails, or until the serving task stops the member.
     let exit = member.block_on(executor.run(engine));
     if let Err(error) = &exit {
         async_io::block_on(executor.run(shutdown.fail(error, settings)));
@@ -191,20 +174,57 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
     exit.map_err(ServeError::from)
 }
 
+/// Tunes the resources of the process, and logs the warnings about its settings.
+fn prepare_process(settings: &Settings) {
+    resources::tune_allocator();
+    for warning in &settings.warnings {
+        log::warn!("{warning}");
+    }
+    resources::raise_open_file_limit(settings.resources.connections_max);
+}
+
+/// Runs the engine until the member may serve. Makes the outputs safe if that fails.
+fn wait_for_admission(
+    engine: impl Future<Output = Result<(), FatalError>>,
+    member: &Member,
+    settings: &Settings,
+    waiting: &WaitingServer<'_>,
+    executor: &Executor,
+    has_other_url: bool,
+) -> Result<(), ServeError> {
+    // Nothing stops the engine yet, so it can only end with an error.
+    let failed = async { engine.await.map_err(ServeError::from) };
+    let admitted = Box::pin(admission::wait(member, settings, waiting, has_other_url));
+
+    let result = waiting.serve_during(executor.run(future::or(failed, admitted)));
+    if result.is_err() {
+        async_io::block_on(devices::make_outputs_safe(settings));
+    }
+    result
+}
+
+/// Starts the tasks that follow this board's addresses, Wi-Fi, clock and authentication.
+fn spawn_monitors(
+    member: &Member,
+    settings: &Settings,
+    executor: &Executor,
+    missing_addresses: Vec<SocketAddr>,
+) -> Vec<Task<()>> {
+    let mut tasks = vec![
+        executor.spawn(addresses::watch(member.clone(), missing_addresses)),
+        executor.spawn(wifi::watch(member.clone())),
+        executor.spawn(member.clone().correct_role_times()),
+    ];
+
+    if let Some(warning) = plain_http_warning(settings) {
+        tasks.push(executor.spawn(warn_while_auth_disabled(member.clone(), warning)));
+    }
+    tasks
+}
+
 /// On the founding board, opens the new cluster for the other boards to join. Then deletes the
 /// founding record, so that this happens only once.
 async fn finish_founding(member: Member, founding: FounderState, tls_dir: PathBuf) {
     member.joining().start_formation(&founding.formation, founding.secret).await;
     smol::unblock(move || FounderState::remove(&tls_dir)).await;
-}
-
-/// Waits until a single-member cluster can serve linearizable reads. Returns immediately in a
-/// larger cluster.
-async fn until_ready(member: &Member) {
-    while member.membership().is_alone()
-        && let Err(error) = member.read_barrier().await
-    {
-        log::debug!("not ready yet: {error}");
-        Timer::after(READY_POLL_INTERVAL).await;
-    }
 }

@@ -5,9 +5,10 @@
 //! every few seconds forever. Instead it reports the fix to clients and in `systemctl status`.
 //! After a long pause it exits, and the restart is the next attempt.
 //!
-//! ```text
-//!   serve --ServeError--> re-exec with REASON_VARIABLE set --> reports it to clients --pause--> exits, is restarted
-//! ```
+//! 1. Serving fails with a [`ServeError`].
+//! 2. The process re-executes itself with `REASON_VARIABLE` set.
+//! 3. The new process reports the reason to clients until the pause is over.
+//! 4. It exits, and the service manager restarts it.
 //!
 //! The process re-executes itself because the failed server may still hold its sockets, files and
 //! memory.
@@ -37,8 +38,12 @@ pub(super) fn reexec_to_wait(error: &ServeError) {
     }
 
     // An upgrade may have replaced the executable.
-    let program = env::current_exe().ok().filter(|program| program.exists());
-    let exec_error = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()))
+    let program = match env::current_exe() {
+        Ok(program) if program.exists() => program,
+        _ => "/proc/self/exe".into(),
+    };
+
+    let exec_error = Command::new(program)
         .args(env::args_os().skip(1))
         .env(REASON_VARIABLE, format!("{} {error}", pause.as_secs()))
         .exec();
@@ -50,7 +55,8 @@ pub(super) fn reexec_to_wait(error: &ServeError) {
 pub(super) fn inherited_error() -> Option<(Duration, String)> {
     let value = env::var(REASON_VARIABLE).ok()?;
     let (seconds, message) = value.split_once(' ')?;
-    Some((Duration::from_secs(seconds.parse().ok()?), message.to_owned()))
+    let pause = Duration::from_secs(seconds.parse().ok()?);
+    Some((pause, message.to_owned()))
 }
 
 /// Reports the error to clients until the pause is over or a stop signal arrives.
@@ -61,12 +67,14 @@ pub(super) fn report_and_wait(
 ) -> Result<(), ServeError> {
     let sockets = Listeners::bind(settings)?;
     let waiting = WaitingServer::new(&sockets, settings);
+
     waiting.set_reason(message);
     notify::needs_operator(message);
     let minutes = pause.as_secs() / 60;
     log::error!(
         "{message}. Solder retries in {minutes} min. To retry now, run `systemctl restart solder`"
     );
+
     waiting.respond_during(within(pause, signals::wait_for_termination()));
     notify::stopping();
     Ok(())

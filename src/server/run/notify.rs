@@ -3,6 +3,7 @@
 //!
 //! If a notification fails, Solder logs a warning, and the manager's own timeouts apply.
 
+use std::env;
 use std::time::Duration;
 
 use sd_notify::NotifyState;
@@ -15,9 +16,9 @@ pub const NOT_SERVING_PREFIX: &str = "does not serve: ";
 /// `solder join` and the package's scripts match this text.
 pub const WAITING_PREFIX: &str = "waiting to ";
 
-/// Is there a service manager?
+/// Returns true if a service manager, such as systemd, expects notifications from this process.
 pub fn has_service_manager() -> bool {
-    std::env::var_os("NOTIFY_SOCKET").is_some_and(|socket| !socket.is_empty())
+    env::var_os("NOTIFY_SOCKET").is_some_and(|socket| !socket.is_empty())
 }
 
 /// Reports that startup has finished, but that the board cannot serve until the operator acts.
@@ -55,7 +56,8 @@ pub fn waiting(goal: &str) {
 /// How often to call `ping_watchdog`: half of the manager's timeout, as `sd_watchdog_enabled(3)`
 /// advises. `None`: it has no watchdog.
 pub fn watchdog_interval() -> Option<Duration> {
-    sd_notify::watchdog_enabled().map(|timeout| timeout / 2).filter(|interval| !interval.is_zero())
+    let interval = sd_notify::watchdog_enabled()? / 2;
+    if interval.is_zero() { None } else { Some(interval) }
 }
 
 /// Pings the watchdog. Call this only after checking that all threads are making progress.

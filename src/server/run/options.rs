@@ -46,8 +46,8 @@ pub fn member_options(settings: &Settings) -> board::Options {
         },
         recovery: board::RecoveryOptions {
             force_new_cluster: settings.cluster.force_new_cluster,
-            // Unlike a flag, a config file or an environment variable still sets force-new-cluster at
-            // the next start.
+            // Unlike a flag, a config file or an environment variable still sets force-new-cluster
+            // at the next start.
             is_force_persistent: settings.cluster.force_new_cluster_source.is_some(),
             device_keys: Some(&DeviceKeyLayout),
         },
@@ -60,17 +60,20 @@ pub fn member_options(settings: &Settings) -> board::Options {
 
 fn membership_options(settings: &Settings) -> board::MembershipOptions {
     let cluster = &settings.cluster;
+    let autopilot =
+        if cluster.starts_with_autopilot { Some(cluster.autopilot.change()) } else { None };
+
     board::MembershipOptions {
         learners_max: cluster.learners_max,
-        autopilot: cluster.starts_with_autopilot.then(|| cluster.autopilot.change()),
+        autopilot,
         strict_reconfig: cluster.strict_reconfig_check,
         // The peer addresses and autopilot settings that take effect once boards join by URL.
         peer_network: settings.peers.network.clone(),
         join_autopilot: cluster.autopilot,
         // Once the member has generated TLS keys, record which board they belong to, to detect a
         // copied SD card.
-        on_keys_created: Some(|folder, hardware| {
-            drop(KeyOrigin::check_member_data(folder, hardware))
+        on_keys_created: Some(|tls_dir, hardware| {
+            KeyOrigin::check_member_data(tls_dir, hardware);
         }),
         ..board::MembershipOptions::default()
     }
@@ -79,12 +82,17 @@ fn membership_options(settings: &Settings) -> board::MembershipOptions {
 fn timing_options(settings: &Settings) -> board::TimingOptions {
     let heartbeat = settings.peers.heartbeat_interval;
     let election = settings.peers.election_timeout;
-    let timeouts_ms = (heartbeat.as_millis() as u32, election.as_millis() as u32);
+    let profile_timeouts_ms = if settings.peers.has_explicit_timeouts {
+        None
+    } else {
+        Some((heartbeat.as_millis() as u32, election.as_millis() as u32))
+    };
 
     board::TimingOptions {
         heartbeat,
         election,
-        profile_timeouts_ms: (!settings.peers.has_explicit_timeouts).then_some(timeouts_ms),
+        profile_timeouts_ms,
+        // As in etcd, a request may wait for an election.
         request_timeout: board::REQUEST_TIMEOUT + 2 * election,
         slow_request: settings.api.slow_request,
     }
@@ -92,12 +100,17 @@ fn timing_options(settings: &Settings) -> board::TimingOptions {
 
 fn storage_options(settings: &Settings) -> board::StorageOptions {
     let resources = &settings.resources;
+
+    // The member must be able to tell an explicit retention of 0 from an unset one, because 0 also
+    // keeps followers from compacting.
+    let auto_compaction = match settings.store.auto_compaction {
+        None if settings.store.is_retention_explicit => Some(AutoCompaction::Revisions(0)),
+        mode => mode,
+    };
+
     board::StorageOptions {
         quota_bytes: settings.store.quota_bytes.unwrap_or(u64::MAX),
-        auto_compaction: match settings.store.auto_compaction {
-            None if settings.store.is_retention_explicit => Some(AutoCompaction::Revisions(0)),
-            mode => mode,
-        },
+        auto_compaction,
         flush_interval: resources.flush_interval,
         wal_segment_bytes: resources.wal_segment_bytes,
         store: store::Options {
@@ -115,22 +128,23 @@ fn storage_options(settings: &Settings) -> board::StorageOptions {
     }
 }
 
-/// The host's name, unless it is a placeholder or etcd's default.
+/// Returns the member's name if it comes from the host name, and is not a placeholder or etcd's
+/// default.
 fn host_name(settings: &Settings) -> Option<String> {
     const PLACEHOLDERS: [&str; 3] = ["default", "localhost", "(none)"];
-    let name = settings.is_default_name.then(|| settings.name.clone());
-    name.filter(|name| !PLACEHOLDERS.contains(&name.as_str()))
+    if !settings.is_default_name || PLACEHOLDERS.contains(&settings.name.as_str()) {
+        return None;
+    }
+    Some(settings.name.clone())
 }
 
 /// The options for connections to peers.
 pub(super) fn peer_options(tls: Option<peer::Tls>, opened: &member::OpenedMember) -> peer::Options {
     let MemberIds { cluster, member, incarnation } = opened.ids();
-    let start = opened.start_mark();
-    let former_incarnations = opened.former_incarnations();
     peer::Options {
         tls,
-        start,
-        former_incarnations,
+        start: opened.start_mark(),
+        former_incarnations: opened.former_incarnations(),
         ..peer::Options::new(cluster, member, incarnation)
     }
 }
@@ -153,6 +167,10 @@ pub(super) fn http_options(
 /// Returns the options of the API: request limits, the discovery service, authentication and SD
 /// card wear.
 pub(super) fn api_options(settings: &Settings) -> api::Options {
+    // Valid settings have at least one client URL.
+    let first_client_url =
+        member::client_urls(&settings.clients.advertise_client_urls).swap_remove(0);
+
     api::Options {
         request_bytes_max: settings.api.request_bytes_max,
         txn_ops_max: settings.api.txn_ops_max,
@@ -160,7 +178,7 @@ pub(super) fn api_options(settings: &Settings) -> api::Options {
         discovery: api::DiscoveryOptions {
             public: settings.api.discovery_public,
             standalone: settings.api.discovery_only,
-            url: member::client_urls(&settings.clients.advertise_client_urls).swap_remove(0),
+            url: first_client_url,
             ..api::DiscoveryOptions::default()
         },
         auth: settings.api.auth.clone(),
@@ -170,10 +188,14 @@ pub(super) fn api_options(settings: &Settings) -> api::Options {
 
 /// Returns the options for SD card wear. Writes are not counted if the data directory is in memory.
 fn wear_options(settings: &Settings) -> api::WearOptions {
-    let is_in_memory = storage::is_in_memory(&settings.data_dir);
-    api::WearOptions {
+    let mut options = api::WearOptions {
         card_endurance_bytes: settings.board.card_endurance_bytes,
-        // The function that reads how many bytes have been written to the disk.
-        sample: if is_in_memory { || None } else { api::WearOptions::default().sample },
+        ..api::WearOptions::default()
+    };
+
+    if storage::is_in_memory(&settings.data_dir) {
+        // Replace the function that reads how many bytes have been written to the disk.
+        options.sample = || None;
     }
+    options
 }

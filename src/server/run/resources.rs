@@ -10,27 +10,33 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// like.
 const EXTRA_DESCRIPTORS: u64 = 64;
 
+/// Parameters for `mallopt`, and their values in bytes.
+#[cfg(target_env = "gnu")]
+const ALLOCATOR_SETTINGS: [(libc::c_int, libc::c_int); 3] = [
+    // A larger buffer gets its own pages, which are returned when it is freed.
+    (libc::M_MMAP_THRESHOLD, 128 << 10),
+    // The most free memory that a heap keeps at its end.
+    (libc::M_TRIM_THRESHOLD, 512 << 10),
+    // Fast bins are off, because glibc merges their blocks before each allocation above 1 kB, and
+    // every request makes such allocations.
+    (libc::M_MXFAST, 0),
+];
+
 /// Makes glibc return freed memory to the system. Call this before starting other threads.
 ///
 /// It also releases the memory that argument parsing used. Otherwise LMDB's page lists would reuse
 /// those resident pages, although the lists stay allocated and are rarely written.
 #[allow(unsafe_code)]
 pub(super) fn tune_allocator() {
-    // A buffer above the mmap threshold gets its own pages, which are returned when it is freed.
-    // The trim threshold is the most free memory that a heap keeps at its end. Fast bins are off,
-    // because glibc merges their blocks before each allocation above 1 kB, and every request makes
-    // such allocations.
     #[cfg(target_env = "gnu")]
-    for (name, bytes) in [
-        (libc::M_MMAP_THRESHOLD, 128 << 10),
-        (libc::M_TRIM_THRESHOLD, 512 << 10),
-        (libc::M_MXFAST, 0),
-    ] {
+    for (name, bytes) in ALLOCATOR_SETTINGS {
         // SAFETY: mallopt only changes allocator parameters, under the allocator's own lock.
-        if unsafe { libc::mallopt(name, bytes) } == 0 {
+        let is_accepted = unsafe { libc::mallopt(name, bytes) } != 0;
+        if !is_accepted {
             log::debug!("the allocator rejected the setting {name}");
         }
     }
+
     return_free_pages();
 }
 
@@ -47,9 +53,15 @@ pub(super) fn return_free_pages() {
 /// usually only 1024.
 pub(super) fn raise_open_file_limit(connections_max: usize) {
     let needed = connections_max as u64 + EXTRA_DESCRIPTORS;
+
+    // A limit of `None` means unlimited.
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let Some(current) = current.filter(|&current| current < needed) else { return };
-    let raised = maximum.map_or(needed, |maximum| maximum.min(needed)).max(current);
+    let current = current.unwrap_or(u64::MAX);
+    if current >= needed {
+        return;
+    }
+
+    let raised = needed.min(maximum.unwrap_or(u64::MAX)).max(current);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }) {
         log::warn!("cannot raise the limit of open files from {current} to {raised}: {error}");
     } else if raised < needed {

@@ -29,7 +29,7 @@ pub(super) fn bind_dns(settings: &Settings) -> Result<Vec<DnsSockets>, ServeErro
     Ok(bound)
 }
 
-/// Starts the tasks, which run until they are dropped.
+/// Returns `api` with the service routes added, and the tasks, which run until they are dropped.
 pub(super) fn start(
     api: Api,
     listeners: Vec<DnsSockets>,
@@ -39,24 +39,37 @@ pub(super) fn start(
 ) -> (Api, Vec<Task<()>>) {
     let cluster = Cluster::new(member);
     let (handle, requests) = ServicesHandle::new();
+    // The agent updates the names of the healthy services, and the mDNS task announces them.
     let names = Rc::new(HealthyNames::default());
-    let (data_dir, config) = (settings.data_dir.clone(), settings.services.clone());
+
+    let data_dir = settings.data_dir.clone();
+    let config = settings.services.clone();
     let serving = services::run(cluster.clone(), config, data_dir, requests, names.clone());
     let mut tasks = vec![executor.spawn(Box::pin(serving))];
+
     if settings.services.mdns_enabled {
         let cluster = cluster.clone();
         let announcing = async move { services::announce(cluster, &names).await };
         tasks.push(executor.spawn(Box::pin(announcing)));
     }
+
     if !listeners.is_empty() {
-        let catalogue = Rc::new(Catalogue::new(cluster.clone()));
-        let watcher = catalogue.clone();
-        tasks.push(executor.spawn(async move { watcher.follow().await }));
-        for listener in listeners {
-            let serving =
-                dns::serve(listener, cluster.clone(), catalogue.clone(), executor.clone());
-            tasks.push(executor.spawn(Box::pin(serving)));
-        }
+        tasks.extend(start_dns(listeners, &cluster, executor));
     }
+
     (api.with_services(handle), tasks)
+}
+
+/// Starts a task that keeps the catalogue of all boards' services current, and a DNS server for
+/// each listener.
+fn start_dns(listeners: Vec<DnsSockets>, cluster: &Cluster, executor: &Executor) -> Vec<Task<()>> {
+    let catalogue = Rc::new(Catalogue::new(cluster.clone()));
+    let watcher = catalogue.clone();
+    let mut tasks = vec![executor.spawn(async move { watcher.follow().await })];
+
+    for listener in listeners {
+        let serving = dns::serve(listener, cluster.clone(), catalogue.clone(), executor.clone());
+        tasks.push(executor.spawn(Box::pin(serving)));
+    }
+    tasks
 }

@@ -42,6 +42,7 @@ impl Shutdown {
         future::or(signal, failure).await
     }
 
+    /// Makes the outputs safe, and then lets `fail` return.
     pub(super) async fn stop_devices(&self, devices: &mut DeviceTasks, settings: &Settings) {
         devices.stop(settings).await;
         self.devices_stopped.trigger();
@@ -50,9 +51,12 @@ impl Shutdown {
     /// Reports that the engine has failed, and waits until the devices have stopped.
     pub(super) async fn fail(&self, error: &FatalError, settings: &Settings) {
         self.engine_failed.trigger();
+
+        // Keep the outputs from resuming at the next start, until the cluster accepts this board.
         if error.is_permanent {
             devices::set_rejected(settings, true).await;
         }
+
         self.devices_stopped.clone().triggered().await;
     }
 }

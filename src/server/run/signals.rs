@@ -7,7 +7,7 @@
 
 use std::ffi::c_int;
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::{mem, ptr};
+use std::{future, mem, ptr};
 
 use async_signal::{Signal, Signals};
 use futures_lite::StreamExt as _;
@@ -87,8 +87,8 @@ fn has_default_action(signal: c_int) -> bool {
     // SAFETY: all zeros are a valid `sigaction`. Without a new action, the call changes nothing.
     unsafe {
         let mut action: libc::sigaction = mem::zeroed();
-        libc::sigaction(signal, ptr::null(), &raw mut action) == 0
-            && action.sa_sigaction == libc::SIG_DFL
+        let status = libc::sigaction(signal, ptr::null(), &raw mut action);
+        status == 0 && action.sa_sigaction == libc::SIG_DFL
     }
 }
 
@@ -98,11 +98,13 @@ pub(super) async fn wait_for_termination() {
         Ok(mut signals) => signals.next().await,
         Err(error) => {
             log::warn!(
-                "cannot listen for signals: {error}. SIGTERM will end the process without a clean shutdown"
+                "cannot listen for signals: {error}. SIGTERM will end the process without a clean \
+                 shutdown"
             );
-            std::future::pending().await
+            future::pending().await
         }
     };
+
     match FORWARDED.load(Ordering::SeqCst) {
         0 => log::debug!("signal {signal:?}"),
         number => log::warn!("stopping because of signal {number}"),
@@ -111,20 +113,23 @@ pub(super) async fn wait_for_termination() {
 
 /// Tells several tasks to stop.
 #[derive(Clone)]
-pub(super) struct StopSignal(Sender<()>, Receiver<()>);
+pub(super) struct StopSignal {
+    sender: Sender<()>,
+    receiver: Receiver<()>,
+}
 
 impl StopSignal {
     pub(super) fn new() -> StopSignal {
         let (sender, receiver) = bounded(1);
-        StopSignal(sender, receiver)
+        StopSignal { sender, receiver }
     }
 
     pub(super) fn trigger(&self) {
-        self.0.close();
+        self.sender.close();
     }
 
     /// Returns once `trigger` has closed the channel. Nothing is ever sent on it.
     pub(super) async fn triggered(self) {
-        let _ = self.1.recv().await;
+        let _ = self.receiver.recv().await;
     }
 }

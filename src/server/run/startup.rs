@@ -7,13 +7,11 @@
 //! creates that CA, and then admits the others.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::Path;
+use std::path::PathBuf;
 
 use solder_client::rpc::Condition;
 use solder_node::board::{self, Bootstrap, DataDir, PeerNetwork, primary_address};
-use solder_node::join::{
-    self, Discovery, FounderState, JoinOptions, JoinOutcome, JoinUrl, KeyOrigin,
-};
+use solder_node::join::{self, Discovery, FounderState, JoinOptions, JoinUrl, KeyOrigin};
 use solder_node::peer::{PeerUrl, Tls, TlsIdentity};
 
 use super::error::ServeError;
@@ -27,7 +25,8 @@ pub(super) struct StartupPlan {
     pub(super) dir_lock: DataDir,
     pub(super) options: board::Options,
     /// This board's own keys, if it has joined by a URL or admits others.
-    pub(super) trust: Option<TlsIdentity>,
+    pub(super) board_keys: Option<TlsIdentity>,
+    /// How connections to peers are secured.
     pub(super) tls: Option<Tls>,
     /// The URLs on which it listens for peers.
     pub(super) listen: Vec<PeerUrl>,
@@ -38,18 +37,6 @@ pub(super) struct StartupPlan {
 }
 
 /// Prepares the member's startup. Blocks while it waits for other boards.
-///
-/// A board without a network configuration or without a certificate uses `prepare_static`. For
-/// boards that generate their own keys:
-///
-/// 1. If the board has both data and a join URL, decide whether it keeps the data (see
-///    `foreign_data`).
-/// 2. Check whether the keys were copied from another board. A board without data discards such
-///    keys.
-/// 3. Apply --force-new-cluster. It can replace the keys, so it runs before they are opened.
-/// 4. Without data, join by the URL, unless an earlier attempt has already made this board the
-///    founder.
-/// 5. As the founder, create the CA and bootstrap the cluster.
 pub(super) fn prepare(
     settings: &Settings,
     waiting: &WaitingServer<'_>,
@@ -62,75 +49,20 @@ pub(super) fn prepare(
         );
     }
 
-    let mut options = options::member_options(settings);
+    let options = options::member_options(settings);
     let Some(network) = &settings.peers.network else {
         return prepare_static(settings, options, waiting);
     };
-    let tls_dir = board::tls_dir(&settings.data_dir);
+
     // `--discovery mdns` only announces this board. It names no cluster to join.
     let url =
         settings.cluster.discovery.as_ref().filter(|url| url.discovery != Discovery::AnnounceOnly);
+    let tls_dir = board::tls_dir(&settings.data_dir);
     if url.is_none() && !tls_dir.exists() {
         return prepare_static(settings, options, waiting);
     }
-    let dir_lock = board::lock_data_dir(&settings.data_dir)?;
-    let mut has_data = board::has_data(&settings.data_dir);
-    TlsIdentity::recover_renewal(&tls_dir)?;
-    let mut ignored_url = None;
-    if let Some(url) = url.filter(|_| has_data) {
-        match foreign_data::decide(settings, url, &dir_lock)? {
-            DataDecision::Serve => {}
-            DataDecision::Join => has_data = false,
-            DataDecision::IgnoreUrl(reason) => ignored_url = Some(reason),
-        }
-    }
-    let known_peers = match has_data {
-        true if tls_dir.exists() => KeyOrigin::check_member_data(&tls_dir, &options.hardware),
-        true => Vec::new(),
-        false => KeyOrigin::discard_if_cloned(&tls_dir, &options.hardware).map(|()| Vec::new())?,
-    };
-    // Hints are addresses at which to look for members whose known URLs do not work.
-    if let Some(network) = &mut options.membership.peer_network {
-        network.hints.extend(known_peers);
-    }
-    if has_data {
-        dir_lock.force_new_cluster(&options)?;
-        options.recovery.force_new_cluster = false;
-    }
-    let mut trust = TlsIdentity::open(&tls_dir)?;
-    let read_founding = |tls: &Option<TlsIdentity>| match tls {
-        Some(tls) => FounderState::read(&tls_dir, tls, &options.hardware, network.port()),
-        None => Ok(None),
-    };
-    let mut founding = read_founding(&trust)?;
-    if let Some(url) = url.filter(|_| !has_data && founding.is_none()) {
-        let mut tls = TlsIdentity::open_or_create(&tls_dir)?;
-        let joined = join_by_url(settings, waiting, url, network, &options, &tls_dir, &mut tls)?;
 
-        options.membership.replaces.clone_from(&settings.cluster.replaces);
-        options.name = joined.name;
-        options.peer_urls = joined.peer_urls;
-        options.start = joined.start;
-        if let Some(network) = &mut options.membership.peer_network {
-            network.hints.extend(joined.hints);
-        }
-        trust = Some(tls);
-        founding = read_founding(&trust)?;
-    }
-    if let (Some(founding), Some(tls)) = (&founding, &mut trust) {
-        // A crash may have interrupted the founding before this step.
-        tls.found_cluster()?;
-        options.start = Bootstrap::Discovery(founding.formation.clone());
-        options.peer_urls =
-            network.urls(primary_address().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
-    }
-    if !trust.as_ref().is_some_and(TlsIdentity::has_certificate) {
-        drop(dir_lock);
-        return Ok(StartupPlan { ignored_url, ..prepare_static(settings, options, waiting)? });
-    }
-    options.membership.uses_board_keys = true;
-    let (tls, listen) = (Some(Tls::Board(tls_dir)), network.listen.clone());
-    Ok(StartupPlan { dir_lock, options, trust, tls, listen, founding, ignored_url })
+    DynamicStartup { settings, waiting, network, tls_dir, options }.prepare(url)
 }
 
 /// For members of --initial-cluster, which use certificate files or no TLS.
@@ -140,60 +72,181 @@ fn prepare_static(
     waiting: &WaitingServer<'_>,
 ) -> Result<StartupPlan, ServeError> {
     options.start = bootstrap::start_mode(settings, &options, waiting)?;
-    let tls = settings.peers.peer_tls.clone().map(Tls::Files);
+
     // Lock the data directory only now, so that a rejected board leaves no directory behind.
     let dir_lock = board::lock_data_dir(&settings.data_dir)?;
-    let listen = settings.peers.listen_peer.clone();
+
     Ok(StartupPlan {
         dir_lock,
         options,
-        trust: None,
-        tls,
-        listen,
+        board_keys: None,
+        tls: settings.peers.peer_tls.clone().map(Tls::Files),
+        listen: settings.peers.listen_peer.clone(),
         founding: None,
         ignored_url: None,
     })
 }
 
-/// Blocks until the cluster admits this board or makes it the founder. Tells clients why it is
-/// waiting.
-fn join_by_url(
-    settings: &Settings,
-    waiting: &WaitingServer<'_>,
-    url: &JoinUrl,
-    network: &PeerNetwork,
-    options: &board::Options,
-    tls_dir: &Path,
-    tls: &mut TlsIdentity,
-) -> Result<JoinOutcome, ServeError> {
-    if url.token_is_secret {
-        log::warn!(
-            "the --discovery URL has no secret after a #, so anyone who has seen it on the network can join \
-             this cluster. Create a URL with a secret using `solder discovery new`"
-        );
-    }
-    // With --replace, the old member keeps its name until it is replaced. Until then, this board
-    // adds a suffix.
-    let (name, is_default_name) = match &settings.cluster.replaces {
-        Some(name) if settings.is_default_name || settings.name == *name => (name, true),
-        Some(name) => {
-            return Err(ServeError::ReplacementHasName {
-                name: settings.name.clone(),
-                replaces: name.clone(),
-            });
+/// The startup of a board that has a join URL, its own keys, or both.
+struct DynamicStartup<'a> {
+    settings: &'a Settings,
+    waiting: &'a WaitingServer<'a>,
+    network: &'a PeerNetwork,
+    tls_dir: PathBuf,
+    /// Each step adds what it has found out.
+    options: board::Options,
+}
+
+impl DynamicStartup<'_> {
+    fn prepare(mut self, url: Option<&JoinUrl>) -> Result<StartupPlan, ServeError> {
+        let dir_lock = board::lock_data_dir(&self.settings.data_dir)?;
+        let mut has_data = board::has_data(&self.settings.data_dir);
+        TlsIdentity::recover_renewal(&self.tls_dir)?;
+
+        // A board with both data and a join URL must decide whether it keeps the data.
+        let mut ignored_url = None;
+        if has_data && let Some(url) = url {
+            match foreign_data::decide(self.settings, url, &dir_lock)? {
+                DataDecision::Serve => {}
+                DataDecision::Join => has_data = false,
+                DataDecision::IgnoreUrl(reason) => ignored_url = Some(reason),
+            }
         }
-        None => (&settings.name, settings.is_default_name),
-    };
-    let join_options = JoinOptions {
-        url,
-        name,
-        is_default_name,
-        network,
-        client_urls: &settings.clients.advertise_client_urls,
-        hardware: &options.hardware,
-        key_dir: tls_dir,
-        on_wait: &|reason| waiting.set_reason(reason),
-    };
-    let joining = Box::pin(join::join_cluster(join_options, tls));
-    Ok(waiting.serve_during(joining)?)
+
+        self.check_for_copied_keys(has_data)?;
+
+        // Apply --force-new-cluster, if it is set. It can replace the keys, so it runs before they
+        // are opened.
+        if has_data {
+            dir_lock.force_new_cluster(&self.options)?;
+            self.options.recovery.force_new_cluster = false;
+        }
+
+        // Without data, join, unless an earlier attempt has already made this board the founder.
+        let mut board_keys = TlsIdentity::open(&self.tls_dir)?;
+        let mut founding = self.read_founder_state(board_keys.as_ref())?;
+        let must_join = !has_data && founding.is_none();
+        if must_join && let Some(url) = url {
+            board_keys = Some(self.join(url)?);
+            founding = self.read_founder_state(board_keys.as_ref())?;
+        }
+
+        if let Some(founding) = &founding
+            && let Some(keys) = &mut board_keys
+        {
+            self.found_cluster(founding, keys)?;
+        }
+
+        // A board that still has no certificate starts as a static member, which locks the data
+        // directory again.
+        if !board_keys.as_ref().is_some_and(TlsIdentity::has_certificate) {
+            drop(dir_lock);
+            let plan = prepare_static(self.settings, self.options, self.waiting)?;
+            return Ok(StartupPlan { ignored_url, ..plan });
+        }
+
+        self.options.membership.uses_board_keys = true;
+        Ok(StartupPlan {
+            dir_lock,
+            options: self.options,
+            board_keys,
+            tls: Some(Tls::Board(self.tls_dir)),
+            listen: self.network.listen.clone(),
+            founding,
+            ignored_url,
+        })
+    }
+
+    /// Checks whether the keys were copied from another board. A board without data discards such
+    /// keys.
+    fn check_for_copied_keys(&mut self, has_data: bool) -> Result<(), ServeError> {
+        if !has_data {
+            KeyOrigin::discard_if_cloned(&self.tls_dir, &self.options.hardware)?;
+        } else if self.tls_dir.exists() {
+            let known_peers = KeyOrigin::check_member_data(&self.tls_dir, &self.options.hardware);
+            self.add_hints(known_peers);
+        }
+        Ok(())
+    }
+
+    /// Adds addresses at which to look for members whose known URLs do not work.
+    fn add_hints(&mut self, hints: Vec<PeerUrl>) {
+        if let Some(network) = &mut self.options.membership.peer_network {
+            network.hints.extend(hints);
+        }
+    }
+
+    /// Returns `None` unless this board is a founder that has not finished founding its cluster.
+    fn read_founder_state(
+        &self,
+        keys: Option<&TlsIdentity>,
+    ) -> Result<Option<FounderState>, ServeError> {
+        let Some(keys) = keys else { return Ok(None) };
+        Ok(FounderState::read(&self.tls_dir, keys, &self.options.hardware, self.network.port())?)
+    }
+
+    /// Blocks until the cluster admits this board or makes it the founder, and tells clients why it
+    /// is waiting. Returns the board's keys.
+    fn join(&mut self, url: &JoinUrl) -> Result<TlsIdentity, ServeError> {
+        let settings = self.settings;
+        let mut keys = TlsIdentity::open_or_create(&self.tls_dir)?;
+
+        if url.token_is_secret {
+            log::warn!(
+                "the --discovery URL has no secret after a #, so anyone who has seen it on the \
+                 network can join this cluster. Create a URL with a secret using \
+                 `solder discovery new`"
+            );
+        }
+
+        let join_options = JoinOptions {
+            url,
+            name: requested_name(settings)?,
+            // With --replace, the old member keeps its name until it is replaced. Until then, this
+            // board adds a suffix, as it does to a default name that is taken.
+            is_default_name: settings.is_default_name || settings.cluster.replaces.is_some(),
+            network: self.network,
+            client_urls: &settings.clients.advertise_client_urls,
+            hardware: &self.options.hardware,
+            key_dir: &self.tls_dir,
+            on_wait: &|reason| self.waiting.set_reason(reason),
+        };
+        let joining = Box::pin(join::join_cluster(join_options, &mut keys));
+        let joined = self.waiting.serve_during(joining)?;
+
+        self.options.membership.replaces.clone_from(&settings.cluster.replaces);
+        self.options.name = joined.name;
+        self.options.peer_urls = joined.peer_urls;
+        self.options.start = joined.start;
+        self.add_hints(joined.hints);
+        Ok(keys)
+    }
+
+    /// Creates the CA, and makes the member bootstrap the cluster.
+    fn found_cluster(
+        &mut self,
+        founding: &FounderState,
+        keys: &mut TlsIdentity,
+    ) -> Result<(), ServeError> {
+        // A crash may have interrupted the founding before this step.
+        keys.found_cluster()?;
+
+        let address = primary_address().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
+        self.options.start = Bootstrap::Discovery(founding.formation.clone());
+        self.options.peer_urls = self.network.urls(address);
+        Ok(())
+    }
+}
+
+/// Returns the name with which to join. A replacement asks for the old member's name.
+fn requested_name(settings: &Settings) -> Result<&str, ServeError> {
+    let Some(replaces) = &settings.cluster.replaces else { return Ok(&settings.name) };
+
+    if !settings.is_default_name && settings.name != *replaces {
+        return Err(ServeError::ReplacementHasName {
+            name: settings.name.clone(),
+            replaces: replaces.clone(),
+        });
+    }
+    Ok(replaces)
 }

@@ -1,6 +1,7 @@
 //! Warns if the store is empty but another data directory is nearby. Changing --name, --data-dir or
 //! the user selects a new directory, so the user may have meant the old one.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
@@ -29,15 +30,23 @@ const REPORTED_MAX: usize = 3;
 pub(super) fn warning(settings: &Settings) -> Option<Condition> {
     let dir = &settings.data_dir;
     let others = other_data_dirs(dir);
-    if others.is_empty() || (board::has_data(dir) && !is_unused(dir)) {
+    if others.is_empty() {
         return None;
     }
-    let hints = others.iter().take(REPORTED_MAX).map(|(path, name)| {
+    if board::has_data(dir) && !is_unused(dir) {
+        return None;
+    }
+
+    let mut fixes = Vec::new();
+    for (path, name) in others.iter().take(REPORTED_MAX) {
         let path = path.display();
-        format!("to serve the data of member {name} in {path}, start with --data-dir={path}")
-    });
+        fixes.push(format!(
+            "to serve the data of member {name} in {path}, start with --data-dir={path}"
+        ));
+    }
+
     let details = format!("the store in {} was empty when this board started", dir.display());
-    Some(OTHER_DATA_DIR.with(details, hints.collect::<Vec<_>>().join("; ")))
+    Some(OTHER_DATA_DIR.with(details, fixes.join("; ")))
 }
 
 fn is_unused(dir: &Path) -> bool {
@@ -46,26 +55,41 @@ fn is_unused(dir: &Path) -> bool {
 }
 
 /// Used data directories that no process has open, with the names of their members.
-fn other_data_dirs(dir: &Path) -> Vec<(PathBuf, String)> {
-    let cwd = env::current_dir().ok();
-    let nearby = dir.parent().into_iter().chain(cwd.as_deref()).flat_map(data_dirs_in);
-    let candidates = nearby.chain([PathBuf::from(SYSTEM_DATA_DIR)]);
+fn other_data_dirs(dir: &Path) -> BTreeMap<PathBuf, String> {
     let own = fs::canonicalize(dir).ok();
-    let mut found = Vec::new();
-    for path in candidates.filter_map(|path| fs::canonicalize(path).ok()) {
-        let is_duplicate =
-            Some(&path) == own.as_ref() || found.iter().any(|(seen, _)| *seen == path);
-        let Some(name) = board::member_name(&path).filter(|_| !is_duplicate) else { continue };
+
+    let mut found = BTreeMap::new();
+    for candidate in candidates(dir) {
+        let Ok(path) = fs::canonicalize(candidate) else { continue };
+        if own.as_ref() == Some(&path) || found.contains_key(&path) {
+            continue;
+        }
+
+        let Some(name) = board::member_name(&path) else { continue };
         if !board::is_in_use(&path) && !is_unused(&path) {
-            found.push((path, name));
+            found.insert(path, name);
         }
     }
-    found.sort();
     found
 }
 
+/// Returns the paths next to `dir` or in the current directory that are named like data
+/// directories, and the directory of the systemd unit.
+fn candidates(dir: &Path) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
+    if let Some(parent) = dir.parent() {
+        paths.extend(data_dirs_in(parent));
+    }
+    if let Ok(current_dir) = env::current_dir() {
+        paths.extend(data_dirs_in(&current_dir));
+    }
+    paths.push(PathBuf::from(SYSTEM_DATA_DIR));
+    paths
+}
+
 fn data_dirs_in(dir: &Path) -> Vec<PathBuf> {
-    let files = fs::read_dir(dir).into_iter().flatten().take(SCANNED_MAX).filter_map(Result::ok);
-    let paths = files.map(|file| file.path());
+    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
+
+    let paths = entries.take(SCANNED_MAX).filter_map(Result::ok).map(|entry| entry.path());
     paths.filter(|path| path.extension().is_some_and(|extension| extension == EXTENSION)).collect()
 }

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::future;
-use smol::LocalExecutor;
+use smol::{LocalExecutor, Task};
 use solder_base::signal::within;
 
 use super::signals::StopSignal;
-use super::{Listeners, START_TIMEOUT, devices, notify, options, watchdog};
+use super::{Executor, Listeners, START_TIMEOUT, devices, notify, options, watchdog};
 use crate::api;
 use crate::config::Settings;
 use crate::http::{self, Listener};
@@ -36,10 +36,10 @@ pub(super) struct WaitingServer<'a> {
 
 impl<'a> WaitingServer<'a> {
     pub(super) fn new(sockets: &'a Listeners, settings: &'a Settings) -> WaitingServer<'a> {
-        let names = [settings.name.clone()]
-            .into_iter()
-            .chain(settings.clients.advertise_client_urls.iter().cloned());
-        let handler = Rc::new(api::WaitingHandler::new(names.collect()));
+        let mut names = vec![settings.name.clone()];
+        names.extend_from_slice(&settings.clients.advertise_client_urls);
+
+        let handler = Rc::new(api::WaitingHandler::new(names));
         let reason = RefCell::new("contacting the other boards".to_owned());
         WaitingServer { sockets, settings, handler, reason }
     }
@@ -63,21 +63,7 @@ impl<'a> WaitingServer<'a> {
     pub(super) fn respond_during<T>(&self, work: impl Future<Output = T>) -> T {
         let executor = Rc::new(LocalExecutor::new());
         let stop = StopSignal::new();
-        let sockets = self.sockets.http().map(Listener::try_clone).collect::<Result<Vec<_>, _>>();
-        let sockets = sockets.unwrap_or_else(|error| {
-            log::warn!("cannot tell clients that this board is waiting to join: {error}");
-            Vec::new()
-        });
-        let mut config = options::http_options(self.settings, None);
-        config.limits.stop_timeout = STOP_TIMEOUT;
-        let serving = http::serve(
-            sockets,
-            config,
-            self.handler.clone(),
-            executor.clone(),
-            stop.clone().triggered(),
-        );
-        let serving = executor.spawn(Box::pin(serving));
+        let serving = self.spawn_http_server(&executor, &stop);
         let watchdog = executor.spawn(watchdog::run_while_waiting());
 
         let work = async {
@@ -102,11 +88,37 @@ impl<'a> WaitingServer<'a> {
         self.reason.replace(reason.to_owned());
     }
 
-    /// Retries until all outputs are safe. An attempt always finishes, so it cannot race the agent.
+    /// Serves duplicates of the listeners until `stop` is triggered.
+    fn spawn_http_server(&self, executor: &Executor, stop: &StopSignal) -> Task<()> {
+        let listeners = match self.sockets.http().map(Listener::try_clone).collect() {
+            Ok(listeners) => listeners,
+            Err(error) => {
+                log::warn!("cannot tell clients that this board is waiting to join: {error}");
+                Vec::new()
+            }
+        };
+
+        let mut options = options::http_options(self.settings, None);
+        options.limits.stop_timeout = STOP_TIMEOUT;
+
+        let handler = self.handler.clone();
+        let stopped = stop.clone().triggered();
+        let serving = http::serve(listeners, options, handler, executor.clone(), stopped);
+        executor.spawn(Box::pin(serving))
+    }
+
+    /// Retries until all outputs are safe or the wait ends. An attempt always finishes, so it
+    /// cannot race the device agent, which starts after the wait.
     async fn make_outputs_safe(&self, stop: StopSignal) {
         let mut delay = STATUS_INTERVAL;
-        while within(delay, stop.clone().triggered()).await.is_none() {
-            if devices::make_outputs_safe(self.settings).await {
+        loop {
+            let wait_has_ended = within(delay, stop.clone().triggered()).await.is_some();
+            if wait_has_ended {
+                return;
+            }
+
+            let all_are_safe = devices::make_outputs_safe(self.settings).await;
+            if all_are_safe {
                 return;
             }
             delay = (delay * 2).min(OUTPUT_RETRY_DELAY_MAX);

@@ -10,14 +10,17 @@ use super::notify;
 /// Returns immediately if no watchdog is configured.
 pub(super) async fn run(member: Member) {
     let Some(interval) = notify::watchdog_interval() else { return };
+
     loop {
         Timer::after(interval).await;
+
         let liveness = member.health().liveness();
-        match liveness.engine.max(liveness.log).max(liveness.store) {
-            age if age <= stall_limit(interval) => notify::ping_watchdog(),
-            age => {
-                log::warn!("a thread has been unresponsive for {} s: {liveness:?}", age.as_secs())
-            }
+        let longest_stall = liveness.engine.max(liveness.log).max(liveness.store);
+        if longest_stall <= stall_limit(interval) {
+            notify::ping_watchdog();
+        } else {
+            let seconds = longest_stall.as_secs();
+            log::warn!("a thread has been unresponsive for {seconds} s: {liveness:?}");
         }
     }
 }
@@ -34,7 +37,8 @@ pub(super) async fn run_while_waiting() {
 /// How long a thread may show no progress. A worn SD card can stall for seconds, so this is two
 /// thirds of the watchdog timeout, counted from when the thread was last probed.
 fn stall_limit(interval: Duration) -> Duration {
-    interval * 4 / 3 + member::PING_INTERVAL
+    let watchdog_timeout = interval * 2;
+    watchdog_timeout * 2 / 3 + member::PING_INTERVAL
 }
 
 #[cfg(test)]
@@ -42,12 +46,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn idle_threads_are_well_however_short_the_watchdog() {
+    fn idle_threads_never_count_as_stalled() {
         for seconds in [1, 30] {
             let interval = Duration::from_secs(seconds) / 2;
             assert!(stall_limit(interval) > member::PING_INTERVAL);
         }
-        let (watchdog, interval) = (Duration::from_secs(30), Duration::from_secs(15));
-        assert!(stall_limit(interval) < watchdog, "the unit's");
+    }
+
+    #[test]
+    fn stall_limit_is_below_the_timeout_of_the_systemd_unit() {
+        let watchdog_timeout = Duration::from_secs(30);
+        assert!(stall_limit(watchdog_timeout / 2) < watchdog_timeout);
     }
 }

@@ -5,12 +5,14 @@
 //! socket. The kernel answers from the same field as for nl80211's `GET_POWER_SAVE`.
 //!
 //! ```text
-//! | 0 .. 16        | 16 .. 32                                                     |     struct iwreq
+//! struct iwreq
+//! | 0 .. 16        | 16 .. 32                                                     |
 //! | interface name | SIOCGIWMODE:  u32 mode                                       |
 //! |                | SIOCGIWPOWER: i32 value, u8 fixed, u8 disabled, u16 flags    |
 //! ```
 
 use std::fs;
+use std::ops::Range;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::Duration;
@@ -18,6 +20,7 @@ use std::time::Duration;
 use async_io::Timer;
 use rustix::ioctl::{Opcode, Updater, ioctl};
 use solder_base::types::scaled_timeout;
+use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::WIFI_POWER_SAVING;
 use solder_node::member::Member;
 
@@ -30,36 +33,66 @@ const SIOCGIWPOWER: Opcode = 0x8B2D;
 /// The interface is a client of an access point. Only a client's radio sleeps.
 const IW_MODE_INFRA: u32 = 2;
 
+/// The kernel's `struct iwreq`, as drawn above.
+type IwReq = [u8; 32];
+/// The last byte of the name's field is reserved for its terminating NUL.
+const NAME_BYTES_MAX: usize = 15;
+const MODE_FIELD: Range<usize> = 16..20;
+const POWER_DISABLED_FIELD: usize = 21;
+
 /// Keeps the condition up to date. Returns as soon as a check finds that the board has no Wi-Fi.
 pub(super) async fn watch(member: Member) {
     loop {
         Timer::after(scaled_timeout(POLL_INTERVAL)).await;
-        let mut names = wifi_interfaces(Path::new(INTERFACES));
-        if names.is_empty() {
-            return member.health().clear(WIFI_POWER_SAVING);
-        }
-        let votes = !member.is_learner() && !member.membership().is_alone();
-        names.retain(|name| votes && is_connected(Path::new(INTERFACES), name));
-        let has_none = names.is_empty();
-        // The ioctls wait for the kernel's network configuration lock, which a driver can hold for
-        // seconds.
-        let find = || names.into_iter().find(|name| saves_power(name));
-        let Some(name) = (if has_none { None } else { smol::unblock(find).await }) else {
+
+        let interfaces = wifi_interfaces(Path::new(INTERFACES));
+        if interfaces.is_empty() {
             member.health().clear(WIFI_POWER_SAVING);
-            continue;
-        };
-        let details =
-            format!("Wi-Fi power saving on {name} delays this voter, which can cause elections");
-        let keep = "To keep it off, run `sudo nmcli connection modify NAME wifi.powersave 2`";
-        let fix = format!("run `sudo iw dev {name} set power_save off`. {keep}");
-        member.health().report(WIFI_POWER_SAVING.with(details, fix));
+            return;
+        }
+
+        let votes_with_peers = !member.is_learner() && !member.membership().is_alone();
+        if votes_with_peers && let Some(name) = find_power_saving(interfaces).await {
+            member.health().report(warning(&name));
+        } else {
+            member.health().clear(WIFI_POWER_SAVING);
+        }
     }
 }
 
+/// Returns the first interface that is connected and has power saving on.
+async fn find_power_saving(mut interfaces: Vec<String>) -> Option<String> {
+    interfaces.retain(|name| is_connected(Path::new(INTERFACES), name));
+    if interfaces.is_empty() {
+        return None;
+    }
+
+    // The ioctls wait for the kernel's network configuration lock, which a driver can hold for
+    // seconds.
+    smol::unblock(|| interfaces.into_iter().find(|name| saves_power(name))).await
+}
+
+fn warning(name: &str) -> Condition {
+    let details =
+        format!("Wi-Fi power saving on {name} delays this voter, which can cause elections");
+    let fix = format!(
+        "run `sudo iw dev {name} set power_save off`. To keep it off, run \
+         `sudo nmcli connection modify NAME wifi.powersave 2`"
+    );
+    WIFI_POWER_SAVING.with(details, fix)
+}
+
 fn wifi_interfaces(dir: &Path) -> Vec<String> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let wifi = entries.filter(|entry| entry.path().join("phy80211").exists());
-    wifi.filter_map(|entry| entry.file_name().into_string().ok()).collect()
+    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
+
+    let mut names = Vec::new();
+    for entry in entries.filter_map(Result::ok) {
+        let is_wifi = entry.path().join("phy80211").exists();
+        if is_wifi && let Ok(name) = entry.file_name().into_string() {
+            names.push(name);
+        }
+    }
+    names
 }
 
 /// A board on Ethernet usually has an unused Wi-Fi interface with power saving on.
@@ -68,19 +101,29 @@ fn is_connected(dir: &Path, name: &str) -> bool {
 }
 
 fn saves_power(name: &str) -> bool {
-    query::<SIOCGIWMODE>(name).is_some_and(|reply| reply[16..20] == IW_MODE_INFRA.to_ne_bytes())
-        && query::<SIOCGIWPOWER>(name).is_some_and(|reply| reply[21] == 0)
+    let Some(mode) = query::<SIOCGIWMODE>(name) else { return false };
+    if mode[MODE_FIELD] != IW_MODE_INFRA.to_ne_bytes() {
+        return false;
+    }
+
+    let Some(power) = query::<SIOCGIWPOWER>(name) else { return false };
+    power[POWER_DISABLED_FIELD] == 0
 }
 
 /// Returns `None` if the interface or the kernel has no wireless extensions.
 #[allow(unsafe_code)]
-fn query<const OPCODE: Opcode>(name: &str) -> Option<[u8; 32]> {
-    let mut request = [0; 32];
-    request[..15].get_mut(..name.len())?.copy_from_slice(name.as_bytes());
+fn query<const OPCODE: Opcode>(name: &str) -> Option<IwReq> {
+    if name.len() > NAME_BYTES_MAX {
+        return None;
+    }
+
+    let mut request = IwReq::default();
+    request[..name.len()].copy_from_slice(name.as_bytes());
+
+    let socket = UnixDatagram::unbound().ok()?;
     // SAFETY: both requests read and write one `iwreq`, which has 32 bytes on all architectures,
     // and follow no pointer.
-    unsafe { ioctl(UnixDatagram::unbound().ok()?, Updater::<OPCODE, [u8; 32]>::new(&mut request)) }
-        .ok()?;
+    unsafe { ioctl(socket, Updater::<OPCODE, IwReq>::new(&mut request)) }.ok()?;
     Some(request)
 }
 
@@ -99,8 +142,10 @@ mod tests {
             fs::create_dir_all(dir.path().join(name).join(kind)).unwrap();
             fs::write(dir.path().join(name).join("operstate"), state).unwrap();
         }
+
         let mut names = wifi_interfaces(dir.path());
         assert_eq!(names.len(), 2);
+
         names.retain(|name| is_connected(dir.path(), name));
         assert_eq!(names, ["wlan0"]);
     }
