@@ -1,4 +1,7 @@
 //! The typed methods of `Client`, one for each API call.
+//!
+//! Most are shorthand for `Client::call`, so macros generate them from lines of the form
+//! `method: RequestType;`. The request type determines the path and the response type.
 
 use super::error::Result;
 use super::{Client, Stream};
@@ -7,42 +10,52 @@ use crate::rpc::{self, Call, StreamCall};
 /// The result of the call whose request type is `C`.
 type CallResult<C> = Result<<C as Call>::Response>;
 
-/// Generates `Client` methods. With `(request)` each takes a request. `()` is for requests without
-/// fields.
-macro_rules! methods {
-    ((request) $($(#[$doc:meta])* $name:ident: $Request:ident;)*) => {
+/// Generates `Client` methods that take a request and send it.
+macro_rules! methods_with_request {
+    ($($(#[$doc:meta])* $name:ident: $Request:ident;)*) => {
         impl Client {
-            $($(#[$doc])*
-            pub async fn $name(&self, request: &rpc::$Request) -> CallResult<rpc::$Request> {
-                self.call(request).await
-            })*
-        }
-    };
-    (() $($(#[$doc:meta])* $name:ident: $Request:ident;)*) => {
-        impl Client {
-            $($(#[$doc])*
-            pub async fn $name(&self) -> CallResult<rpc::$Request> {
-                self.call(&rpc::$Request::default()).await
-            })*
+            $(
+                $(#[$doc])*
+                pub async fn $name(&self, request: &rpc::$Request) -> CallResult<rpc::$Request> {
+                    self.call(request).await
+                }
+            )*
         }
     };
 }
 
-methods! { (request)
+/// Generates `Client` methods that take no arguments and send the default request.
+macro_rules! methods_without_request {
+    ($($(#[$doc:meta])* $name:ident: $Request:ident;)*) => {
+        impl Client {
+            $(
+                $(#[$doc])*
+                pub async fn $name(&self) -> CallResult<rpc::$Request> {
+                    self.call(&rpc::$Request::default()).await
+                }
+            )*
+        }
+    };
+}
+
+methods_with_request! {
     range: RangeRequest;
     put: PutRequest;
     delete_range: DeleteRangeRequest;
     txn: TxnRequest;
     compact: CompactionRequest;
+
     lease_grant: LeaseGrantRequest;
     lease_revoke: LeaseRevokeRequest;
     lease_time_to_live: LeaseTimeToLiveRequest;
+
     member_add: MemberAddRequest;
     /// Removes a member. The response lists the invitations with which it could join again.
     member_end: MemberEndRequest;
     member_update: MemberUpdateRequest;
     member_promote: MemberPromoteRequest;
     cluster_set: ClusterSetRequest;
+
     /// Creates an invite URL with which boards can join. Solder extension.
     invite: InviteRequest;
     invite_revoke: InviteRevokeRequest;
@@ -51,24 +64,28 @@ methods! { (request)
     /// Revokes an access token. Reports the wires to outputs it could control, and the boards that
     /// still accept it.
     access_end: AccessEndRequest;
+
     user_add: AuthUserAddRequest;
     user_get: AuthUserGetRequest;
     user_delete: AuthUserDeleteRequest;
     user_change_password: AuthUserChangePasswordRequest;
     user_grant_role: AuthUserGrantRoleRequest;
     user_revoke_role: AuthUserRevokeRoleRequest;
+
     role_add: AuthRoleAddRequest;
     role_get: AuthRoleGetRequest;
     role_delete: AuthRoleDeleteRequest;
     role_grant_permission: AuthRoleGrantPermissionRequest;
     role_revoke_permission: AuthRoleRevokePermissionRequest;
+
     hash_kv: HashKVRequest;
     alarm: AlarmRequest;
     move_leader: MoveLeaderRequest;
 }
 
-methods! { ()
+methods_without_request! {
     leases: LeaseLeasesRequest;
+
     /// Lists the members known to the member that responds, with the hashes of their HTTPS keys.
     known_members: MemberListRequest;
     /// Makes the member that receives the request generate a new key. Solder extension.
@@ -77,15 +94,18 @@ methods! { ()
     cluster_settings: ClusterSettingsRequest;
     /// Returns the reason for each member's role. Solder extension.
     cluster_roles: ClusterRolesRequest;
+
     invites: InviteListRequest;
     accesses: AccessListRequest;
     /// Returns the login URL that commands on the responding board use to reach the other boards.
     access_own: AccessOwnRequest;
+
     auth_enable: AuthEnableRequest;
     auth_disable: AuthDisableRequest;
     auth_status: AuthStatusRequest;
     users: AuthUserListRequest;
     roles: AuthRoleListRequest;
+
     status: StatusRequest;
     defragment: DefragmentRequest;
 }

@@ -36,7 +36,9 @@ impl Client {
         let status = self.status().await?;
         let mut conditions: Vec<_> =
             status.notes.iter().map(|note| Condition::from_note(note)).collect();
-        if status.leader == 0 && !conditions.iter().any(Condition::blocks_writes) {
+
+        let explains_outage = conditions.iter().any(Condition::blocks_writes);
+        if status.leader == 0 && !explains_outage {
             conditions.push(NO_LEADER.with(
                 "no leader",
                 "a majority of the voters must be running and able to reach each other",

@@ -1,11 +1,14 @@
 //! One HTTP/1.1 client connection. It sends a request and reads the response before it sends the
 //! next request.
+//!
+//! This file does the I/O. `head` parses the status line and headers of a response, and `body`
+//! finds the end of its body.
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::net::TcpStream;
 use std::pin::Pin;
-use std::task::{Poll, ready};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use async_io::Async;
@@ -15,12 +18,12 @@ use solder_base::input::chunked::BadChunk;
 use solder_base::signal::within;
 
 use super::body::{Framing, Progress};
+use super::head::{ProtocolError, ResponseHead};
 use super::transport::Transport;
 use super::{ClientError, Endpoint, Security};
 use crate::rpc::Kind;
 
-const HEAD_BYTES_MAX: usize = 64 * 1024;
-const HEADERS_MAX: usize = 64;
+/// The size of the read buffer on the stack. It holds the data of one full TLS record.
 const READ_BYTES: usize = 16 * 1024;
 
 /// TCP keepalive settings, which detect a dead server.
@@ -44,37 +47,30 @@ pub(super) struct Request<'a> {
     pub(super) body: &'a [u8],
 }
 
-/// The head of a response.
-#[derive(Debug)]
-pub(super) struct ResponseHead {
-    pub(super) status: u16,
-    retry_after_s: Option<u32>,
-    trace: Option<String>,
-    framing: Framing,
-    is_reusable: bool,
-}
+impl Request<'_> {
+    /// Serializes the request line, the headers and the body.
+    fn encode(&self, host: &str, authorization: Option<&str>) -> Vec<u8> {
+        let Request { method, path, headers, content_type, body } = *self;
 
-/// Why a response is not valid HTTP.
-#[derive(Debug, thiserror::Error)]
-enum ProtocolError {
-    #[error("the server does not speak HTTP/1.1")]
-    NotHttp,
-    #[error("the response has no status")]
-    NoStatus,
-    #[error("the response headers are too long")]
-    HeadTooLong,
-    #[error("the Content-Length is not a number")]
-    BadLength,
-    #[error("an invalid chunk")]
-    BadChunk,
-}
+        let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\n");
+        for (name, value) in headers {
+            head += &format!("{name}: {value}\r\n");
+        }
+        if let Some(authorization) = authorization {
+            head += &format!("Authorization: {authorization}\r\n");
+        }
+        if !content_type.is_empty() {
+            head += &format!("Content-Type: {content_type}\r\nContent-Length: {}\r\n", body.len());
+        }
+        head += "\r\n";
 
-impl From<ProtocolError> for io::Error {
-    fn from(error: ProtocolError) -> io::Error {
-        io::Error::new(ErrorKind::InvalidData, error)
+        let mut encoded = head.into_bytes();
+        encoded.extend_from_slice(body);
+        encoded
     }
 }
 
+/// An open connection, and the state of the response that is being read from it.
 pub(super) struct Connection {
     pub(super) endpoint: Endpoint,
     /// The `Retry-After` header of the last response, if it had one.
@@ -93,26 +89,18 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Connects to the endpoint, trying each address that its name resolves to.
+    /// Connects to the endpoint. `timeout` includes name resolution and the TLS handshake.
     pub(super) async fn open(
         endpoint: &Endpoint,
         timeout: Duration,
         keepalive: Keepalive,
     ) -> io::Result<Connection> {
-        let open = async {
-            let mut last_error =
-                io::Error::new(ErrorKind::NotFound, "the host name resolves to no address");
-            for address in endpoint.resolve().await? {
-                match Async::<TcpStream>::connect(address).await {
-                    Ok(socket) => return wrap_transport(endpoint, socket).await,
-                    Err(error) => last_error = error,
-                }
-            }
-            Err(last_error)
+        let transport = match within(timeout, connect(endpoint)).await {
+            Some(connected) => connected?,
+            None => return Err(io::Error::new(ErrorKind::TimedOut, "timed out")),
         };
-        let timed_out = || io::Error::new(ErrorKind::TimedOut, "timed out");
-        let transport = within(timeout, open).await.ok_or_else(timed_out)??;
         configure_socket(transport.socket(), keepalive)?;
+
         Ok(Connection {
             endpoint: endpoint.clone(),
             retry_after_s: None,
@@ -144,115 +132,130 @@ impl Connection {
     /// Sends a request, reads the head of its response, and returns the status code. `read_chunk`
     /// reads the body.
     pub(super) async fn send(&mut self, request: &Request<'_>) -> io::Result<u16> {
-        let mut out = format!(
-            "{} {} HTTP/1.1\r\nHost: {}\r\n",
-            request.method,
-            request.path,
-            self.endpoint.host()
-        );
-        for (name, value) in request.headers {
-            out += &format!("{name}: {value}\r\n");
-        }
-        let own = self.authorization.as_deref();
-        let authorization =
-            own.or_else(|| self.endpoint.security().and_then(Security::authorization));
-        if let Some(authorization) = authorization {
-            out += &format!("Authorization: {authorization}\r\n");
-        }
-        if !request.content_type.is_empty() {
-            let (kind, bytes) = (request.content_type, request.body.len());
-            out += &format!("Content-Type: {kind}\r\nContent-Length: {bytes}\r\n");
-        }
-        out += "\r\n";
-        let mut out = out.into_bytes();
-        out.extend_from_slice(request.body);
-        self.transport.stream().write_all(&out).await?;
-        self.transport.stream().flush().await?;
-        drop(out);
+        self.write_request(request).await?;
+
         let head = self.read_head().await?;
-        (self.framing, self.is_reusable, self.retry_after_s) =
-            (head.framing, head.is_reusable, head.retry_after_s);
+        self.framing = head.framing;
+        self.is_reusable = head.is_reusable;
+        self.retry_after_s = head.retry_after_s;
         self.trace = head.trace;
         Ok(head.status)
     }
 
-    /// Skips interim responses (`100 Continue`).
+    async fn write_request(&mut self, request: &Request<'_>) -> io::Result<()> {
+        let endpoint_authorization = self.endpoint.security().and_then(Security::authorization);
+        let authorization = self.authorization.as_deref().or(endpoint_authorization);
+        let encoded = request.encode(&self.endpoint.host(), authorization);
+
+        let stream = self.transport.stream();
+        stream.write_all(&encoded).await?;
+        stream.flush().await
+    }
+
+    /// Reads the head of the final response, skipping interim responses.
     async fn read_head(&mut self) -> io::Result<ResponseHead> {
         loop {
-            match parse_head(&self.input)? {
-                Some((used, head)) => {
-                    self.input.drain(..used);
-                    if head.status >= 200 {
-                        return Ok(head);
-                    }
-                }
-                None if self.input.len() > HEAD_BYTES_MAX => {
-                    return Err(ProtocolError::HeadTooLong.into());
-                }
-                None => self.read_some().await?,
+            let Some(head) = ResponseHead::parse(&self.input)? else {
+                self.read_some().await?;
+                continue;
+            };
+
+            self.input.drain(..head.length_bytes);
+            if !head.is_interim() {
+                return Ok(head);
             }
         }
     }
 
-    /// Appends the next piece of the body to `out`; false at its end. Cancel-safe.
+    /// Appends the next piece of the body to `out`. Returns false if the body is now complete.
+    /// Cancel-safe.
     pub(super) async fn read_chunk(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
-        let mut used = 0;
-        let more = loop {
-            match self.framing.next(&self.input[used..]) {
+        let mut consumed = 0;
+        let has_more = loop {
+            match self.framing.next(&self.input[consumed..]) {
                 Ok(Progress::Consumed { bytes, data_bytes }) => {
-                    used += bytes;
-                    out.extend_from_slice(&self.input[used - data_bytes..used]);
+                    consumed += bytes;
+                    out.extend_from_slice(&self.input[consumed - data_bytes..consumed]);
                 }
-                Ok(Progress::End) => break Ok(false),
-                Ok(Progress::NeedMore) if used > 0 => break Ok(true),
-                Ok(Progress::NeedMore) => match self.read_some().await {
-                    Err(error)
-                        if error.kind() == ErrorKind::UnexpectedEof
-                            && self.framing.allows_eof() =>
-                    {
-                        self.framing = Framing::Done;
-                        self.is_reusable = false;
-                    }
-                    read => read?,
-                },
+                Ok(Progress::End) => {
+                    self.framing = Framing::Done;
+                    break Ok(false);
+                }
+                // Never wait after consuming input: a cancellation would lose `consumed`.
+                Ok(Progress::NeedMore) if consumed > 0 => break Ok(true),
+                Ok(Progress::NeedMore) => self.read_some_body().await?,
                 Err(BadChunk) => break Err(ProtocolError::BadChunk.into()),
             }
         };
-        self.input.drain(..used);
+
+        self.input.drain(..consumed);
         if self.input.is_empty() {
+            // Free the buffer, because the connection may now be idle for a long time.
             self.input = Vec::new();
         }
-        if let Ok(false) = more {
-            self.framing = Framing::Done;
-        }
-        more
+        has_more
     }
 
-    /// Allocates nothing while waiting, because a watch waits most of the time.
-    async fn read_some(&mut self) -> io::Result<()> {
-        let Connection { transport, input, .. } = self;
-        let read = poll_fn(|context| {
-            let mut buffer = [0; READ_BYTES];
-            let bytes = ready!(Pin::new(transport.stream()).poll_read(context, &mut buffer))?;
-            input.extend_from_slice(&buffer[..bytes]);
-            Poll::Ready(Ok::<_, io::Error>(bytes))
-        });
-        match read.await? {
-            0 => Err(io::Error::new(ErrorKind::UnexpectedEof, "the server closed the connection")),
-            _ => Ok(()),
+    /// Like `read_some`, but a closed connection ends the body if the framing allows that.
+    async fn read_some_body(&mut self) -> io::Result<()> {
+        match self.read_some().await {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof && self.framing.allows_eof() => {
+                self.framing = Framing::Done;
+                self.is_reusable = false;
+                Ok(())
+            }
+            result => result,
         }
+    }
+
+    /// Appends at least one byte to `input`. Holds no read buffer while waiting, because a watch
+    /// waits most of the time.
+    async fn read_some(&mut self) -> io::Result<()> {
+        let bytes = poll_fn(|context| self.poll_read(context)).await?;
+        if bytes == 0 {
+            return Err(io::Error::new(
+                ErrorKind::UnexpectedEof,
+                "the server closed the connection",
+            ));
+        }
+        Ok(())
+    }
+
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let mut buffer = [0; READ_BYTES];
+        let stream = Pin::new(self.transport.stream());
+        let bytes = ready!(stream.poll_read(context, &mut buffer))?;
+
+        self.input.extend_from_slice(&buffer[..bytes]);
+        Poll::Ready(Ok(bytes))
     }
 }
 
+/// Connects to the first address of the endpoint that accepts a connection.
+async fn connect(endpoint: &Endpoint) -> io::Result<Transport> {
+    let mut last_error =
+        io::Error::new(ErrorKind::NotFound, "the host name resolves to no address");
+    for address in endpoint.resolve().await? {
+        match Async::<TcpStream>::connect(address).await {
+            Ok(socket) => return wrap_transport(endpoint, socket).await,
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
+
+/// Performs the TLS handshake if the endpoint uses HTTPS.
 async fn wrap_transport(endpoint: &Endpoint, socket: Async<TcpStream>) -> io::Result<Transport> {
     if !endpoint.is_tls() {
         return Ok(Transport::Plain(socket));
     }
-    let security = endpoint.security().ok_or_else(|| {
-        io::Error::other(
-            "https needs the server's CA certificate. Run `solder login`, or pass the file with --cacert",
-        )
-    })?;
+
+    let Some(security) = endpoint.security() else {
+        return Err(io::Error::other(
+            "https needs the server's CA certificate. Run `solder login`, or pass the file with \
+             --cacert",
+        ));
+    };
     Transport::connect_tls(socket, endpoint.name(), security).await
 }
 
@@ -261,50 +264,13 @@ async fn wrap_transport(endpoint: &Endpoint, socket: Async<TcpStream>) -> io::Re
 fn configure_socket(stream: &TcpStream, keepalive: Keepalive) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
+
     // The kernel takes whole seconds, at least 1.
     let time = keepalive.time.max(Duration::from_secs(1));
     sockopt::set_tcp_keepidle(stream, time)?;
     sockopt::set_tcp_keepintvl(stream, time)?;
+
     let timeout_ms = keepalive.time.saturating_add(keepalive.timeout).as_millis();
     sockopt::set_tcp_user_timeout(stream, u32::try_from(timeout_ms).unwrap_or(u32::MAX))?;
     Ok(())
-}
-
-/// The head at the start of `input`, and its length; `None` while it is incomplete.
-fn parse_head(input: &[u8]) -> Result<Option<(usize, ResponseHead)>, ProtocolError> {
-    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-    let mut response = httparse::Response::new(&mut headers);
-    let used = match response.parse(input) {
-        Ok(httparse::Status::Complete(used)) => used,
-        Ok(httparse::Status::Partial) => return Ok(None),
-        Err(_) => return Err(ProtocolError::NotHttp),
-    };
-    let status = response.code.ok_or(ProtocolError::NoStatus)?;
-    let close = has_token(response.headers, "connection", "close") || response.version == Some(0);
-    let framing = match status {
-        100..200 | 204 | 304 => Framing::Done,
-        _ if has_token(response.headers, "transfer-encoding", "chunked") => {
-            Framing::Chunked(Default::default())
-        }
-        _ => match header_value(response.headers, "content-length") {
-            Some(length) => Framing::Length(length.parse().map_err(|_| ProtocolError::BadLength)?),
-            None => Framing::UntilClosed,
-        },
-    };
-    let is_reusable = !close && !matches!(framing, Framing::UntilClosed);
-    // The date form of `Retry-After` is ignored, because a board's clock may not be set.
-    let retry_after_s =
-        header_value(response.headers, "retry-after").and_then(|seconds| seconds.parse().ok());
-    let trace = header_value(response.headers, super::TRACE_HEADER).map(str::to_owned);
-    Ok(Some((used, ResponseHead { status, retry_after_s, trace, framing, is_reusable })))
-}
-
-fn header_value<'a>(headers: &[httparse::Header<'a>], name: &str) -> Option<&'a str> {
-    let header = headers.iter().find(|header| header.name.eq_ignore_ascii_case(name))?;
-    str::from_utf8(header.value).ok().map(str::trim)
-}
-
-fn has_token(headers: &[httparse::Header<'_>], name: &str, token: &str) -> bool {
-    let named = |value: &str| value.split(',').any(|part| part.trim().eq_ignore_ascii_case(token));
-    header_value(headers, name).is_some_and(named)
 }

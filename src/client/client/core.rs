@@ -10,6 +10,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::io;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
@@ -58,6 +59,8 @@ impl Options {
 /// etcd's request metadata that makes a call fail immediately if there is no leader.
 const REQUIRE_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
 
+const HTTP_OK: u16 = 200;
+
 /// The slowest link on which a bulk transfer does not time out.
 const BULK_BYTES_PER_SECOND: u64 = 16 << 10;
 
@@ -68,10 +71,12 @@ pub struct Client {
     requires_leader: bool,
     /// The timeout of a call grows with the bytes that it transfers.
     is_bulk: bool,
+    /// Receives the timeline of each KV call, if tracing is enabled.
     tracer: Cell<Option<fn(&str)>>,
     state: RefCell<State>,
 }
 
+/// The choice of endpoint, which concurrent calls share.
 struct State {
     /// The index of the endpoint to try first, normally the one that responded last.
     current: usize,
@@ -83,8 +88,10 @@ struct State {
 
 impl State {
     fn set_current(&mut self, index: usize) {
-        self.failovers += u64::from(index != self.current);
-        self.current = index;
+        if index != self.current {
+            self.current = index;
+            self.failovers += 1;
+        }
     }
 }
 
@@ -99,6 +106,7 @@ struct Response {
 impl Client {
     pub fn new(options: Options) -> Client {
         assert!(!options.endpoints.is_empty(), "a client without endpoints");
+
         let state = RefCell::new(State { current: 0, failovers: 0, idle: None });
         Client { options, requires_leader: false, is_bulk: false, tracer: Cell::new(None), state }
     }
@@ -122,8 +130,9 @@ impl Client {
         self.tracer.set(Some(tracer));
     }
 
+    /// Returns the tracer if calls to `path` are traced.
     fn tracer_for(&self, path: &str) -> Option<fn(&str)> {
-        self.tracer.get().filter(|_| path.starts_with("/v3/kv/"))
+        if path.starts_with("/v3/kv/") { self.tracer.get() } else { None }
     }
 
     /// Returns a client with the same options that uses only this endpoint.
@@ -161,19 +170,21 @@ impl Client {
         self.call_target(C::TARGET, request).await
     }
 
-    pub(super) async fn call_target<A: Message + Value>(
+    /// Like `call`, but the caller chooses the target and the response type.
+    pub(super) async fn call_target<R: Message + Value>(
         &self,
         target: Target,
         message: &impl Value,
-    ) -> Result<A> {
+    ) -> Result<R> {
         let Target { path, kind, .. } = target;
         let timeout = self.options.command_timeout;
 
-        let server_timeout = self.tracer_for(path).map(|_| trace::server_timeout(timeout));
+        let server_timeout;
         let mut headers = Vec::new();
-        if let Some(server_timeout) = &server_timeout {
+        if self.tracer_for(path).is_some() {
+            server_timeout = trace::server_timeout(timeout);
             headers.push((TRACE_HEADER, "1"));
-            headers.push(("Grpc-Timeout", server_timeout));
+            headers.push(("Grpc-Timeout", &server_timeout));
         }
         if self.requires_leader {
             headers.push(REQUIRE_LEADER);
@@ -207,7 +218,9 @@ impl Client {
         let mut attempted = BTreeSet::new();
         let mut last_error = None;
         let tracer = self.tracer_for(request.path);
-        let limit = timeout.saturating_add(tracer.map_or(Duration::ZERO, |_| trace::GRACE));
+        let time_limit =
+            if tracer.is_some() { timeout.saturating_add(trace::GRACE) } else { timeout };
+
         loop {
             let mut connection = match self.connect(&mut attempted).await {
                 Ok(connection) => connection,
@@ -216,39 +229,58 @@ impl Client {
                 Err(error) => return Err(last_error.unwrap_or(error)),
             };
             let failovers = self.moves();
-            let (started, received) = (Instant::now(), Cell::new(0));
-            // For a bulk client, the deadline moves back as bytes arrive, so it is checked again
-            // after each wait.
-            let deadline = async {
-                let bulk_bytes =
-                    || if self.is_bulk { request.body.len() + received.get() } else { 0 };
-                let extra = || Duration::from_secs(bulk_bytes() as u64 / BULK_BYTES_PER_SECOND);
-                while let Some(rest) = limit.saturating_add(extra()).checked_sub(started.elapsed())
-                {
-                    Timer::after(rest).await;
-                }
-                Err(ClientError::DeadlineExceeded)
-            };
-            let mut result =
-                self.exchange(&mut connection, request, kind, &received).or(deadline).await;
+
+            let started = Instant::now();
+            let received_bytes = Cell::new(0);
+            let mut result = self
+                .exchange(&mut connection, request, kind, &received_bytes)
+                .or(self.fail_at_deadline(started, time_limit, request, &received_bytes))
+                .await;
+
             if let Some(tracer) = tracer {
-                let took = started.elapsed();
-                tracer(&trace::describe(request.path, &mut connection, took, &result));
+                let elapsed = started.elapsed();
+                tracer(&trace::describe(request.path, &mut connection, elapsed, &result));
                 // Without a trace, the client would have timed out first.
-                result = result.map_err(|error| {
-                    if took < timeout { error } else { ClientError::DeadlineExceeded }
-                });
-            }
-            match result {
-                Ok(body) => return Ok(Response { body, connection, failovers }),
-                Err(error)
-                    if retry.allows(&error) && attempted.len() < self.options.endpoints.len() =>
-                {
-                    last_error = Some(error)
+                if result.is_err() && elapsed >= timeout {
+                    result = Err(ClientError::DeadlineExceeded);
                 }
-                Err(error) => return Err(error),
             }
+
+            let error = match result {
+                Ok(body) => return Ok(Response { body, connection, failovers }),
+                Err(error) => error,
+            };
+            let has_tried_all = attempted.len() >= self.options.endpoints.len();
+            if !retry.allows(&error) || has_tried_all {
+                return Err(error);
+            }
+
+            last_error = Some(error);
             self.fail_over(failovers);
+        }
+    }
+
+    /// Fails with `DeadlineExceeded` once `time_limit` has passed since `started`. For a bulk
+    /// client, the deadline is extended as bytes arrive, so it is computed again after each wait.
+    async fn fail_at_deadline<T>(
+        &self,
+        started: Instant,
+        time_limit: Duration,
+        request: &Request<'_>,
+        received_bytes: &Cell<usize>,
+    ) -> Result<T> {
+        loop {
+            let mut allowed_time = time_limit;
+            if self.is_bulk {
+                let bytes = request.body.len() + received_bytes.get();
+                let transfer_time = Duration::from_secs(bytes as u64 / BULK_BYTES_PER_SECOND);
+                allowed_time = allowed_time.saturating_add(transfer_time);
+            }
+
+            let Some(remaining) = allowed_time.checked_sub(started.elapsed()) else {
+                return Err(ClientError::DeadlineExceeded);
+            };
+            Timer::after(remaining).await;
         }
     }
 
@@ -281,7 +313,8 @@ impl Client {
 
     /// Returns the certificate chain of the first reachable endpoint, in DER.
     pub async fn certificates(&self) -> Result<Vec<Vec<u8>>> {
-        Ok(self.connect(&mut BTreeSet::new()).await?.transport.peer_certificates())
+        let connection = self.connect(&mut BTreeSet::new()).await?;
+        Ok(connection.transport.peer_certificates())
     }
 
     /// Opens a stream at the first reachable endpoint.
@@ -302,103 +335,121 @@ impl Client {
     ) -> Result<Stream> {
         let mut connection = self.connect(&mut BTreeSet::new()).await?;
         let request = Request { method: "POST", path, headers, content_type: JSON, body };
+
         // No timeout here: etcd sends the response head with the first message, which may take a
         // long time.
-        let status = connection
-            .send(&request)
-            .await
-            .map_err(|error| connection.broken(reason(&error), Kind::Read))?;
-        if status == 200 {
+        let status = send_request(&mut connection, &request, Kind::Read).await?;
+        if status == HTTP_OK {
             return Ok(Stream::new(connection, self.options.answer_bytes_max));
         }
-        let received = Cell::new(0);
-        let read = read_body(&mut connection, self.options.answer_bytes_max, Kind::Read, &received);
-        let body = within(self.options.command_timeout, read).await?;
-        Err(parse_error_response(status, connection.retry_after_s, &body))
+
+        let received_bytes = Cell::new(0);
+        let read = self.read_body(&mut connection, Kind::Read, &received_bytes);
+        let error_body = within(self.options.command_timeout, read).await?;
+        Err(parse_error_response(status, connection.retry_after_s, &error_body))
     }
 
-    /// Sends the request and returns the body of a 200 response. `received` tracks the bytes read
-    /// so far. `kind` only decides whether a broken connection is reported as having an unknown
-    /// outcome.
+    /// Sends the request and returns the body of a 200 response. `kind` only decides whether a
+    /// broken connection is reported as having an unknown outcome.
     async fn exchange(
         &self,
         connection: &mut Connection,
         request: &Request<'_>,
         kind: Kind,
-        received: &Cell<usize>,
+        received_bytes: &Cell<usize>,
     ) -> Result<Vec<u8>> {
-        let status = connection
-            .send(request)
-            .await
-            .map_err(|error| connection.broken(reason(&error), kind))?;
-        let response = read_body(connection, self.options.answer_bytes_max, kind, received).await?;
-        match status {
-            200 => Ok(response),
-            _ => Err(parse_error_response(status, connection.retry_after_s, &response)),
+        let status = send_request(connection, request, kind).await?;
+        let body = self.read_body(connection, kind, received_bytes).await?;
+
+        if status != HTTP_OK {
+            return Err(parse_error_response(status, connection.retry_after_s, &body));
+        }
+        Ok(body)
+    }
+
+    /// Reads a whole response body, and reports its progress in `received_bytes`.
+    async fn read_body(
+        &self,
+        connection: &mut Connection,
+        kind: Kind,
+        received_bytes: &Cell<usize>,
+    ) -> Result<Vec<u8>> {
+        let bytes_max = self.options.answer_bytes_max;
+        let mut body = Vec::new();
+
+        loop {
+            let result = connection.read_chunk(&mut body).await;
+            let has_more = result.map_err(|error| connection.broken(reason(&error), kind))?;
+            if !has_more {
+                return Ok(body);
+            }
+
+            received_bytes.set(body.len());
+            if body.len() > bytes_max {
+                return Err(ClientError::TooLarge { bytes_max });
+            }
         }
     }
 
-    /// The idle connection if it can still be used, or a new one to the first endpoint that accepts
-    /// it.
+    /// Returns the idle connection if it can still be used. Otherwise connects to the first
+    /// reachable endpoint, which becomes the current endpoint.
     ///
-    /// Skips the endpoints in `attempted` and adds those it tries. A call thus tries each only
-    /// once.
+    /// Skips the endpoints whose index is in `attempted`, and adds those that it tries. A call thus
+    /// tries each endpoint only once.
     async fn connect(&self, attempted: &mut BTreeSet<usize>) -> Result<Connection> {
-        let idle = self.state.borrow_mut().idle.take();
-        let first = self.state.borrow().current;
-        if let Some(connection) = idle.and_then(|mut idle| idle.can_reuse().then_some(idle)) {
-            attempted.insert(first);
+        let current = self.state.borrow().current;
+        if let Some(connection) = self.take_idle_connection() {
+            attempted.insert(current);
             return Ok(connection);
         }
+
+        let options = &self.options;
         let mut errors = Vec::new();
-        for offset in 0..self.options.endpoints.len() {
-            let index = (first + offset) % self.options.endpoints.len();
-            if !attempted.insert(index) {
+        for offset in 0..options.endpoints.len() {
+            let index = (current + offset) % options.endpoints.len();
+            let is_first_attempt = attempted.insert(index);
+            if !is_first_attempt {
                 continue;
             }
-            let endpoint = &self.options.endpoints[index];
-            match Connection::open(endpoint, self.options.dial_timeout, self.options.keepalive)
-                .await
-            {
+
+            let endpoint = &options.endpoints[index];
+            match Connection::open(endpoint, options.dial_timeout, options.keepalive).await {
                 Ok(mut connection) => {
                     self.state.borrow_mut().set_current(index);
-                    connection.authorization.clone_from(&self.options.authorization);
+                    connection.authorization.clone_from(&options.authorization);
                     return Ok(connection);
                 }
                 Err(error) => errors.push((endpoint.to_string(), reason(&error))),
             }
         }
+
         Err(ClientError::Unreachable(errors))
     }
+
+    /// Takes the idle connection, or closes it if it cannot be reused.
+    fn take_idle_connection(&self) -> Option<Connection> {
+        let mut connection = self.state.borrow_mut().idle.take()?;
+        if connection.can_reuse() { Some(connection) } else { None }
+    }
+}
+
+/// Sends a request and returns the status code of its response.
+async fn send_request(
+    connection: &mut Connection,
+    request: &Request<'_>,
+    kind: Kind,
+) -> Result<u16> {
+    let result = connection.send(request).await;
+    result.map_err(|error| connection.broken(reason(&error), kind))
 }
 
 /// Formats an I/O error without Rust's `(os error 111)` suffix.
-pub fn reason(error: &std::io::Error) -> String {
+pub fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     match text.split_once(" (os error") {
-        Some((system, _)) => system.to_lowercase(),
+        Some((description, _)) => description.to_lowercase(),
         None => text,
     }
-}
-
-async fn read_body(
-    connection: &mut Connection,
-    bytes_max: usize,
-    kind: Kind,
-    received: &Cell<usize>,
-) -> Result<Vec<u8>> {
-    let mut body = Vec::new();
-    while connection
-        .read_chunk(&mut body)
-        .await
-        .map_err(|error| connection.broken(reason(&error), kind))?
-    {
-        received.set(body.len());
-        if body.len() > bytes_max {
-            return Err(ClientError::TooLarge { bytes_max });
-        }
-    }
-    Ok(body)
 }
 
 /// Like `signal::within`, but reports a timeout as `DeadlineExceeded`.

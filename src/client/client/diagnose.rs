@@ -12,12 +12,12 @@ use super::{Client, ClientError, Endpoint, Options};
 use crate::rpc::conditions::BOARD_OFFLINE;
 use crate::rpc::{Condition, ConditionsRequest, MemberListRequest, MemberListResponse};
 
-/// An endpoint, and its response.
-type Report = (String, Result<Vec<Condition>, ClientError>);
-
 /// The timeout for each endpoint. It can be short, because a status request never blocks. All are
 /// queried in parallel.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+const UNRESPONSIVE: &str = "the server accepts connections but does not respond. Check whether \
+                            its process is stopped or its disk is stuck";
 
 impl Client {
     /// Returns the linearizable member list. Without a leader, immediately falls back to one
@@ -25,19 +25,21 @@ impl Client {
     ///
     /// The flag is true for the local list, which may be stale.
     pub async fn members(&self) -> Result<(MemberListResponse, bool), ClientError> {
-        match self.impatient().member_list(&MemberListRequest { linearizable: true }).await {
-            Ok(list) => Ok((list, false)),
-            Err(error @ ClientError::Unreachable(_)) => Err(error),
-            Err(error) if error.is_transient() => {
-                // A running member responds to this immediately.
-                let list = self
-                    .with_short_timeout()
-                    .member_list(&MemberListRequest { linearizable: false })
-                    .await;
-                // The first error is more informative.
-                list.map(|list| (list, true)).map_err(|_| error)
-            }
-            Err(error) => Err(error),
+        let linearizable = MemberListRequest { linearizable: true };
+        let error = match self.impatient().member_list(&linearizable).await {
+            Ok(list) => return Ok((list, false)),
+            Err(error) => error,
+        };
+        if matches!(error, ClientError::Unreachable(_)) || !error.is_transient() {
+            return Err(error);
+        }
+
+        // A running member responds to this immediately.
+        let local = MemberListRequest { linearizable: false };
+        match self.with_short_timeout().member_list(&local).await {
+            Ok(list) => Ok((list, true)),
+            // The first error is more informative.
+            Err(_) => Err(error),
         }
     }
 
@@ -45,32 +47,37 @@ impl Client {
     /// 0.2.0 or earlier, derives them from the status.
     pub async fn conditions(&self) -> Result<Vec<Condition>, ClientError> {
         match self.call(&ConditionsRequest {}).await {
+            Ok(response) => Ok(response.conditions),
             Err(ClientError::Refused { .. }) => self.conditions_from_status().await,
-            response => Ok(response?.conditions),
+            Err(error) => Err(error),
         }
     }
 
-    /// Asks all endpoints, and returns one line that says why the cluster cannot respond. `None`:
-    /// no problem is known.
+    /// Asks all endpoints, and returns one line that says why the cluster cannot respond. Returns
+    /// `None` if no problem is known.
     pub async fn why(&self) -> Option<String> {
         explain(&self.reports().await)
     }
 
     /// Describes the voters that are offline, if an endpoint knows of any.
     pub async fn missing_voters(&self) -> Option<String> {
-        let mut conditions =
-            self.reports().await.into_iter().flat_map(|(_, report)| report.unwrap_or_default());
-        conditions
-            .find(|condition| condition.is(BOARD_OFFLINE))
-            .map(|condition| condition.to_string())
+        for report in self.reports().await {
+            let Ok(conditions) = report.conditions else { continue };
+            if let Some(offline) = conditions.iter().find(|condition| condition.is(BOARD_OFFLINE)) {
+                return Some(offline.to_string());
+            }
+        }
+        None
     }
 
+    /// Asks all endpoints for their conditions, in parallel.
     async fn reports(&self) -> Vec<Report> {
-        let quick = self.with_short_timeout();
-        let ask = async |endpoint: &Endpoint| {
-            (endpoint.to_string(), quick.of(endpoint).conditions().await)
+        let client = self.with_short_timeout();
+        let query = async |endpoint: &Endpoint| Report {
+            endpoint: endpoint.to_string(),
+            conditions: client.of(endpoint).conditions().await,
         };
-        join_all(self.options().endpoints.iter().map(ask)).await
+        join_all(self.options().endpoints.iter().map(query)).await
     }
 
     /// Returns a client with a short timeout, for calls that a member serves locally.
@@ -80,94 +87,135 @@ impl Client {
     }
 }
 
-/// Summarizes the problems of all endpoints in one line, and suggests a healthy endpoint if there
-/// is one.
-fn explain(reports: &[Report]) -> Option<String> {
-    let problem = |(endpoint, report): &Report| {
-        let problem = match report {
-            Ok(status) => blocking_reason(status)?,
-            Err(ClientError::Unreachable(tried)) => {
-                tried.first().map(|(_, reason)| reason.clone()).unwrap_or_default()
+/// The result of asking one endpoint for its conditions.
+struct Report {
+    endpoint: String,
+    conditions: Result<Vec<Condition>, ClientError>,
+}
+
+impl Report {
+    /// Describes why the endpoint cannot serve requests, if a reason is known.
+    fn problem(&self) -> Option<String> {
+        match &self.conditions {
+            Ok(conditions) => blocking_condition(conditions).map(Condition::to_string),
+            Err(ClientError::Unreachable(attempts)) => {
+                let reason = attempts.first().map(|(_endpoint, reason)| reason.clone());
+                Some(reason.unwrap_or_default())
             }
-            Err(ClientError::DeadlineExceeded) => {
-                "the server accepts connections but does not respond. Check whether its process is stopped \
-                 or its disk is stuck"
-                    .to_owned()
-            }
+            Err(ClientError::DeadlineExceeded) => Some(UNRESPONSIVE.to_owned()),
             // The server responds, but does not support this call. It is another version, or not
             // Solder.
-            Err(ClientError::Refused { .. }) => return None,
-            Err(error) => error.to_string(),
-        };
-        Some((endpoint.clone(), problem))
-    };
-    let problems: Vec<(String, String)> = reports.iter().filter_map(problem).collect();
-    match (&problems[..], reports) {
-        ([], _) => None,
-        // There is only one endpoint, and it has described its problem itself, so its name adds
-        // nothing.
-        ([(_, problem)], [(_, Ok(_))]) => Some(problem.clone()),
-        (_, _) => {
-            let mut lines: Vec<String> =
-                problems.iter().map(|(name, problem)| format!("{name}: {problem}")).collect();
-            let is_healthy = |status: &Vec<Condition>| blocking_reason(status).is_none();
-            let healthy = reports.iter().find(|(_, report)| report.as_ref().is_ok_and(is_healthy));
-            // The client skips unreachable endpoints anyway, so choosing another endpoint would
-            // change nothing.
-            let is_skipped = |report: &Report| matches!(report.1, Err(ClientError::Unreachable(_)));
-            let is_avoidable =
-                reports.iter().any(|report| !is_skipped(report) && problem(report).is_some());
-            if let Some((name, _)) = healthy.filter(|_| is_avoidable) {
-                lines.push(format!("{name} has a leader. Use --endpoints {name}"));
-            }
-            Some(lines.join("; "))
+            Err(ClientError::Refused { .. }) => None,
+            Err(error) => Some(error.to_string()),
         }
+    }
+
+    fn is_healthy(&self) -> bool {
+        self.conditions.is_ok() && self.problem().is_none()
+    }
+
+    fn is_reachable(&self) -> bool {
+        !matches!(self.conditions, Err(ClientError::Unreachable(_)))
     }
 }
 
-/// Why this member cannot serve requests.
-fn blocking_reason(conditions: &[Condition]) -> Option<String> {
+/// Summarizes the problems of all endpoints in one line, and suggests a healthy endpoint if there
+/// is one.
+fn explain(reports: &[Report]) -> Option<String> {
+    // If the only endpoint has described its problem itself, its name adds nothing.
+    if let [report] = reports
+        && report.conditions.is_ok()
+    {
+        return report.problem();
+    }
+
+    let mut parts = Vec::new();
+    for report in reports {
+        if let Some(problem) = report.problem() {
+            parts.push(format!("{}: {problem}", report.endpoint));
+        }
+    }
+    if parts.is_empty() {
+        return None;
+    }
+
+    // The client skips unreachable endpoints anyway, so choosing another endpoint helps only if a
+    // reachable endpoint has a problem.
+    let is_avoidable =
+        reports.iter().any(|report| report.is_reachable() && report.problem().is_some());
+    if is_avoidable && let Some(healthy) = reports.iter().find(|report| report.is_healthy()) {
+        let endpoint = &healthy.endpoint;
+        parts.push(format!("{endpoint} has a leader. Use --endpoints {endpoint}"));
+    }
+
+    Some(parts.join("; "))
+}
+
+/// Finds the condition that keeps a member from serving requests. Blocked writes take precedence
+/// over stale data.
+fn blocking_condition(conditions: &[Condition]) -> Option<&Condition> {
     let blocking = conditions.iter().find(|condition| condition.blocks_writes());
-    blocking
-        .or_else(|| conditions.iter().find(|condition| condition.makes_stale()))
-        .map(Condition::to_string)
+    blocking.or_else(|| conditions.iter().find(|condition| condition.makes_stale()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn status(notes: &[&str]) -> Result<Vec<Condition>, ClientError> {
-        Ok(notes.iter().map(|note| Condition::from_note(note)).collect())
+    const SLOW: &str = "round trips of 900 ms";
+    const NO_LEADER: &str = "no leader: 1 of 3 voters reachable";
+
+    fn responding(endpoint: &str, notes: &[&str]) -> Report {
+        let conditions = notes.iter().map(|note| Condition::from_note(note)).collect();
+        Report { endpoint: endpoint.into(), conditions: Ok(conditions) }
     }
 
-    fn why(reports: Vec<Result<Vec<Condition>, ClientError>>) -> Option<String> {
-        let names = ["a:1", "b:1", "c:1"].map(str::to_owned);
-        explain(&names.into_iter().zip(reports).collect::<Vec<_>>())
+    fn unreachable(endpoint: &str) -> Report {
+        let error = ClientError::Unreachable(vec![(endpoint.into(), "connection refused".into())]);
+        Report { endpoint: endpoint.into(), conditions: Err(error) }
     }
 
     #[test]
-    fn reasons_of_endpoints() {
-        let refused =
-            || Err(ClientError::Unreachable(vec![("b:1".into(), "connection refused".into())]));
-        assert_eq!(why(vec![status(&["round trips of 900 ms"]), status(&[])]), None);
-        let lonely = || status(&["round trips of 900 ms", "no leader: 1 of 3 voters reachable"]);
-        assert_eq!(why(vec![lonely()]).as_deref(), Some("no leader: 1 of 3 voters reachable"));
-        assert_eq!(
-            why(vec![status(&["waiting for 1 more"])]).as_deref(),
-            Some("waiting for 1 more")
-        );
-        assert_eq!(
-            why(vec![lonely(), refused(), status(&[])]).as_deref(),
-            Some(
-                "a:1: no leader: 1 of 3 voters reachable; b:1: connection refused; c:1 has a leader. Use --endpoints c:1"
-            )
-        );
-        assert_eq!(why(vec![status(&[]), refused()]).as_deref(), Some("b:1: connection refused"));
-        let hangs = why(vec![Err(ClientError::DeadlineExceeded)]).expect("it does not answer");
-        assert!(
-            hangs.starts_with("a:1: the server accepts connections but does not respond"),
-            "{hangs}"
-        );
+    fn ignores_conditions_that_do_not_block_requests() {
+        let reports = [responding("a:1", &[SLOW]), responding("b:1", &[])];
+
+        assert_eq!(explain(&reports), None);
+    }
+
+    #[test]
+    fn omits_the_name_of_the_only_endpoint() {
+        let leaderless = responding("a:1", &[SLOW, NO_LEADER]);
+        assert_eq!(explain(&[leaderless]).as_deref(), Some(NO_LEADER));
+
+        let waiting = responding("a:1", &["waiting for 1 more"]);
+        assert_eq!(explain(&[waiting]).as_deref(), Some("waiting for 1 more"));
+    }
+
+    #[test]
+    fn suggests_a_healthy_endpoint() {
+        let reports =
+            [responding("a:1", &[SLOW, NO_LEADER]), unreachable("b:1"), responding("c:1", &[])];
+
+        let expected = "a:1: no leader: 1 of 3 voters reachable; b:1: connection refused; \
+                        c:1 has a leader. Use --endpoints c:1";
+        assert_eq!(explain(&reports).as_deref(), Some(expected));
+    }
+
+    #[test]
+    fn suggests_no_alternative_to_an_unreachable_endpoint() {
+        let reports = [responding("a:1", &[]), unreachable("b:1")];
+
+        assert_eq!(explain(&reports).as_deref(), Some("b:1: connection refused"));
+    }
+
+    #[test]
+    fn reports_a_server_that_does_not_respond() {
+        let report =
+            Report { endpoint: "a:1".into(), conditions: Err(ClientError::DeadlineExceeded) };
+
+        let explanation = explain(&[report]).expect("a timeout is a problem");
+
+        let expected = "a:1: the server accepts connections but does not respond";
+        assert!(explanation.starts_with(expected), "{explanation}");
     }
 }

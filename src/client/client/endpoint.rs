@@ -1,15 +1,16 @@
 //! Parses and resolves the client address of a member: `host:port`, `http://host:port`,
 //! `https://[::1]:2379`.
 
-use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::str::FromStr;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use solder_base::input;
 
 use super::Security;
 
+/// etcd's client port.
 const DEFAULT_PORT: u16 = 2379;
 
 /// The address of one member. It is displayed as the user wrote it.
@@ -27,8 +28,10 @@ pub struct Endpoint {
 /// Compares only the URL. TLS settings, credentials and fixed addresses are ignored.
 impl PartialEq for Endpoint {
     fn eq(&self, other: &Endpoint) -> bool {
-        (&self.original, &self.host, self.port, self.is_tls)
-            == (&other.original, &other.host, other.port, other.is_tls)
+        self.original == other.original
+            && self.host == other.host
+            && self.port == other.port
+            && self.is_tls == other.is_tls
     }
 }
 
@@ -65,13 +68,15 @@ impl Endpoint {
         self.security.clone()
     }
 
+    /// Returns `None` for plain HTTP, so that these credentials are never sent unencrypted.
     pub(super) fn security(&self) -> Option<&Security> {
-        self.security.as_deref().filter(|_| self.is_tls)
+        if self.is_tls { self.security.as_deref() } else { None }
     }
 
     /// The value of the `Host` header.
     pub(super) fn host(&self) -> String {
-        if self.host.contains(':') {
+        let is_ipv6 = self.host.contains(':');
+        if is_ipv6 {
             format!("[{}]:{}", self.host, self.port)
         } else {
             format!("{}:{}", self.host, self.port)
@@ -79,15 +84,17 @@ impl Endpoint {
     }
 
     /// Returns the addresses to connect to. A host name is resolved on a helper thread.
-    pub async fn resolve(&self) -> std::io::Result<Vec<SocketAddr>> {
+    pub async fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
         if !self.addresses.is_empty() {
             return Ok(self.addresses.clone());
         }
-        let (host, port) = (self.host.clone(), self.port);
-        if let Ok(ip) = host.parse() {
-            return Ok(vec![SocketAddr::new(ip, port)]);
+        if let Ok(ip) = self.host.parse() {
+            return Ok(vec![SocketAddr::new(ip, self.port)]);
         }
-        smol::unblock(move || Ok((host, port).to_socket_addrs()?.collect())).await
+
+        let host_and_port = (self.host.clone(), self.port);
+        let addresses = smol::unblock(move || host_and_port.to_socket_addrs()).await?;
+        Ok(addresses.collect())
     }
 }
 
@@ -113,26 +120,43 @@ impl FromStr for Endpoint {
                 ));
             }
         };
+
         let authority = rest.strip_suffix('/').unwrap_or(rest);
         let invalid =
             || format!("{original:?} is not an endpoint: write host:port or http://host:port");
         let (host, port) = split_host_port(authority).ok_or_else(invalid)?;
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._:%".contains(c);
-        // `2379` alone would be the address 0.0.9.75.
-        if host.bytes().all(|byte| byte.is_ascii_digit()) || !host.chars().all(is_allowed) {
+        if !is_valid_host(host) {
             return Err(invalid());
         }
-        let (original, host) = (original.to_owned(), host.to_owned());
-        Ok(Endpoint { original, host, port, is_tls, security: None, addresses: Vec::new() })
+
+        Ok(Endpoint {
+            original: original.to_owned(),
+            host: host.to_owned(),
+            port,
+            is_tls,
+            security: None,
+            addresses: Vec::new(),
+        })
     }
 }
 
-/// Host and port of `host`, `host:port`, `[v6]`, `[v6]:port`.
+fn is_valid_host(host: &str) -> bool {
+    // `2379` alone would be the address 0.0.9.75.
+    let is_empty_or_number = host.bytes().all(|byte| byte.is_ascii_digit());
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._:%".contains(c);
+    !is_empty_or_number && host.chars().all(is_allowed)
+}
+
+/// Splits `host`, `host:port`, `[v6]` or `[v6]:port` into the host and the port.
 fn split_host_port(authority: &str) -> Option<(&str, u16)> {
     let (host, rest) = match authority.strip_prefix('[') {
         Some(inner) => inner.split_once(']')?,
-        None => authority.split_at(authority.find(':').unwrap_or(authority.len())),
+        None => {
+            let host_end = authority.find(':').unwrap_or(authority.len());
+            authority.split_at(host_end)
+        }
     };
+
     match rest.strip_prefix(':') {
         Some(port) => Some((host, port.parse().ok()?)),
         None if rest.is_empty() => Some((host, DEFAULT_PORT)),
@@ -144,6 +168,7 @@ fn split_host_port(authority: &str) -> Option<(&str, u16)> {
 mod tests {
     use super::*;
 
+    /// Returns the `Host` header and the displayed form of an endpoint, or the parse error.
     fn parsed(original: &str) -> String {
         match original.parse::<Endpoint>() {
             Ok(endpoint) => format!("{} as {endpoint}", endpoint.host()),
@@ -152,12 +177,13 @@ mod tests {
     }
 
     #[test]
-    fn forms_of_an_endpoint() {
+    fn parses_addresses_and_urls() {
         assert_eq!(parsed("127.0.0.1:23"), "127.0.0.1:23 as 127.0.0.1:23");
         assert_eq!(
             parsed("http://board-1.local:80/"),
             "board-1.local:80 as http://board-1.local:80/"
         );
+        assert_eq!(parsed("https://a:1"), "a:1 as https://a:1");
         assert_eq!(parsed("board"), "board:2379 as board");
         assert_eq!(parsed(" “HTTP://board” "), "board:2379 as HTTP://board");
         assert_eq!(parsed("http://[::1]:4000"), "[::1]:4000 as http://[::1]:4000");
@@ -165,18 +191,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none() {
+    fn rejects_invalid_endpoints() {
         for original in [
             "", "2379", "http://", "a:b", "a:70000", "a:1/v3", "::1", "a b", "a:1\r\nx", "[::1",
             "[::1]x",
         ] {
-            assert!(
-                parsed(original).contains("is not an endpoint"),
-                "{original:?}: {}",
-                parsed(original)
-            );
+            let error = parsed(original);
+            assert!(error.contains("is not an endpoint"), "{original:?}: {error}");
         }
-        assert_eq!(parsed("https://a:1"), "a:1 as https://a:1");
+
         assert!(parsed("ftp://a:1").contains("unknown scheme"));
     }
 }

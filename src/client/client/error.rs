@@ -1,4 +1,4 @@
-//! The error type of client calls.
+//! The error type of client calls, and the gRPC status codes that callers act on.
 
 use super::ErrorKind;
 
@@ -12,7 +12,7 @@ pub enum ClientError {
     #[error("cannot connect to {}", list_attempts(.0))]
     Unreachable(Vec<(String, String)>),
     /// The connection broke, or the response was invalid.
-    #[error("the connection to {endpoint} failed: {what}{}", if *unknown { OUTCOME_UNKNOWN } else { "" })]
+    #[error("the connection to {endpoint} failed: {what}{}", outcome_warning(*unknown))]
     Broken {
         endpoint: String,
         what: String,
@@ -30,14 +30,14 @@ pub enum ClientError {
 
 pub(super) type Result<T, E = ClientError> = std::result::Result<T, E>;
 
-const OUTCOME_UNKNOWN: &str = ". The request may or may not have taken effect";
+fn outcome_warning(is_unknown: bool) -> &'static str {
+    if is_unknown { ". The request may or may not have taken effect" } else { "" }
+}
 
 fn list_attempts(attempts: &[(String, String)]) -> String {
-    attempts
-        .iter()
-        .map(|(endpoint, reason)| format!("{endpoint} ({reason})"))
-        .collect::<Vec<_>>()
-        .join(", ")
+    let descriptions: Vec<String> =
+        attempts.iter().map(|(endpoint, reason)| format!("{endpoint} ({reason})")).collect();
+    descriptions.join(", ")
 }
 
 impl ClientError {
@@ -50,7 +50,7 @@ impl ClientError {
     /// A watch cannot continue, because the cluster was restored from a backup or replaced. Read
     /// the keys again, and start a new watch. The number is gRPC's ABORTED.
     pub const HISTORY_CHANGED: u32 = 10;
-    /// The error has no code of its own, or did not come from the API.
+    /// The error has no specific code, or did not come from the API.
     pub const UNKNOWN: u32 = 2;
     /// The server gave up at the client's deadline.
     pub const DEADLINE_EXCEEDED: u32 = 4;

@@ -117,8 +117,12 @@ impl ErrorKind {
     /// Classifies a server's reason for canceling a watch. A reason that the server has already
     /// explained is `Other`.
     pub fn of_cancel_reason(reason: &str) -> ErrorKind {
-        let known = fixed_errors().find(|(error, _)| reason.ends_with(&error.to_string()));
-        known.map_or(ErrorKind::Other, |(_, kind)| kind)
+        for (error, kind) in fixed_errors() {
+            if reason.ends_with(&error.to_string()) {
+                return kind;
+            }
+        }
+        ErrorKind::Other
     }
 
     /// Classifies the reasons why connections to one or more endpoints failed.
@@ -172,8 +176,11 @@ fn fixed_errors() -> impl Iterator<Item = (Error, ErrorKind)> {
     FIXED_ERRORS.into_iter().chain(auth_errors)
 }
 
+/// Extracts the three-digit status from a message that starts with `HTTP_STATUS_PREFIX`.
 fn http_status(message: &str) -> Option<u16> {
-    message.strip_prefix(HTTP_STATUS_PREFIX)?.get(..3)?.parse().ok()
+    let rest = message.strip_prefix(HTTP_STATUS_PREFIX)?;
+    let digits = rest.get(..3)?;
+    digits.parse().ok()
 }
 
 /// Extracts the text from Go's `rpc error: code = CODE desc = TEXT`.
@@ -182,6 +189,7 @@ fn grpc_description(message: &str) -> Option<&str> {
     Some(description)
 }
 
+/// Returns the kind of the first phrase that occurs in any of the texts.
 fn find_phrase(phrases: &[(&str, ErrorKind)], texts: &[&str]) -> ErrorKind {
     for &(phrase, kind) in phrases {
         if texts.iter().any(|text| text.contains(phrase)) {

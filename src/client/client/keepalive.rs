@@ -1,4 +1,7 @@
 //! Renews a lease periodically, and fails over to other endpoints when needed.
+//!
+//! A lease expires when its time to live (TTL) passes without a renewal. The client counts the TTL
+//! from the moment it sent the request, so it never expects the lease to last longer than it does.
 
 use std::time::{Duration, Instant};
 
@@ -9,6 +12,8 @@ use crate::rpc::{self, LeaseKeepAliveRequest, LeaseKeepAliveResponse, StreamCall
 
 /// A lease is renewed after a third of its TTL, as in etcd's client.
 const RENEWALS_PER_TTL: u32 = 3;
+
+/// The delay before trying another endpoint. It is also the shortest timeout for an attempt.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Keeps one lease alive for as long as `next` is called in a loop.
@@ -16,14 +21,15 @@ pub struct KeepAlive<'a> {
     client: &'a Client,
     lease: i64,
     /// When the lease expires unless it is renewed, according to the last response.
-    ends: Option<Instant>,
-    /// When it is renewed next.
-    next: Option<Instant>,
+    expires_at: Option<Instant>,
+    /// When the next renewal is due. `None` means immediately.
+    renew_at: Option<Instant>,
 }
 
 impl Client {
+    /// Prepares to renew a lease. Nothing is sent until `next` or `once` is called.
     pub fn keep_alive(&self, lease: i64) -> KeepAlive<'_> {
-        KeepAlive { client: self, lease, ends: None, next: None }
+        KeepAlive { client: self, lease, expires_at: None, renew_at: None }
     }
 }
 
@@ -35,54 +41,64 @@ impl<'a> KeepAlive<'a> {
         requested: Instant,
         ttl: Duration,
     ) -> Self {
-        let (ends, next) =
-            (requested.checked_add(ttl), requested.checked_add(ttl / RENEWALS_PER_TTL));
-        KeepAlive { client, lease, ends, next }
+        let mut keep_alive = client.keep_alive(lease);
+        keep_alive.record_renewal(requested, ttl);
+        keep_alive
+    }
+
+    fn record_renewal(&mut self, requested: Instant, ttl: Duration) {
+        self.expires_at = requested.checked_add(ttl);
+        self.renew_at = requested.checked_add(ttl / RENEWALS_PER_TTL);
     }
 
     /// The earliest time at which the lease can expire. `None` if it has not been renewed yet.
     pub fn ends(&self) -> Option<Instant> {
-        self.ends
+        self.expires_at
     }
 
     /// Waits until renewal is due, then renews the lease. Returns `None` if the lease has expired,
     /// or could not be renewed within its TTL. A transient error is retried at the next endpoint,
     /// unless the expiry is not known yet. Any other error is returned.
     pub async fn next(&mut self) -> Result<Option<LeaseKeepAliveResponse>, ClientError> {
-        if let Some(next) = self.next {
-            Timer::at(next).await;
+        if let Some(renew_at) = self.renew_at {
+            Timer::at(renew_at).await;
         }
+
         loop {
+            let requested = Instant::now();
             // The failover count lets `fail_over` do nothing if a concurrent call has already
             // failed over.
-            let (requested, failovers) = (Instant::now(), self.client.moves());
-            match within(self.attempt_timeout(requested), self.once()).await {
+            let failovers = self.client.moves();
+            let error = match within(self.attempt_timeout(requested), self.once()).await {
                 Ok(response) if response.ttl <= 0 => return Ok(None),
                 Ok(response) => {
                     let ttl = Duration::from_secs(response.ttl.unsigned_abs());
-                    self.ends = requested.checked_add(ttl);
-                    self.next = requested.checked_add(ttl / RENEWALS_PER_TTL);
+                    self.record_renewal(requested, ttl);
                     return Ok(Some(response));
                 }
-                Err(error) if !error.is_transient() => return Err(error),
-                Err(error) => match self.ends {
-                    Some(ends) if requested < ends => {
-                        log::debug!("keep-alive: {error}");
-                        self.client.fail_over(failovers);
-                        Timer::after(RETRY_DELAY).await;
-                    }
-                    Some(_) => return Ok(None),
-                    None => return Err(error),
-                },
+                Err(error) => error,
+            };
+
+            if !error.is_transient() {
+                return Err(error);
             }
+            let Some(expires_at) = self.expires_at else { return Err(error) };
+            if requested >= expires_at {
+                return Ok(None);
+            }
+
+            log::debug!("keep-alive: {error}");
+            self.client.fail_over(failovers);
+            Timer::after(RETRY_DELAY).await;
         }
     }
 
     /// The timeout for one attempt: half of the remaining TTL, which leaves time to try another
     /// endpoint.
     fn attempt_timeout(&self, now: Instant) -> Duration {
-        let remaining = self.ends.map(|ends| ends.saturating_duration_since(now) / 2);
-        remaining.map_or(Duration::MAX, |remaining| remaining.max(RETRY_DELAY))
+        let Some(expires_at) = self.expires_at else { return Duration::MAX };
+        let remaining = expires_at.saturating_duration_since(now);
+        (remaining / 2).max(RETRY_DELAY)
     }
 
     /// Renews the lease once, immediately. The response has a TTL of 0 if the lease does not exist.
@@ -93,7 +109,8 @@ impl<'a> KeepAlive<'a> {
                 self.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &request).await?;
             stream.next_or_fail("the server did not respond").await
         };
-        let timeout = self.client.options().command_timeout + self.client.options().dial_timeout;
-        within(timeout, exchange).await
+
+        let options = self.client.options();
+        within(options.command_timeout + options.dial_timeout, exchange).await
     }
 }

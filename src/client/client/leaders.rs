@@ -1,4 +1,7 @@
 //! Observes the leader of an election, and fails over to another endpoint if the stream breaks.
+//!
+//! These are the elections that applications hold through the API, not Raft's. The leader is the
+//! candidate with the oldest key under the election's name.
 
 use std::time::Duration;
 
@@ -14,13 +17,21 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The successive leaders of an election. `Client::leaders` creates it.
 pub struct Leaders<'a> {
     client: &'a Client,
+    /// The encoded `LeaderRequest`, which is sent again on each reconnect.
     request: Vec<u8>,
     stream: Option<Stream>,
     /// True once an endpoint has accepted the request. Until then, errors are returned instead of
     /// retried.
     is_established: bool,
-    /// The key and mod revision that were returned last, to skip duplicates after a reconnect.
-    last_leader: Option<(Bytes, i64)>,
+    /// The leader that was returned last, to skip duplicates after a reconnect.
+    last_leader: Option<LeaderVersion>,
+}
+
+/// Identifies a leader, and the value that it has published.
+#[derive(PartialEq)]
+struct LeaderVersion {
+    key: Bytes,
+    mod_revision: i64,
 }
 
 impl Client {
@@ -38,36 +49,55 @@ impl Leaders<'_> {
             // The failover count lets `fail_over` do nothing if a concurrent call has already
             // failed over.
             let failovers = self.client.moves();
-            match self.attempt().await {
-                Ok(response) => {
-                    self.is_established = true;
-                    let leader = response.kv.as_ref().map(|kv| (kv.key.clone(), kv.mod_revision));
-                    if self.last_leader != leader {
-                        self.last_leader = leader;
-                        return Ok(response);
-                    }
-                }
+            let response = match self.receive().await {
+                Ok(response) => response,
                 Err(error) => {
-                    // A server sends nothing while the election has no leader, so it may have
-                    // accepted the request.
-                    self.is_established |= matches!(error, ClientError::Broken { .. });
-                    if !self.is_established || !error.is_transient() {
-                        return Err(error);
-                    }
-                    log::debug!("election: {error}");
-                    self.stream = None;
-                    self.client.fail_over(failovers);
-                    Timer::after(RETRY_DELAY).await;
+                    self.prepare_retry(error, failovers).await?;
+                    continue;
                 }
+            };
+            self.is_established = true;
+
+            let leader = response
+                .kv
+                .as_ref()
+                .map(|kv| LeaderVersion { key: kv.key.clone(), mod_revision: kv.mod_revision });
+            if self.last_leader != leader {
+                self.last_leader = leader;
+                return Ok(response);
             }
         }
     }
 
-    async fn attempt(&mut self) -> Result<LeaderResponse, ClientError> {
+    /// Fails over to the next endpoint and waits, or returns `error` if it should not be retried.
+    async fn prepare_retry(
+        &mut self,
+        error: ClientError,
+        failovers: u64,
+    ) -> Result<(), ClientError> {
+        // A server sends nothing while the election has no leader, so it may have accepted the
+        // request before the connection broke.
+        if matches!(error, ClientError::Broken { .. }) {
+            self.is_established = true;
+        }
+        if !self.is_established || !error.is_transient() {
+            return Err(error);
+        }
+
+        log::debug!("election: {error}");
+        self.stream = None;
+        self.client.fail_over(failovers);
+        Timer::after(RETRY_DELAY).await;
+        Ok(())
+    }
+
+    /// Reads one message, connecting first if needed.
+    async fn receive(&mut self) -> Result<LeaderResponse, ClientError> {
         if self.stream.is_none() {
             let path = <LeaderRequest as StreamCall>::TARGET.path;
             self.stream = Some(self.client.led_stream(path, &self.request).await?);
         }
+
         let stream = self.stream.as_mut().expect("it was just opened");
         stream.next_or_fail("the stream ended").await
     }

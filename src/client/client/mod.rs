@@ -2,12 +2,13 @@
 //! outside.
 //!
 //! ```text
-//!   Client --call--> Connection (one kept alive) --> the endpoint that answered last, else the next in turn
-//!     |                                                           |
-//!     +--stream--> Stream --line by line--> Watch, snapshot <-----+
+//!   Client --call----> Connection (one is kept open) --> endpoint
+//!     |
+//!     +-----stream---> Stream --line by line--> Watch, snapshot
 //! ```
 //!
-//! - The client tries all endpoints in turn until one accepts the connection.
+//! - An *endpoint* is the address of one member. The client starts with the endpoint that responded
+//!   last, and tries the others in turn until one accepts the connection.
 //! - A failed read is retried at another endpoint. A write that may have taken effect is never
 //!   retried: if its connection breaks, the error says that the outcome is unknown.
 //! - Only streams wait without a timeout. Everything that is buffered in memory has a size limit.
@@ -27,6 +28,8 @@ mod diagnose;
 mod endpoint;
 mod error;
 mod error_kind;
+mod head;
+mod history;
 mod keepalive;
 mod leaders;
 mod plain;
@@ -53,8 +56,8 @@ pub use self::watch::Watch;
 pub use self::{
     core::{reason, within},
     error_kind::ErrorKind,
+    history::Seen,
     plain::{PlainError, send_plain},
     trace::TRACE_HEADER,
     turn::equal,
-    watch::Seen,
 };

@@ -10,7 +10,7 @@ use super::connection::{Connection, Request};
 use super::core::reason;
 use super::{Endpoint, ErrorKind, Keepalive};
 
-/// The largest response.
+/// Limits the memory that a server can make the client use for a response.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
 /// An HTTP request for `ask_plain`.
@@ -75,17 +75,7 @@ pub async fn send_plain(
     let PlainRequest { method, path, content_type, body } = request;
     let http_request = Request { method, path, headers: &[], content_type, body: body.as_bytes() };
 
-    let exchange = async {
-        let (status, mut connection) = send(endpoint, &http_request, timeout).await?;
-        let mut body = Vec::new();
-        while connection.read_chunk(&mut body).await? {
-            if body.len() > RESPONSE_BYTES_MAX {
-                return Err(ExchangeError::TooLarge);
-            }
-        }
-        Ok(PlainAnswer { status, body })
-    };
-
+    let exchange = fetch(endpoint, &http_request, timeout);
     with_timeout(timeout, exchange)
         .await
         .map_err(|cause| PlainError { endpoint: endpoint.to_string(), cause })
@@ -102,6 +92,25 @@ pub async fn ask_status(endpoint: &Endpoint, path: &str, timeout: Duration) -> R
     }
 }
 
+/// Connects, sends the request, and reads the whole response.
+async fn fetch(
+    endpoint: &Endpoint,
+    request: &Request<'_>,
+    timeout: Duration,
+) -> Result<PlainAnswer, ExchangeError> {
+    let (status, mut connection) = send(endpoint, request, timeout).await?;
+
+    let mut body = Vec::new();
+    while connection.read_chunk(&mut body).await? {
+        if body.len() > RESPONSE_BYTES_MAX {
+            return Err(ExchangeError::TooLarge);
+        }
+    }
+    Ok(PlainAnswer { status, body })
+}
+
+/// Connects and sends the request. Returns the status code, and the connection to read the body
+/// from.
 async fn send(
     endpoint: &Endpoint,
     request: &Request<'_>,
@@ -109,7 +118,8 @@ async fn send(
 ) -> Result<(u16, Connection), ExchangeError> {
     let keepalive = Keepalive { time: timeout, timeout };
     let mut connection = Connection::open(endpoint, timeout, keepalive).await?;
-    Ok((connection.send(request).await?, connection))
+    let status = connection.send(request).await?;
+    Ok((status, connection))
 }
 
 async fn with_timeout<T>(

@@ -1,10 +1,20 @@
 //! Converts error responses to `ClientError`.
+//!
+//! The body of an API error is a `Failure` in JSON: a gRPC code and etcd's message. Solder may add
+//! an `explanation`. Any other body, such as the error page of a proxy, is quoted in the error.
 
 use solder_base::types::{AuthError, append_reason};
 
 use super::error_kind::HTTP_STATUS_PREFIX;
 use super::{ClientError, ErrorKind};
-use crate::rpc::{self, Failure};
+use crate::rpc::{self, Failure, StreamMessage};
+
+/// How much of a body is quoted in an error. A whole error page would flood the terminal.
+const QUOTED_BYTES_MAX: usize = 1000;
+
+const HTTP_UNAUTHORIZED: u16 = 401;
+const HTTP_FORBIDDEN: u16 = 403;
+const HTTP_TOO_MANY_REQUESTS: u16 = 429;
 
 /// Converts an error response to a `ClientError`. Includes the server's message and retry delay, if
 /// present.
@@ -13,35 +23,53 @@ pub(super) fn parse_error_response(
     retry_after_s: Option<u32>,
     body: &[u8],
 ) -> ClientError {
-    let mut failure = match rpc::decode::<rpc::StreamMessage<Failure>>(body) {
-        Ok(rpc::StreamMessage { error: Some(failure), .. }) => failure,
-        _ => rpc::decode(body).unwrap_or_default(),
-    };
-
-    let wait = retry_after_s.map(|seconds| format!("try again in {seconds} s"));
+    let mut failure = decode_failure(body);
+    let retry_hint = retry_after_s.map(|seconds| format!("try again in {seconds} s"));
     if failure.message.is_empty() {
-        let text = String::from_utf8_lossy(&body[..body.len().min(1000)]);
-        let wait = wait.map(|wait| format!(" ({wait})")).unwrap_or_default();
-        let message = format!("{HTTP_STATUS_PREFIX}{status}{wait}: {}", text.trim());
-        return ClientError::Refused { code: ClientError::UNKNOWN, message };
+        return http_error(status, retry_hint.as_deref(), body);
     }
 
-    // Only the server knows how to fix missing permissions or too many wrong passwords, so use its
-    // explanation. Explanations of other errors are requested on demand.
-    let lacks_login =
-        ErrorKind::of_message(&failure.message) == ErrorKind::Auth(AuthError::UserNameEmpty);
-    let hint =
-        if lacks_login || matches!(status, 401 | 403 | 429) { explanation(body) } else { None };
-    if let Some(why) = hint.or(wait) {
-        failure.message = append_reason(&failure.message, &why);
+    let explanation =
+        if needs_explanation(status, &failure) { decode_explanation(body) } else { None };
+    if let Some(reason) = explanation.or(retry_hint) {
+        failure.message = append_reason(&failure.message, &reason);
     }
     to_client_error(failure)
 }
 
-fn explanation(body: &[u8]) -> Option<String> {
+/// Decodes the error of a stream or of a single call. Its message is empty if the body is neither.
+fn decode_failure(body: &[u8]) -> Failure {
+    match rpc::decode::<StreamMessage<Failure>>(body) {
+        Ok(StreamMessage { error: Some(failure), .. }) => failure,
+        _ => rpc::decode(body).unwrap_or_default(),
+    }
+}
+
+/// Builds the error for a response that is not an API error.
+fn http_error(status: u16, retry_hint: Option<&str>, body: &[u8]) -> ClientError {
+    let quoted_bytes = body.len().min(QUOTED_BYTES_MAX);
+    let text = String::from_utf8_lossy(&body[..quoted_bytes]);
+
+    let message = match retry_hint {
+        Some(hint) => format!("{HTTP_STATUS_PREFIX}{status} ({hint}): {}", text.trim()),
+        None => format!("{HTTP_STATUS_PREFIX}{status}: {}", text.trim()),
+    };
+    ClientError::Refused { code: ClientError::UNKNOWN, message }
+}
+
+/// Only the server knows how to fix missing permissions or too many wrong passwords, so these
+/// errors include its explanation. Explanations of other errors are requested on demand.
+fn needs_explanation(status: u16, failure: &Failure) -> bool {
+    let lacks_login =
+        ErrorKind::of_message(&failure.message) == ErrorKind::Auth(AuthError::UserNameEmpty);
+    lacks_login || matches!(status, HTTP_UNAUTHORIZED | HTTP_FORBIDDEN | HTTP_TOO_MANY_REQUESTS)
+}
+
+fn decode_explanation(body: &[u8]) -> Option<String> {
     let response: serde_json::Value = serde_json::from_slice(body).ok()?;
-    let why = response["explanation"].as_str().or(response["error"]["explanation"].as_str());
-    why.map(str::to_owned)
+    let in_call_error = response["explanation"].as_str();
+    let in_stream_error = response["error"]["explanation"].as_str();
+    in_call_error.or(in_stream_error).map(str::to_owned)
 }
 
 pub(super) fn to_client_error(failure: Failure) -> ClientError {
@@ -52,21 +80,27 @@ pub(super) fn to_client_error(failure: Failure) -> ClientError {
 mod tests {
     use super::*;
 
+    fn message(status: u16, retry_after_s: Option<u32>, body: &str) -> String {
+        parse_error_response(status, retry_after_s, body.as_bytes()).to_string()
+    }
+
     #[test]
-    fn the_time_to_wait_is_told_once() {
-        let hint = |status, wait, body: &str| {
-            parse_error_response(status, wait, body.as_bytes()).to_string()
-        };
+    fn mentions_the_retry_delay_once() {
         let text = "etcdserver: too many requests";
-        let json =
-            |more: &str| format!(r#"{{"error":"{text}","code":8,"message":"{text}"{more}}}"#);
-        let why = "too many wrong passwords from 10.0.0.7: try again in 12 s";
-        let explained = json(&format!(r#","explanation":"{why}""#));
-        assert_eq!(hint(429, Some(12), &explained), format!("{text}: {why}"));
-        assert_eq!(hint(429, Some(12), &json("")), format!("{text}: try again in 12 s"));
-        assert_eq!(hint(429, None, &json("")), text);
+        let explanation = "too many wrong passwords from 10.0.0.7: try again in 12 s";
+        let fields = format!(r#""error":"{text}","code":8,"message":"{text}""#);
+        let unexplained = format!("{{{fields}}}");
+        let explained = format!(r#"{{{fields},"explanation":"{explanation}"}}"#);
+
+        assert_eq!(message(429, Some(12), &explained), format!("{text}: {explanation}"));
+        assert_eq!(message(429, Some(12), &unexplained), format!("{text}: try again in 12 s"));
+        assert_eq!(message(429, None, &unexplained), text);
+    }
+
+    #[test]
+    fn quotes_a_body_that_is_not_an_api_error() {
         assert_eq!(
-            hint(503, Some(3), "down for a moment\n"),
+            message(503, Some(3), "down for a moment\n"),
             "the server answered 503 (try again in 3 s): down for a moment"
         );
     }

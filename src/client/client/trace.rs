@@ -1,5 +1,7 @@
-//! The client side of `--trace`: asks the server for the timeline of each KV call. Older servers
-//! ignore the header.
+//! The client side of `--trace`: asks the server for the timeline of each KV call.
+//!
+//! A *timeline* lists the steps that the server took for a request. It arrives in a response
+//! header, as a JSON array of lines. Older servers ignore the request for it.
 
 use std::time::Duration;
 
@@ -14,28 +16,43 @@ pub const TRACE_HEADER: &str = "Solder-Trace";
 /// a traced call, and the client waits this much longer for the server's error.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
 
-/// Formats a `Grpc-Timeout` that is no shorter than `timeout`. gRPC allows eight digits, which is
-/// over a day.
+/// gRPC allows eight digits in a timeout, which is over a day.
+const GRPC_TIMEOUT_MS_MAX: u128 = 99_999_999;
+
+/// Formats a `Grpc-Timeout` that is no shorter than `timeout`.
 pub(super) fn server_timeout(timeout: Duration) -> String {
-    format!("{}m", (timeout.as_millis() + 1).min(99_999_999))
+    let timeout_ms = (timeout.as_millis() + 1).min(GRPC_TIMEOUT_MS_MAX);
+    format!("{timeout_ms}m")
 }
 
 /// Describes one attempt of a traced call, with the server's timeline or the reason why there is
 /// none.
 pub(super) fn describe(
     path: &str,
-    via: &mut Connection,
-    took: Duration,
+    connection: &mut Connection,
+    elapsed: Duration,
     result: &Result<Vec<u8>>,
 ) -> String {
-    let lines = via.trace.take().and_then(|json| serde_json::from_str::<Vec<String>>(&json).ok());
-    let missing = match result {
+    let timeline = match take_timeline(connection) {
+        Some(lines) => lines.join("\n"),
+        None => format!("No timeline: {}", missing_timeline_reason(result)),
+    };
+
+    let elapsed_ms = elapsed.as_secs_f64() * 1e3;
+    format!("{path} at {} took {elapsed_ms:.2} ms\n{timeline}", connection.endpoint)
+}
+
+fn take_timeline(connection: &mut Connection) -> Option<Vec<String>> {
+    let json = connection.trace.take()?;
+    serde_json::from_str(&json).ok()
+}
+
+fn missing_timeline_reason(result: &Result<Vec<u8>>) -> &'static str {
+    match result {
         Ok(_) => "this server cannot trace. It runs etcd or an older version of Solder",
         Err(ClientError::Refused { .. }) => {
             "this server cannot trace, or it rejected the credential"
         }
         Err(_) => "the server did not respond",
-    };
-    let timeline = lines.map_or(format!("No timeline: {missing}"), |lines| lines.join("\n"));
-    format!("{path} at {} took {:.2} ms\n{timeline}", via.endpoint, took.as_secs_f64() * 1e3)
+    }
 }

@@ -11,7 +11,7 @@ use futures_lite::{AsyncRead, AsyncWrite};
 use futures_rustls::TlsConnector;
 use futures_rustls::client::TlsStream;
 use rustls::pki_types::ServerName;
-use rustls::{CertificateError, ClientConfig};
+use rustls::{CertificateError, ClientConfig, OtherError};
 use solder_base::tls::{ClientCertificate, Trust, UnknownBoard};
 
 /// A client's HTTPS settings: which servers it trusts, and which credentials it sends.
@@ -32,7 +32,8 @@ impl Security {
         client_cert: Option<ClientCertificate>,
         authorization: Option<String>,
     ) -> Result<Security, String> {
-        Ok(Security { config: Arc::new(trust.config(client_cert)?), authorization })
+        let config = Arc::new(trust.config(client_cert)?);
+        Ok(Security { config, authorization })
     }
 
     pub(super) fn authorization(&self) -> Option<&str> {
@@ -52,7 +53,7 @@ pub(super) trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
 
 impl Transport {
-    /// For reading and writing.
+    /// Returns the byte stream to read from and write to.
     pub(super) fn stream(&mut self) -> &mut dyn ReadWrite {
         match self {
             Transport::Plain(socket) => socket,
@@ -60,36 +61,42 @@ impl Transport {
         }
     }
 
+    /// Performs the TLS handshake with the server `host` on a connected socket.
     pub(super) async fn connect_tls(
         socket: Async<TcpStream>,
         host: &str,
         security: &Security,
     ) -> io::Result<Transport> {
-        let host = host.split('%').next().unwrap_or_default().to_owned();
-        let name = ServerName::try_from(host).map_err(io::Error::other)?;
-        let connected = TlsConnector::from(security.config.clone()).connect(name, socket).await;
-        Ok(Transport::Tls(Box::new(connected.map_err(explain_tls_error)?)))
+        // The zone of an IPv6 address, as in `fe80::1%eth0`, is not part of the server's name.
+        let host = host.split('%').next().unwrap_or_default();
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+
+        let connector = TlsConnector::from(security.config.clone());
+        let stream = connector.connect(name, socket).await.map_err(explain_tls_error)?;
+        Ok(Transport::Tls(Box::new(stream)))
     }
 
     pub(super) fn socket(&self) -> &TcpStream {
         match self {
             Transport::Plain(socket) => socket.get_ref(),
-            Transport::Tls(stream) => stream.get_ref().0.get_ref(),
+            Transport::Tls(stream) => {
+                let (socket, _session) = stream.get_ref();
+                socket.get_ref()
+            }
         }
     }
 
     /// The certificate chain that the server presented, in DER. Empty if there is none.
     pub(super) fn peer_certificates(&self) -> Vec<Vec<u8>> {
-        let chain = match self {
-            Transport::Plain(_) => None,
-            Transport::Tls(stream) => stream.get_ref().1.peer_certificates(),
-        };
-        chain.unwrap_or_default().iter().map(|der| der.to_vec()).collect()
+        let Transport::Tls(stream) = self else { return Vec::new() };
+
+        let (_socket, session) = stream.get_ref();
+        let chain = session.peer_certificates().unwrap_or_default();
+        chain.iter().map(|der| der.to_vec()).collect()
     }
 
     /// Returns true if no data is waiting and the server has not closed the connection.
     pub(super) fn is_idle(&mut self) -> bool {
-        let mut context = Context::from_waker(Waker::noop());
         match self {
             Transport::Plain(socket) => {
                 let peeked = socket.get_ref().peek(&mut [0]);
@@ -97,6 +104,7 @@ impl Transport {
             }
             // TLS control messages do not count as data, so read through the TLS layer.
             Transport::Tls(stream) => {
+                let mut context = Context::from_waker(Waker::noop());
                 Pin::new(stream).poll_read(&mut context, &mut [0]).is_pending()
             }
         }
@@ -105,13 +113,14 @@ impl Transport {
 
 /// Replaces common TLS handshake errors with a plain explanation.
 fn explain_tls_error(error: io::Error) -> io::Error {
-    let why = match error.get_ref().and_then(|error| error.downcast_ref()) {
+    let tls_error = error.get_ref().and_then(|source| source.downcast_ref());
+    let explanation = match tls_error {
         // `BadSignature` means that a CA with the same name but a different key signed it.
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         )) => {
-            "the server's certificate is from another CA, so this is a different server or cluster. After a \
-             recovery, log in with a new token"
+            "the server's certificate is from another CA, so this is a different server or \
+             cluster. After a recovery, log in with a new token"
         }
         Some(rustls::Error::InvalidCertificate(
             CertificateError::Expired | CertificateError::ExpiredContext { .. },
@@ -119,14 +128,16 @@ fn explain_tls_error(error: io::Error) -> io::Error {
         Some(rustls::Error::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
         )) => "the server's certificate is for another name. Use a name or address that it lists",
-        Some(rustls::Error::Other(other)) if other.0.is::<UnknownBoard>() => {
-            "the server's key matches no board that this login knows, so no secret was sent. If boards were \
-             restored or replaced while this machine was offline, run `solder login --forget-boards`"
+        Some(rustls::Error::Other(OtherError(source))) if source.is::<UnknownBoard>() => {
+            "the server's key matches no board that this login knows, so no secret was sent. If \
+             boards were restored or replaced while this machine was offline, run \
+             `solder login --forget-boards`"
         }
         Some(rustls::Error::InvalidMessage(_)) => {
             "the server does not use https on this port. Put http:// before its address"
         }
         _ => return error,
     };
-    io::Error::new(error.kind(), why)
+
+    io::Error::new(error.kind(), explanation)
 }

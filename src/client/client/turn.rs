@@ -24,7 +24,7 @@ use solder_base::types::{Bytes, KeyRange};
 
 use super::{Client, ClientError, KeepAlive};
 use crate::rpc::{
-    Compare, CompareOperand, CompareResult, CompareTarget, EventType, FilterType, KeyValue,
+    Compare, CompareOperand, CompareResult, CompareTarget, EventType, FilterType,
     LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
     ResponseOp, SortOrder, SortTarget, TxnRequest, WatchCreateRequest,
 };
@@ -43,6 +43,10 @@ pub fn equal(key: &Bytes, target: CompareTarget, operand: CompareOperand) -> Com
 /// The delay before trying another endpoint.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
+/// A holder that cannot renew its lease gives up a tenth of the TTL early, so that it can stop
+/// before the next holder starts.
+const SAFETY_MARGIN_DIVISOR: u32 = 10;
+
 /// One client's entry in the queue for a lock or an election.
 pub struct Turn<'a> {
     client: &'a Client,
@@ -50,11 +54,20 @@ pub struct Turn<'a> {
     ttl: Duration,
     /// When the lease was requested.
     requested: Instant,
+    /// The keys of all clients that hold or wait for this name.
     queue: KeyRange,
+    /// This client's key in the queue.
     key: Bytes,
     value: Bytes,
     /// Raised when the lease was renewed after a failover to another endpoint.
     failed_over: Signal,
+}
+
+/// The key just ahead of a client's key in the queue.
+struct Predecessor {
+    key: Bytes,
+    /// The revision of the read that found the key.
+    read_revision: i64,
 }
 
 impl Client {
@@ -68,9 +81,13 @@ impl Client {
     ) -> Result<Turn<'_>, ClientError> {
         let requested = Instant::now();
         let granted = self.lease_grant(&LeaseGrantRequest { ttl: ttl_s, id: 0 }).await?;
-        let (lease, ttl) = (granted.id, Duration::from_secs(granted.ttl.unsigned_abs()));
+        let lease = granted.id;
+        let ttl = Duration::from_secs(granted.ttl.unsigned_abs());
+
         let queue = KeyRange::prefix(&[name, b"/"].concat());
-        let key = [&queue.key[..], format!("{lease:x}").as_bytes()].concat().into();
+        let lease_hex = format!("{lease:x}");
+        let key = [&queue.key[..], lease_hex.as_bytes()].concat().into();
+
         Ok(Turn {
             client: self,
             lease,
@@ -90,20 +107,21 @@ impl Turn<'_> {
     pub async fn lost(&self) -> ClientError {
         let mut keep_alive = KeepAlive::granted(self.client, self.lease, self.requested, self.ttl);
         let mut last_failovers = self.client.moves();
+
         loop {
-            // Give up a tenth of the TTL early, so that the holder can stop before the next holder
-            // starts.
-            let deadline = keep_alive.ends().unwrap_or(self.requested) - self.ttl / 10;
+            let expires_at = keep_alive.ends().unwrap_or(self.requested);
+            let deadline = expires_at - self.ttl / SAFETY_MARGIN_DIVISOR;
             let timeout = returning(Timer::at(deadline), Ok(None));
             match or(keep_alive.next(), timeout).await {
-                Ok(Some(_)) => {
-                    let failovers = self.client.moves();
-                    if std::mem::replace(&mut last_failovers, failovers) != failovers {
-                        self.failed_over.notify();
-                    }
-                }
+                Ok(Some(_renewal)) => {}
                 Ok(None) => return expired(),
                 Err(error) => return error,
+            }
+
+            let failovers = self.client.moves();
+            if failovers != last_failovers {
+                last_failovers = failovers;
+                self.failed_over.notify();
             }
         }
     }
@@ -130,41 +148,48 @@ impl Turn<'_> {
     /// Queues the key and waits for all older keys. Returns `None` if the key was deleted in the
     /// meantime.
     async fn attempt(&self) -> Result<Option<RangeResponse>, ClientError> {
-        let created = self.enqueue().await?;
-        while let Some((ahead, revision)) = self.predecessor(created).await? {
-            or(self.wait_for_delete(ahead, revision), self.elsewhere()).await?;
+        let create_revision = self.enqueue().await?;
+        while let Some(predecessor) = self.predecessor(create_revision).await? {
+            // After a failover, the watch may be stuck at an endpoint that no longer responds.
+            or(self.wait_for_delete(predecessor), self.elsewhere()).await?;
         }
+
         let request = RangeRequest { key: self.key.clone(), ..RangeRequest::default() };
-        let found = self.client.range(&request).await?;
-        let exists = found.kvs.first().is_some_and(|kv| kv.create_revision == created);
-        Ok(exists.then_some(found))
+        let response = self.client.range(&request).await?;
+        match response.kvs.first() {
+            Some(kv) if kv.create_revision == create_revision => Ok(Some(response)),
+            _ => Ok(None),
+        }
     }
 
     /// Creates the key if it does not exist, and returns its create revision.
     async fn enqueue(&self) -> Result<i64, ClientError> {
-        let key = self.key.clone();
-        let value = self.value.clone();
-        let put =
-            PutRequest { key: key.clone(), value, lease: self.lease, ..PutRequest::default() };
-        let is_absent = equal(&key, CompareTarget::Create, CompareOperand::CreateRevision(0));
-        let get = RequestOp::Range(RangeRequest { key, ..RangeRequest::default() });
+        let is_absent = equal(&self.key, CompareTarget::Create, CompareOperand::CreateRevision(0));
+        let put = PutRequest {
+            key: self.key.clone(),
+            value: self.value.clone(),
+            lease: self.lease,
+            ..PutRequest::default()
+        };
+        let get = RangeRequest { key: self.key.clone(), ..RangeRequest::default() };
         let txn = TxnRequest {
             compare: vec![is_absent],
             success: vec![RequestOp::Put(put)],
-            failure: vec![get],
+            failure: vec![RequestOp::Range(get)],
         };
         let response = self.client.txn(&txn).await?;
-        let revision = response.header.map_or(0, |header| header.revision);
-        Ok(match response.responses.into_iter().next() {
-            Some(ResponseOp::Range(found)) => {
-                found.kvs.first().map_or(revision, |kv| kv.create_revision)
-            }
-            _ => revision,
-        })
+
+        // A key that an earlier attempt created keeps its position in the queue.
+        if let Some(ResponseOp::Range(existing)) = response.responses.first()
+            && let Some(kv) = existing.kvs.first()
+        {
+            return Ok(kv.create_revision);
+        }
+        Ok(response.header.map_or(0, |header| header.revision))
     }
 
-    /// Returns the key just ahead in the queue, and the revision of the read that found it.
-    async fn predecessor(&self, created: i64) -> Result<Option<(KeyValue, i64)>, ClientError> {
+    /// Finds the newest key in the queue that was created before `create_revision`.
+    async fn predecessor(&self, create_revision: i64) -> Result<Option<Predecessor>, ClientError> {
         let KeyRange { key, range_end } = self.queue.clone();
         let request = RangeRequest {
             key,
@@ -173,33 +198,38 @@ impl Turn<'_> {
             sort_order: SortOrder::Descend,
             sort_target: SortTarget::Create,
             keys_only: true,
-            max_create_revision: created - 1,
+            max_create_revision: create_revision - 1,
             ..RangeRequest::default()
         };
-        let found = self.client.range(&request).await?;
-        let revision = found.header.map_or(0, |header| header.revision);
-        Ok(found.kvs.into_iter().next().map(|kv| (kv, revision)))
+        let response = self.client.range(&request).await?;
+
+        let Some(kv) = response.kvs.into_iter().next() else { return Ok(None) };
+        let read_revision = response.header.map_or(0, |header| header.revision);
+        Ok(Some(Predecessor { key: kv.key, read_revision }))
     }
 
-    async fn wait_for_delete(&self, ahead: KeyValue, revision: i64) -> Result<(), ClientError> {
+    /// Returns when the predecessor is deleted, or when the watch can no longer tell. In both cases
+    /// the caller reads the queue again.
+    async fn wait_for_delete(&self, predecessor: Predecessor) -> Result<(), ClientError> {
         let mut watch = self.client.watch(WatchCreateRequest {
-            key: ahead.key,
-            start_revision: revision + 1,
+            key: predecessor.key,
+            start_revision: predecessor.read_revision + 1,
             filters: vec![FilterType::NoPut],
             ..WatchCreateRequest::default()
         });
+
         loop {
             let response = match watch.next().await {
+                Ok(response) => response,
                 Err(ClientError::Refused { code: ClientError::HISTORY_CHANGED, .. }) => {
                     return Ok(());
                 }
-                response => response?,
+                Err(error) => return Err(error),
             };
-            // The watch is canceled if its history was compacted. The caller then reads the queue
-            // again.
-            if response.canceled
-                || response.events.iter().any(|event| event.kind == EventType::Delete)
-            {
+
+            let is_deleted = response.events.iter().any(|event| event.kind == EventType::Delete);
+            // The watch is canceled if its history was compacted.
+            if response.canceled || is_deleted {
                 return Ok(());
             }
         }
@@ -223,13 +253,15 @@ impl Turn<'_> {
         loop {
             let failovers = self.client.moves();
             match self.client.lease_revoke(&request).await {
+                Ok(_) => return Ok(()),
+                // The lease has expired, or an earlier attempt revoked it.
+                Err(ClientError::Refused { code: ClientError::NOT_FOUND, .. }) => return Ok(()),
                 Err(error) if error.is_transient() => {
                     log::debug!("releasing {}: {error}", self.key.escape_ascii());
                     self.client.fail_over(failovers);
                     Timer::after(RETRY_DELAY).await;
                 }
-                Err(ClientError::Refused { code: ClientError::NOT_FOUND, .. }) => return Ok(()),
-                done => return done.map(drop),
+                Err(error) => return Err(error),
             }
         }
     }

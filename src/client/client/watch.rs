@@ -11,14 +11,14 @@
 use std::time::Duration;
 
 use async_io::Timer;
-use solder_base::types::Bytes;
 
-use super::{Client, ClientError, ErrorKind, Stream};
+use super::{Client, ClientError, ErrorKind, Seen, Stream};
 use crate::rpc::{
-    self, Event, EventType, KeyValue, RangeRequest, ResponseHeader, StreamCall, WatchCreateRequest,
-    WatchProgressRequest, WatchRequest, WatchResponse,
+    self, Event, EventType, StreamCall, WatchCreateRequest, WatchProgressRequest, WatchRequest,
+    WatchResponse,
 };
 
+/// The delay before the first reconnect. It doubles after each failure, up to `RETRY_DELAY_MAX`.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(3);
 
@@ -66,7 +66,8 @@ impl<'a> Watch<'a> {
     /// Makes the watch retry even if no endpoint is reachable at first. `on_disconnect` is called
     /// at the start of each outage.
     pub fn patient(mut self, on_disconnect: fn(&ClientError)) -> Watch<'a> {
-        (self.is_established, self.on_disconnect) = (true, Some(on_disconnect));
+        self.is_established = true;
+        self.on_disconnect = Some(on_disconnect);
         self
     }
 
@@ -84,27 +85,34 @@ impl<'a> Watch<'a> {
     /// replaced.
     pub async fn next(&mut self) -> Result<WatchResponse, ClientError> {
         loop {
+            // The failover count lets `fail_over` do nothing if a concurrent call has already
+            // failed over.
             let failovers = self.client.moves();
             match self.attempt().await {
                 Ok(Some(response)) => return Ok(response),
                 Ok(None) => {}
                 Err(error) if self.is_established && error.is_transient() => {
-                    log::debug!(
-                        "watch: {error}. Resuming at revision {}",
-                        self.request.start_revision
-                    );
-                    let is_new_outage = self.retry_delay == RETRY_DELAY;
-                    if let Some(on_disconnect) = self.on_disconnect.filter(|_| is_new_outage) {
-                        on_disconnect(&error);
-                    }
-                    self.stream = None;
-                    self.client.fail_over(failovers);
-                    Timer::after(self.retry_delay).await;
-                    self.retry_delay = (self.retry_delay * 2).min(RETRY_DELAY_MAX);
+                    self.prepare_retry(&error, failovers).await;
                 }
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Reports a lost connection, fails over to the next endpoint, and waits before the next
+    /// attempt.
+    async fn prepare_retry(&mut self, error: &ClientError, failovers: u64) {
+        log::debug!("watch: {error}. Resuming at revision {}", self.request.start_revision);
+        let is_new_outage = self.retry_delay == RETRY_DELAY;
+        if is_new_outage && let Some(on_disconnect) = self.on_disconnect {
+            on_disconnect(error);
+        }
+
+        self.stream = None;
+        self.client.fail_over(failovers);
+
+        Timer::after(self.retry_delay).await;
+        self.retry_delay = (self.retry_delay * 2).min(RETRY_DELAY_MAX);
     }
 
     /// Requests a progress notification, which arrives unless an event comes first. HTTP/1.1 cannot
@@ -118,38 +126,68 @@ impl<'a> Watch<'a> {
     /// caller.
     async fn attempt(&mut self) -> Result<Option<WatchResponse>, ClientError> {
         if self.stream.is_none() {
-            let mut body = rpc::encode(&WatchRequest::Create(self.request.clone()));
-            if self.wants_progress {
-                rpc::encode_into(&WatchRequest::Progress(WatchProgressRequest {}), &mut body);
-            }
-            let stream = self.client.led_stream(WatchRequest::TARGET.path, &body).await?;
-            // Check the history at the same endpoint, with reads that fail immediately if it has no
-            // leader.
-            self.seen
-                .verify(&self.client.of(stream.endpoint()).impatient(), &self.request.key)
-                .await?;
-            self.stream = Some(stream);
-            self.wants_progress = false;
-            self.to_skip = self.delivered;
+            self.connect().await?;
         }
+
         let stream = self.stream.as_mut().expect("it was just opened");
-        let mut response: WatchResponse = stream.next_or_fail("the watch ended").await?;
+        let response = stream.next_or_fail("the watch ended").await?;
         self.retry_delay = RETRY_DELAY;
+
+        self.handle_response(response)
+    }
+
+    /// Opens a stream at the resume position, and checks that the history is unchanged.
+    async fn connect(&mut self) -> Result<(), ClientError> {
+        let mut body = rpc::encode(&WatchRequest::Create(self.request.clone()));
+        if self.wants_progress {
+            rpc::encode_into(&WatchRequest::Progress(WatchProgressRequest {}), &mut body);
+        }
+        let stream = self.client.led_stream(WatchRequest::TARGET.path, &body).await?;
+
+        // Check the history at the same endpoint, with reads that fail immediately if it has no
+        // leader.
+        let endpoint_client = self.client.of(stream.endpoint()).impatient();
+        self.seen.verify(&endpoint_client, &self.request.key).await?;
+
+        self.stream = Some(stream);
+        self.wants_progress = false;
+        self.to_skip = self.delivered;
+        Ok(())
+    }
+
+    /// Records a message, and returns the part of it that is new to the caller.
+    fn handle_response(
+        &mut self,
+        mut response: WatchResponse,
+    ) -> Result<Option<WatchResponse>, ClientError> {
         // The first `created` message establishes the watch. Any later one comes from a reconnect.
-        let is_reconnect = response.created && std::mem::replace(&mut self.is_established, true);
-        if response.canceled
-            && ErrorKind::of_cancel_reason(&response.cancel_reason) == ErrorKind::NoLeader
-        {
+        let is_reconnect = response.created && self.is_established;
+        if response.created {
+            self.is_established = true;
+        }
+
+        // Another member may have a leader, so turn this cancellation into a transient error.
+        let has_no_leader = response.canceled
+            && ErrorKind::of_cancel_reason(&response.cancel_reason) == ErrorKind::NoLeader;
+        if has_no_leader {
             let message = response.cancel_reason;
             return Err(ClientError::Refused { code: ClientError::UNAVAILABLE, message });
         }
+
         let puts = response.events.iter().filter(|event| event.kind == EventType::Put);
-        self.seen.note(response.header.as_ref(), puts.filter_map(|event| event.kv.as_ref()));
-        if self.skip_duplicates(&mut response) {
+        let values = puts.filter_map(|event| event.kv.as_ref());
+        self.seen.note(response.header.as_ref(), values);
+
+        let had_only_duplicates = self.skip_duplicates(&mut response);
+        if had_only_duplicates {
             return Ok(None);
         }
+
         self.advance(&response);
-        Ok(if is_reconnect && !response.canceled { None } else { Some(response) })
+        if is_reconnect && !response.canceled {
+            return Ok(None);
+        }
+        Ok(Some(response))
     }
 
     /// Removes the events that were already returned. Returns true if the message had only such
@@ -159,13 +197,12 @@ impl<'a> Watch<'a> {
         let skipped = self.to_skip.min(response.events.len());
         self.to_skip -= skipped;
         response.events.drain(..skipped);
-        if skipped == 0 || !response.events.is_empty() {
-            return false;
+
+        let had_only_duplicates = skipped > 0 && response.events.is_empty();
+        if had_only_duplicates && !response.fragment {
+            self.resume_at(self.request.start_revision + 1);
         }
-        if !response.fragment {
-            (self.request.start_revision, self.delivered) = (self.request.start_revision + 1, 0);
-        }
-        true
+        had_only_duplicates
     }
 
     /// Moves the resume position (`start_revision` and `delivered`) past this message.
@@ -176,101 +213,38 @@ impl<'a> Watch<'a> {
     /// - After a progress message, or the `created` message of a watch without a start revision,
     ///   resume after the header's revision.
     fn advance(&mut self, response: &WatchResponse) {
-        let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        let last = response.events.last().map(revision_of);
-        if let Some(last) = last.filter(|_| response.fragment) {
-            let count =
-                response.events.iter().rev().take_while(|event| revision_of(event) == last).count();
-            let before = if last == self.request.start_revision { self.delivered } else { 0 };
-            (self.request.start_revision, self.delivered) = (last, before + count);
+        let last_revision = response.events.last().map(revision_of);
+        if response.fragment
+            && let Some(revision) = last_revision
+        {
+            if revision != self.request.start_revision {
+                self.resume_at(revision);
+            }
+            let newest_first = response.events.iter().rev();
+            self.delivered +=
+                newest_first.take_while(|event| revision_of(event) == revision).count();
             return;
         }
-        let needed = match last {
+
+        let header_revision = response.header.as_ref().map_or(0, |header| header.revision);
+        let next_revision = match last_revision {
             // Do not use the header's revision: it may be ahead of events that are still to come.
-            Some(last) => last + 1,
-            None if response.created && self.request.start_revision == 0 => revision + 1,
+            Some(revision) => revision + 1,
+            None if response.created && self.request.start_revision == 0 => header_revision + 1,
             // A progress message: all events up to the header's revision were sent.
-            None if !response.created && !response.canceled => revision + 1,
+            None if !response.created && !response.canceled => header_revision + 1,
             None => return,
         };
-        if needed > self.request.start_revision {
-            (self.request.start_revision, self.delivered) = (needed, 0);
-        }
-    }
-}
-
-/// A fingerprint of the history that a client has seen, used to detect a restored or replaced
-/// cluster.
-#[derive(Default)]
-#[non_exhaustive]
-pub struct Seen {
-    /// 0 until the first response header has been seen.
-    cluster_id: u64,
-    revision: i64,
-    /// The newest value: its key, mod revision and checksum. It reveals a restore even after the
-    /// revision has caught up.
-    sample: Option<(Bytes, i64, u32)>,
-}
-
-impl Seen {
-    /// Records the header and the values of a response.
-    pub fn note<'a>(
-        &mut self,
-        header: Option<&ResponseHeader>,
-        values: impl Iterator<Item = &'a KeyValue>,
-    ) {
-        if let Some(header) = header.filter(|header| header.revision > self.revision) {
-            (self.cluster_id, self.revision) = (header.cluster_id, header.revision);
-        }
-        let sampled = self.sample.as_ref().map_or(0, |(_, revision, _)| *revision);
-        if let Some(newest) =
-            values.max_by_key(|kv| kv.mod_revision).filter(|kv| kv.mod_revision > sampled)
-        {
-            self.sample = Some(sample_of(newest));
+        if next_revision > self.request.start_revision {
+            self.resume_at(next_revision);
         }
     }
 
-    /// Fails if the cluster's history no longer matches. The reads are linearizable, so a lagging
-    /// member is not mistaken for a restore.
-    ///
-    /// The cluster ID must be the same, the revision must not have gone back, and the sampled value
-    /// must be unchanged at its revision, unless that was compacted. `readable_key` is any key that
-    /// the client may read.
-    async fn verify(&self, client: &Client, readable_key: &Bytes) -> Result<(), ClientError> {
-        if self.cluster_id == 0 {
-            return Ok(());
-        }
-        let request =
-            RangeRequest { key: readable_key.clone(), count_only: true, ..RangeRequest::default() };
-        let current = client.range(&request).await?.header.unwrap_or_default();
-        let reason = if current.cluster_id != self.cluster_id {
-            format!("its ID changed from {:x} to {:x}", self.cluster_id, current.cluster_id)
-        } else if current.revision < self.revision {
-            format!("its revision went back from {} to {}", self.revision, current.revision)
-        } else if let Some(sample @ (key, revision, _)) = &self.sample {
-            let request =
-                RangeRequest { key: key.clone(), revision: *revision, ..RangeRequest::default() };
-            match client.range(&request).await {
-                Ok(found) if found.kvs.first().map(sample_of).as_ref() != Some(sample) => {
-                    format!("its revision {revision} is different now")
-                }
-                Ok(_) | Err(ClientError::Refused { code: ClientError::OUT_OF_RANGE, .. }) => {
-                    return Ok(());
-                }
-                Err(error) => return Err(error),
-            }
-        } else {
-            return Ok(());
-        };
-        let message = format!(
-            "the watch cannot continue because the cluster was restored or replaced: {reason}"
-        );
-        Err(ClientError::Refused { code: ClientError::HISTORY_CHANGED, message })
+    /// Moves the resume position to the first event of `revision`.
+    fn resume_at(&mut self, revision: i64) {
+        self.request.start_revision = revision;
+        self.delivered = 0;
     }
-}
-
-fn sample_of(kv: &KeyValue) -> (Bytes, i64, u32) {
-    (kv.key.clone(), kv.mod_revision, crc32fast::hash(&kv.value))
 }
 
 fn revision_of(event: &Event) -> i64 {

@@ -5,23 +5,40 @@ use solder_base::types::Bytes;
 use super::{PermissionType, ResponseHeader};
 
 calls! {
-    "/v3/auth/status" = Read AUTH.AuthStatus: AuthStatusRequest => AuthStatusResponse;
-    "/v3/auth/enable" = Write AUTH.AuthEnable: AuthEnableRequest => AuthChangeResponse;
-    "/v3/auth/disable" = Write AUTH.AuthDisable: AuthDisableRequest => AuthChangeResponse;
-    "/v3/auth/authenticate" = Read AUTH.Authenticate: AuthenticateRequest => AuthenticateResponse;
-    "/v3/auth/user/add" = Write AUTH.UserAdd: AuthUserAddRequest => AuthChangeResponse;
-    "/v3/auth/user/get" = Read AUTH.UserGet: AuthUserGetRequest => AuthUserGetResponse;
-    "/v3/auth/user/list" = Read AUTH.UserList: AuthUserListRequest => AuthUserListResponse;
-    "/v3/auth/user/delete" = Write AUTH.UserDelete: AuthUserDeleteRequest => AuthChangeResponse;
-    "/v3/auth/user/changepw" = Write AUTH.UserChangePassword: AuthUserChangePasswordRequest => AuthChangeResponse;
-    "/v3/auth/user/grant" = Write AUTH.UserGrantRole: AuthUserGrantRoleRequest => AuthChangeResponse;
-    "/v3/auth/user/revoke" = Write AUTH.UserRevokeRole: AuthUserRevokeRoleRequest => AuthChangeResponse;
-    "/v3/auth/role/add" = Write AUTH.RoleAdd: AuthRoleAddRequest => AuthChangeResponse;
-    "/v3/auth/role/get" = Read AUTH.RoleGet: AuthRoleGetRequest => AuthRoleGetResponse;
-    "/v3/auth/role/list" = Read AUTH.RoleList: AuthRoleListRequest => AuthRoleListResponse;
-    "/v3/auth/role/delete" = Write AUTH.RoleDelete: AuthRoleDeleteRequest => AuthChangeResponse;
-    "/v3/auth/role/grant" = Write AUTH.RoleGrantPermission: AuthRoleGrantPermissionRequest => AuthChangeResponse;
-    "/v3/auth/role/revoke" = Write AUTH.RoleRevokePermission: AuthRoleRevokePermissionRequest => AuthChangeResponse;
+    "/v3/auth/status" = Read AUTH.AuthStatus:
+        AuthStatusRequest => AuthStatusResponse;
+    "/v3/auth/enable" = Write AUTH.AuthEnable:
+        AuthEnableRequest => AuthChangeResponse;
+    "/v3/auth/disable" = Write AUTH.AuthDisable:
+        AuthDisableRequest => AuthChangeResponse;
+    "/v3/auth/authenticate" = Read AUTH.Authenticate:
+        AuthenticateRequest => AuthenticateResponse;
+    "/v3/auth/user/add" = Write AUTH.UserAdd:
+        AuthUserAddRequest => AuthChangeResponse;
+    "/v3/auth/user/get" = Read AUTH.UserGet:
+        AuthUserGetRequest => AuthUserGetResponse;
+    "/v3/auth/user/list" = Read AUTH.UserList:
+        AuthUserListRequest => AuthUserListResponse;
+    "/v3/auth/user/delete" = Write AUTH.UserDelete:
+        AuthUserDeleteRequest => AuthChangeResponse;
+    "/v3/auth/user/changepw" = Write AUTH.UserChangePassword:
+        AuthUserChangePasswordRequest => AuthChangeResponse;
+    "/v3/auth/user/grant" = Write AUTH.UserGrantRole:
+        AuthUserGrantRoleRequest => AuthChangeResponse;
+    "/v3/auth/user/revoke" = Write AUTH.UserRevokeRole:
+        AuthUserRevokeRoleRequest => AuthChangeResponse;
+    "/v3/auth/role/add" = Write AUTH.RoleAdd:
+        AuthRoleAddRequest => AuthChangeResponse;
+    "/v3/auth/role/get" = Read AUTH.RoleGet:
+        AuthRoleGetRequest => AuthRoleGetResponse;
+    "/v3/auth/role/list" = Read AUTH.RoleList:
+        AuthRoleListRequest => AuthRoleListResponse;
+    "/v3/auth/role/delete" = Write AUTH.RoleDelete:
+        AuthRoleDeleteRequest => AuthChangeResponse;
+    "/v3/auth/role/grant" = Write AUTH.RoleGrantPermission:
+        AuthRoleGrantPermissionRequest => AuthChangeResponse;
+    "/v3/auth/role/revoke" = Write AUTH.RoleRevokePermission:
+        AuthRoleRevokePermissionRequest => AuthChangeResponse;
 }
 
 message! {

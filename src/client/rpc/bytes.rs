@@ -1,4 +1,7 @@
 //! Encodes and decodes `bytes` fields, which are base64 strings in JSON.
+//!
+//! The encoder always writes the standard alphabet with padding. Like etcd, the decoder also
+//! accepts the URL-safe alphabet and missing padding.
 
 use ::base64::Engine;
 use ::base64::alphabet::{Alphabet, STANDARD, URL_SAFE};
@@ -8,6 +11,12 @@ use solder_base::types::Bytes;
 use super::Form;
 use super::proto::{Malformed, Wire};
 use super::scalar::{self, Scalar};
+
+/// The longest base64 text that is decoded on the stack. Most keys and values are shorter.
+const SHORT_TEXT_BYTES_MAX: usize = 512;
+
+/// Four base64 characters hold three bytes.
+const SHORT_DECODED_BYTES_MAX: usize = SHORT_TEXT_BYTES_MAX / 4 * 3;
 
 const fn engine(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurpose {
     // Go's decoder ignores unused bits at the end.
@@ -23,23 +32,19 @@ static URL_UNPADDED: GeneralPurpose = engine(&URL_SAFE, DecodePaddingMode::Requi
 impl Scalar for Bytes {
     const KIND: &'static str = "bytes";
 
-    /// Decodes as protobuf-go does. It uses the URL-safe alphabet if `-` or `_` occurs, and expects
-    /// no padding if the length is not a multiple of four. Like Go's decoder, it skips newlines.
+    /// Decodes as protobuf-go does. Like Go's base64 decoder, it skips newlines.
     fn from_text(text: &str) -> Option<Bytes> {
         let bytes = text.as_bytes();
         // Nearly all clients send this form. Trying it first saves two passes over the text.
         if let Some(decoded) = decode(&PADDED, bytes) {
             return Some(decoded);
         }
-        let url = bytes.iter().any(|byte| matches!(byte, b'-' | b'_'));
-        let engine = match (url, bytes.len() % 4) {
-            (false, 0) => &PADDED,
-            (false, _) => &UNPADDED,
-            (true, 0) => &URL_PADDED,
-            (true, _) => &URL_UNPADDED,
-        };
-        if bytes.iter().any(|byte| matches!(byte, b'\n' | b'\r')) {
-            return decode(engine, text.replace(['\n', '\r'], "").as_bytes());
+
+        let engine = detect_engine(bytes);
+        let has_newlines = bytes.iter().any(|byte| matches!(byte, b'\n' | b'\r'));
+        if has_newlines {
+            let single_line = text.replace(['\n', '\r'], "");
+            return decode(engine, single_line.as_bytes());
         }
         decode(engine, bytes)
     }
@@ -59,19 +64,37 @@ impl Scalar for Bytes {
     }
 }
 
+/// Infers the alphabet and the padding from the text, by protobuf-go's rules.
+fn detect_engine(text: &[u8]) -> &'static GeneralPurpose {
+    let is_url_safe = text.iter().any(|byte| matches!(byte, b'-' | b'_'));
+    let is_padded = text.len().is_multiple_of(4);
+
+    if is_url_safe && is_padded {
+        &URL_PADDED
+    } else if is_url_safe {
+        &URL_UNPADDED
+    } else if is_padded {
+        &PADDED
+    } else {
+        &UNPADDED
+    }
+}
+
 /// Decodes short strings, the common case, on the stack so that only the result is allocated.
 fn decode(engine: &GeneralPurpose, text: &[u8]) -> Option<Bytes> {
-    let mut short = [0; 384];
-    if text.len() <= 512 {
-        let len = engine.decode_slice_unchecked(text, &mut short).ok()?;
-        return Some(short[..len].into());
+    if text.len() > SHORT_TEXT_BYTES_MAX {
+        return engine.decode(text).ok().map(Bytes::from);
     }
-    engine.decode(text).ok().map(Bytes::from)
+
+    let mut buffer = [0; SHORT_DECODED_BYTES_MAX];
+    let len = engine.decode_slice_unchecked(text, &mut buffer).ok()?;
+    Some(buffer[..len].into())
 }
 
 /// Appends `bytes` as a quoted base64 string.
 pub fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
     let len = ::base64::encoded_len(bytes.len(), true).expect("the base64 length fits in usize");
+
     out.push(b'"');
     let start = out.len();
     out.resize(start + len, 0);
@@ -92,9 +115,19 @@ pub fn base64_pieces(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 mod tests {
     use super::*;
 
+    fn sample_bytes(len: usize) -> Vec<u8> {
+        (0..len).map(|index| (index * 7) as u8).collect()
+    }
+
+    fn encode_unquoted(bytes: &[u8]) -> String {
+        let mut quoted = Vec::new();
+        base64(&mut quoted, bytes);
+        String::from_utf8(quoted[1..quoted.len() - 1].to_vec()).unwrap()
+    }
+
     #[test]
-    fn what_is_read() {
-        let good: [(&str, &[u8]); 12] = [
+    fn decodes_every_form_that_etcd_accepts() {
+        let cases: [(&str, &[u8]); 12] = [
             ("", b""),
             ("YQ==", b"a"),
             ("YQ", b"a"),
@@ -108,35 +141,41 @@ mod tests {
             ("YW\nJj", b"abc"),
             ("YW\r\nI", b"ab"),
         ];
-        for (text, bytes) in good {
+
+        for (text, bytes) in cases {
             assert_eq!(Bytes::from_text(text), Some(bytes.into()), "{text:?}");
         }
-        let bad =
+    }
+
+    #[test]
+    fn rejects_invalid_base64() {
+        let cases =
             ["+_8=", "+/8==", "+\n/8=", " +/8=", "+/8= ", "***", "A", "AB=C", "YQ=", "====", "é"];
-        for text in bad {
+
+        for text in cases {
             assert_eq!(Bytes::from_text(text), None, "{text:?}");
         }
     }
 
     #[test]
-    fn pieces_are_one_string() {
+    fn chunks_concatenate_to_the_whole_encoding() {
         for len in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES + 2] {
-            let bytes: Vec<u8> = (0..len).map(|index| (index * 7) as u8).collect();
-            let (mut whole, pieces) =
-                (Vec::new(), base64_pieces(&bytes).collect::<Vec<_>>().concat());
-            base64(&mut whole, &bytes);
-            assert!(pieces == whole[1..whole.len() - 1], "{len}");
+            let bytes = sample_bytes(len);
+
+            let concatenated: Vec<u8> = base64_pieces(&bytes).flatten().collect();
+
+            assert!(concatenated == encode_unquoted(&bytes).as_bytes(), "{len}");
         }
     }
 
     #[test]
-    fn every_length_comes_back() {
+    fn round_trips_short_and_long_values() {
         for len in 0..1030 {
-            let bytes: Vec<u8> = (0..len).map(|index| (index * 7) as u8).collect();
-            let mut text = Vec::new();
-            base64(&mut text, &bytes);
-            let text = std::str::from_utf8(&text).unwrap();
-            assert_eq!(Bytes::from_text(&text[1..text.len() - 1]), Some(bytes.into()), "{len}");
+            let bytes = sample_bytes(len);
+
+            let decoded = Bytes::from_text(&encode_unquoted(&bytes));
+
+            assert_eq!(decoded, Some(bytes.into()), "{len}");
         }
     }
 }

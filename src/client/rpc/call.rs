@@ -26,6 +26,7 @@ pub struct Target {
     pub kind: Kind,
 }
 
+/// Whether a call can be retried, or how it streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// The call is safe to retry.
@@ -51,15 +52,33 @@ pub mod service {
     pub const HEALTH: &str = "grpc.health.v1.Health";
 }
 
-/// Declares calls: `"/v3/kv/range" = Read KV.Range: RangeRequest => RangeResponse;`
+/// Declares calls, by implementing `Call` for their request types. Each entry has the HTTP path,
+/// the `Kind`, the gRPC service and method, and the request and response types:
+///
+/// ```text
+/// "/v3/kv/range" = Read KV.Range: RangeRequest => RangeResponse;
+/// ```
+///
+/// A list that starts with `streams:` implements `StreamCall` instead.
 macro_rules! calls {
-    ($($path:literal = $kind:ident $service:ident.$method:ident: $Request:ident => $Response:ident;)*) => {
-        $(calls!(@ Call $path $kind $service $method $Request $Response);)*
+    ($(
+        $path:literal = $kind:ident $service:ident.$method:ident:
+            $Request:ident => $Response:ident;
+    )*) => {
+        $(calls!(@impl Call $path $kind $service $method $Request $Response);)*
     };
-    (streams: $($path:literal = $kind:ident $service:ident.$method:ident: $Request:ident => $Response:ident;)*) => {
-        $(calls!(@ StreamCall $path $kind $service $method $Request $Response);)*
+
+    (streams: $(
+        $path:literal = $kind:ident $service:ident.$method:ident:
+            $Request:ident => $Response:ident;
+    )*) => {
+        $(calls!(@impl StreamCall $path $kind $service $method $Request $Response);)*
     };
-    (@ $Trait:ident $path:literal $kind:ident $service:ident $method:ident $Request:ident $Response:ident) => {
+
+    (
+        @impl $Trait:ident $path:literal $kind:ident $service:ident $method:ident
+        $Request:ident $Response:ident
+    ) => {
         impl $crate::rpc::$Trait for $Request {
             type Response = $Response;
             const TARGET: $crate::rpc::Target = $crate::rpc::Target {

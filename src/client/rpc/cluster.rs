@@ -1,19 +1,33 @@
 //! Messages about members and cluster settings.
+//!
+//! A *member* is one server of the cluster. A *voter* is a member that elects the leader and counts
+//! towards the quorum. A *learner* only receives the data.
 
 use super::ResponseHeader;
 
 calls! {
-    "/v3/cluster/member/add" = Write CLUSTER.MemberAdd: MemberAddRequest => MemberAddResponse;
-    "/v3/cluster/member/remove" = Write CLUSTER.MemberRemove: MemberEndRequest => MemberEndResponse;
-    "/v3/cluster/member/update" = Write CLUSTER.MemberUpdate: MemberUpdateRequest => MemberUpdateResponse;
-    "/v3/cluster/member/promote" = Write CLUSTER.MemberPromote: MemberPromoteRequest => MemberPromoteResponse;
-    "/v3/cluster/member/list" = Read CLUSTER.MemberList: MemberListRequest => KnownMembersResponse;
-    "/v3/cluster/member/renew-key" = Write CLUSTER.MemberRenewKey: MemberRenewKeyRequest => MemberRenewKeyResponse;
-    "/v3/cluster/member/renew-key-of" = Write CLUSTER.MemberRenewKeyOf: MemberRenewKeyOfRequest => MemberRenewKeyResponse;
-    "/v3/cluster/settings" = Read CLUSTER.Settings: ClusterSettingsRequest => ClusterSettingsResponse;
-    "/v3/cluster/settings/set" = Write CLUSTER.SetSettings: ClusterSetRequest => ClusterSettingsResponse;
-    "/v3/cluster/roles" = Read CLUSTER.Roles: ClusterRolesRequest => ClusterRolesResponse;
-    "/v3/cluster/positions" = Read CLUSTER.Positions: ClusterPositionsRequest => ClusterPositionsResponse;
+    "/v3/cluster/member/add" = Write CLUSTER.MemberAdd:
+        MemberAddRequest => MemberAddResponse;
+    "/v3/cluster/member/remove" = Write CLUSTER.MemberRemove:
+        MemberEndRequest => MemberEndResponse;
+    "/v3/cluster/member/update" = Write CLUSTER.MemberUpdate:
+        MemberUpdateRequest => MemberUpdateResponse;
+    "/v3/cluster/member/promote" = Write CLUSTER.MemberPromote:
+        MemberPromoteRequest => MemberPromoteResponse;
+    "/v3/cluster/member/list" = Read CLUSTER.MemberList:
+        MemberListRequest => KnownMembersResponse;
+    "/v3/cluster/member/renew-key" = Write CLUSTER.MemberRenewKey:
+        MemberRenewKeyRequest => MemberRenewKeyResponse;
+    "/v3/cluster/member/renew-key-of" = Write CLUSTER.MemberRenewKeyOf:
+        MemberRenewKeyOfRequest => MemberRenewKeyResponse;
+    "/v3/cluster/settings" = Read CLUSTER.Settings:
+        ClusterSettingsRequest => ClusterSettingsResponse;
+    "/v3/cluster/settings/set" = Write CLUSTER.SetSettings:
+        ClusterSetRequest => ClusterSettingsResponse;
+    "/v3/cluster/roles" = Read CLUSTER.Roles:
+        ClusterRolesRequest => ClusterRolesResponse;
+    "/v3/cluster/positions" = Read CLUSTER.Positions:
+        ClusterPositionsRequest => ClusterPositionsResponse;
 }
 
 message! {

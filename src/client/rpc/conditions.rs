@@ -12,7 +12,8 @@ use solder_base::types::{NodeId, notes};
 use super::ResponseHeader;
 
 calls! {
-    "/v3/maintenance/conditions" = Read MAINTENANCE.Conditions: ConditionsRequest => ConditionsResponse;
+    "/v3/maintenance/conditions" = Read MAINTENANCE.Conditions:
+        ConditionsRequest => ConditionsResponse;
 }
 
 message! {
@@ -53,9 +54,13 @@ pub struct Code {
     severity: &'static str,
 }
 
+/// Declares a `Code` constant for each entry, and the list `ALL`. Entries are grouped by severity.
 macro_rules! codes {
     ($($severity:ident { $($constant:ident = $name:literal,)* })*) => {
-        $($(pub const $constant: Code = Code { name: $name, severity: stringify!($severity) };)*)*
+        $($(
+            pub const $constant: Code = Code { name: $name, severity: stringify!($severity) };
+        )*)*
+
         /// The name and severity of every code.
         pub const ALL: &[(&str, &str)] = &[$($(($name, stringify!($severity)),)*)*];
     };
@@ -120,6 +125,15 @@ codes! {
     }
 }
 
+/// The start of each status note that has a specific code.
+const NOTE_PREFIXES: [(&str, Code); 5] = [
+    (notes::NO_LEADER, NO_LEADER),
+    (notes::WAITING_FOR, FORMING),
+    (notes::MISSING_VOTERS, BOARD_OFFLINE),
+    (notes::SENDING, SENDING_STORE),
+    ("--discovery is ignored", DISCOVERY_IGNORED),
+];
+
 impl ConditionsResponse {
     pub fn new(header: ResponseHeader, conditions: Vec<Condition>) -> ConditionsResponse {
         ConditionsResponse { header: Some(header), conditions }
@@ -129,9 +143,14 @@ impl ConditionsResponse {
 impl Code {
     /// Creates a condition whose subject is the cluster.
     pub fn with(self, details: impl Into<String>, fix: impl Into<String>) -> Condition {
-        let [code, severity, subject, member] =
-            [self.name, self.severity, "cluster", ""].map(str::to_owned);
-        Condition { code, severity, subject, member, details: details.into(), fix: fix.into() }
+        Condition {
+            code: self.name.to_owned(),
+            severity: self.severity.to_owned(),
+            subject: "cluster".to_owned(),
+            member: String::new(),
+            details: details.into(),
+            fix: fix.into(),
+        }
     }
 }
 
@@ -140,24 +159,25 @@ impl Condition {
         self.code == code.name
     }
 
+    fn is_any_of(&self, codes: &[Code]) -> bool {
+        codes.iter().any(|&code| self.is(code))
+    }
+
     pub fn needs_attention(&self) -> bool {
         self.severity != "info"
     }
 
     /// Tells whether this is why the member cannot commit writes.
     pub fn blocks_writes(&self) -> bool {
-        [NO_QUORUM, NO_LEADER, LEADER_UNREACHABLE, FORMING, CLUSTER_REPLACED]
-            .iter()
-            .any(|code| self.is(*code))
+        self.is_any_of(&[NO_QUORUM, NO_LEADER, LEADER_UNREACHABLE, FORMING, CLUSTER_REPLACED])
     }
 
     /// Tells whether the board misses changes although it is online.
     pub fn makes_stale(&self) -> bool {
-        [DISK_FULL, BOARD_STALLED, CATCHING_UP, STORAGE_ROLLED_BACK]
-            .iter()
-            .any(|code| self.is(*code))
+        self.is_any_of(&[DISK_FULL, BOARD_STALLED, CATCHING_UP, STORAGE_ROLLED_BACK])
     }
 
+    /// Makes a board the subject of the condition.
     #[doc(hidden)]
     pub fn about_board(self, id: NodeId, name: String) -> Condition {
         Condition { subject: name, member: id.to_string(), ..self }
@@ -166,27 +186,22 @@ impl Condition {
     /// Converts a status note to a condition. Early 0.2.0 and older report only such sentences.
     #[doc(hidden)]
     pub fn from_note(note: &str) -> Condition {
-        let known = [
-            (notes::NO_LEADER, NO_LEADER),
-            (notes::WAITING_FOR, FORMING),
-            (notes::MISSING_VOTERS, BOARD_OFFLINE),
-            (notes::SENDING, SENDING_STORE),
-            ("--discovery is ignored", DISCOVERY_IGNORED),
-        ];
-        let found = known.iter().find(|(start, _)| note.starts_with(start));
-        found.map_or(OTHER, |(_, code)| *code).with(note, "")
+        for (prefix, code) in NOTE_PREFIXES {
+            if note.starts_with(prefix) {
+                return code.with(note, "");
+            }
+        }
+        OTHER.with(note, "")
     }
 }
 
 /// One line for logs, error messages and the `notes` of a status.
 impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}{}{}",
-            self.details,
-            if self.fix.is_empty() { "" } else { ". Fix: " },
-            self.fix
-        )
+        f.write_str(&self.details)?;
+        if !self.fix.is_empty() {
+            write!(f, ". Fix: {}", self.fix)?;
+        }
+        Ok(())
     }
 }

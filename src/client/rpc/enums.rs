@@ -2,15 +2,20 @@
 
 use super::Form;
 use super::proto::{Malformed, Wire};
-use super::scalar::{self, Number, Scalar};
+use super::scalar::{Number, Scalar};
 use super::schema::Schema;
 
-/// Declares API enums. An unknown number is kept as `Unknown`, and the receiver of the message
-/// decides what it means.
+/// Declares API enums. Each variant has its protobuf number and its name in JSON. The first variant
+/// is the default, and its number is always 0.
+///
+/// An unknown number is kept as `Unknown`, and the receiver of the message decides what it means.
 macro_rules! enumeration {
     ($(
         $(#[$doc:meta])*
-        pub enum $Name:ident { $Zero:ident = $zero:literal, $($Variant:ident = $number:literal $name:literal,)* }
+        pub enum $Name:ident {
+            $Zero:ident = $zero:literal,
+            $($Variant:ident = $number:literal $name:literal,)*
+        }
     )*) => {$(
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,14 +59,14 @@ macro_rules! enumeration {
 
             /// As in etcd's gateway, an unknown name is zero.
             fn from_text(text: &str) -> Option<$Name> {
-                Some(match text {
-                    $($name => $Name::$Variant,)*
-                    _ => $Name::$Zero,
-                })
+                match text {
+                    $($name => Some($Name::$Variant),)*
+                    _ => Some($Name::$Zero),
+                }
             }
 
             fn from_number(number: Number) -> Option<$Name> {
-                Some($Name::from_i32(i32::from_number(number)?))
+                i32::from_number(number).map($Name::from_i32)
             }
 
             fn put_json<F: Form>(&self, out: &mut Vec<u8>) {
@@ -71,7 +76,7 @@ macro_rules! enumeration {
             const IS_VARINT: bool = true;
 
             fn from_wire(wire: Wire<'_>) -> Result<$Name, Malformed> {
-                Ok($Name::from_i32(scalar::number(wire)? as i32))
+                i32::from_wire(wire).map($Name::from_i32)
             }
 
             fn wire(&self) -> Wire<'_> {
@@ -82,7 +87,11 @@ macro_rules! enumeration {
 }
 
 enumeration! {
-    pub enum SortOrder { None = "NONE", Ascend = 1 "ASCEND", Descend = 2 "DESCEND", }
+    pub enum SortOrder {
+        None = "NONE",
+        Ascend = 1 "ASCEND",
+        Descend = 2 "DESCEND",
+    }
 
     pub enum SortTarget {
         Key = "KEY",
@@ -92,7 +101,12 @@ enumeration! {
         Value = 4 "VALUE",
     }
 
-    pub enum CompareResult { Equal = "EQUAL", Greater = 1 "GREATER", Less = 2 "LESS", NotEqual = 3 "NOT_EQUAL", }
+    pub enum CompareResult {
+        Equal = "EQUAL",
+        Greater = 1 "GREATER",
+        Less = 2 "LESS",
+        NotEqual = 3 "NOT_EQUAL",
+    }
 
     pub enum CompareTarget {
         Version = "VERSION",
@@ -102,17 +116,39 @@ enumeration! {
         Lease = 4 "LEASE",
     }
 
-    pub enum EventType { Put = "PUT", Delete = 1 "DELETE", }
+    pub enum EventType {
+        Put = "PUT",
+        Delete = 1 "DELETE",
+    }
 
-    pub enum FilterType { NoPut = "NOPUT", NoDelete = 1 "NODELETE", }
+    pub enum FilterType {
+        NoPut = "NOPUT",
+        NoDelete = 1 "NODELETE",
+    }
 
-    pub enum AlarmType { None = "NONE", NoSpace = 1 "NOSPACE", Corrupt = 2 "CORRUPT", }
+    pub enum AlarmType {
+        None = "NONE",
+        NoSpace = 1 "NOSPACE",
+        Corrupt = 2 "CORRUPT",
+    }
 
-    pub enum AlarmAction { Get = "GET", Activate = 1 "ACTIVATE", Deactivate = 2 "DEACTIVATE", }
+    pub enum AlarmAction {
+        Get = "GET",
+        Activate = 1 "ACTIVATE",
+        Deactivate = 2 "DEACTIVATE",
+    }
 
-    pub enum DowngradeAction { Validate = "VALIDATE", Enable = 1 "ENABLE", Cancel = 2 "CANCEL", }
+    pub enum DowngradeAction {
+        Validate = "VALIDATE",
+        Enable = 1 "ENABLE",
+        Cancel = 2 "CANCEL",
+    }
 
-    pub enum PermissionType { Read = "READ", Write = 1 "WRITE", ReadWrite = 2 "READWRITE", }
+    pub enum PermissionType {
+        Read = "READ",
+        Write = 1 "WRITE",
+        ReadWrite = 2 "READWRITE",
+    }
 
     pub enum ServingStatus {
         Undecided = "UNKNOWN",

@@ -1,5 +1,9 @@
 //! Messages for failed calls.
+//!
+//! A single call fails with an HTTP error status and a `Failure` as its body. A stream has already
+//! sent its status, so each of its lines is a `StreamMessage` that holds a result or a failure.
 
+use serde::Deserializer;
 use serde::de::MapAccess;
 
 use super::Value;
@@ -25,12 +29,16 @@ pub struct StreamMessage<M> {
     pub error: Option<Failure>,
 }
 
+// `message!` does not support generic types. Only the JSON form is needed.
 impl<M: Message + Value> Message for StreamMessage<M> {
     fn read_member<'de, A: MapAccess<'de>>(
         &mut self,
         member: &mut JsonMember<'_, A>,
     ) -> Result<bool, A::Error> {
-        Ok(self.result.read_named("result", member)? || self.error.read_named("error", member)?)
+        if self.result.read_named("result", member)? {
+            return Ok(true);
+        }
+        self.error.read_named("error", member)
     }
 
     fn put_members<F: Form>(&self, out: &mut Vec<u8>) {
@@ -40,7 +48,7 @@ impl<M: Message + Value> Message for StreamMessage<M> {
 }
 
 impl<M: Message + Value> Value for StreamMessage<M> {
-    fn read<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
+    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
         visitor::read_message(deserializer)
     }
 

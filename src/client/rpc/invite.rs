@@ -3,9 +3,12 @@
 use super::ResponseHeader;
 
 calls! {
-    "/v3/cluster/invite" = Write CLUSTER.Invite: InviteRequest => InviteResponse;
-    "/v3/cluster/invite/list" = Read CLUSTER.InviteList: InviteListRequest => InviteListResponse;
-    "/v3/cluster/invite/revoke" = Write CLUSTER.InviteRevoke: InviteRevokeRequest => InviteRevokeResponse;
+    "/v3/cluster/invite" = Write CLUSTER.Invite:
+        InviteRequest => InviteResponse;
+    "/v3/cluster/invite/list" = Read CLUSTER.InviteList:
+        InviteListRequest => InviteListResponse;
+    "/v3/cluster/invite/revoke" = Write CLUSTER.InviteRevoke:
+        InviteRevokeRequest => InviteRevokeResponse;
 }
 
 message! {

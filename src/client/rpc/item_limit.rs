@@ -1,28 +1,50 @@
 //! Limits the number of list items in a message, because a few bytes of input can decode to a large
 //! item.
+//!
+//! The server wraps a decoder in `with_item_limit`, and the decoders of lists call `count_item`.
+//! The count is thread-local, because serde has no way to pass state to nested values.
 
 use std::cell::Cell;
 
-thread_local! {
-    /// How many more list items may be decoded. `None`: the limit was exceeded. serde has no way to
-    /// pass state to nested values.
-    static ITEMS_LEFT: Cell<Option<usize>> = const { Cell::new(Some(usize::MAX)) };
+/// How many more list items may be decoded.
+#[derive(Clone, Copy)]
+enum Budget {
+    Unlimited,
+    Remaining(usize),
+    Exceeded,
 }
+
+thread_local! {
+    static BUDGET: Cell<Budget> = const { Cell::new(Budget::Unlimited) };
+}
+
+/// A message has more list items than its limit allows.
+pub(super) struct TooManyItems;
 
 /// Runs a decoder. Returns `None` if all its lists together have more than this many items.
 #[doc(hidden)]
 pub fn with_item_limit<T>(items_max: usize, decode: impl FnOnce() -> T) -> Option<T> {
-    ITEMS_LEFT.set(Some(items_max));
+    BUDGET.set(Budget::Remaining(items_max));
     let decoded = decode();
-    ITEMS_LEFT.replace(Some(usize::MAX)).map(|_| decoded)
+    let budget = BUDGET.replace(Budget::Unlimited);
+
+    match budget {
+        Budget::Unlimited | Budget::Remaining(_) => Some(decoded),
+        Budget::Exceeded => None,
+    }
 }
 
-/// Counts one item, and returns how many more are allowed. `None`: the limit is exceeded.
-pub(super) fn count_item() -> Option<usize> {
-    let left = match ITEMS_LEFT.get()? {
-        usize::MAX => Some(usize::MAX),
-        left => left.checked_sub(1),
-    };
-    ITEMS_LEFT.set(left);
-    left
+/// Counts one list item against the limit.
+pub(super) fn count_item() -> Result<(), TooManyItems> {
+    match BUDGET.get() {
+        Budget::Unlimited => Ok(()),
+        Budget::Remaining(0) | Budget::Exceeded => {
+            BUDGET.set(Budget::Exceeded);
+            Err(TooManyItems)
+        }
+        Budget::Remaining(items) => {
+            BUDGET.set(Budget::Remaining(items - 1));
+            Ok(())
+        }
+    }
 }

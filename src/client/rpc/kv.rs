@@ -1,11 +1,16 @@
 //! Messages of the KV service: ranges, puts, deletes, transactions and compaction.
+//!
+//! A *revision* numbers the changes of the whole store. Each key records the revision that created
+//! it and the revision that last modified it.
 
 use std::iter::once;
 
 use solder_base::types::Bytes;
 
 use super::proto::Writer;
-use super::{CompareResult, CompareTarget, SortOrder, SortTarget, base64, base64_pieces, member};
+use super::{
+    CompareResult, CompareTarget, SortOrder, SortTarget, base64, base64_pieces, member, write,
+};
 
 calls! {
     "/v3/kv/range" = Read KV.Range: RangeRequest => RangeResponse;
@@ -49,6 +54,7 @@ pub struct KeyValueAt<'a> {
 }
 
 impl<'a> KeyValueAt<'a> {
+    /// Appends the JSON object to `out`.
     pub fn write(&self, out: &mut Vec<u8>) {
         self.write_before_value(out);
         member_base64(out, "\"value\":", self.value);
@@ -68,7 +74,7 @@ impl<'a> KeyValueAt<'a> {
         out.push(b'}');
     }
 
-    /// Writes the fields in their protobuf form.
+    /// Writes the fields in their protobuf form, with the field numbers of `KeyValue`.
     pub fn put_fields(&self, out: &mut Writer) {
         out.given_bytes(1, self.key);
         out.given(2, self.create_revision as u64);
@@ -80,29 +86,36 @@ impl<'a> KeyValueAt<'a> {
 
     /// The number of bytes that `write` produces.
     pub fn written_bytes(&self) -> usize {
-        let mut others = Vec::new();
-        KeyValueAt { value: b"", ..*self }.write(&mut others);
-        match self.value.len() {
-            0 => others.len(),
-            bytes => others.len() + ",\"value\":\"\"".len() + bytes.div_ceil(3) * 4,
+        let mut without_value = Vec::new();
+        KeyValueAt { value: b"", ..*self }.write(&mut without_value);
+        if self.value.is_empty() {
+            return without_value.len();
         }
+
+        // The value may be large, so compute its length instead of encoding it.
+        let base64_bytes = self.value.len().div_ceil(3) * 4;
+        without_value.len() + r#","value":"""#.len() + base64_bytes
     }
 
     /// Like `write`, but yields the JSON in chunks, to avoid a full copy of a large value. The
     /// value must not be empty.
     pub fn pieces(self) -> impl Iterator<Item = Vec<u8>> + 'a {
-        let (mut before, mut after) = (Vec::new(), vec![b'"']);
+        let mut before = Vec::new();
         self.write_before_value(&mut before);
-        super::key(&mut before, "\"value\":");
+        write::key(&mut before, "\"value\":");
         before.push(b'"');
+
+        let mut after = vec![b'"'];
         self.write_after_value(&mut after);
+
         once(before).chain(base64_pieces(self.value)).chain(once(after))
     }
 }
 
+/// Like `member`, for borrowed bytes.
 fn member_base64(out: &mut Vec<u8>, key: &str, bytes: &[u8]) {
     if !bytes.is_empty() {
-        super::key(out, key);
+        write::key(out, key);
         base64(out, bytes);
     }
 }

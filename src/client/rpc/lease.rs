@@ -1,18 +1,26 @@
 //! Messages of the Lease service.
+//!
+//! A *lease* expires unless a client renews it within its time to live (TTL). The keys that are
+//! attached to the lease are then deleted.
 
 use solder_base::types::Bytes;
 
 use super::ResponseHeader;
 
 calls! {
-    "/v3/lease/grant" = Write LEASE.LeaseGrant: LeaseGrantRequest => LeaseGrantResponse;
-    "/v3/lease/revoke" = Write LEASE.LeaseRevoke: LeaseRevokeRequest => LeaseRevokeResponse;
-    "/v3/lease/timetolive" = Read LEASE.LeaseTimeToLive: LeaseTimeToLiveRequest => LeaseTimeToLiveResponse;
-    "/v3/lease/leases" = Read LEASE.LeaseLeases: LeaseLeasesRequest => LeaseLeasesResponse;
+    "/v3/lease/grant" = Write LEASE.LeaseGrant:
+        LeaseGrantRequest => LeaseGrantResponse;
+    "/v3/lease/revoke" = Write LEASE.LeaseRevoke:
+        LeaseRevokeRequest => LeaseRevokeResponse;
+    "/v3/lease/timetolive" = Read LEASE.LeaseTimeToLive:
+        LeaseTimeToLiveRequest => LeaseTimeToLiveResponse;
+    "/v3/lease/leases" = Read LEASE.LeaseLeases:
+        LeaseLeasesRequest => LeaseLeasesResponse;
 }
 
 calls! { streams:
-    "/v3/lease/keepalive" = BidiStream LEASE.LeaseKeepAlive: LeaseKeepAliveRequest => LeaseKeepAliveResponse;
+    "/v3/lease/keepalive" = BidiStream LEASE.LeaseKeepAlive:
+        LeaseKeepAliveRequest => LeaseKeepAliveResponse;
 }
 
 message! {

@@ -1,6 +1,17 @@
 //! The macros that declare API messages. `message!` takes a struct with numbered fields, and
-//! generates its JSON and protobuf codecs. The macros wrap their impls in `const _`, to keep their
-//! imports local.
+//! generates its JSON and protobuf codecs:
+//!
+//! ```text
+//! message! {
+//!     pub struct LeaseTimeToLiveRequest {
+//!         id: i64 = 1 "ID",
+//!         keys: bool = 2,
+//!     }
+//! }
+//! ```
+//!
+//! `oneof!` does the same for a group of fields of which at most one is set. The other macros are
+//! their helpers. The macros wrap their impls in `const _`, to keep their imports local.
 
 /// The text of an attribute that is a line of a doc comment. Empty for any other attribute.
 macro_rules! doc_line {
@@ -14,16 +25,22 @@ macro_rules! doc_line {
 
 /// Builds an `ObjectSchema`. The attributes of the type and of each field are in brackets.
 macro_rules! object_schema {
-    ($Name:ident $([$($doc:tt)*])*, $is_oneof:literal, $($name:expr => $Type:ty, $([$($about:tt)*])*;)*) => {
+    (
+        name: $Name:ident $([$($doc:tt)*])*,
+        is_oneof: $is_oneof:literal,
+        fields: $($name:expr => $Type:ty, $([$($field_doc:tt)*])*;)*
+    ) => {
         $crate::rpc::schema::ObjectSchema {
             name: stringify!($Name),
             doc: concat!($(doc_line!($($doc)*)),*),
             is_oneof: $is_oneof,
-            fields: &[$($crate::rpc::schema::FieldSchema {
-                name: $name,
-                doc: concat!($(doc_line!($($about)*)),*),
-                schema: <$Type as $crate::rpc::message::Field>::field_schema,
-            },)*],
+            fields: &[$(
+                $crate::rpc::schema::FieldSchema {
+                    name: $name,
+                    doc: concat!($(doc_line!($($field_doc)*)),*),
+                    schema: <$Type as $crate::rpc::message::Field>::field_schema,
+                },
+            )*],
         }
     };
 }
@@ -35,6 +52,7 @@ macro_rules! message_value {
             use serde::Deserializer;
             use $crate::rpc::message::{Form, Message, Value};
             use $crate::rpc::proto::{self, Malformed, Wire, Writer};
+            use $crate::rpc::schema::Schema;
             use $crate::rpc::visitor;
 
             impl Value for $Name {
@@ -63,8 +81,8 @@ macro_rules! message_value {
                     out.nested(number, &|out| Message::put_fields(self, out));
                 }
 
-                fn api_schema() -> $crate::rpc::schema::Schema {
-                    $crate::rpc::schema::Schema::Object($schema)
+                fn api_schema() -> Schema {
+                    Schema::Object($schema)
                 }
             }
         };
@@ -88,11 +106,21 @@ macro_rules! proto_name {
 macro_rules! message {
     ($(
         $(#[$($doc:tt)*])*
-        pub struct $Name:ident { $($(#[$($about:tt)*])* $field:ident: $Type:ty = $number:literal $($proto:literal)?,)* }
+        pub struct $Name:ident {
+            $(
+                $(#[$($field_doc:tt)*])*
+                $field:ident: $Type:ty = $number:literal $($proto:literal)?,
+            )*
+        }
     )*) => {$(
         $(#[$($doc)*])*
         #[derive(Clone, Debug, Default, PartialEq)]
-        pub struct $Name { $($(#[$($about)*])* pub $field: $Type,)* }
+        pub struct $Name {
+            $(
+                $(#[$($field_doc)*])*
+                pub $field: $Type,
+            )*
+        }
 
         #[allow(unused_imports, reason = "a message may have no fields")]
         const _: () = {
@@ -107,18 +135,28 @@ macro_rules! message {
                     &mut self,
                     member: &mut JsonMember<'_, A>,
                 ) -> Result<bool, A::Error> {
-                    $(if self.$field.read_named(proto_name!($field $($proto)?), member)? {
-                        return Ok(true);
-                    })*
+                    $(
+                        if self.$field.read_named(proto_name!($field $($proto)?), member)? {
+                            return Ok(true);
+                        }
+                    )*
                     Ok(false)
                 }
 
                 fn put_members<F: Form>(&self, out: &mut Vec<u8>) {
-                    $(self.$field.put_named::<F>(concat!("\"", proto_name!($field $($proto)?), "\":"), out);)*
+                    $(
+                        let key = concat!("\"", proto_name!($field $($proto)?), "\":");
+                        self.$field.put_named::<F>(key, out);
+                    )*
                 }
 
                 fn merge_field(&mut self, number: u32, wire: Wire<'_>) -> Result<bool, Malformed> {
-                    Ok(false $(|| self.$field.merge_numbered($number, number, wire)?)*)
+                    $(
+                        if self.$field.merge_numbered($number, number, wire)? {
+                            return Ok(true);
+                        }
+                    )*
+                    Ok(false)
                 }
 
                 fn put_fields(&self, out: &mut Writer) {
@@ -128,7 +166,9 @@ macro_rules! message {
         };
 
         message_value!($Name, object_schema!(
-            $Name $([$($doc)*])*, false, $(proto_name!($field $($proto)?) => $Type, $([$($about)*])*;)*
+            name: $Name $([$($doc)*])*,
+            is_oneof: false,
+            fields: $(proto_name!($field $($proto)?) => $Type, $([$($field_doc)*])*;)*
         ));
     )*};
 }
@@ -139,7 +179,9 @@ macro_rules! message {
 macro_rules! oneof {
     (
         $(#[$($doc:tt)*])*
-        $kind:ident enum $Name:ident { $($Variant:ident($Type:ty) = $number:literal $proto:literal,)* }
+        $kind:ident enum $Name:ident {
+            $($Variant:ident($Type:ty) = $number:literal $proto:literal,)*
+        }
     ) => {
         $(#[$($doc)*])*
         #[derive(Clone, Debug, Default, PartialEq)]
@@ -184,6 +226,7 @@ macro_rules! oneof {
                 fn merge_field(&mut self, number: u32, wire: Wire<'_>) -> Result<bool, Malformed> {
                     match number {
                         $($number => {
+                            // The same variant is merged. A different variant is replaced.
                             let mut value = match std::mem::take(self) {
                                 $Name::$Variant(value) => value,
                                 _ => <$Type>::default(),
@@ -205,41 +248,54 @@ macro_rules! oneof {
             }
         };
 
-        oneof!(@$kind $Name, object_schema!($Name $([$($doc)*])*, true, $($proto => $Type,;)*));
+        oneof!(@$kind $Name, object_schema!(
+            name: $Name $([$($doc)*])*,
+            is_oneof: true,
+            fields: $($proto => $Type,;)*
+        ));
     };
+
     (@message $Name:ident, $schema:expr) => {
         message_value!($Name, $schema);
     };
+
+    // The field that holds the oneof is not encoded, so its name and number are ignored.
     (@part $Name:ident, $schema:expr) => {
         const _: () = {
             use $crate::rpc::message::{Field, Form, Message};
             use $crate::rpc::proto::{Malformed, Wire, Writer};
+            use $crate::rpc::schema::Schema;
             use $crate::rpc::visitor::JsonMember;
             use serde::de::MapAccess;
 
             impl Field for $Name {
                 fn read_named<'de, A: MapAccess<'de>>(
                     &mut self,
-                    _: &str,
+                    _proto: &str,
                     member: &mut JsonMember<'_, A>,
                 ) -> Result<bool, A::Error> {
                     Message::read_member(self, member)
                 }
 
-                fn put_named<F: Form>(&self, _: &str, out: &mut Vec<u8>) {
+                fn put_named<F: Form>(&self, _key: &str, out: &mut Vec<u8>) {
                     Message::put_members::<F>(self, out);
                 }
 
-                fn merge_numbered(&mut self, _: u32, number: u32, wire: Wire<'_>) -> Result<bool, Malformed> {
+                fn merge_numbered(
+                    &mut self,
+                    _own_number: u32,
+                    number: u32,
+                    wire: Wire<'_>,
+                ) -> Result<bool, Malformed> {
                     Message::merge_field(self, number, wire)
                 }
 
-                fn put_numbered(&self, _: u32, out: &mut Writer) {
+                fn put_numbered(&self, _own_number: u32, out: &mut Writer) {
                     Message::put_fields(self, out);
                 }
 
-                fn field_schema() -> $crate::rpc::schema::Schema {
-                    $crate::rpc::schema::Schema::Inline($schema)
+                fn field_schema() -> Schema {
+                    Schema::Inline($schema)
                 }
             }
         };

@@ -6,17 +6,25 @@ use super::conditions::FORMING;
 use super::{AlarmAction, AlarmType, Condition, DowngradeAction, ResponseHeader};
 
 calls! {
-    "/v3/maintenance/alarm" = Write MAINTENANCE.Alarm: AlarmRequest => AlarmResponse;
-    "/v3/maintenance/status" = Read MAINTENANCE.Status: StatusRequest => StatusResponse;
-    "/v3/maintenance/defragment" = Write MAINTENANCE.Defragment: DefragmentRequest => DefragmentResponse;
-    "/v3/maintenance/hash" = Read MAINTENANCE.Hash: HashRequest => HashResponse;
-    "/v3/maintenance/hashkv" = Read MAINTENANCE.HashKV: HashKVRequest => HashKVResponse;
-    "/v3/maintenance/transfer-leadership" = Write MAINTENANCE.MoveLeader: MoveLeaderRequest => MoveLeaderResponse;
-    "/v3/maintenance/downgrade" = Write MAINTENANCE.Downgrade: DowngradeRequest => DowngradeResponse;
+    "/v3/maintenance/alarm" = Write MAINTENANCE.Alarm:
+        AlarmRequest => AlarmResponse;
+    "/v3/maintenance/status" = Read MAINTENANCE.Status:
+        StatusRequest => StatusResponse;
+    "/v3/maintenance/defragment" = Write MAINTENANCE.Defragment:
+        DefragmentRequest => DefragmentResponse;
+    "/v3/maintenance/hash" = Read MAINTENANCE.Hash:
+        HashRequest => HashResponse;
+    "/v3/maintenance/hashkv" = Read MAINTENANCE.HashKV:
+        HashKVRequest => HashKVResponse;
+    "/v3/maintenance/transfer-leadership" = Write MAINTENANCE.MoveLeader:
+        MoveLeaderRequest => MoveLeaderResponse;
+    "/v3/maintenance/downgrade" = Write MAINTENANCE.Downgrade:
+        DowngradeRequest => DowngradeResponse;
 }
 
 calls! { streams:
-    "/v3/maintenance/snapshot" = ServerStream MAINTENANCE.Snapshot: FullSnapshotRequest => SnapshotResponse;
+    "/v3/maintenance/snapshot" = ServerStream MAINTENANCE.Snapshot:
+        FullSnapshotRequest => SnapshotResponse;
 }
 
 message! {
@@ -70,15 +78,16 @@ impl StatusResponse {
     /// The note that says why the cluster commits nothing. New programs should use
     /// `Client::conditions`.
     pub fn undecided(&self) -> Option<&str> {
-        self.notes
-            .iter()
-            .map(String::as_str)
-            .find(|note| Condition::from_note(note).blocks_writes())
+        self.find_note(Condition::blocks_writes)
     }
 
     /// The note that says how many boards a new cluster still waits for.
     pub fn founding(&self) -> Option<&str> {
-        self.notes.iter().map(String::as_str).find(|note| Condition::from_note(note).is(FORMING))
+        self.find_note(|condition| condition.is(FORMING))
+    }
+
+    fn find_note(&self, predicate: impl Fn(&Condition) -> bool) -> Option<&str> {
+        self.notes.iter().map(String::as_str).find(|note| predicate(&Condition::from_note(note)))
     }
 }
 

@@ -1,10 +1,17 @@
 //! The traits that encode and decode API messages and their fields, as JSON and as protobuf.
 //! `macros` implements them for each message.
+//!
+//! - A `Message` is a struct with fields.
+//! - A `Value` is anything that a field can hold: a scalar, a list or another message.
+//! - A `Field` encodes a value together with its JSON name or its protobuf number.
+//! - A `Form` is a style of JSON output.
+//!
+//! In method names, `read` decodes JSON, `merge` decodes protobuf, and `put` encodes either.
 
 use serde::Deserializer;
 use serde::de::MapAccess;
 
-use super::item_limit::count_item;
+use super::item_limit::{TooManyItems, count_item};
 use super::proto::{self, Malformed, PACKED_ITEM, Wire, Writer};
 use super::schema::Schema;
 use super::visitor::{self, JsonMember};
@@ -38,6 +45,7 @@ pub trait Form {
     /// Writes an enum value. `name` is `None` for an unknown value.
     fn named(out: &mut Vec<u8>, name: Option<&str>, number: i32);
 
+    /// Writes a quoted and escaped string.
     fn text(out: &mut Vec<u8>, text: &str);
 }
 
@@ -72,8 +80,10 @@ pub trait Value: Sized {
     /// Returns true for the default value, which is equivalent to an absent field.
     fn is_absent(&self) -> bool;
 
+    /// Writes the value as JSON in the style `F`.
     fn put<F: Form>(&self, out: &mut Vec<u8>);
 
+    /// Writes the value as JSON, as etcd's gateway does.
     fn write(&self, out: &mut Vec<u8>) {
         self.put::<Gateway>(out);
     }
@@ -106,14 +116,19 @@ pub(crate) trait Field {
         member: &mut JsonMember<'_, A>,
     ) -> Result<bool, A::Error>;
 
-    /// `key` is the name with quotes and colon.
+    /// Writes the field as JSON, unless it is absent. `key` is the name with quotes and colon.
     fn put_named<F: Form>(&self, key: &str, out: &mut Vec<u8>);
 
-    /// Merges `wire` if `number` identifies this field, whose number is `own`. Returns true if it
-    /// does.
-    fn merge_numbered(&mut self, own: u32, number: u32, wire: Wire<'_>) -> Result<bool, Malformed>;
+    /// Merges `wire` if `number` identifies this field. Returns true if it does.
+    fn merge_numbered(
+        &mut self,
+        own_number: u32,
+        number: u32,
+        wire: Wire<'_>,
+    ) -> Result<bool, Malformed>;
 
-    fn put_numbered(&self, own: u32, out: &mut Writer);
+    /// Writes the field in its protobuf form, unless it is absent.
+    fn put_numbered(&self, own_number: u32, out: &mut Writer);
 
     fn field_schema() -> Schema;
 }
@@ -127,6 +142,7 @@ impl<T: Value> Field for T {
         if !member.matches(proto) {
             return Ok(false);
         }
+
         if let Some(value) = member.read_value()? {
             *self = value;
         }
@@ -140,16 +156,23 @@ impl<T: Value> Field for T {
         }
     }
 
-    fn merge_numbered(&mut self, own: u32, number: u32, wire: Wire<'_>) -> Result<bool, Malformed> {
-        if number == own {
-            self.merge(wire)?;
+    fn merge_numbered(
+        &mut self,
+        own_number: u32,
+        number: u32,
+        wire: Wire<'_>,
+    ) -> Result<bool, Malformed> {
+        if number != own_number {
+            return Ok(false);
         }
-        Ok(number == own)
+
+        self.merge(wire)?;
+        Ok(true)
     }
 
-    fn put_numbered(&self, own: u32, out: &mut Writer) {
+    fn put_numbered(&self, own_number: u32, out: &mut Writer) {
         if !self.is_absent() {
-            self.put_wire(own, out);
+            self.put_wire(own_number, out);
         }
     }
 
@@ -189,6 +212,7 @@ impl<M: Message + Value> Value for Option<M> {
     }
 }
 
+/// A list. Protobuf repeats the field for each item, or *packs* a list of numbers into one field.
 impl<T: Value + Default> Value for Vec<T> {
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
         visitor::read_list(deserializer)
@@ -210,35 +234,44 @@ impl<T: Value + Default> Value for Vec<T> {
     }
 
     fn merge(&mut self, wire: Wire<'_>) -> Result<(), Malformed> {
-        let mut add = |wire| {
-            count_item().ok_or(Malformed::Overflow)?;
-            let mut item = T::default();
-            item.merge(wire)?;
-            self.push(item);
-            Ok(())
-        };
         match wire {
-            Wire::Bytes(list) if T::IS_NUMBER => {
-                let mut rest = list.bytes;
+            Wire::Bytes(packed) if T::IS_NUMBER => {
+                let mut rest = packed.bytes;
                 while !rest.is_empty() {
-                    add(Wire::Number(proto::take_varint(&mut rest)?))?;
+                    let number = proto::take_varint(&mut rest)?;
+                    append_item(self, Wire::Number(number))?;
                 }
-                Ok(())
             }
-            _ => add(wire),
+            _ => append_item(self, wire)?,
         }
+        Ok(())
     }
 
     fn put_wire(&self, number: u32, out: &mut Writer) {
         if T::IS_NUMBER {
-            return out.nested(number, &|out| {
-                self.iter().for_each(|item| item.put_wire(PACKED_ITEM, out))
+            out.nested(number, &|out| {
+                for item in self {
+                    item.put_wire(PACKED_ITEM, out);
+                }
             });
+        } else {
+            for item in self {
+                item.put_wire(number, out);
+            }
         }
-        self.iter().for_each(|item| item.put_wire(number, out));
     }
 
     fn api_schema() -> Schema {
         Schema::List(T::api_schema)
     }
+}
+
+/// Decodes one item from protobuf and appends it to `list`. It counts against the item limit.
+fn append_item<T: Value + Default>(list: &mut Vec<T>, wire: Wire<'_>) -> Result<(), Malformed> {
+    count_item().map_err(|TooManyItems| Malformed::Overflow)?;
+
+    let mut item = T::default();
+    item.merge(wire)?;
+    list.push(item);
+    Ok(())
 }

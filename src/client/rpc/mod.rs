@@ -2,17 +2,18 @@
 //! writes it.
 //!
 //! ```text
-//!   {"key":"Zm9v","limit":"10"}  --decode-->  RangeRequest { key: b"foo", limit: 10, .. }
-//!   KeyValue { key: b"foo", mod_revision: 7, .. }  --encode-->  {"key":"Zm9v","mod_revision":"7"}
+//! {"key":"Zm9v","limit":"10"}  --decode-->  RangeRequest { key: b"foo", limit: 10, .. }
+//! KeyValue { key: b"foo", mod_revision: 7, .. }  --encode-->  {"key":"Zm9v","mod_revision":"7"}
 //! ```
 //!
-//! | | written | read |
-//! |---|---|---|
-//! | 64-bit numbers | decimal strings | strings or numbers, `"1e1"` and `1.0` too |
-//! | bytes | base64, standard, padded | standard or url-safe, padded or not |
-//! | enums | names | names (unknown ones are zero) or numbers (unknown ones are kept) |
-//! | names of fields | as in etcd's rpc.proto | these, or in lowerCamelCase |
-//! | zero or empty values | not written, except for a member of a oneof | as if absent; so is `null` |
+//! - 64-bit numbers are written as decimal strings. They are read from strings or numbers,
+//!   including `"1e1"` and `1.0`.
+//! - Bytes are written as standard, padded base64. URL-safe and unpadded base64 are also read.
+//! - Enums are written as names, and read from names or numbers. An unknown name becomes zero, and
+//!   an unknown number is kept.
+//! - Fields have their names from etcd's rpc.proto. They are also read in lowerCamelCase.
+//! - Zero and empty values are not written, except in a oneof. Like `null`, they are read as if
+//!   they were absent.
 //!
 //! Fields are written in the order of the proto file. Unknown fields are skipped; a field that is
 //! given twice is refused. Decoding never recurses deeper than serde_json's limit of 128 levels.

@@ -1,37 +1,58 @@
 //! Encodes and decodes integer fields in JSON and protobuf.
+//!
+//! In JSON, an integer may be a number or a string, and may have a fraction or an exponent. Strings
+//! are parsed digit by digit, because an `f64` cannot hold every 64-bit integer. The intermediate
+//! type is `i128`, which covers both `i64` and `u64`.
 
 use super::proto::{Malformed, Wire};
 use super::scalar::{self, Number, Scalar};
 use super::{Form, write};
 
+/// A float of this magnitude fits in no integer field: `u64::MAX` is about 1.8e19.
+const FLOAT_MAGNITUDE_LIMIT: f64 = 1e20;
+
 /// Parses a JSON number that has an integer value: `10`, `1e1`, `10.0`, `-0`. Rejects a plus sign,
 /// a leading zero and whitespace.
 fn parse(text: &str) -> Option<i128> {
-    let (negative, digits) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
-    let (mantissa, exponent) = match digits.split_once(['e', 'E']) {
+    let is_negative = text.starts_with('-');
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, parse_exponent(exponent)?),
-        None => (digits, 0),
+        None => (unsigned, 0),
     };
+    let (integer, fraction) = split_mantissa(mantissa)?;
+
+    // Remove the decimal point: 1.50e1 is 150e-1.
+    let digits = [integer, fraction].concat();
+    let fraction_digits = i32::try_from(fraction.len()).ok()?;
+    let exponent = exponent.checked_sub(fraction_digits)?;
+
+    let magnitude = scale(&digits, exponent)?;
+    Some(if is_negative { -magnitude } else { magnitude })
+}
+
+/// Returns the digits before and after the decimal point, if they are valid in JSON.
+fn split_mantissa(mantissa: &str) -> Option<(&str, &str)> {
     let (integer, fraction) = match mantissa.split_once('.') {
         Some((_, "")) => return None,
         Some(parts) => parts,
         None => (mantissa, ""),
     };
-    let all_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    let leading_zero = integer.len() > 1 && integer.starts_with('0');
-    if integer.is_empty() || leading_zero || !all_digits(integer) || !all_digits(fraction) {
+
+    let has_leading_zero = integer.len() > 1 && integer.starts_with('0');
+    if integer.is_empty() || has_leading_zero || !all_digits(integer) || !all_digits(fraction) {
         return None;
     }
-    let magnitude = scale(
-        &[integer, fraction].concat(),
-        exponent.checked_sub(i32::try_from(fraction.len()).ok()?)?,
-    )?;
-    Some(if negative { -magnitude } else { magnitude })
+    Some((integer, fraction))
+}
+
+fn all_digits(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn parse_exponent(text: &str) -> Option<i32> {
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
-    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+    if digits.is_empty() || !all_digits(digits) {
         return None;
     }
     text.parse().ok()
@@ -44,14 +65,21 @@ fn scale(digits: &str, exponent: i32) -> Option<i128> {
     if significant.is_empty() {
         return Some(0);
     }
-    let zeros = i32::try_from(digits.len() - significant.len()).ok()?.checked_add(exponent)?;
-    let power = 10i128.checked_pow(u32::try_from(zeros).ok()?)?;
-    significant.parse::<i128>().ok()?.checked_mul(power)
+
+    // Move trailing zeros into the exponent. If it is still negative, the number has a fraction.
+    let trailing_zeros = i32::try_from(digits.len() - significant.len()).ok()?;
+    let exponent = exponent.checked_add(trailing_zeros)?;
+    let exponent = u32::try_from(exponent).ok()?;
+
+    let factor = 10i128.checked_pow(exponent)?;
+    let significand: i128 = significant.parse().ok()?;
+    significand.checked_mul(factor)
 }
 
 /// Converts a float that has no fractional part to an integer.
 fn float_to_integer(value: f64) -> Option<i128> {
-    (value.fract() == 0.0 && value.abs() < 1e20).then_some(value as i128)
+    let is_integer = value.fract() == 0.0;
+    if is_integer && value.abs() < FLOAT_MAGNITUDE_LIMIT { Some(value as i128) } else { None }
 }
 
 /// Implements `Scalar` for an integer type. `$write` writes a sign and a magnitude as JSON.
@@ -102,8 +130,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_in_text() {
-        let good = [
+    fn parses_every_json_form_of_an_integer() {
+        let cases = [
             ("0", 0),
             ("-0", 0),
             ("10", 10),
@@ -116,16 +144,26 @@ mod tests {
             ("0e99999", 0),
             ("9223372036854775807", i128::from(i64::MAX)),
         ];
-        for (text, number) in good {
+
+        for (text, number) in cases {
             assert_eq!(parse(text), Some(number), "{text}");
         }
-        let bad = [
+    }
+
+    #[test]
+    fn rejects_text_that_is_not_an_integer() {
+        let cases = [
             "", " 1", "1 ", "abc", "0x10", "01", "+1", "1.", ".5", "1.5", "1e", "e1", "1e+",
             "1e99999", "--1", "1e-1",
         ];
-        for text in bad {
+
+        for text in cases {
             assert_eq!(parse(text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn rejects_numbers_outside_the_range_of_the_field() {
         assert_eq!(i64::from_text("9223372036854775808"), None);
         assert_eq!(u64::from_text("-1"), None);
         assert_eq!(i64::from_number(Number::Float(1e300)), None);

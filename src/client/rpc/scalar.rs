@@ -1,5 +1,9 @@
 //! The `Scalar` trait for values that are a single JSON token, and its implementations for `bool`
 //! and `String`.
+//!
+//! A scalar only converts from and to tokens. This file makes every scalar a `Value`, which adds
+//! the handling of null and the error messages. `number`, `bytes` and `enums` have the other
+//! scalars.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -43,8 +47,10 @@ pub(super) trait Scalar: Default + PartialEq {
     /// True if the protobuf form is a varint.
     const IS_VARINT: bool;
 
+    /// Converts from the protobuf form.
     fn from_wire(wire: Wire<'_>) -> Result<Self, Malformed>;
 
+    /// Converts to the protobuf form.
     fn wire(&self) -> Wire<'_>;
 }
 
@@ -93,6 +99,7 @@ impl<T: Scalar> Value for T {
     }
 }
 
+/// Passes a JSON token to the matching `from_` method of `T`. Null becomes `None`.
 struct ScalarVisitor<T>(PhantomData<T>);
 
 impl<T: Scalar> Visitor<'_> for ScalarVisitor<T> {
@@ -174,7 +181,8 @@ impl Scalar for String {
     const IS_VARINT: bool = false;
 
     fn from_wire(wire: Wire<'_>) -> Result<String, Malformed> {
-        Ok(str::from_utf8(bytes(wire)?).map_err(|_| Malformed::Text)?.to_owned())
+        let text = str::from_utf8(bytes(wire)?).map_err(|_| Malformed::Text)?;
+        Ok(text.to_owned())
     }
 
     fn wire(&self) -> Wire<'_> {

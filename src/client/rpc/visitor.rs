@@ -10,7 +10,7 @@ use std::marker::PhantomData;
 use serde::de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-use super::item_limit::count_item;
+use super::item_limit::{TooManyItems, count_item};
 use super::{Message, Value};
 
 /// Reads an object. Returns `None` for null.
@@ -57,13 +57,16 @@ impl<'de, A: MapAccess<'de>> JsonMember<'_, A> {
     /// Like `read_value`, for a variant of a oneof that is already set. Only null is allowed.
     pub(super) fn reject_second_variant(&mut self) -> Result<(), A::Error> {
         self.mark_seen()?;
-        if self.object.next_value::<Option<Unread>>()?.is_some() {
+
+        let value: Option<Unread> = self.object.next_value()?;
+        if value.is_some() {
             let message = format!("error parsing {:?}, its oneof is already set", self.name);
             return Err(Error::custom(message));
         }
         Ok(())
     }
 
+    /// Records the field that has just matched, and fails if it has occurred before.
     fn mark_seen(&mut self) -> Result<(), A::Error> {
         let bit = 1 << self.comparisons;
         if *self.seen_fields & bit != 0 {
@@ -78,18 +81,23 @@ impl<'de, A: MapAccess<'de>> JsonMember<'_, A> {
 
 /// Matches a proto field name in either spelling, such as `range_end` or `rangeEnd`.
 fn same_name(name: &str, proto: &str) -> bool {
-    name == proto || name.len() < proto.len() && name.bytes().eq(lower_camel_case(proto))
+    // The second spelling has no underscores, so only a shorter name needs the slow comparison.
+    name == proto || (name.len() < proto.len() && name.bytes().eq(lower_camel_case(proto)))
 }
 
+/// Converts a snake_case name without allocating.
 fn lower_camel_case(proto: &str) -> impl Iterator<Item = u8> {
-    let mut upper = false;
-    proto.bytes().filter_map(move |byte| match byte {
-        b'_' => {
-            upper = true;
+    let mut starts_word = false;
+    proto.bytes().filter_map(move |byte| {
+        if byte == b'_' {
+            starts_word = true;
             None
+        } else if starts_word {
+            starts_word = false;
+            Some(byte.to_ascii_uppercase())
+        } else {
+            Some(byte)
         }
-        _ if std::mem::take(&mut upper) => Some(byte.to_ascii_uppercase()),
-        _ => Some(byte),
     })
 }
 
@@ -145,10 +153,12 @@ impl<'de, M: Message> Visitor<'de> for MessageVisitor<M> {
                 comparisons: 0,
                 seen_fields: &mut seen_fields,
             };
-            if !message.read_member(&mut member)? {
+            let is_field = message.read_member(&mut member)?;
+            if !is_field {
                 object.next_value::<IgnoredAny>()?;
             }
         }
+
         Ok(Some(message))
     }
 }
@@ -174,7 +184,7 @@ impl<'de, T: Value> Visitor<'de> for ListVisitor<T> {
         let mut items = Vec::new();
         while let Some(Nullable(item)) = list.next_element()? {
             let item = item.ok_or_else(|| A::Error::custom("unexpected token null"))?;
-            count_item().ok_or_else(|| A::Error::custom("too many items"))?;
+            count_item().map_err(|TooManyItems| A::Error::custom("too many items"))?;
             items.push(item);
         }
         Ok(Some(items))

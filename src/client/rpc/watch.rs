@@ -1,4 +1,8 @@
 //! Messages of the Watch service.
+//!
+//! A *watch* streams an `Event` for each change of a key or range. One stream can carry several
+//! watches, which `watch_id` tells apart. A large response can be split into *fragments*: every
+//! part except the last has `fragment` set.
 
 use solder_base::types::Bytes;
 
