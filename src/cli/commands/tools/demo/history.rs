@@ -7,9 +7,14 @@ use std::path::Path;
 use solder_edge::devices::{DeviceHistory, Sample, StateChange, import_history};
 
 use super::house;
-use super::layout::DemoLayout;
+use super::layout::{DemoLayout, member_name};
 
-const QUARTER_S: i64 = 900;
+/// A sensor's history has one sample for each quarter of an hour.
+const SAMPLE_INTERVAL_S: i64 = 900;
+const SAMPLES_PER_DAY: i64 = 96;
+
+/// How far the lowest and highest readings of a sample are from its last reading.
+const SAMPLE_SPREAD_DEGREES: f64 = 0.1;
 
 /// The changes of the lamp on each board of `house`: minutes ago, the new state, and the cause.
 const LAMP_CHANGES: [&[(i64, &str, &str)]; 3] = [
@@ -28,30 +33,37 @@ const LAMP_CHANGES: [&[(i64, &str, &str)]; 3] = [
     &[(1100, "on", "access ben"), (1010, "off", "access ben")],
 ];
 
-/// The members must already have created their data directories.
+/// Writes the example history. The members must already have created their data directories.
 pub(super) fn add(layout: &DemoLayout) {
     for board in 0..layout.members().min(LAMP_CHANGES.len()) {
-        if let Err(error) = write(&layout.dir.join(format!("n{}", board + 1)), board) {
-            log::warn!("cannot add example history to the devices of n{}: {error}", board + 1);
+        let name = member_name(board);
+        if let Err(error) = write(&layout.dir.join(&name), board) {
+            log::warn!("cannot add example history to the devices of {name}: {error}");
         }
     }
 }
 
 fn write(data_dir: &Path, board: usize) -> io::Result<()> {
-    let now = house::now_s();
-    let measured = (-96..0).map(|quarter| {
-        let at_s = now + quarter * QUARTER_S;
+    let now_s = house::now_s();
+    import_history(data_dir, "temperature", temperature_history(board, now_s))?;
+    import_history(data_dir, "lamp", lamp_history(board, now_s))
+}
+
+fn temperature_history(board: usize, now_s: i64) -> DeviceHistory {
+    let samples = (1..=SAMPLES_PER_DAY).rev().map(|intervals_ago| {
+        let at_s = now_s - intervals_ago * SAMPLE_INTERVAL_S;
         let last = house::temperature(board, at_s);
-        (at_s, Sample { last, low: last - 0.1, high: last + 0.1 })
+        let low = last - SAMPLE_SPREAD_DEGREES;
+        let high = last + SAMPLE_SPREAD_DEGREES;
+        (at_s, Sample { last, low, high })
     });
-    let history = DeviceHistory { samples: measured.collect(), ..DeviceHistory::default() };
-    import_history(data_dir, "temperature", history)?;
-    let changes = LAMP_CHANGES[board].iter().map(|&(minutes_ago, state, by)| {
-        (now - minutes_ago * 60, StateChange { state: state.to_owned(), by: by.to_owned() })
+    DeviceHistory { samples: samples.collect(), ..DeviceHistory::default() }
+}
+
+fn lamp_history(board: usize, now_s: i64) -> DeviceHistory {
+    let changes = LAMP_CHANGES[board].iter().map(|&(minutes_ago, state, cause)| {
+        let at_s = now_s - minutes_ago * 60;
+        (at_s, StateChange { state: state.to_owned(), by: cause.to_owned() })
     });
-    import_history(
-        data_dir,
-        "lamp",
-        DeviceHistory { changes: changes.collect(), ..DeviceHistory::default() },
-    )
+    DeviceHistory { changes: changes.collect(), ..DeviceHistory::default() }
 }

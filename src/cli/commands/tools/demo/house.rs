@@ -3,13 +3,16 @@
 //! Each board has a lamp and a button. The first three boards also have more outputs and a
 //! temperature sensor. The sensor reads a file that this process writes.
 
+use std::f64::consts::PI;
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
 use solder_base::logging;
+
+use super::layout::member_name;
 
 /// How often the sensor readings are updated.
 const SENSOR_INTERVAL: Duration = Duration::from_secs(10);
@@ -18,8 +21,22 @@ const DAY_S: i64 = 86_400;
 
 /// Settings shared by all boards. mDNS and DNS are off because the demo's service is simulated. The
 /// clock is trusted because the demo runs on a desktop.
-const COMMON_CONFIG: &str = "location = \"51.48, 0\"\ntrust-clock = true\nno-mdns = true\ndns = \"off\"\n\n\
-     [devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n\n[devices.button]\nline = \"GPIO27\"\n";
+const COMMON_CONFIG: &str = r#"location = "51.48, 0"
+trust-clock = true
+no-mdns = true
+dns = "off"
+
+[devices.lamp]
+line = "GPIO17"
+direction = "output"
+
+[devices.button]
+line = "GPIO27"
+
+[service.music]
+port = 6600
+check = "off"
+"#;
 
 struct ExampleBoard {
     /// Config for the devices other than the lamp, the button and the sensor.
@@ -51,7 +68,8 @@ const BOARDS: [ExampleBoard; 3] = [
         climate: Climate { mean: 20.8, amplitude: 0.7, warmest_hour: 18.0 },
     },
     ExampleBoard {
-        config: "[devices.shelf]\npwm = \"pwmchip0:0\"\n\n[devices.heater]\nline = \"GPIO23\"\ndirection = \"output\"\n",
+        config: "[devices.shelf]\npwm = \"pwmchip0:0\"\n\n\
+                 [devices.heater]\nline = \"GPIO23\"\ndirection = \"output\"\n",
         labels: &[
             ("heater", r#"{"name":"Heater","room":"Living room","picture":"heater"}"#),
             ("lamp", r#"{"name":"Hall light","room":"Hall","picture":"ceiling","favourite":true}"#),
@@ -73,40 +91,67 @@ const BOARDS: [ExampleBoard; 3] = [
     },
 ];
 
-fn sensor_path(dir: &Path, board: usize) -> std::path::PathBuf {
-    dir.join(format!("n{}.temperature", board + 1))
+struct ExampleAutomation {
+    /// A smaller demo does not have the automation's devices.
+    boards_needed: usize,
+    key: &'static str,
+    value: &'static str,
 }
 
-/// The keys of a thermostat and a schedule, each with the number of boards that it needs.
-const AUTOMATIONS: [(usize, &str, &str); 2] = [
-    (2, "devices/n2/heater/wire/n2/temperature", "below 20 until 20.3"),
-    (1, "devices/n1/worktop/schedule", "06:30 to sunrise on mon-fri; sunset-30m to 23:00"),
+/// A thermostat and a schedule.
+const AUTOMATIONS: [ExampleAutomation; 2] = [
+    ExampleAutomation {
+        boards_needed: 2,
+        key: "devices/n2/heater/wire/n2/temperature",
+        value: "below 20 until 20.3",
+    },
+    ExampleAutomation {
+        boards_needed: 1,
+        key: "devices/n1/worktop/schedule",
+        value: "06:30 to sunrise on mon-fri; sunset-30m to 23:00",
+    },
 ];
+
+fn sensor_path(dir: &Path, board: usize) -> PathBuf {
+    dir.join(format!("{}.temperature", member_name(board)))
+}
 
 /// The config file of a board.
 pub(super) fn config(dir: &Path, board: usize) -> String {
-    let more = BOARDS.get(board).map(|example| {
-        let file = toml::Value::String(sensor_path(dir, board).display().to_string());
-        let devices = example.config;
-        format!("\n{devices}\n[devices.temperature]\nsensor = {file}\nunit = \"°C\"\ninterval = \"5s\"\n")
-    });
+    let Some(example) = BOARDS.get(board) else {
+        return COMMON_CONFIG.to_owned();
+    };
+
+    let devices = example.config;
+    let sensor = toml::Value::String(sensor_path(dir, board).display().to_string());
     format!(
-        "{COMMON_CONFIG}\n[service.music]\nport = 6600\ncheck = \"off\"\n{}",
-        more.unwrap_or_default()
+        "{COMMON_CONFIG}\n\
+         {devices}\n\
+         [devices.temperature]\n\
+         sensor = {sensor}\n\
+         unit = \"°C\"\n\
+         interval = \"5s\"\n"
     )
 }
 
-/// The keys that hold the labels and automations of the devices.
-pub(super) fn keys(boards: usize) -> impl Iterator<Item = (String, &'static str)> {
-    let automations = AUTOMATIONS.into_iter().filter(move |(needed, ..)| *needed <= boards);
-    let labels = BOARDS.iter().take(boards).enumerate().flat_map(|(board, example)| {
-        let labels = example.labels.iter();
-        labels
-            .map(move |(device, label)| (format!("devices/n{}/{device}/label", board + 1), *label))
-    });
-    labels.chain(automations.map(|(_, key, value)| (key.to_owned(), value)))
+/// The keys that hold the labels and automations of the devices, with their values.
+pub(super) fn keys(boards: usize) -> Vec<(String, &'static str)> {
+    let mut keys = Vec::new();
+    for (board, example) in BOARDS.iter().take(boards).enumerate() {
+        for &(device, label) in example.labels {
+            keys.push((format!("devices/{}/{device}/label", member_name(board)), label));
+        }
+    }
+
+    for automation in AUTOMATIONS {
+        if automation.boards_needed <= boards {
+            keys.push((automation.key.to_owned(), automation.value));
+        }
+    }
+    keys
 }
 
+/// The Unix time, or 0 if it is not known.
 pub(super) fn now_s() -> i64 {
     logging::now_s().and_then(|seconds| i64::try_from(seconds).ok()).unwrap_or_default()
 }
@@ -115,29 +160,40 @@ pub(super) fn now_s() -> i64 {
 pub(super) fn temperature(board: usize, at_s: i64) -> f64 {
     let Climate { mean, amplitude, warmest_hour } = BOARDS[board].climate;
     let hour = (at_s % DAY_S) as f64 / 3600.0;
-    let day = amplitude * ((hour - warmest_hour) / 12.0 * std::f64::consts::PI).cos();
+    let daily_swing = amplitude * ((hour - warmest_hour) / 12.0 * PI).cos();
+
+    // Two waves with unrelated periods look irregular, but depend only on the time. The live
+    // readings therefore continue the example history.
     let noise = 0.25 * (at_s as f64 / 1300.0).sin() + 0.1 * (at_s as f64 / 170.0).sin();
-    ((mean + day + noise) * 10.0).round() / 10.0
+    ((mean + daily_swing + noise) * 10.0).round() / 10.0
 }
 
 /// Creates the sensor files and starts a thread that updates them until this process exits. Fails
 /// if the first readings cannot be written or the thread cannot start.
 pub(super) fn start_sensors(dir: &Path, boards: usize) -> io::Result<()> {
-    let files: Vec<_> =
-        (0..boards.min(BOARDS.len())).map(|board| sensor_path(dir, board)).collect();
-    let write = move |create| {
-        files.iter().enumerate().try_for_each(|(board, path)| {
-            let mut file = File::options().write(true).truncate(true).create(create).open(path)?;
-            file.write_all(format!("{:.1}\n", temperature(board, now_s())).as_bytes())
-        })
-    };
-    write(true)?;
+    let sensors = boards.min(BOARDS.len());
+    let files: Vec<PathBuf> = (0..sensors).map(|board| sensor_path(dir, board)).collect();
+    write_readings(&files, true)?;
+
     let update = move || {
-        thread::sleep(SENSOR_INTERVAL);
-        // A new file would keep the directory from being removed when the demo ends.
-        while write(false).is_ok() {
+        loop {
             thread::sleep(SENSOR_INTERVAL);
+            // A new file would keep the directory from being removed when the demo ends.
+            if write_readings(&files, false).is_err() {
+                return;
+            }
         }
     };
-    thread::Builder::new().name("weather".into()).spawn(update).map(drop)
+    thread::Builder::new().name("weather".into()).spawn(update)?;
+    Ok(())
+}
+
+/// Writes each board's current temperature to its sensor file.
+fn write_readings(files: &[PathBuf], may_create: bool) -> io::Result<()> {
+    for (board, path) in files.iter().enumerate() {
+        let mut file = File::options().write(true).truncate(true).create(may_create).open(path)?;
+        let reading = format!("{:.1}\n", temperature(board, now_s()));
+        file.write_all(reading.as_bytes())?;
+    }
+    Ok(())
 }

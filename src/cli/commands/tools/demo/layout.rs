@@ -3,12 +3,12 @@
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder};
-use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::path::{Path, PathBuf};
+use std::process::{self, Command, Stdio};
+use std::{env, io};
 
 use super::house;
 use crate::commands::server::serve::PARENT_PID_VAR;
@@ -19,14 +19,20 @@ use crate::{CliError, CliResult};
 /// ones.
 const PORTS_FILE: &str = "ports";
 
+/// The ports on which one member listens.
+#[derive(Debug, PartialEq)]
+struct MemberPorts {
+    client: u16,
+    peer: u16,
+}
+
 /// The demo cluster's directory and ports. Dropping it removes the directory, unless `--dir` was
 /// given.
 pub(super) struct DemoLayout {
     pub(super) dir: PathBuf,
     binary: PathBuf,
-    /// For each member, the ports for clients and for peers.
-    ports: Vec<[u16; 2]>,
-    keep_dir: bool,
+    ports: Vec<MemberPorts>,
+    pub(super) keep_dir: bool,
     /// True unless the directory holds the data of an earlier demo.
     pub(super) is_new: bool,
 }
@@ -34,28 +40,14 @@ pub(super) struct DemoLayout {
 impl DemoLayout {
     /// Uses the directory `dir_arg`, or creates a temporary directory.
     pub(super) fn create(dir_arg: Option<PathBuf>, members: usize) -> CliResult<DemoLayout> {
-        let binary = std::env::current_exe()
+        let binary = env::current_exe()
             .map_err(|error| CliError::other(format!("cannot find this binary: {error}")))?;
         let keep_dir = dir_arg.is_some();
-        let dir = dir_arg.unwrap_or_else(|| {
-            std::env::temp_dir().join(format!("solder-demo-{}", std::process::id()))
-        });
-        let failed = |error: io::Error| {
-            CliError::other(format!(
-                "{}: {error}. Choose another directory with --dir",
-                dir.display()
-            ))
-        };
-        // An existing directory of this name is not ours.
-        DirBuilder::new().mode(0o700).recursive(keep_dir).create(&dir).map_err(failed)?;
-        let dir = fs::canonicalize(&dir).map_err(failed)?;
-        let mut layout = DemoLayout {
-            is_new: !dir.join(PORTS_FILE).exists(),
-            dir,
-            binary,
-            ports: Vec::new(),
-            keep_dir,
-        };
+        let dir = create_dir(dir_arg)?;
+        let is_new = !dir.join(PORTS_FILE).exists();
+
+        // From here on, an error removes a temporary directory.
+        let mut layout = DemoLayout { dir, binary, ports: Vec::new(), keep_dir, is_new };
         layout.ports = layout.load_or_pick_ports(members)?;
         if cfg!(feature = "gpio") {
             layout.write_configs().map_err(|error| CliError::file(&layout.dir, &error))?;
@@ -67,47 +59,53 @@ impl DemoLayout {
     fn write_configs(&self) -> io::Result<()> {
         house::start_sensors(&self.dir, self.members())?;
         for index in 0..self.members() {
-            fs::write(self.dir.join(config_name(index)), house::config(&self.dir, index))?;
+            fs::write(self.config_path(index), house::config(&self.dir, index))?;
         }
         Ok(())
     }
 
-    fn load_or_pick_ports(&self, members: usize) -> CliResult<Vec<[u16; 2]>> {
+    fn config_path(&self, index: usize) -> PathBuf {
+        self.dir.join(format!("{}.toml", member_name(index)))
+    }
+
+    fn load_or_pick_ports(&self, members: usize) -> CliResult<Vec<MemberPorts>> {
         let path = self.dir.join(PORTS_FILE);
-        let failed = |error: io::Error| CliError::file(&path, &error);
-        match fs::read_to_string(&path) {
-            Ok(text) => {
-                let ports = parse_ports(&text).ok_or_else(|| {
-                    CliError::other(format!(
-                        "{} is corrupt. Remove {}",
-                        path.display(),
-                        self.dir.display()
-                    ))
-                })?;
-                if ports.len() == members {
-                    return Ok(ports);
-                }
-                let (dir, size) = (self.dir.display(), ports.len());
-                Err(CliError::other(format!(
-                    "{dir} holds a demo of a different size. Pass --size {size}, or another --dir"
-                )))
-            }
+        let text = match fs::read_to_string(&path) {
+            Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                if fs::read_dir(&self.dir).map_err(failed)?.next().is_some() {
-                    return Err(CliError::other(format!(
-                        "{} is not empty. Choose another --dir",
-                        self.dir.display()
-                    )));
-                }
-                let ports = free_ports(members)
-                    .map_err(|error| CliError::other(format!("no free ports: {error}")))?;
-                let lines: String =
-                    ports.iter().map(|[client, peer]| format!("{client} {peer}\n")).collect();
-                fs::write(&path, lines).map_err(failed)?;
-                Ok(ports)
+                return self.pick_ports(members, &path);
             }
-            Err(error) => Err(failed(error)),
+            Err(error) => return Err(CliError::file(&path, &error)),
+        };
+
+        let dir = self.dir.display();
+        let Some(ports) = parse_ports(&text) else {
+            return Err(CliError::other(format!("{} is corrupt. Remove {dir}", path.display())));
+        };
+
+        let size = ports.len();
+        if size != members {
+            return Err(CliError::other(format!(
+                "{dir} holds a demo of a different size. Pass --size {size}, or another --dir"
+            )));
         }
+        Ok(ports)
+    }
+
+    /// Picks the ports of a new demo and saves them at `path`. The directory must be empty.
+    fn pick_ports(&self, members: usize, path: &Path) -> CliResult<Vec<MemberPorts>> {
+        let file_error = |error: io::Error| CliError::file(path, &error);
+
+        let is_empty = fs::read_dir(&self.dir).map_err(file_error)?.next().is_none();
+        if !is_empty {
+            let dir = self.dir.display();
+            return Err(CliError::other(format!("{dir} is not empty. Choose another --dir")));
+        }
+
+        let ports = free_ports(members)
+            .map_err(|error| CliError::other(format!("no free ports: {error}")))?;
+        fs::write(path, format_ports(&ports)).map_err(file_error)?;
+        Ok(ports)
     }
 
     pub(super) fn members(&self) -> usize {
@@ -116,7 +114,7 @@ impl DemoLayout {
 
     /// The URL of the web UI.
     pub(super) fn web_ui_url(&self) -> String {
-        format!("{}/", self.url(0, false))
+        format!("{}/", self.client_url(0))
     }
 
     /// The lamp that the button of the first member switches.
@@ -124,22 +122,26 @@ impl DemoLayout {
         format!("n{}/lamp", self.members().min(2))
     }
 
-    pub(super) fn url(&self, index: usize, peer: bool) -> String {
-        format!("http://127.0.0.1:{}", self.ports[index][usize::from(peer)])
+    pub(super) fn client_url(&self, index: usize) -> String {
+        format!("http://127.0.0.1:{}", self.ports[index].client)
+    }
+
+    fn peer_url(&self, index: usize) -> String {
+        format!("http://127.0.0.1:{}", self.ports[index].peer)
     }
 
     fn arguments(&self, index: usize) -> Vec<OsString> {
+        let name = member_name(index);
+        let client = self.client_url(index);
+        let peer = self.peer_url(index);
         let cluster: Vec<String> = (0..self.members())
-            .map(|other| format!("n{}={}", other + 1, self.url(other, true)))
+            .map(|member| format!("{}={}", member_name(member), self.peer_url(member)))
             .collect();
-        let (client, peer) = (self.url(index, false), self.url(index, true));
-        let in_dir = |flag: &str, name: &str| {
-            OsString::from_iter([flag.into(), self.dir.join(name).into_os_string()])
-        };
+
         let mut args: Vec<OsString> = vec![
             "serve".into(),
-            format!("--name=n{}", index + 1).into(),
-            in_dir("--data-dir=", &format!("n{}", index + 1)),
+            format!("--name={name}").into(),
+            path_flag("--data-dir=", &self.dir.join(&name)),
             format!("--listen-client-urls={client}").into(),
             format!("--advertise-client-urls={client}").into(),
             format!("--listen-peer-urls={peer}").into(),
@@ -147,7 +149,8 @@ impl DemoLayout {
             format!("--initial-cluster={}", cluster.join(",")).into(),
         ];
         if cfg!(feature = "gpio") {
-            args.extend([in_dir("--config-file=", &config_name(index)), "--gpio=simulated".into()]);
+            args.push(path_flag("--config-file=", &self.config_path(index)));
+            args.push("--gpio=simulated".into());
         }
         args
     }
@@ -158,64 +161,23 @@ impl DemoLayout {
         let mut command = Command::new(&self.binary);
         command.args(self.arguments(index)).process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let is_ours = |name: &OsString| name.to_string_lossy().starts_with("SOLDER_");
-        for (name, _) in std::env::vars_os().filter(|(name, _)| is_ours(name)) {
-            command.env_remove(name);
+
+        for (name, _) in env::vars_os() {
+            if name.to_string_lossy().starts_with("SOLDER_") {
+                command.env_remove(name);
+            }
         }
-        command.env(PARENT_PID_VAR, std::process::id().to_string());
+        command.env(PARENT_PID_VAR, process::id().to_string());
         command
     }
 
     /// The command line as a user would type it.
     pub(super) fn command_line(&self, index: usize) -> String {
-        let words =
-            self.arguments(index).into_iter().map(|word| shell_quote(&word.to_string_lossy()));
-        [shell_quote(&self.binary.to_string_lossy())]
-            .into_iter()
-            .chain(words)
-            .collect::<Vec<_>>()
-            .join(" ")
-    }
-
-    /// The text that explains how to use the cluster.
-    pub(super) fn welcome(&self, pids: impl Iterator<Item = u32>) -> String {
-        let all: Vec<String> = (0..self.members()).map(|index| self.url(index, false)).collect();
-        let end = if self.keep_dir {
-            format!("The data stays in {}", self.dir.display())
-        } else {
-            format!("The demo then removes {}", self.dir.display())
-        };
-        let pids: Vec<String> = pids.map(|pid| pid.to_string()).collect();
-        let devices = if cfg!(feature = "gpio") {
-            format!(
-                "\n\nEach member has a simulated button and lamp. \
-                 n1/button switches {}:\n\n  solder gpio press n1/button\n  solder \
-                 gpio list\n  solder gpio automations",
-                self.lamp()
-            )
-        } else {
-            String::new()
-        };
-        let failover = match (self.members(), pids.join(", ")) {
-            (..3, _) => {
-                "Failover needs at least 3 members. To test it, start a demo with --size 3."
-                    .to_owned()
-            }
-            (_, pids) => {
-                format!(
-                    "To test failover, kill one of the processes {pids}. The others keep running."
-                )
-            }
-        };
-        format!(
-            "\nThe demo is running. Press Ctrl-C to stop it. {end}.\n\nOpen the web UI:\n\n  \
-             {}\n\nIn another terminal:\n\n  export SOLDER_ENDPOINTS={}\n  solder put greeting \
-             hello\n  solder get greeting\n  solder endpoint status -w table\n  curl \
-             {}/kv/greeting{devices}\n\n{failover}\n\n",
-            self.web_ui_url(),
-            all.join(","),
-            all[0],
-        )
+        let mut words = vec![shell_quote(&self.binary.to_string_lossy())];
+        for argument in self.arguments(index) {
+            words.push(shell_quote(&argument.to_string_lossy()));
+        }
+        words.join(" ")
     }
 }
 
@@ -229,27 +191,66 @@ impl Drop for DemoLayout {
     }
 }
 
-fn config_name(index: usize) -> String {
-    format!("n{}.toml", index + 1)
+/// The name of the member with this index: `n1` for index 0.
+pub(super) fn member_name(index: usize) -> String {
+    format!("n{}", index + 1)
 }
 
-fn parse_ports(text: &str) -> Option<Vec<[u16; 2]>> {
-    let line = |line: &str| {
-        let (client, peer) = line.split_once(' ')?;
-        Some([client.parse().ok()?, peer.parse().ok()?])
+/// Creates the directory `dir_arg` or a temporary directory, and returns its absolute path.
+fn create_dir(dir_arg: Option<PathBuf>) -> CliResult<PathBuf> {
+    // A temporary directory that already exists is not ours.
+    let may_exist = dir_arg.is_some();
+    let dir = match dir_arg {
+        Some(dir) => dir,
+        None => env::temp_dir().join(format!("solder-demo-{}", process::id())),
     };
-    text.lines().map(line).collect::<Option<Vec<_>>>().filter(|ports| !ports.is_empty())
+
+    let dir_error = |error: io::Error| {
+        CliError::other(format!("{}: {error}. Choose another directory with --dir", dir.display()))
+    };
+    DirBuilder::new().mode(0o700).recursive(may_exist).create(&dir).map_err(dir_error)?;
+    fs::canonicalize(&dir).map_err(dir_error)
+}
+
+/// Appends a path, which need not be valid UTF-8, to a flag.
+fn path_flag(flag: &str, path: &Path) -> OsString {
+    let mut argument = OsString::from(flag);
+    argument.push(path);
+    argument
+}
+
+/// The content of `PORTS_FILE`: one line for each member.
+fn format_ports(ports: &[MemberPorts]) -> String {
+    ports.iter().map(|MemberPorts { client, peer }| format!("{client} {peer}\n")).collect()
+}
+
+fn parse_ports(text: &str) -> Option<Vec<MemberPorts>> {
+    let mut ports = Vec::new();
+    for line in text.lines() {
+        let (client, peer) = line.split_once(' ')?;
+        ports.push(MemberPorts { client: client.parse().ok()?, peer: peer.parse().ok()? });
+    }
+
+    if ports.is_empty() { None } else { Some(ports) }
 }
 
 /// Picks free ports. All listeners stay open until the end, so the ports are distinct.
-fn free_ports(members: usize) -> io::Result<Vec<[u16; 2]>> {
-    let listeners = (0..2 * members).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
-    let listeners = listeners.collect::<io::Result<Vec<_>>>()?;
-    let pair =
-        |pair: &[TcpListener]| Ok([pair[0].local_addr()?.port(), pair[1].local_addr()?.port()]);
-    listeners.chunks_exact(2).map(pair).collect()
+fn free_ports(members: usize) -> io::Result<Vec<MemberPorts>> {
+    let mut listeners = Vec::new();
+    let mut ports = Vec::new();
+    for _ in 0..members {
+        let client = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let peer = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        ports.push(MemberPorts {
+            client: client.local_addr()?.port(),
+            peer: peer.local_addr()?.port(),
+        });
+        listeners.extend([client, peer]);
+    }
+    Ok(ports)
 }
 
+/// Quotes a word for a shell, unless it has no special characters.
 fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
@@ -264,15 +265,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_read_as_they_were_written() {
-        assert_eq!(parse_ports("1 2\n3 65535\n"), Some(vec![[1, 2], [3, 65535]]));
+    fn parses_one_pair_of_ports_per_line() {
+        let expected =
+            vec![MemberPorts { client: 1, peer: 2 }, MemberPorts { client: 3, peer: 65535 }];
+
+        assert_eq!(parse_ports("1 2\n3 65535\n"), Some(expected));
+    }
+
+    #[test]
+    fn rejects_a_corrupt_ports_file() {
         for bad in ["", "1\n", "1 65536\n", "1 2\n\n"] {
             assert_eq!(parse_ports(bad), None, "{bad:?}");
         }
     }
 
     #[test]
-    fn words_for_a_shell() {
+    fn quotes_only_words_with_special_characters() {
         assert_eq!(shell_quote("--a=http://b:1,c"), "--a=http://b:1,c");
         assert_eq!(shell_quote("/my dir/it's"), r"'/my dir/it'\''s'");
     }

@@ -1,13 +1,13 @@
 //! Starts and stops one member process of the demo cluster, and forwards its output line by line.
 
-use std::io::{self, BufRead as _, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::process::{Child, ExitStatus};
 use std::thread::{self, JoinHandle};
 
 use rustix::process::{Pid, Signal, kill_process};
 use smol::channel::Sender;
 
-use super::layout::DemoLayout;
+use super::layout::{DemoLayout, member_name};
 
 /// The longest output line of a member. Longer lines are split.
 const LINE_BYTES_MAX: u64 = 16 << 10;
@@ -20,7 +20,9 @@ pub(super) enum StartError {
     Thread(io::Error),
 }
 
+/// A line that a member has written to its standard output or standard error.
 pub(super) struct OutputLine {
+    /// The index of the member.
     pub(super) member: usize,
     pub(super) text: String,
 }
@@ -38,8 +40,9 @@ impl OutputLine {
     }
 }
 
-/// The process is killed when this is dropped.
+/// A member's `solder serve` process, which is killed when this is dropped.
 pub(super) struct MemberProcess {
+    /// `None` once the process has been reaped.
     child: Option<Child>,
     /// The threads that forward its output.
     forwarders: Vec<JoinHandle<()>>,
@@ -81,12 +84,14 @@ impl MemberProcess {
         if !self.forwarders.iter().all(JoinHandle::is_finished) {
             return None;
         }
+
         // A process that cannot be waited for does not exist.
         let status = self.child.as_mut()?.try_wait().unwrap_or_default()?;
         self.child = None;
         Some(status)
     }
 
+    /// Asks the process to stop cleanly.
     pub(super) fn terminate(&self) {
         if let Some(child) = &self.child {
             // The process has not been reaped, so its PID cannot have been reused. It may already
@@ -118,19 +123,24 @@ fn forward_output(
     stream: impl Read + Send + 'static,
     sender: Sender<OutputLine>,
 ) -> Result<JoinHandle<()>, StartError> {
-    let mut stream = BufReader::new(stream);
-    let forward = move || {
-        loop {
-            let mut line = Vec::new();
-            let Ok(1..) = (&mut stream).take(LINE_BYTES_MAX).read_until(b'\n', &mut line) else {
-                return;
-            };
-            let text = String::from_utf8_lossy(&line).trim_end().to_owned();
-            if sender.send_blocking(OutputLine { member: index, text }).is_err() {
-                return;
-            }
+    let stream = BufReader::new(stream);
+    thread::Builder::new()
+        .name(member_name(index))
+        .spawn(move || forward_lines(index, stream, &sender))
+        .map_err(StartError::Thread)
+}
+
+fn forward_lines(index: usize, mut stream: impl BufRead, sender: &Sender<OutputLine>) {
+    loop {
+        let mut line = Vec::new();
+        let bytes_read = stream.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
+        if matches!(bytes_read, Ok(0) | Err(_)) {
+            return;
         }
-    };
-    let thread = thread::Builder::new().name(format!("n{}", index + 1)).spawn(forward);
-    thread.map_err(StartError::Thread)
+
+        let text = String::from_utf8_lossy(&line).trim_end().to_owned();
+        if sender.send_blocking(OutputLine { member: index, text }).is_err() {
+            return;
+        }
+    }
 }

@@ -1,11 +1,12 @@
 //! `solder demo`: a throw-away cluster of real processes on this machine, for trying things out.
 //!
-//! ```text
-//!   this process --starts--> n1, n2, n3: `solder serve`, each on its own loopback ports
-//!        ^----- lines -----------'  one thread per stream --> errors go to standard output, with name and colour
-//!        |                        the web UI on n1 can have a member killed (`web_ui`)
-//!   Ctrl-C --> SIGTERM to all --> the directory is removed, unless --dir was given
-//! ```
+//! This process starts the members n1, n2 and so on. Each is a `solder serve` on its own loopback
+//! ports. It then handles three kinds of event:
+//!
+//! - A member prints a line. Errors go to standard output, with the member's name and colour.
+//! - The web UI asks to *cut off* a member, which means to kill it as a power failure would.
+//! - The user presses Ctrl-C. All members get SIGTERM, and the directory is removed unless `--dir`
+//!   was given.
 //!
 //! Each member has its own process group, so Ctrl-C reaches only this process, which then stops the
 //! members cleanly. A member also exits when the thread that spawned it does (see
@@ -18,7 +19,9 @@ mod house;
 mod layout;
 mod member;
 mod web_ui;
+mod welcome;
 
+use std::env;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -30,7 +33,7 @@ use futures_lite::{StreamExt as _, future};
 use smol::channel::{Receiver, Sender, bounded};
 use solder_base::signal::{Job, finished, returning, within};
 
-use self::layout::DemoLayout;
+use self::layout::{DemoLayout, member_name};
 use self::member::{MemberProcess, OutputLine};
 use crate::{CliError, CliResult, child, values};
 
@@ -57,25 +60,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Longer than any clean stop takes.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The ANSI codes for the members' names: green, yellow, blue, magenta and cyan. Red is for errors.
+const MEMBER_COLOURS: [u8; 5] = [32, 33, 34, 35, 36];
+
 pub(crate) fn run(args: DemoArgs) -> CliResult {
     let layout = DemoLayout::create(args.dir, usize::from(args.size))?;
     // Installed before any process is started.
     let signals = child::stop_signals()?;
-    let (sender, lines) = bounded(LINES_MAX);
-    let mut cluster = DemoCluster {
-        members: Vec::new(),
-        lines,
-        sender,
-        use_colours: io::stdout().is_terminal()
-            && std::env::var_os("NO_COLOR").unwrap_or_default().is_empty(),
-        is_verbose: args.verbose,
-        serving: 0,
-        cut_off: None,
-        cut_off_poll: None,
-    };
+
+    let mut cluster = DemoCluster::new(args.verbose);
     for index in 0..layout.members() {
         cluster.members.push(MemberProcess::start(&layout, index, &cluster.sender)?);
     }
+
     let result = async_io::block_on(cluster.run(&layout, signals));
     let stopped = async_io::block_on(cluster.stop());
     result.and(stopped).map_err(|error| CliError::other(format!("cannot print: {error}")))
@@ -97,33 +94,53 @@ struct DemoCluster {
     cut_off_poll: Option<Job<Option<String>>>,
 }
 
-/// An event of the main loop: an output line, a poll result from `web_ui::poll_cut_off`, a stop
-/// signal, or a timeout.
+/// An event of the main loop.
 enum DemoEvent {
     Output(OutputLine),
+    /// The result of `web_ui::poll_cut_off`.
     CutOffPolled(Option<String>),
     StopSignal,
+    /// Nothing happened for `POLL_INTERVAL`.
     Timeout,
 }
 
 impl DemoCluster {
+    fn new(is_verbose: bool) -> DemoCluster {
+        let (sender, lines) = bounded(LINES_MAX);
+        let colours_allowed = env::var_os("NO_COLOR").unwrap_or_default().is_empty();
+        DemoCluster {
+            members: Vec::new(),
+            lines,
+            sender,
+            use_colours: io::stdout().is_terminal() && colours_allowed,
+            is_verbose,
+            serving: 0,
+            cut_off: None,
+            cut_off_poll: None,
+        }
+    }
+
     /// Runs until the user stops the demo or no member is left. Fails if standard output is closed.
     async fn run(&mut self, layout: &DemoLayout, mut signals: Signals) -> io::Result<()> {
         if !self.is_verbose {
             self.announce("Starting the demo. To see the members' logs, run it with --verbose.")?;
         }
+
         while self.members.iter().any(MemberProcess::is_running) {
             match self.next_event(&mut signals).await {
                 DemoEvent::Output(line) => self.handle_output(layout, &line)?,
                 DemoEvent::StopSignal => return Ok(()),
                 DemoEvent::CutOffPolled(name) => {
-                    name.map_or(Ok(()), |name| self.cut_off(layout, &name))?;
+                    if let Some(name) = name {
+                        self.cut_off(layout, &name)?;
+                    }
                     self.start_poll(layout);
                 }
                 DemoEvent::Timeout => {}
             }
             self.reap_exited(layout)?;
         }
+
         self.print_queued()?;
         self.announce("all members have exited")
     }
@@ -134,6 +151,7 @@ impl DemoCluster {
         let output =
             async { DemoEvent::Output(lines.recv().await.expect("this process holds a sender")) };
         let polled = async { DemoEvent::CutOffPolled(finished(cut_off_poll).await) };
+
         let event = future::or(future::or(signal, polled), output);
         within(POLL_INTERVAL, event).await.unwrap_or(DemoEvent::Timeout)
     }
@@ -143,7 +161,7 @@ impl DemoCluster {
     fn start_poll(&mut self, layout: &DemoLayout) {
         if self.can_cut_off() {
             let online = (0..self.members.len()).filter(|index| self.cut_off != Some(*index));
-            let client = web_ui::client(online.map(|index| layout.url(index, false)));
+            let client = web_ui::client(online.map(|index| layout.client_url(index)));
             self.cut_off_poll = Some(Box::pin(web_ui::poll_cut_off(client)));
         }
     }
@@ -151,17 +169,24 @@ impl DemoCluster {
     /// Whether a quorum remains after one member is cut off. Without a quorum, the web UI could not
     /// bring it back.
     fn can_cut_off(&self) -> bool {
-        let running = self.members.iter().filter(|member| member.is_running()).count();
-        running + usize::from(self.cut_off.is_some()) > self.members.len() / 2 + 1
+        let mut available = self.members.iter().filter(|member| member.is_running()).count();
+        if self.cut_off.is_some() {
+            // That member restarts before another is cut off.
+            available += 1;
+        }
+
+        let quorum = self.members.len() / 2 + 1;
+        available > quorum
     }
 
     /// Restarts the member that is currently cut off and kills the member called `name`, if there
     /// is one.
     fn cut_off(&mut self, layout: &DemoLayout, name: &str) -> io::Result<()> {
-        let wanted = (0..self.members.len()).find(|index| name == format!("n{}", index + 1));
+        let wanted = (0..self.members.len()).find(|&index| name == member_name(index));
         if wanted == self.cut_off {
             return Ok(());
         }
+
         self.restore_power(layout)?;
         if let Some(index) = wanted {
             self.members[index].kill();
@@ -171,47 +196,61 @@ impl DemoCluster {
         Ok(())
     }
 
+    /// Restarts the member that is cut off, if there is one.
     fn restore_power(&mut self, layout: &DemoLayout) -> io::Result<()> {
         let Some(index) = self.cut_off.take() else { return Ok(()) };
         self.members[index] =
             MemberProcess::start(layout, index, &self.sender).map_err(io::Error::other)?;
-        self.announce(&format!("n{} has power again", index + 1))
+        self.announce(&format!("{} has power again", member_name(index)))
     }
 
     fn handle_output(&mut self, layout: &DemoLayout, line: &OutputLine) -> io::Result<()> {
         self.print(line)?;
+
         if self.serving < self.members.len() && line.reports_serving() {
             self.serving += 1;
             if self.serving == self.members.len() {
-                if layout.is_new {
-                    #[cfg(feature = "gpio")]
-                    history::add(layout);
-                }
-                let client =
-                    web_ui::client((0..self.members.len()).map(|index| layout.url(index, false)));
-                let preparing =
-                    web_ui::prepare(client, layout.lamp(), self.members.len(), self.can_cut_off());
-                self.cut_off_poll = Some(Box::pin(preparing));
-                if io::stdout().is_terminal() {
-                    web_ui::open(&layout.web_ui_url());
-                }
-                return self
-                    .announce(&layout.welcome(self.members.iter().filter_map(MemberProcess::pid)));
+                self.finish_startup(layout)?;
             }
         }
         Ok(())
     }
 
+    /// Adds the example data and welcomes the user, once all members serve clients.
+    fn finish_startup(&mut self, layout: &DemoLayout) -> io::Result<()> {
+        if layout.is_new {
+            #[cfg(feature = "gpio")]
+            history::add(layout);
+        }
+
+        // The example keys are written in place of the first poll, so polling starts afterwards.
+        let members = self.members.len();
+        let client = web_ui::client((0..members).map(|index| layout.client_url(index)));
+        let prepare = web_ui::prepare(client, layout.lamp(), members, self.can_cut_off());
+        self.cut_off_poll = Some(Box::pin(async {
+            prepare.await;
+            None
+        }));
+
+        if io::stdout().is_terminal() {
+            web_ui::open(&layout.web_ui_url());
+        }
+
+        let pids: Vec<u32> = self.members.iter().filter_map(MemberProcess::pid).collect();
+        self.announce(&welcome::text(layout, &pids))
+    }
+
+    /// Reports the members that have exited since the last call.
     fn reap_exited(&mut self, layout: &DemoLayout) -> io::Result<()> {
-        let ended = Vec::from_iter(self.members.iter_mut().map(MemberProcess::try_wait));
-        for (index, status) in ended.into_iter().enumerate() {
+        let statuses: Vec<_> = self.members.iter_mut().map(MemberProcess::try_wait).collect();
+        for (index, status) in statuses.into_iter().enumerate() {
             let Some(status) = status else { continue };
             self.print_queued()?;
+
+            let name = member_name(index);
             let restart = layout.command_line(index);
-            self.announce(&format!(
-                "n{} exited ({status}). To restart it, run: {restart}",
-                index + 1
-            ))?;
+            self.announce(&format!("{name} exited ({status}). To restart it, run: {restart}"))?;
+
             // The member that was cut off may now be needed for a quorum.
             self.restore_power(layout)?;
         }
@@ -229,11 +268,12 @@ impl DemoCluster {
         if line.is_routine() && !self.is_verbose {
             return Ok(());
         }
-        let name = format!("n{}", line.member + 1);
+
+        let name = member_name(line.member);
         let mut out = io::stdout().lock();
         if self.use_colours {
-            // Red is for errors.
-            writeln!(out, "\x1b[{}m{name}\x1b[0m | {}", 32 + line.member % 5, line.text)
+            let colour = MEMBER_COLOURS[line.member % MEMBER_COLOURS.len()];
+            writeln!(out, "\x1b[{colour}m{name}\x1b[0m | {}", line.text)
         } else {
             writeln!(out, "{name} | {}", line.text)
         }
@@ -243,28 +283,42 @@ impl DemoCluster {
     fn announce(&self, text: &str) -> io::Result<()> {
         let mut out = io::stdout().lock();
         let prefix = if self.is_verbose { "-- | " } else { "" };
-        text.lines().try_for_each(|line| writeln!(out, "{prefix}{line}"))?;
+        for line in text.lines() {
+            writeln!(out, "{prefix}{line}")?;
+        }
         out.flush()
     }
 
     /// Stops all members at the same time. Those that take too long are killed when this is
     /// dropped.
     async fn stop(&mut self) -> io::Result<()> {
-        self.members.iter().for_each(MemberProcess::terminate);
+        for member in &self.members {
+            member.terminate();
+        }
+
         let deadline = Instant::now() + STOP_TIMEOUT;
         let mut printed = Ok(());
-        while self
-            .members
-            .iter_mut()
-            .any(|member| member.try_wait().is_none() && member.is_running())
-            && Instant::now() < deadline
-        {
+        while !self.all_exited() && Instant::now() < deadline {
+            if printed.is_ok() {
+                printed = self.print_queued();
+            }
             // Their output has to be read even if it cannot be printed: otherwise they would block
             // on a full pipe.
-            printed = printed.and_then(|()| self.print_queued());
             while self.lines.try_recv().is_ok() {}
             Timer::after(POLL_INTERVAL / 4).await;
         }
+
         printed.and(self.print_queued())
+    }
+
+    /// Reaps the members that have exited, without reporting them. Returns whether none is left.
+    fn all_exited(&mut self) -> bool {
+        for member in &mut self.members {
+            member.try_wait();
+            if member.is_running() {
+                return false;
+            }
+        }
+        true
     }
 }

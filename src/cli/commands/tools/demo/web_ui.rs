@@ -5,6 +5,7 @@
 //!   web UI --put demo/cut-off = n3--> members --polled with range--> this process --SIGKILL--> n3
 //! ```
 
+use std::env;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use async_io::Timer;
 use solder_client::client::{Client, Endpoint, Options};
 use solder_client::rpc::RangeRequest;
 
+use super::house;
 use crate::store;
 
 /// The key that holds the name of the member to cut off. An empty value means no member.
@@ -27,8 +29,10 @@ const EXAMPLES: [(&str, &[&str]); 3] = [
     ),
 ];
 
+/// Short enough that a click in the web UI seems to take effect immediately.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
+/// Keeps a member that does not respond from delaying the next poll for long.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Members that have just started still have to elect a leader.
@@ -56,59 +60,55 @@ async fn put_if_absent(client: &Client, key: &str, values: &[&str]) {
                 put(client, key, value).await;
             }
         }
-        Ok(_) => {}
+        Ok(Some(_)) => {}
         Err(error) => log::warn!("the example key {key} may be missing: {error}"),
     }
 }
 
 /// Wires the first board's button to `lamp` and writes the example keys. If `can_cut_off`, also
-/// creates the control key, which makes the web UI offer to cut off a board. Always returns `None`,
-/// meaning no cut-off request yet.
-pub(super) async fn prepare(
-    client: Client,
-    lamp: String,
-    boards: usize,
-    can_cut_off: bool,
-) -> Option<String> {
-    let client =
-        Client::new(Options { command_timeout: STARTUP_TIMEOUT, ..client.options().clone() });
+/// creates the control key, which makes the web UI offer to cut off a board.
+pub(super) async fn prepare(client: Client, lamp: String, boards: usize, can_cut_off: bool) {
+    let options = Options { command_timeout: STARTUP_TIMEOUT, ..client.options().clone() };
+    let client = Client::new(options);
+
     if cfg!(feature = "gpio") {
         put(&client, &format!("devices/{lamp}/wire/n1/button"), "toggle").await;
-        for (key, value) in super::house::keys(boards) {
+        for (key, value) in house::keys(boards) {
             put_if_absent(&client, &key, &[value]).await;
         }
     }
+
     for (key, values) in EXAMPLES {
         put_if_absent(&client, key, values).await;
     }
+
     if can_cut_off {
         put(&client, CUT_OFF_KEY, "").await;
     }
-    None
 }
 
 /// Waits briefly, then reads the name of the member that the web UI wants to cut off. Returns
 /// `None` if the read fails.
 pub(super) async fn poll_cut_off(client: Client) -> Option<String> {
     Timer::after(POLL_INTERVAL).await;
+
     let request = RangeRequest {
         key: CUT_OFF_KEY.as_bytes().into(),
         serializable: true,
         ..RangeRequest::default()
     };
     let response = client.range(&request).await.ok()?;
-    Some(
-        response
-            .kvs
-            .first()
-            .map_or(String::new(), |kv| String::from_utf8_lossy(&kv.value).into_owned()),
-    )
+
+    let name = match response.kvs.first() {
+        Some(kv) => String::from_utf8_lossy(&kv.value).into_owned(),
+        None => String::new(),
+    };
+    Some(name)
 }
 
 /// Opens the web UI in a browser if there is a graphical desktop.
 pub(super) fn open(url: &str) {
-    let has_desktop =
-        ["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| std::env::var_os(name).is_some());
+    let has_desktop = env::var_os("DISPLAY").is_some() || env::var_os("WAYLAND_DISPLAY").is_some();
     if has_desktop {
         // The shell exits immediately, so there is no child left to reap. Without xdg-open, the
         // user can still open the printed URL.

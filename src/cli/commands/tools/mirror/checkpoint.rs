@@ -1,8 +1,12 @@
 //! A mirror's checkpoint, stored as JSON in the target's key `solder/mirror/PREFIX`.
 //!
+//! The checkpoint records how far the source cluster has been copied to the target cluster, how to
+//! recognize that source again, and which keys at the target are *foreign*, which means written by
+//! other clients.
+//!
 //! ```text
-//!   {"sources":["cdf818194e3a8c32"],"revision":812,"events":0,"is_comparing":false,"has_leases":false,
-//!    "sample":{"key":"YS9i","revision":812,"crc":2212294583},
+//!   {"sources":["cdf818194e3a8c32"],"revision":812,"events":0,"is_comparing":false,
+//!    "has_leases":false,"sample":{"key":"YS9i","revision":812,"crc":2212294583},
 //!    "term":3,"is_doubted":false,"written":97,"foreign":[[40,44]]}
 //! ```
 
@@ -48,13 +52,33 @@ pub(super) struct Checkpoint {
     /// The target revision of the mirror's last write. The stored JSON holds the revision of the
     /// write before that.
     pub(super) written: i64,
-    /// Inclusive spans of target revisions between the mirror's writes. Other clients wrote the
-    /// keys with these revisions, so the mirror must not delete them.
-    pub(super) foreign: Vec<(i64, i64)>,
+    /// The target revisions between the mirror's writes. Other clients wrote the keys with these
+    /// revisions, so the mirror must not delete them.
+    pub(super) foreign: Vec<RevisionSpan>,
     /// The mod revision of the checkpoint key when it was last read or written, or 0 if the key
     /// does not exist.
     #[serde(skip)]
     pub(super) stored_at: i64,
+}
+
+/// An inclusive range of revisions, stored as `[first, last]`.
+#[derive(Clone, Copy, Deserialize, Serialize)]
+#[serde(from = "(i64, i64)", into = "(i64, i64)")]
+pub(super) struct RevisionSpan {
+    pub(super) first: i64,
+    last: i64,
+}
+
+impl From<(i64, i64)> for RevisionSpan {
+    fn from((first, last): (i64, i64)) -> RevisionSpan {
+        RevisionSpan { first, last }
+    }
+}
+
+impl From<RevisionSpan> for (i64, i64) {
+    fn from(span: RevisionSpan) -> (i64, i64) {
+        (span.first, span.last)
+    }
 }
 
 /// A point in a cluster's history, which tells it from other clusters with the same ID.
@@ -77,9 +101,13 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    pub(super) fn new(kv: &KeyValue) -> Sample {
+    fn new(kv: &KeyValue) -> Sample {
         let key = BASE64_STANDARD.encode(&kv.key);
         Sample { key, revision: kv.mod_revision, crc: crc32fast::hash(&kv.value) }
+    }
+
+    pub(super) fn matches(&self, kv: &KeyValue) -> bool {
+        *self == Sample::new(kv)
     }
 
     pub(super) fn key(&self) -> Bytes {
@@ -87,6 +115,7 @@ impl Sample {
     }
 }
 
+/// The key that holds the checkpoint of the mirror of `prefix`.
 pub(super) fn key(prefix: &[u8]) -> Bytes {
     [MIRROR_PREFIX.as_bytes(), prefix].concat().into()
 }
@@ -111,19 +140,30 @@ impl Checkpoint {
     /// Builds a transaction that applies `success` and stores the checkpoint, if the stored
     /// checkpoint is unchanged.
     pub(super) fn txn(&self, prefix: &[u8], mut success: Vec<RequestOp>) -> TxnRequest {
-        success.push(store::put(
-            key(prefix),
-            serde_json::to_vec(self).expect("texts and numbers"),
-            0,
-        ));
+        let json = serde_json::to_vec(self).expect("texts and numbers");
+        success.push(store::put(key(prefix), json, 0));
+
         let compare = vec![store::mod_revision_is(&key(prefix), self.stored_at)];
         TxnRequest { compare, success, failure: Vec::new() }
     }
 
+    /// Reads a stored checkpoint. Returns `None` if the value is not valid.
     pub(super) fn parse(kv: &KeyValue) -> Option<Checkpoint> {
         let mut checkpoint: Checkpoint = serde_json::from_slice(&kv.value).ok()?;
-        checkpoint.record_write(kv.mod_revision);
-        Some(Checkpoint { stored_at: kv.mod_revision, ..checkpoint })
+        checkpoint.record_stored(kv.mod_revision);
+        Some(checkpoint)
+    }
+
+    /// Records the target revision of the transaction that stored this checkpoint.
+    pub(super) fn record_stored(&mut self, revision: i64) {
+        self.stored_at = revision;
+        self.record_write(revision);
+    }
+
+    /// Records that the target has all changes up to this source revision, and no later changes.
+    pub(super) fn complete_revision(&mut self, revision: i64) {
+        self.revision = revision;
+        self.events = 0;
     }
 
     /// Records a source value that the target has or is about to get. The newest such value becomes
@@ -138,16 +178,17 @@ impl Checkpoint {
     /// are foreign.
     pub(super) fn record_write(&mut self, revision: i64) {
         if revision - 1 > self.written {
-            self.foreign.push((self.written + 1, revision - 1));
+            self.foreign.push(RevisionSpan { first: self.written + 1, last: revision - 1 });
         }
         self.written = revision;
     }
 
+    /// The index of the span in `foreign` that contains this target revision.
     pub(super) fn foreign_span(&self, revision: i64) -> Option<usize> {
-        self.foreign.iter().position(|(first, last)| (*first..=*last).contains(&revision))
+        self.foreign.iter().position(|span| (span.first..=span.last).contains(&revision))
     }
 
-    /// Was this key of the target last written by another client?
+    /// Whether this key of the target was last written by another client.
     pub(super) fn is_foreign(&self, kv: &KeyValue) -> bool {
         kv.mod_revision > self.written || self.foreign_span(kv.mod_revision).is_some()
     }
@@ -155,19 +196,20 @@ impl Checkpoint {
     /// Drops the spans that contain no key, then merges the closest spans until at most half of
     /// `FOREIGN_MAX` remain. Merging errs on the side of keeping keys.
     pub(super) fn retain_foreign(&mut self, has_key: &[bool]) {
-        let spans = &mut self.foreign;
-        *spans = spans
-            .iter()
-            .zip(has_key)
-            .filter(|(_, has_key)| **has_key)
-            .map(|(span, _)| *span)
-            .collect();
-        while spans.len() > FOREIGN_MAX / 2
-            && let Some(second) =
-                (1..spans.len()).min_by_key(|index| spans[*index].0.abs_diff(spans[index - 1].1))
-        {
-            spans[second - 1].1 = spans.remove(second).1;
+        let mut spans = Vec::new();
+        for (&span, &has_key) in self.foreign.iter().zip(has_key) {
+            if has_key {
+                spans.push(span);
+            }
         }
+
+        while spans.len() > FOREIGN_MAX / 2 {
+            let gap_before = |&index: &usize| spans[index].first.abs_diff(spans[index - 1].last);
+            let Some(index) = (1..spans.len()).min_by_key(gap_before) else { break };
+            let merged = spans.remove(index);
+            spans[index - 1].last = merged.last;
+        }
+        self.foreign = spans;
     }
 }
 
@@ -175,18 +217,46 @@ impl Checkpoint {
 mod tests {
     use super::*;
 
+    /// A mirror that has written the target revisions 10, 20, and so on up to 400.
+    fn checkpoint_with_40_writes() -> Checkpoint {
+        let mut checkpoint = Checkpoint::default();
+        for step in 1..=40 {
+            checkpoint.record_write(step * 10);
+        }
+        checkpoint
+    }
+
+    fn is_foreign(checkpoint: &Checkpoint, mod_revision: i64) -> bool {
+        checkpoint.is_foreign(&KeyValue { mod_revision, ..KeyValue::default() })
+    }
+
+    #[test]
+    fn revisions_that_the_mirror_did_not_write_are_foreign() {
+        let checkpoint = checkpoint_with_40_writes();
+
+        for revision in [9, 11, 401] {
+            assert!(is_foreign(&checkpoint, revision), "{revision}");
+        }
+        for revision in [10, 400] {
+            assert!(!is_foreign(&checkpoint, revision), "{revision}");
+        }
+    }
+
+    #[test]
+    fn a_span_is_stored_as_a_pair() {
+        let span: RevisionSpan = serde_json::from_str("[40,44]").unwrap();
+
+        assert_eq!(span.first, 40);
+        assert_eq!(serde_json::to_string(&span).unwrap(), "[40,44]");
+    }
+
     #[test]
     fn a_foreign_key_stays_foreign_when_spans_are_merged() {
-        let mut checkpoint = Checkpoint::default();
-        (1..=40).for_each(|step| checkpoint.record_write(step * 10));
-        let is_foreign = |checkpoint: &Checkpoint, mod_revision| {
-            checkpoint.is_foreign(&KeyValue { mod_revision, ..KeyValue::default() })
-        };
-        assert_eq!(
-            [9, 10, 11, 400, 401].map(|revision| is_foreign(&checkpoint, revision)),
-            [true, false, true, false, true]
-        );
-        checkpoint.retain_foreign(&[[true; 20], [false; 20]].concat());
+        let mut checkpoint = checkpoint_with_40_writes();
+        let has_key = [[true; 20], [false; 20]].concat();
+
+        checkpoint.retain_foreign(&has_key);
+
         assert_eq!(checkpoint.foreign.len(), FOREIGN_MAX / 2);
         assert!((0..20).all(|step| is_foreign(&checkpoint, step * 10 + 5)));
         assert!(!is_foreign(&checkpoint, 205));

@@ -1,17 +1,19 @@
 //! Copies leases for `mirror --once`. They keep their IDs, so that their clients can renew them at
 //! the target. The mirror renews them itself until the copy is complete.
+//!
+//! The source is the cluster that is read, and the target is the cluster that is written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use solder_client::client::within;
+use solder_client::client::{Stream, within};
 use solder_client::rpc::{
     self, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest,
     StreamCall as _,
 };
 
 use super::{MirrorError, MirrorResult, OnSide as _, Route};
-use crate::{CliError, store};
+use crate::store;
 
 /// The gRPC status code for granting a lease that already exists.
 const FAILED_PRECONDITION: u32 = 9;
@@ -23,6 +25,9 @@ const RENEWALS_MAX: usize = 100;
 /// How often to check for due renewals. A lease is due after a third of its TTL, so even the
 /// shortest lease (two seconds) tolerates this delay.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A longer TTL is treated as a day when scheduling a renewal, so that the time cannot overflow.
+const SCHEDULED_TTL_MAX_S: i64 = 86_400;
 
 pub(super) struct LeaseCopier<'a> {
     route: &'a Route,
@@ -53,33 +58,43 @@ impl<'a> LeaseCopier<'a> {
         if self.renew_at.contains_key(&id) {
             return Ok(true);
         }
+
         let Route { source, target, .. } = self.route;
         let request = LeaseTimeToLiveRequest { id, keys: false };
         let ttl = source.client.lease_time_to_live(&request).await.on(source)?.granted_ttl;
         if ttl <= 0 {
             return Ok(false);
         }
+
         match target.client.lease_grant(&LeaseGrantRequest { ttl, id }).await {
-            // The lease is probably from an earlier run. A longer TTL is no conflict, because
-            // clusters differ in their minimum TTL.
             Err(error) if store::has_code(&error, FAILED_PRECONDITION) => {
-                let target_ttl =
-                    target.client.lease_time_to_live(&request).await.on(target)?.granted_ttl;
-                if (1..ttl).contains(&target_ttl) {
-                    return Err(MirrorError::Fatal(CliError::other(format!(
-                        "{} already has lease {id:x}, with a TTL of {target_ttl} s instead of \
-                         {ttl} s. Revoke the lease, or wait until it expires",
-                        target.name
-                    ))));
-                }
+                self.check_existing_lease(id, ttl).await?;
                 self.renew(&[id]).await?;
             }
-            granted => {
-                self.schedule_renewal(id, granted.on(target)?.ttl);
+            result => {
+                let granted = result.on(target)?;
+                self.schedule_renewal(id, granted.ttl);
                 self.granted.insert(id);
             }
         }
         Ok(true)
+    }
+
+    /// Fails if a lease that the target already has, probably from an earlier run, has a TTL below
+    /// `ttl`. A longer TTL is no conflict, because clusters differ in their minimum TTL.
+    async fn check_existing_lease(&self, id: i64, ttl: i64) -> MirrorResult {
+        let target = &self.route.target;
+        let request = LeaseTimeToLiveRequest { id, keys: false };
+        let target_ttl = target.client.lease_time_to_live(&request).await.on(target)?.granted_ttl;
+
+        if target_ttl > 0 && target_ttl < ttl {
+            return Err(MirrorError::fatal(format!(
+                "{} already has lease {id:x}, with a TTL of {target_ttl} s instead of {ttl} s. \
+                 Revoke the lease, or wait until it expires",
+                target.name
+            )));
+        }
+        Ok(())
     }
 
     /// Renews the leases that are due. Call this often.
@@ -89,6 +104,7 @@ impl<'a> LeaseCopier<'a> {
             return Ok(());
         }
         self.checked_at = now;
+
         let due: Vec<i64> =
             self.renew_at.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
         self.renew(&due).await
@@ -97,73 +113,88 @@ impl<'a> LeaseCopier<'a> {
     /// Renews every lease to its full TTL, which also proves that none has expired and taken its
     /// keys with it. Returns the number of leases.
     pub(super) async fn finish(&mut self) -> MirrorResult<usize> {
-        let source = &self.route.source;
         // A lease without keys belongs to no prefix, so it is copied only when all keys are
         // mirrored.
         if self.route.prefix.is_empty() {
-            match source.client.leases().await {
-                Err(error) if store::has_code(&error, store::PERMISSION_DENIED) => {
-                    errln!(
-                        "Warning: cannot copy leases without keys from {}: {error}",
-                        source.name
-                    );
-                }
-                all => {
-                    for lease in all.on(source)?.leases {
-                        self.copy(lease.id).await?;
-                        self.renew_due().await?;
-                    }
-                }
-            }
+            self.copy_all().await?;
         }
-        self.renew(&self.renew_at.keys().copied().collect::<Vec<_>>()).await?;
-        Ok(self.renew_at.len())
+
+        let ids: Vec<i64> = self.renew_at.keys().copied().collect();
+        self.renew(&ids).await?;
+        Ok(ids.len())
+    }
+
+    /// Copies every lease of the source, if the client has permission to list them.
+    async fn copy_all(&mut self) -> MirrorResult {
+        let source = &self.route.source;
+        let response = match source.client.leases().await {
+            Err(error) if store::has_code(&error, store::PERMISSION_DENIED) => {
+                errln!("Warning: cannot copy leases without keys from {}: {error}", source.name);
+                return Ok(());
+            }
+            result => result.on(source)?,
+        };
+
+        for lease in response.leases {
+            self.copy(lease.id).await?;
+            self.renew_due().await?;
+        }
+        Ok(())
     }
 
     fn schedule_renewal(&mut self, id: i64, ttl_s: i64) {
-        let ttl = Duration::from_secs(ttl_s.clamp(0, 86_400).unsigned_abs());
+        let ttl = Duration::from_secs(ttl_s.clamp(0, SCHEDULED_TTL_MAX_S).unsigned_abs());
         self.renew_at.insert(id, Instant::now() + ttl / 3);
     }
 
-    /// Renews the leases at the target, one stream for each batch. If a response is missing, halves
-    /// the batch size and continues with the unconfirmed leases.
+    /// Renews the leases at the target, in batches.
     async fn renew(&mut self, mut ids: &[i64]) -> MirrorResult {
-        let target = &self.route.target;
-        let timeout = target.client.options().command_timeout;
-        let retry = |reason: String| {
-            MirrorError::Retry(CliError::other(format!("{}: {reason}", target.name)))
-        };
         while !ids.is_empty() {
             let batch = &ids[..ids.len().min(self.batch_len)];
-            let body: Vec<u8> = batch
-                .iter()
-                .flat_map(|id| rpc::encode(&LeaseKeepAliveRequest { id: *id }))
-                .collect();
-            let opening = target.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &body);
-            let mut stream = within(timeout, opening).await.on(target)?;
-            for id in batch {
-                match within(timeout, stream.next::<LeaseKeepAliveResponse>()).await {
-                    Ok(Some(response)) if response.ttl > 0 => {
-                        self.schedule_renewal(*id, response.ttl)
-                    }
-                    Ok(Some(_)) => {
-                        return Err(retry(format!(
-                            "lease {id:x} expired before the copy was complete"
-                        )));
-                    }
-                    // etcd's gateway stops reading a request once it has begun to respond.
-                    _ if batch.len() > 1 => {
-                        self.batch_len = batch.len() / 2;
-                        break;
-                    }
-                    Ok(None) => {
-                        return Err(retry(format!("no response to the renewal of lease {id:x}")));
-                    }
-                    Err(error) => return Err(target.classify(error)),
-                }
-                ids = &ids[1..];
-            }
+            let renewed = self.renew_batch(batch).await?;
+            ids = &ids[renewed..];
         }
         Ok(())
+    }
+
+    /// Renews leases on one stream, and returns how many the target confirmed. If a response is
+    /// missing, halves the size of later batches.
+    async fn renew_batch(&mut self, batch: &[i64]) -> MirrorResult<usize> {
+        let target = &self.route.target;
+        let timeout = target.client.options().command_timeout;
+        let retry = |reason: String| MirrorError::retry(format!("{}: {reason}", target.name));
+
+        let mut responses = self.send_renewals(batch, timeout).await?;
+        for (confirmed, &id) in batch.iter().enumerate() {
+            let response = match within(timeout, responses.next::<LeaseKeepAliveResponse>()).await {
+                Ok(Some(response)) => response,
+                // etcd's gateway stops reading a request once it has begun to respond.
+                Ok(None) | Err(_) if batch.len() > 1 => {
+                    self.batch_len = batch.len() / 2;
+                    return Ok(confirmed);
+                }
+                Ok(None) => {
+                    return Err(retry(format!("no response to the renewal of lease {id:x}")));
+                }
+                Err(error) => return Err(target.classify(error)),
+            };
+
+            if response.ttl <= 0 {
+                return Err(retry(format!("lease {id:x} expired before the copy was complete")));
+            }
+            self.schedule_renewal(id, response.ttl);
+        }
+        Ok(batch.len())
+    }
+
+    async fn send_renewals(&self, ids: &[i64], timeout: Duration) -> MirrorResult<Stream> {
+        let mut body = Vec::new();
+        for &id in ids {
+            body.extend(rpc::encode(&LeaseKeepAliveRequest { id }));
+        }
+
+        let target = &self.route.target;
+        let opening = target.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &body);
+        within(timeout, opening).await.on(target)
     }
 }

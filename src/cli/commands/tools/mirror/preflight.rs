@@ -6,7 +6,7 @@
 //!
 //! A checkpoint is a key at the target that records which source was copied, and up to which
 //! revision. Its *sample* identifies the newest copied value, and is used to recognize the source's
-//! history.
+//! history. A *mark* is a sample together with a revision and a Raft term.
 
 use solder_base::types::KeyRange;
 use solder_client::client::ClientError;
@@ -15,9 +15,13 @@ use solder_client::rpc::{
 };
 use solder_node::auth::MIRROR_PREFIX;
 
-use super::checkpoint::{self, Checkpoint, HistoryMark, Sample};
+use super::checkpoint::{self, Checkpoint, HistoryMark};
 use super::{MirrorError, MirrorResult, OnSide as _, Route, Side, describe_keys, is_copied};
-use crate::{CliError, go, store};
+use crate::{go, store};
+
+/// The TTL of the lease that `is_same_cluster` grants. The lease must outlast one request, and
+/// expires if the mirror cannot revoke it.
+const PROBE_LEASE_TTL_S: i64 = 60;
 
 /// What to do about keys of the target that did not come from this source.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,8 +31,36 @@ pub(super) enum ExistingKeys {
     Merge,
 }
 
-/// Returns the checkpoint to start from, and whether it is new. If `should_warn`, prints a warning
-/// for a check that cannot be made.
+/// Where a mirror that has passed the check starts.
+pub(super) struct Start {
+    pub(super) checkpoint: Checkpoint,
+    /// The mirror starts from scratch, and has not stored this checkpoint yet.
+    pub(super) is_new: bool,
+}
+
+/// The clusters that the mirrored keys pass through on their way to the target.
+struct SourceChain {
+    /// The ID of the source, followed by the sorted IDs of the clusters that it mirrors from.
+    ids: Vec<String>,
+    /// The marks of the clusters that the source mirrors from.
+    upstream_marks: Vec<HistoryMark>,
+}
+
+impl SourceChain {
+    /// Makes `checkpoint` describe these clusters, whose source the check has accepted.
+    fn record_in(self, checkpoint: Checkpoint, source: &ResponseHeader) -> Checkpoint {
+        Checkpoint {
+            sources: self.ids,
+            upstream: self.upstream_marks,
+            term: source.raft_term,
+            is_doubted: false,
+            ..checkpoint
+        }
+    }
+}
+
+/// Returns the checkpoint to start from. If `should_warn`, prints a warning for a check that cannot
+/// be made.
 ///
 /// 1. Without `--overwrite`, a stored checkpoint that matches the source is resumed.
 /// 2. Otherwise the mirror starts from scratch, which fails if source and target are the same
@@ -39,64 +71,70 @@ pub(super) async fn check(
     route: &Route,
     existing: ExistingKeys,
     should_warn: bool,
-) -> MirrorResult<(Checkpoint, bool)> {
+) -> MirrorResult<Start> {
     // Read the checkpoint before the source's revision. Otherwise a second mirror could advance it
     // past that revision.
     let stored = stored_checkpoint(route).await?;
     let source = route.source.header(&route.range).await?;
     let target = route.target.header(&route.range).await?;
-    let (chain, upstream) =
-        source_chain(route, stored.as_ref(), &source, &target, should_warn).await?;
-    let obstacle = match stored.as_ref().and_then(Checkpoint::parse) {
-        _ if existing == ExistingKeys::Overwrite => None,
-        Some(checkpoint) => match mismatch(route, &checkpoint, &source).await? {
-            None => {
-                let checkpoint = Checkpoint {
-                    sources: chain,
-                    upstream,
-                    term: source.raft_term,
-                    is_doubted: false,
-                    ..checkpoint
-                };
-                return Ok((checkpoint, false));
-            }
-            reason
-                if existing == ExistingKeys::Refuse
-                    && checkpoint.sources.first() == chain.first()
-                    && !checkpoint.is_doubted =>
-            {
-                // The ID matches but the history does not. Record that, so that the source is still
-                // rejected after it has compacted the evidence.
-                let doubted =
-                    Checkpoint { is_doubted: true, ..checkpoint }.txn(&route.prefix, Vec::new());
-                route.target.client.txn(&doubted).await.on(&route.target)?;
-                reason
-            }
-            reason => reason,
-        },
-        None => first_key(route, target.revision).await?,
+    let chain = source_chain(route, stored.as_ref(), &source, &target, should_warn).await?;
+
+    // Resume if possible. Otherwise find out whether a new copy would affect existing keys.
+    let obstacle = if existing == ExistingKeys::Overwrite {
+        None
+    } else if let Some(checkpoint) = stored.as_ref().and_then(Checkpoint::parse) {
+        let Some(reason) = mismatch(route, &checkpoint, &source).await? else {
+            return Ok(Start { checkpoint: chain.record_in(checkpoint, &source), is_new: false });
+        };
+        if existing == ExistingKeys::Refuse {
+            record_doubt(route, checkpoint, &chain).await?;
+        }
+        Some(reason)
+    } else {
+        describe_existing_keys(route, target.revision).await?
     };
-    if source.cluster_id == target.cluster_id && is_same_cluster(route).await? {
-        let (source, target) = (&route.source.name, &route.target.name);
-        let reason = format!(
-            "{source} and {target} are the same cluster. Pass the URL of a different cluster"
-        );
-        return Err(MirrorError::Fatal(CliError::other(reason)));
-    }
-    if let Some(reason) = obstacle.filter(|_| existing == ExistingKeys::Refuse) {
-        return Err(MirrorError::Fatal(CliError::other(format!(
+
+    reject_same_cluster(route, &source, &target).await?;
+    if existing == ExistingKeys::Refuse
+        && let Some(reason) = obstacle
+    {
+        return Err(MirrorError::fatal(format!(
             "{reason}. Nothing was changed. Pass --overwrite to delete the keys that only the \
              target has, or --merge to keep them"
-        ))));
+        )));
     }
+
+    let checkpoint = new_checkpoint(existing, stored.as_ref(), &target);
+    Ok(Start { checkpoint: chain.record_in(checkpoint, &source), is_new: true })
+}
+
+/// The checkpoint of a mirror that starts from scratch, and that replaces `stored`.
+fn new_checkpoint(
+    existing: ExistingKeys,
+    stored: Option<&KeyValue>,
+    target: &ResponseHeader,
+) -> Checkpoint {
     // Keys newer than `written` count as other clients' keys, which the mirror keeps. So 0 keeps
     // all existing keys.
     let written = if existing == ExistingKeys::Merge { 0 } else { target.revision };
     let stored_at = stored.map_or(0, |kv| kv.mod_revision);
-    let term = source.raft_term;
-    let checkpoint =
-        Checkpoint { sources: chain, upstream, term, written, stored_at, ..Checkpoint::default() };
-    Ok((Checkpoint { is_comparing: true, ..checkpoint }, true))
+    Checkpoint { is_comparing: true, written, stored_at, ..Checkpoint::default() }
+}
+
+/// Called for a source that does not match `checkpoint`. If only its history differs, and not its
+/// ID, stores that finding. The source is then still rejected after it has compacted the evidence.
+async fn record_doubt(
+    route: &Route,
+    mut checkpoint: Checkpoint,
+    chain: &SourceChain,
+) -> MirrorResult {
+    let has_same_id = checkpoint.sources.first() == chain.ids.first();
+    if has_same_id && !checkpoint.is_doubted {
+        checkpoint.is_doubted = true;
+        let request = checkpoint.txn(&route.prefix, Vec::new());
+        route.target.client.txn(&request).await.on(&route.target)?;
+    }
+    Ok(())
 }
 
 fn cluster_id(header: &ResponseHeader) -> String {
@@ -106,54 +144,62 @@ fn cluster_id(header: &ResponseHeader) -> String {
 /// Reads the checkpoints of the mirrors into `side` whose prefixes overlap `prefix`. Returns `None`
 /// if the client may not read any checkpoints.
 async fn mirrors_into(side: &Side, prefix: &[u8]) -> MirrorResult<Option<Vec<KeyValue>>> {
-    let own = checkpoint::key(prefix);
-    for scope in [MIRROR_PREFIX.as_bytes(), &own] {
-        match side.client.range(&store::range_at(KeyRange::prefix(scope), 0)).await {
-            Err(error) if store::has_code(&error, store::PERMISSION_DENIED) => {}
-            found => {
-                let overlaps = |kv: &KeyValue| kv.key.starts_with(&own) || own.starts_with(&kv.key);
-                return Ok(Some(found.on(side)?.kvs.into_iter().filter(overlaps).collect()));
-            }
-        }
+    let own_key = checkpoint::key(prefix);
+    let overlaps = |kv: &KeyValue| kv.key.starts_with(&own_key) || own_key.starts_with(&kv.key);
+
+    // A client that may not read all checkpoints may still read those under its own prefix.
+    for scope in [MIRROR_PREFIX.as_bytes(), &own_key] {
+        let request = store::range_at(KeyRange::prefix(scope), 0);
+        let mut checkpoints = match side.client.range(&request).await {
+            Err(error) if store::has_code(&error, store::PERMISSION_DENIED) => continue,
+            result => result.on(side)?.kvs,
+        };
+        checkpoints.retain(overlaps);
+        return Ok(Some(checkpoints));
     }
     Ok(None)
 }
 
-fn conflict(side: &Side, other: &KeyValue, how: &str) -> MirrorError {
+/// The error for keys that `side` already receives from the mirror with the checkpoint `other`.
+fn second_source_error(side: &Side, other: &KeyValue, origin: &str) -> MirrorError {
     let keys = describe_keys(other.key.get(MIRROR_PREFIX.len()..).unwrap_or_default());
     let key = go::quote(&other.key);
-    MirrorError::Fatal(CliError::other(format!(
-        "{} already receives {keys} {how}. A prefix can have only one source. \
+    MirrorError::fatal(format!(
+        "{} already receives {keys} {origin}. A prefix can have only one source. \
          Choose another --prefix, or stop that mirror and delete the key {key} on that cluster",
         side.name
-    )))
+    ))
 }
 
+/// Reads this mirror's checkpoint. Fails if another mirror writes an overlapping prefix.
 async fn stored_checkpoint(route: &Route) -> MirrorResult<Option<KeyValue>> {
-    let (target, own) = (&route.target, checkpoint::key(&route.prefix));
-    let mut mirrors = mirrors_into(target, &route.prefix).await?.ok_or_else(|| {
-        let (keys, own) = (describe_keys(&route.prefix), go::quote(&own));
-        MirrorError::Fatal(CliError::other(format!(
-            "{}: permission denied. The mirror needs permission to read and write {keys} and the \
-             prefix {own}",
-            target.name
-        )))
-    })?;
-    match mirrors.iter().find(|kv| kv.key != own) {
-        Some(other) => Err(conflict(target, other, "from another mirror")),
+    let target = &route.target;
+    let own_key = checkpoint::key(&route.prefix);
+    let Some(mut mirrors) = mirrors_into(target, &route.prefix).await? else {
+        return Err(MirrorError::fatal(format!(
+            "{}: permission denied. The mirror needs permission to read and write {} and the \
+             prefix {}",
+            target.name,
+            describe_keys(&route.prefix),
+            go::quote(&own_key)
+        )));
+    };
+
+    match mirrors.iter().find(|kv| kv.key != own_key) {
+        Some(other) => Err(second_source_error(target, other, "from another mirror")),
         None => Ok(mirrors.pop()),
     }
 }
 
-/// Returns the IDs of the source and of the clusters that it mirrors these keys from. Fails if the
-/// target is among the latter, which would be a cycle. Also returns the marks of the latter.
+/// Finds the clusters that the source mirrors these keys from. Fails if the target is among them,
+/// which would be a cycle.
 async fn source_chain(
     route: &Route,
     stored: Option<&KeyValue>,
     source: &ResponseHeader,
     target: &ResponseHeader,
     should_warn: bool,
-) -> MirrorResult<(Vec<String>, Vec<HistoryMark>)> {
+) -> MirrorResult<SourceChain> {
     let mirrors = mirrors_into(&route.source, &route.prefix).await?;
     if mirrors.is_none() && should_warn {
         errln!(
@@ -162,36 +208,32 @@ async fn source_chain(
             route.source.name
         );
     }
+    let mirrors = mirrors.unwrap_or_default();
 
-    let mut chain = vec![cluster_id(source)];
-    let mut marks = Vec::new();
-    for upstream in mirrors.iter().flatten().filter_map(Checkpoint::parse) {
-        marks.extend(upstream.marks());
-        chain.extend(upstream.sources);
+    let mut chain = SourceChain { ids: vec![cluster_id(source)], upstream_marks: Vec::new() };
+    for upstream in mirrors.iter().filter_map(Checkpoint::parse) {
+        chain.upstream_marks.extend(upstream.marks());
+        chain.ids.extend(upstream.sources);
     }
-    chain[1..].sort();
+    chain.ids[1..].sort();
 
     // A copy can resemble the original's history, so an accepted chain is not checked again. A
     // cycle would make the chain longer.
     if let Some(accepted) = stored.and_then(Checkpoint::parse)
-        && accepted.sources == chain
+        && accepted.sources == chain.ids
         && mismatch(route, &accepted, source).await?.is_none()
     {
-        return Ok((chain, marks));
+        return Ok(chain);
     }
 
-    for (kv, upstream) in
-        mirrors.iter().flatten().filter_map(|kv| Some((kv, Checkpoint::parse(kv)?)))
-    {
+    for kv in &mirrors {
+        let Some(upstream) = Checkpoint::parse(kv) else { continue };
         if comes_from_target(route, &upstream, source, target).await? {
-            return Err(conflict(
-                &route.source,
-                kv,
-                &format!("via a mirror from {}", route.target.name),
-            ));
+            let origin = format!("via a mirror from {}", route.target.name);
+            return Err(second_source_error(&route.source, kv, &origin));
         }
     }
-    Ok((chain, marks))
+    Ok(chain)
 }
 
 /// Whether the target can be among the sources of `upstream`, which is a mirror into the source.
@@ -223,25 +265,25 @@ async fn comes_from_target(
 
 /// Whether `side` can be the cluster whose history has `mark`.
 ///
-/// Its revision and term must not have gone back, and it must have the sample. If reading the
-/// sample is denied, the answer is yes. If the sample's revision was compacted, the current value
-/// decides if it is not newer than the sample. Otherwise the answer is yes unless an earlier check
-/// has failed (`is_doubted`).
+/// Its revision and term in the header `now` must not have gone back, and it must have the sample.
 async fn has_history(side: &Side, mark: &HistoryMark, now: &ResponseHeader) -> MirrorResult<bool> {
     let Some(sample) = &mark.sample else { return Ok(now.revision >= mark.revision) };
     if now.revision < mark.revision.max(sample.revision) || now.raft_term < mark.term {
         return Ok(false);
     }
+
     match store::get(&side.client, &sample.key(), sample.revision).await {
+        // The sample cannot be checked, so this may be the cluster.
         Err(error) if store::has_code(&error, store::PERMISSION_DENIED) => Ok(true),
+        // The sample's revision was compacted. The current value decides if it is not newer than
+        // the sample. Otherwise this may be the cluster, unless an earlier check has failed.
         Err(error) if store::has_code(&error, ClientError::OUT_OF_RANGE) => {
-            let newest = store::get(&side.client, &sample.key(), 0).await.on(side)?;
-            Ok(match newest {
-                Some(kv) if kv.mod_revision <= sample.revision => Sample::new(&kv) == *sample,
-                _ => !mark.is_doubted,
-            })
+            match store::get(&side.client, &sample.key(), 0).await.on(side)? {
+                Some(kv) if kv.mod_revision <= sample.revision => Ok(sample.matches(&kv)),
+                _ => Ok(!mark.is_doubted),
+            }
         }
-        found => Ok(found.on(side)?.is_some_and(|kv| Sample::new(&kv) == *sample)),
+        result => Ok(result.on(side)?.is_some_and(|kv| sample.matches(&kv))),
     }
 }
 
@@ -251,28 +293,33 @@ async fn mismatch(
     stored: &Checkpoint,
     now: &ResponseHeader,
 ) -> MirrorResult<Option<String>> {
-    let (source, target) = (&route.source.name, &route.target.name);
+    let source = &route.source.name;
+    let target = &route.target.name;
+
     if stored.sources.first() != Some(&cluster_id(now)) {
         let keys = describe_keys(&route.prefix);
         return Ok(Some(format!(
             "{target} has a copy of {keys} from a cluster other than {source}"
         )));
     }
-    let is_same = has_history(&route.source, &stored.source_mark(), now).await?;
-    Ok((!is_same).then(|| {
-        format!(
+
+    if !has_history(&route.source, &stored.source_mark(), now).await? {
+        return Ok(Some(format!(
             "{source} was restored or replaced, and is missing changes that were copied to {target}"
-        )
-    }))
+        )));
+    }
+    Ok(None)
 }
 
 /// Returns an error message if the target already has a key in the mirrored range.
-async fn first_key(route: &Route, revision: i64) -> MirrorResult<Option<String>> {
+async fn describe_existing_keys(route: &Route, revision: i64) -> MirrorResult<Option<String>> {
     let request = store::keys_at(route.range.clone(), revision);
     let mut keys = store::RangeCursor::new(&route.target.client, request);
+
     while let Some(kv) = keys.next().await.on(&route.target)? {
         if is_copied(&kv.key) {
-            let (target, key) = (&route.target.name, go::quote(&kv.key));
+            let target = &route.target.name;
+            let key = go::quote(&kv.key);
             return Ok(Some(format!(
                 "{target} already has keys in the range to copy, such as {key}"
             )));
@@ -281,13 +328,34 @@ async fn first_key(route: &Route, revision: i64) -> MirrorResult<Option<String>>
     Ok(None)
 }
 
+async fn reject_same_cluster(
+    route: &Route,
+    source: &ResponseHeader,
+    target: &ResponseHeader,
+) -> MirrorResult {
+    if source.cluster_id == target.cluster_id && is_same_cluster(route).await? {
+        return Err(MirrorError::fatal(format!(
+            "{} and {} are the same cluster. Pass the URL of a different cluster",
+            route.source.name, route.target.name
+        )));
+    }
+    Ok(())
+}
+
 /// Whether source and target are the same cluster. Grants a lease at the target and checks whether
 /// the source sees it.
-async fn is_same_cluster(Route { source, target, .. }: &Route) -> MirrorResult<bool> {
+async fn is_same_cluster(route: &Route) -> MirrorResult<bool> {
+    let Route { source, target, .. } = route;
     let id = fastrand::i64(1..);
-    target.client.lease_grant(&LeaseGrantRequest { ttl: 60, id }).await.on(target)?;
+    target
+        .client
+        .lease_grant(&LeaseGrantRequest { ttl: PROBE_LEASE_TTL_S, id })
+        .await
+        .on(target)?;
+
     let request = LeaseTimeToLiveRequest { id, keys: false };
-    let known = source.client.lease_time_to_live(&request).await.on(source)?;
+    let at_source = source.client.lease_time_to_live(&request).await.on(source)?;
+
     target.client.lease_revoke(&LeaseRevokeRequest { id }).await.on(target)?;
-    Ok(known.granted_ttl > 0)
+    Ok(at_source.granted_ttl > 0)
 }

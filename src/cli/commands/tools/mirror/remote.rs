@@ -1,4 +1,7 @@
 //! Connects to the remote cluster of a mirror: addresses, certificates and login.
+//!
+//! The remote cluster is the one whose URL is the command's argument. It is the source of the keys,
+//! or the target with `--to`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -37,7 +40,7 @@ pub(super) struct RemoteArgs {
 
 /// Returns advice for an error from the remote cluster.
 pub(super) fn advice(kind: ErrorKind, has_responded: bool) -> Option<&'static str> {
-    Some(match kind {
+    let advice = match kind {
         ErrorKind::UnknownAuthority => {
             "Use an access token URL, or pass the CA with --remote-cacert"
         }
@@ -62,9 +65,11 @@ pub(super) fn advice(kind: ErrorKind, has_responded: bool) -> Option<&'static st
              gateway, which --listen-client-http-urls sets (port 2382 in k3s)"
         }
         _ => return None,
-    })
+    };
+    Some(advice)
 }
 
+/// The settings for connecting to the remote cluster. Each attempt of the mirror connects again.
 pub(super) struct Remote {
     options: Options,
     login: Option<AuthenticateRequest>,
@@ -77,13 +82,8 @@ impl Remote {
             let security = Arc::new(security(args, globals)?);
             endpoints = endpoints.into_iter().map(|endpoint| endpoint.secured(&security)).collect();
         }
-        let user =
-            args.remote_user.as_deref().map(|user| prompt::credential(user, None)).transpose()?;
-        let login = user.as_deref().and_then(|user| user.split_once(':'));
-        let login = login.map(|(name, password)| AuthenticateRequest {
-            name: name.into(),
-            password: password.into(),
-        });
+
+        let login = login_request(args)?;
         Ok(Remote { options: globals.options(endpoints), login })
     }
 
@@ -95,17 +95,33 @@ impl Remote {
     pub(super) async fn connect(&self, role: &str) -> MirrorResult<Side> {
         let side = Side { is_remote: true, ..Side::new(role, self.options.clone()) };
         let Some(login) = &self.login else { return Ok(side) };
+
         let token = side.client.call(login).await.on(&side)?.token;
         let options = Options { authorization: Some(token), ..side.client.options().clone() };
         Ok(Side { client: Client::new(options).for_bulk_transfers(), ..side })
     }
 }
 
+/// Builds the login for `--remote-user`, and prompts for the password if it is missing.
+fn login_request(args: &RemoteArgs) -> CliResult<Option<AuthenticateRequest>> {
+    let Some(user) = &args.remote_user else { return Ok(None) };
+
+    let credential = prompt::credential(user, None)?;
+    let Some((name, password)) = credential.split_once(':') else { return Ok(None) };
+    Ok(Some(AuthenticateRequest { name: name.into(), password: password.into() }))
+}
+
+/// Loads the TLS settings. The `--remote-` flags take precedence over the global flags.
 fn security(args: &RemoteArgs, globals: &GlobalArgs) -> CliResult<Security> {
     let trust = match (&args.remote_cacert, globals.trust()?) {
         (Some(path), _) => Trust::Authorities(tls::read_certificates(path)?),
         (None, Some(trust)) => trust,
         (None, None) => Trust::Authorities(tls::system_authorities()?),
     };
-    globals.security(&trust, args.remote_cert.as_deref().zip(args.remote_key.as_deref()))
+
+    let identity = match (&args.remote_cert, &args.remote_key) {
+        (Some(cert), Some(key)) => Some((cert.as_path(), key.as_path())),
+        _ => None,
+    };
+    globals.security(&trust, identity)
 }

@@ -1,13 +1,14 @@
 //! The key layout of a job queue, and the transactions on it. Each transaction is safe to retry
 //! after a lost response.
 //!
-//! ```text
-//!   queues/NAME/jobs/ID        the job; jobs are taken in order of creation
-//!   queues/NAME/taken/ID       the worker, on the worker's lease; during a retry delay: empty, on a separate lease
-//!   queues/NAME/tries/ID       the number of attempts, then a space and the reason why the last attempt failed
-//!   queues/NAME/failed/ID      the job, after its last attempt has failed
-//!   queues/NAME/takers/LEASE   the waiting workers, queued as for a lock; only the first looks for a job
-//! ```
+//! The keys of a queue start with `queues/NAME/`:
+//!
+//! - `jobs/ID`: the job. Jobs are taken in order of creation.
+//! - `taken/ID`: the worker's name, on the worker's lease. During a retry delay, the key is empty
+//!   and has a separate lease.
+//! - `tries/ID`: the number of attempts, then a space and the reason why the last attempt failed.
+//! - `failed/ID`: the job, after its last attempt has failed.
+//! - `takers/LEASE`: the waiting workers, queued as for a lock. Only the first looks for a job.
 //!
 //! A job is *free* if it has no `taken` key. The methods that change a job return false if a
 //! condition of their transaction did not hold, for example because another worker was faster. A
@@ -21,12 +22,13 @@ use solder_base::types::{Bytes, KeyRange};
 use solder_base::{input, system};
 use solder_client::client::{Client, ClientError, equal};
 use solder_client::rpc::{
-    Compare, CompareOperand, CompareTarget, KeyValue, RangeRequest, RequestOp, SortOrder,
-    SortTarget, TxnRequest,
+    Compare, CompareOperand, CompareTarget, KeyValue, RangeRequest, RangeResponse, RequestOp,
+    SortOrder, SortTarget, TxnRequest,
 };
 
 use crate::store::{self, delete, mod_revision_is, put};
 
+/// The prefix of all queues.
 pub(super) const QUEUES: &str = "queues/";
 
 /// The failure reason for an attempt that recorded none.
@@ -51,6 +53,13 @@ pub(super) enum KeyKind {
 }
 
 impl KeyKind {
+    const ALL: [KeyKind; 5] =
+        [KeyKind::Jobs, KeyKind::Taken, KeyKind::Tries, KeyKind::Failed, KeyKind::Workers];
+
+    pub(super) fn from_segment(segment: &str) -> Option<KeyKind> {
+        KeyKind::ALL.into_iter().find(|kind| kind.segment() == segment)
+    }
+
     pub(super) fn segment(self) -> &'static str {
         match self {
             KeyKind::Jobs => "jobs",
@@ -81,6 +90,7 @@ impl FromStr for QueueName {
     }
 }
 
+/// The content of a `tries` key.
 #[derive(Default)]
 pub(super) struct Attempts {
     pub(super) count: u32,
@@ -98,10 +108,26 @@ impl Attempts {
 
 pub(super) struct Job {
     pub(super) id: Bytes,
+    /// The job's `jobs` key, with the content.
     pub(super) stored: KeyValue,
     /// Once the job is taken, the count includes the current attempt.
     pub(super) attempts: Attempts,
+    /// The mod revision of the `tries` key, or 0 if there is none.
     attempts_revision: i64,
+}
+
+impl Job {
+    /// The condition that no client has replaced or deleted the job since it was read.
+    fn if_unchanged(&self) -> Compare {
+        mod_revision_is(&self.stored.key, self.stored.mod_revision)
+    }
+}
+
+/// The job that a worker should deal with next.
+pub(super) enum NextJob {
+    /// The worker already holds the job: an earlier `take` succeeded, but its response was lost.
+    Held(Job),
+    Free(Job),
 }
 
 pub(super) struct Queue<'a> {
@@ -121,94 +147,108 @@ impl Queue<'_> {
         KeyRange::prefix(&self.key(kind, b""))
     }
 
+    /// Extracts the job's ID from a key of this kind.
     pub(super) fn id(&self, kind: KeyKind, key: &[u8]) -> Bytes {
-        key.get(self.key(kind, b"").len()..).unwrap_or_default().into()
+        key.get(self.prefix_len(kind)..).unwrap_or_default().into()
+    }
+
+    fn prefix_len(&self, kind: KeyKind) -> usize {
+        self.key(kind, b"").len()
     }
 
     async fn txn(&self, compare: Vec<Compare>, success: Vec<RequestOp>) -> ClientResult<bool> {
-        Ok(self.client.txn(&TxnRequest { compare, success, failure: Vec::new() }).await?.succeeded)
+        let request = TxnRequest { compare, success, failure: Vec::new() };
+        Ok(self.client.txn(&request).await?.succeeded)
     }
 
     /// Reads a job and its attempts at `revision`. Returns `None` if there is no such job.
-    async fn job(&self, id: Bytes, revision: i64) -> ClientResult<Option<Job>> {
-        let Some(stored) = store::get(self.client, &self.key(KeyKind::Jobs, &id), revision).await?
-        else {
+    async fn read_job(&self, id: Bytes, revision: i64) -> ClientResult<Option<Job>> {
+        let job_key = self.key(KeyKind::Jobs, &id);
+        let Some(stored) = store::get(self.client, &job_key, revision).await? else {
             return Ok(None);
         };
-        let tries = match self.can_take(&id) {
-            true => store::get(self.client, &self.key(KeyKind::Tries, &id), revision)
-                .await?
-                .unwrap_or_default(),
-            false => KeyValue::default(),
+
+        let tries = if self.can_take(&id) {
+            let tries_key = self.key(KeyKind::Tries, &id);
+            store::get(self.client, &tries_key, revision).await?.unwrap_or_default()
+        } else {
+            KeyValue::default()
         };
+
         // A `tries` key that is older than the job belongs to an earlier job with the same ID.
-        let counted =
-            if tries.mod_revision < stored.create_revision { &[][..] } else { &tries.value };
-        let attempts = Attempts::parse(counted);
+        let is_stale = tries.mod_revision < stored.create_revision;
+        let attempts = if is_stale { Attempts::default() } else { Attempts::parse(&tries.value) };
         Ok(Some(Job { id, stored, attempts, attempts_revision: tries.mod_revision }))
     }
 
-    /// Returns the job that `lease` already holds (with true), or else the oldest free job (with
-    /// false). Waits for a job if there is none.
-    pub(super) async fn next(&self, lease: i64) -> ClientResult<(Job, bool)> {
+    /// Returns the job that `lease` already holds, or else the oldest free job. Waits for a job if
+    /// there is none.
+    pub(super) async fn next(&self, lease: i64) -> ClientResult<NextJob> {
         loop {
             let taken = self.client.range(&store::keys_at(self.range(KeyKind::Taken), 0)).await?;
             let revision = store::revision_of(&taken.header);
-            if let Some(own) = taken.kvs.iter().find(|kv| kv.lease == lease)
-                && let Some(job) = self.job(self.id(KeyKind::Taken, &own.key), revision).await?
-            {
-                return Ok((job, true));
+
+            if let Some(held) = taken.kvs.iter().find(|kv| kv.lease == lease) {
+                let id = self.id(KeyKind::Taken, &held.key);
+                if let Some(job) = self.read_job(id, revision).await? {
+                    return Ok(NextJob::Held(job));
+                }
             }
-            // At most `taken.count` jobs are taken, so one more than that includes a free job if
-            // there is any.
-            let oldest = RangeRequest {
-                limit: taken.count.saturating_add(1),
-                sort_order: SortOrder::Ascend,
-                sort_target: SortTarget::Create,
-                ..store::keys_at(self.range(KeyKind::Jobs), revision)
-            };
-            let mut ids = self
-                .client
-                .range(&oldest)
-                .await?
-                .kvs
-                .into_iter()
-                .map(|kv| self.id(KeyKind::Jobs, &kv.key));
-            let is_free = |id: &Bytes| {
-                taken
-                    .kvs
-                    .binary_search_by_key(&&self.key(KeyKind::Taken, id), |kv| &kv.key)
-                    .is_err()
-            };
-            if let Some(id) = ids.find(is_free)
-                && let Some(job) = self.job(id, revision).await?
-            {
-                return Ok((job, false));
+            if let Some(job) = self.oldest_free_job(&taken, revision).await? {
+                return Ok(NextJob::Free(job));
             }
+
+            // Wait until a job is added or released.
             let ranges = [self.range(KeyKind::Jobs), self.range(KeyKind::Taken)];
-            store::ChangeStream::after(self.client, &ranges, revision).await?.next().await?;
+            let mut changes = store::ChangeStream::after(self.client, &ranges, revision).await?;
+            changes.next().await?;
         }
+    }
+
+    /// Reads the oldest job that has no key in `taken`, the list of `taken` keys at `revision`.
+    async fn oldest_free_job(
+        &self,
+        taken: &RangeResponse,
+        revision: i64,
+    ) -> ClientResult<Option<Job>> {
+        // At most `taken.count` jobs are taken, so one more than that includes a free job if there
+        // is any.
+        let request = RangeRequest {
+            limit: taken.count.saturating_add(1),
+            sort_order: SortOrder::Ascend,
+            sort_target: SortTarget::Create,
+            ..store::keys_at(self.range(KeyKind::Jobs), revision)
+        };
+        let oldest = self.client.range(&request).await?;
+
+        for job in oldest.kvs {
+            let id = self.id(KeyKind::Jobs, &job.key);
+            let taken_key = self.key(KeyKind::Taken, &id);
+            let is_taken = taken.kvs.binary_search_by(|kv| kv.key.cmp(&taken_key)).is_ok();
+            if !is_taken {
+                return self.read_job(id, revision).await;
+            }
+        }
+        Ok(None)
     }
 
     /// The conditions that the job and its attempts are unchanged, and that it is not taken.
     fn if_free(&self, job: &Job) -> Vec<Compare> {
-        let mut compare = vec![mod_revision_is(&job.stored.key, job.stored.mod_revision)];
+        let mut compare = vec![job.if_unchanged()];
         if self.can_take(&job.id) {
-            compare.push(mod_revision_is(&self.key(KeyKind::Taken, &job.id), 0));
-            compare
-                .push(mod_revision_is(&self.key(KeyKind::Tries, &job.id), job.attempts_revision));
+            let taken_key = self.key(KeyKind::Taken, &job.id);
+            let tries_key = self.key(KeyKind::Tries, &job.id);
+            compare.push(mod_revision_is(&taken_key, 0));
+            compare.push(mod_revision_is(&tries_key, job.attempts_revision));
         }
         compare
     }
 
     /// The conditions that the job is unchanged, and that `lease` holds it.
     fn if_held(&self, job: &Job, lease: i64) -> Vec<Compare> {
-        let is_own = equal(
-            &self.key(KeyKind::Taken, &job.id),
-            CompareTarget::Lease,
-            CompareOperand::Lease(lease),
-        );
-        vec![mod_revision_is(&job.stored.key, job.stored.mod_revision), is_own]
+        let taken_key = self.key(KeyKind::Taken, &job.id);
+        let has_lease = equal(&taken_key, CompareTarget::Lease, CompareOperand::Lease(lease));
+        vec![job.if_unchanged(), has_lease]
     }
 
     fn put_attempts(&self, job: &Job, count: u32, reason: &str) -> RequestOp {
@@ -220,75 +260,88 @@ impl Queue<'_> {
         self.key(KeyKind::Taken, id).len() <= KEY_BYTES_MAX
     }
 
-    /// `compare` starts with the condition that the job is unchanged.
+    /// Returns a shorter ID if the job's ID is too long for a `failed` key. The create revision
+    /// keeps it unique.
+    fn shortened_id(&self, job: &Job) -> Option<Bytes> {
+        let id_bytes_max = KEY_BYTES_MAX.saturating_sub(self.prefix_len(KeyKind::Failed));
+        if job.id.len() <= id_bytes_max {
+            return None;
+        }
+
+        let suffix = format!("~{}", job.stored.create_revision);
+        let start = &job.id[..id_bytes_max.saturating_sub(suffix.len())];
+        Some([start, suffix.as_bytes()].concat().into())
+    }
+
+    /// Moves a job to its `failed` key and records the reason. `compare` must start with the
+    /// condition that the job is unchanged.
     async fn move_to_failed(
         &self,
         job: &Job,
         reason: &str,
         compare: Vec<Compare>,
     ) -> ClientResult<bool> {
-        let (mut id, space) =
-            (job.id.clone(), KEY_BYTES_MAX.saturating_sub(self.key(KeyKind::Failed, b"").len()));
-        let mut rest = vec![delete(job.stored.key.clone())];
-        // Shorten an ID that is too long for the `failed` key. The create revision keeps it unique.
-        if id.len() > space {
-            let suffix = format!("~{}", job.stored.create_revision);
-            id = [&id[..space.saturating_sub(suffix.len())], suffix.as_bytes()].concat().into();
-            rest.extend(self.can_take(&job.id).then(|| delete(self.key(KeyKind::Tries, &job.id))));
+        let mut changes = vec![delete(job.stored.key.clone())];
+        let shortened_id = self.shortened_id(job);
+        if shortened_id.is_some() && self.can_take(&job.id) {
+            changes.push(delete(self.key(KeyKind::Tries, &job.id)));
         }
-        rest.push(put(
-            self.key(KeyKind::Tries, &id),
-            &*format!("{} {reason}", job.attempts.count),
-            0,
-        ));
-        match self
-            .move_value(compare.clone(), self.key(KeyKind::Failed, &id), &job.stored.value, rest)
-            .await
-        {
+
+        let id = shortened_id.as_ref().unwrap_or(&job.id);
+        let attempts = format!("{} {reason}", job.attempts.count);
+        changes.push(put(self.key(KeyKind::Tries, id), attempts.as_str(), 0));
+
+        let failed_key = self.key(KeyKind::Failed, id);
+        match self.move_value(compare.clone(), failed_key, &job.stored.value, changes).await {
             // The name `failed` is two bytes longer than `jobs`, so a job of the largest size does
             // not fit.
-            Err(error) if is_invalid(&error) && self.can_take(&job.id) => {
+            Err(error) if is_too_large(&error) && self.can_take(&job.id) => {
                 let marker = put(self.key(KeyKind::Taken, &job.id), UNMOVABLE, 0);
-                self.txn(compare, vec![marker, self.put_attempts(job, job.attempts.count, reason)])
-                    .await
+                let record = self.put_attempts(job, job.attempts.count, reason);
+                self.txn(compare, vec![marker, record]).await
             }
             moved => moved,
         }
     }
 
-    /// Writes a value and applies `rest`, in one transaction if that fits into a request. Otherwise
-    /// the value is written first, so that an interruption loses nothing. The first comparison then
-    /// guards `rest`.
+    /// Writes a value and applies `other_changes`, in one transaction if that fits into a request.
+    /// Otherwise only the first condition in `compare` guards `other_changes`.
     async fn move_value(
         &self,
         mut compare: Vec<Compare>,
         key: Bytes,
         value: &Bytes,
-        rest: Vec<RequestOp>,
+        other_changes: Vec<RequestOp>,
     ) -> ClientResult<bool> {
-        match self
-            .txn(compare.clone(), [&[put(key.clone(), value.clone(), 0)], &rest[..]].concat())
-            .await
-        {
-            Err(error) if is_invalid(&error) => {}
-            done => return done,
+        let mut all_changes = vec![put(key.clone(), value.clone(), 0)];
+        all_changes.extend_from_slice(&other_changes);
+        match self.txn(compare.clone(), all_changes).await {
+            Err(error) if is_too_large(&error) => {}
+            result => return result,
         }
-        if !self.txn(compare.clone(), Vec::new()).await? {
+
+        let conditions_hold = self.txn(compare.clone(), Vec::new()).await?;
+        if !conditions_hold {
             return Ok(false);
         }
+
+        // Write the value first, so that an interruption loses nothing.
         self.client.put(&store::put_request(key, value.clone())).await?;
         compare.truncate(1);
-        self.txn(compare, rest).await
+        self.txn(compare, other_changes).await
     }
 
     /// Takes a free job and leaves the queue of waiting workers. The attempt is counted now,
     /// because the job may crash the worker.
     pub(super) async fn take(&self, job: &mut Job, waiter: &KeyValue) -> ClientResult<bool> {
         job.attempts.count += 1;
+
         let worker = format!("{}:{}", system::host_name(), std::process::id());
-        let taken = put(self.key(KeyKind::Taken, &job.id), &*worker, waiter.lease);
-        let changes =
-            vec![taken, self.put_attempts(job, job.attempts.count, ""), delete(waiter.key.clone())];
+        let changes = vec![
+            put(self.key(KeyKind::Taken, &job.id), worker.as_str(), waiter.lease),
+            self.put_attempts(job, job.attempts.count, ""),
+            delete(waiter.key.clone()),
+        ];
         self.txn(self.if_free(job), changes).await
     }
 
@@ -299,10 +352,12 @@ impl Queue<'_> {
 
     /// Deletes a completed job, even if the worker's lease has just expired.
     pub(super) async fn finish(&self, job: &Job) -> ClientResult<bool> {
-        let deletes = [KeyKind::Jobs, KeyKind::Tries, KeyKind::Taken]
-            .map(|kind| delete(self.key(kind, &job.id)));
-        self.txn(vec![mod_revision_is(&job.stored.key, job.stored.mod_revision)], deletes.into())
-            .await
+        let changes = vec![
+            delete(self.key(KeyKind::Jobs, &job.id)),
+            delete(self.key(KeyKind::Tries, &job.id)),
+            delete(self.key(KeyKind::Taken, &job.id)),
+        ];
+        self.txn(vec![job.if_unchanged()], changes).await
     }
 
     /// Records a failed attempt. The job becomes available again after `delay`. If `delay` is
@@ -314,52 +369,60 @@ impl Queue<'_> {
         reason: &str,
         delay: Option<Duration>,
     ) -> ClientResult<bool> {
-        let taken = self.key(KeyKind::Taken, &job.id);
-        let record = self.put_attempts(job, job.attempts.count, reason);
-        let changes = match delay {
-            None => return self.move_to_failed(job, reason, self.if_held(job, lease)).await,
-            Some(Duration::ZERO) => vec![record, delete(taken)],
-            Some(delay) => {
-                vec![
-                    record,
-                    put(taken, "", store::grant(self.client, input::ceil_seconds(delay)).await?),
-                ]
-            }
+        let Some(delay) = delay else {
+            return self.move_to_failed(job, reason, self.if_held(job, lease)).await;
         };
-        self.txn(self.if_held(job, lease), changes).await
+
+        let taken_key = self.key(KeyKind::Taken, &job.id);
+        let release = if delay.is_zero() {
+            delete(taken_key)
+        } else {
+            // The job stays taken until this lease expires.
+            let delay_lease = store::grant(self.client, input::ceil_seconds(delay)).await?;
+            put(taken_key, "", delay_lease)
+        };
+
+        let record = self.put_attempts(job, job.attempts.count, reason);
+        self.txn(self.if_held(job, lease), vec![record, release]).await
     }
 
     /// Releases a job whose worker was stopped or had a fatal error. The attempt is not counted.
     pub(super) async fn release(&self, job: &Job, lease: i64) -> ClientResult<bool> {
-        let record =
-            self.put_attempts(job, job.attempts.count.saturating_sub(1), &job.attempts.reason);
-        self.txn(self.if_held(job, lease), vec![record, delete(self.key(KeyKind::Taken, &job.id))])
-            .await
+        let previous_count = job.attempts.count.saturating_sub(1);
+        let changes = vec![
+            self.put_attempts(job, previous_count, &job.attempts.reason),
+            delete(self.key(KeyKind::Taken, &job.id)),
+        ];
+        self.txn(self.if_held(job, lease), changes).await
     }
 
     /// Puts a failed job back into the queue as a new job.
     pub(super) async fn retry(&self, failed: KeyValue) -> ClientResult<bool> {
         let id = self.id(KeyKind::Failed, &failed.key);
         let job_key = self.key(KeyKind::Jobs, &id);
+
         let compare =
             vec![mod_revision_is(&failed.key, failed.mod_revision), mod_revision_is(&job_key, 0)];
-        let rest = vec![delete(failed.key), delete(self.key(KeyKind::Tries, &id))];
-        self.move_value(compare, job_key, &failed.value, rest).await
+        let deletes = vec![delete(failed.key), delete(self.key(KeyKind::Tries, &id))];
+        self.move_value(compare, job_key, &failed.value, deletes).await
     }
 
     /// Releases a failed job that was marked `UNMOVABLE`.
     pub(super) async fn retry_unmovable(&self, taken: KeyValue) -> ClientResult<bool> {
-        let changes = vec![
-            delete(taken.key.clone()),
-            delete(self.key(KeyKind::Tries, &self.id(KeyKind::Taken, &taken.key))),
-        ];
-        Ok(*taken.value == *UNMOVABLE.as_bytes()
-            && self.txn(vec![mod_revision_is(&taken.key, taken.mod_revision)], changes).await?)
+        if *taken.value != *UNMOVABLE.as_bytes() {
+            return Ok(false);
+        }
+
+        let id = self.id(KeyKind::Taken, &taken.key);
+        let compare = vec![mod_revision_is(&taken.key, taken.mod_revision)];
+        let deletes = vec![delete(taken.key), delete(self.key(KeyKind::Tries, &id))];
+        self.txn(compare, deletes).await
     }
 }
 
-/// The server rejects a request or a key as too large.
-fn is_invalid(error: &ClientError) -> bool {
+/// Whether the server rejected a request or a key as too large, which it reports as an invalid
+/// argument.
+fn is_too_large(error: &ClientError) -> bool {
     const INVALID_ARGUMENT: u32 = 3;
     store::has_code(error, INVALID_ARGUMENT)
 }

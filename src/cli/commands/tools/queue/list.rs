@@ -11,68 +11,90 @@ use crate::{CliResult, Format, Output, Session, store};
 /// The number of characters shown of a job's value. `solder get` shows the whole value.
 const PREVIEW_CHARS: usize = 60;
 
-/// The kinds of keys that the list of all queues counts.
-const COUNTED: [KeyKind; 4] = [KeyKind::Jobs, KeyKind::Taken, KeyKind::Failed, KeyKind::Workers];
+/// How many keys of each kind a queue has.
+#[derive(Default)]
+struct KeyCounts {
+    jobs: u64,
+    taken: u64,
+    failed: u64,
+    workers: u64,
+}
 
+/// Prints one row for each queue.
 pub(super) async fn queues(session: &Session) -> CliResult {
-    let all = store::keys_at(KeyRange::prefix(QUEUES.as_bytes()), 0);
-    let mut keys = store::RangeCursor::new(&session.client, all);
-    let mut counts = BTreeMap::<String, [u64; 4]>::new();
-    while let Some(kv) = keys.next().await? {
-        if let [_, name, kind, _] =
-            String::from_utf8_lossy(&kv.key).splitn(4, '/').collect::<Vec<_>>()[..]
-            && let Some(column) = COUNTED.iter().position(|counted| counted.segment() == kind)
-        {
-            counts.entry(name.to_owned()).or_default()[column] += 1;
-        }
-    }
-    let row = |(name, [jobs, taken, failed, workers]): (String, [u64; 4])| {
-        [
-            json!(name),
-            json!(jobs.saturating_sub(taken)),
-            json!(taken),
-            json!(failed),
-            json!(workers),
-        ]
-    };
-    print(
-        ["queue", "waiting", "taken", "failed", "idle_takers"],
-        counts.into_iter().map(row),
-        session,
-    );
+    let rows = count_keys(session).await?.into_iter().map(|(name, counts)| {
+        let KeyCounts { jobs, taken, failed, workers } = counts;
+        let waiting = jobs.saturating_sub(taken);
+        [json!(name), json!(waiting), json!(taken), json!(failed), json!(workers)]
+    });
+
+    print(["queue", "waiting", "taken", "failed", "idle_takers"], rows, session);
     Ok(())
 }
 
-pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> CliResult {
-    let (mut revision, mut rows) = (0, Vec::new());
-    let (mut workers, mut attempts) = (BTreeMap::<Bytes, String>::new(), BTreeMap::new());
-    for kind in [KeyKind::Taken, KeyKind::Tries, KeyKind::Jobs, KeyKind::Failed] {
-        let mut keys =
-            store::RangeCursor::new(queue.client, store::range_at(queue.range(kind), revision));
-        while let Some(kv) = keys.next().await? {
-            let (id, text) = (queue.id(kind, &kv.key), String::from_utf8_lossy(&kv.value));
-            match kind {
-                KeyKind::Taken => {
-                    workers.insert(id, text.into_owned());
-                }
-                KeyKind::Tries => {
-                    attempts.insert(id, Attempts::parse(&kv.value));
-                }
-                _ => {
-                    let job_attempts = attempts.remove(&id).unwrap_or_default();
-                    let row = job_row(kind, &id, &text, workers.remove(&id), job_attempts);
-                    rows.push(((kind == KeyKind::Failed, kv.create_revision), row));
-                }
-            }
+/// Counts the keys of all queues, by the name of the queue.
+async fn count_keys(session: &Session) -> CliResult<BTreeMap<String, KeyCounts>> {
+    let request = store::keys_at(KeyRange::prefix(QUEUES.as_bytes()), 0);
+    let mut keys = store::RangeCursor::new(&session.client, request);
+    let mut counts = BTreeMap::<String, KeyCounts>::new();
+
+    while let Some(kv) = keys.next().await? {
+        let key = String::from_utf8_lossy(&kv.key);
+        let segments: Vec<&str> = key.splitn(4, '/').collect();
+        let [_queues, name, kind, _id] = segments[..] else { continue };
+
+        let queue = counts.entry(name.to_owned());
+        match KeyKind::from_segment(kind) {
+            Some(KeyKind::Jobs) => queue.or_default().jobs += 1,
+            Some(KeyKind::Taken) => queue.or_default().taken += 1,
+            Some(KeyKind::Failed) => queue.or_default().failed += 1,
+            Some(KeyKind::Workers) => queue.or_default().workers += 1,
+            Some(KeyKind::Tries) | None => {}
         }
-        revision = keys.revision();
     }
-    rows.sort_by_key(|(order, _)| *order);
-    print(
-        ["id", "state", "tries", "taker", "value", "error"],
-        rows.into_iter().map(|(_, row)| row),
-        session,
-    );
+    Ok(counts)
+}
+
+/// Prints the jobs of a queue from oldest to newest, followed by its failed jobs.
+pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> CliResult {
+    let cursor = |kind, revision| {
+        store::RangeCursor::new(queue.client, store::range_at(queue.range(kind), revision))
+    };
+
+    let mut workers = BTreeMap::<Bytes, String>::new();
+    let mut taken = cursor(KeyKind::Taken, 0);
+    while let Some(kv) = taken.next().await? {
+        let worker = String::from_utf8_lossy(&kv.value).into_owned();
+        workers.insert(queue.id(KeyKind::Taken, &kv.key), worker);
+    }
+
+    // Read everything else at the same revision, so that each job appears in one state.
+    let revision = taken.revision();
+    let mut attempts = BTreeMap::new();
+    let mut tries = cursor(KeyKind::Tries, revision);
+    while let Some(kv) = tries.next().await? {
+        attempts.insert(queue.id(KeyKind::Tries, &kv.key), Attempts::parse(&kv.value));
+    }
+
+    let mut jobs = Vec::new();
+    for kind in [KeyKind::Jobs, KeyKind::Failed] {
+        let mut keys = cursor(kind, revision);
+        while let Some(kv) = keys.next().await? {
+            let id = queue.id(kind, &kv.key);
+            jobs.push(ListedJob {
+                has_failed_key: kind == KeyKind::Failed,
+                create_revision: kv.create_revision,
+                preview: preview(&kv.value),
+                worker: workers.remove(&id),
+                attempts: attempts.remove(&id).unwrap_or_default(),
+                id,
+            });
+        }
+    }
+
+    jobs.sort_by_key(|job| (job.has_failed_key, job.create_revision));
+    let rows = jobs.into_iter().map(ListedJob::into_row);
+    print(["id", "state", "tries", "taker", "value", "error"], rows, session);
     Ok(())
 }
 
@@ -86,47 +108,83 @@ enum JobState {
     Failed,
 }
 
-fn job_row(
-    kind: KeyKind,
-    id: &[u8],
-    value: &str,
+/// What the keys of a queue say about one job.
+struct ListedJob {
+    id: Bytes,
+    has_failed_key: bool,
+    create_revision: i64,
+    preview: String,
+    /// The value of the job's `taken` key.
     worker: Option<String>,
     attempts: Attempts,
-) -> [Value; 6] {
-    let state = match worker.as_deref() {
-        _ if kind == KeyKind::Failed => JobState::Failed,
-        Some(UNMOVABLE) => JobState::Failed,
-        Some("") => JobState::Paused,
-        Some(_) => JobState::Taken,
-        None => JobState::Waiting,
-    };
-    let is_lost = attempts.count > 0 && attempts.reason.is_empty() && state != JobState::Taken;
-    let reason = if is_lost { WORKER_LOST } else { &attempts.reason };
-    let end = value.char_indices().nth(PREVIEW_CHARS);
-    let preview = end.map_or(value.to_owned(), |(end, _)| format!("{}…", &value[..end]));
-    let (id, worker) = (String::from_utf8_lossy(id), worker.unwrap_or_default());
-    [json!(id), json!(state), json!(attempts.count), json!(worker), json!(preview), json!(reason)]
 }
 
+impl ListedJob {
+    fn state(&self) -> JobState {
+        if self.has_failed_key {
+            return JobState::Failed;
+        }
+        match self.worker.as_deref() {
+            Some(UNMOVABLE) => JobState::Failed,
+            Some("") => JobState::Paused,
+            Some(_) => JobState::Taken,
+            None => JobState::Waiting,
+        }
+    }
+
+    fn into_row(self) -> [Value; 6] {
+        let state = self.state();
+        let Attempts { count, reason } = self.attempts;
+
+        // An attempt has ended, but its worker did not record why.
+        let is_worker_lost = count > 0 && reason.is_empty() && state != JobState::Taken;
+        let reason = if is_worker_lost { WORKER_LOST } else { &reason };
+
+        let id = String::from_utf8_lossy(&self.id);
+        let worker = self.worker.unwrap_or_default();
+        [json!(id), json!(state), json!(count), json!(worker), json!(self.preview), json!(reason)]
+    }
+}
+
+fn preview(value: &[u8]) -> String {
+    let text = String::from_utf8_lossy(value);
+    match text.char_indices().nth(PREVIEW_CHARS) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.into_owned(),
+    }
+}
+
+/// Prints the rows as a JSON array of objects with these fields, or as a table.
 fn print<const N: usize>(
-    names: [&str; N],
+    fields: [&str; N],
     rows: impl Iterator<Item = [Value; N]>,
     session: &Session,
 ) {
     let mut output = Output::new();
     if session.style.format == Format::Json {
-        return output.line(
-            rows.map(|row| names.into_iter().zip(row).collect::<Value>()).collect::<Value>(),
-        );
+        let objects = rows.map(|row| fields.into_iter().zip(row).collect::<Value>());
+        output.line(Value::Array(objects.collect()));
+        return;
     }
-    let cell = |value: Value| {
-        value.as_str().map_or_else(|| value.to_string(), |text| text.replace(char::is_control, " "))
-    };
-    let head = names.map(|name| name.to_uppercase().replace('_', " ").replace("TAKER", "WORKER"));
-    let rows = Vec::from_iter(std::iter::once(head).chain(rows.map(|row| row.map(cell))));
-    session.hint_if(
-        rows.len() == 1,
-        "There are no jobs. To add one, run `solder queue add QUEUE VALUE`",
-    );
-    output.list(&rows, session.style.format);
+
+    let mut table = vec![fields.map(column_heading)];
+    for row in rows {
+        table.push(row.map(cell_text));
+    }
+
+    let is_empty = table.len() == 1;
+    session.hint_if(is_empty, "There are no jobs. To add one, run `solder queue add QUEUE VALUE`");
+    output.list(&table, session.style.format);
+}
+
+/// The JSON fields call a worker a `taker`, and scripts depend on those names.
+fn column_heading(field: &str) -> String {
+    field.to_uppercase().replace('_', " ").replace("TAKER", "WORKER")
+}
+
+fn cell_text(value: Value) -> String {
+    match value {
+        Value::String(text) => text.replace(char::is_control, " "),
+        other => other.to_string(),
+    }
 }

@@ -6,6 +6,7 @@ mod list;
 mod take;
 
 use std::ffi::OsString;
+use std::io;
 
 use clap::Subcommand;
 use solder_base::types::{KeyRange, hex};
@@ -18,6 +19,9 @@ use crate::{CliError, CliResult, Session, os_bytes, print_line, store};
 /// Limits the size of a job. The transaction that moves a failed job must fit in one request, with
 /// its other keys.
 const JOB_BYTES_MAX: usize = 1 << 20;
+
+/// The number of random bytes in a job's ID, which is enough to make a collision very unlikely.
+const JOB_ID_BYTES: usize = 8;
 
 #[derive(Subcommand)]
 pub(crate) enum QueueCommand {
@@ -59,38 +63,59 @@ pub(crate) async fn run(command: QueueCommand, session: &Session) -> CliResult {
 }
 
 async fn add(queue: &Queue<'_>, value: Option<OsString>) -> CliResult {
-    let value = value
-        .map_or_else(|| put::read_value(&mut std::io::stdin()), |value| Ok(os_bytes(&value)))?;
+    let value = match value {
+        Some(value) => os_bytes(&value),
+        None => put::read_value(&mut io::stdin())?,
+    };
     if value.len() > JOB_BYTES_MAX {
         return Err(CliError::other(
             "the job is larger than 1 MiB. Store the data elsewhere, and put its name in the queue",
         ));
     }
-    let id = hex(&random_secret()[..8]);
-    queue.client.put(&store::put_request(queue.key(KeyKind::Jobs, id.as_bytes()), value)).await?;
+
+    let id = hex(&random_secret()[..JOB_ID_BYTES]);
+    let key = queue.key(KeyKind::Jobs, id.as_bytes());
+    queue.client.put(&store::put_request(key, value)).await?;
     print_line(id)
 }
 
 async fn retry(queue: &Queue<'_>, id: Option<String>) -> CliResult {
-    let (mut count, name) = (0, &queue.name);
-    for kind in [KeyKind::Failed, KeyKind::Taken] {
-        let range = id
-            .as_ref()
-            .map_or(queue.range(kind), |id| KeyRange::single(queue.key(kind, id.as_bytes())));
-        let mut keys = store::RangeCursor::new(queue.client, store::range_at(range, 0));
-        while let Some(kv) = keys.next().await? {
-            let is_requeued = if kind == KeyKind::Failed {
-                queue.retry(kv).await
-            } else {
-                queue.retry_unmovable(kv).await
-            };
-            count += usize::from(is_requeued?);
+    let name = &queue.name;
+    let count = requeue_failed(queue, id.as_deref()).await?;
+
+    match (count, id) {
+        (0, Some(id)) => Err(CliError::other(format!(
+            "{id} is not a failed job of {name}. Run `solder queue list {name}` to see the jobs"
+        ))),
+        (1, _) => print_line(format!("1 job is back in {name}")),
+        _ => print_line(format!("{count} jobs are back in {name}")),
+    }
+}
+
+/// Puts the failed job `id`, or all failed jobs, back into the queue. Returns how many.
+async fn requeue_failed(queue: &Queue<'_>, id: Option<&str>) -> CliResult<usize> {
+    let cursor = |kind| {
+        let range = match id {
+            Some(id) => KeyRange::single(queue.key(kind, id.as_bytes())),
+            None => queue.range(kind),
+        };
+        store::RangeCursor::new(queue.client, store::range_at(range, 0))
+    };
+    let mut count = 0;
+
+    let mut failed = cursor(KeyKind::Failed);
+    while let Some(kv) = failed.next().await? {
+        if queue.retry(kv).await? {
+            count += 1;
         }
     }
-    if let Some(id) = id.filter(|_| count == 0) {
-        return Err(CliError::other(format!(
-            "{id} is not a failed job of {name}. Run `solder queue list {name}` to see the jobs"
-        )));
+
+    // A failed job that was too large to move is only marked, in its `taken` key.
+    let mut taken = cursor(KeyKind::Taken);
+    while let Some(kv) = taken.next().await? {
+        if queue.retry_unmovable(kv).await? {
+            count += 1;
+        }
     }
-    print_line(format!("{count} {} back in {name}", if count == 1 { "job is" } else { "jobs are" }))
+    Ok(count)
 }

@@ -25,7 +25,7 @@ use solder_base::signal::{Signal, sleep_until};
 use solder_base::types::Bytes;
 use solder_client::client::{ClientError, Turn};
 
-use super::keys::{Job, KeyKind, QUEUES, Queue, QueueName, WORKER_LOST};
+use super::keys::{Job, KeyKind, NextJob, QUEUES, Queue, QueueName, WORKER_LOST};
 use crate::support::backoff::RECONNECT;
 use crate::{CliError, CliResult, Output, Session, child, go, store, values};
 
@@ -43,13 +43,28 @@ pub(crate) struct TakeArgs {
     #[arg(long)]
     forever: bool,
     /// Maximum time to wait for a job [default: no limit].
-    #[arg(long, value_name = "TIME", value_parser = values::nonzero_duration, conflicts_with = "forever")]
+    #[arg(
+        long,
+        value_name = "TIME",
+        value_parser = values::nonzero_duration,
+        conflicts_with = "forever"
+    )]
     wait: Option<Duration>,
     /// Time until the job returns to the queue if this worker or its machine fails.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = values::nonzero_duration)]
+    #[arg(
+        long,
+        value_name = "TIME",
+        default_value = "10s",
+        value_parser = values::nonzero_duration
+    )]
     ttl: Duration,
     /// Mark a job as failed after this many tries.
-    #[arg(long, value_name = "N", default_value = "5", value_parser = values::integer::<u32>(1..=1_000_000))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value = "5",
+        value_parser = values::integer::<u32>(1..=1_000_000)
+    )]
     tries: u32,
     /// Time until a job returns to the queue after its command fails. The pause doubles with each
     /// try.
@@ -64,9 +79,11 @@ pub(crate) struct TakeArgs {
 
 /// Why the worker did not complete a job.
 enum WorkerError {
+    /// The worker received a stop signal.
     Stopped,
     /// This job was not completed, but the next job may succeed.
     Job(CliError),
+    /// A transient error of the cluster, or the loss of the worker's lease.
     Cluster(ClientError),
     /// A permanent error that would affect every job.
     Fatal(CliError),
@@ -75,9 +92,9 @@ enum WorkerError {
 impl From<ClientError> for WorkerError {
     fn from(error: ClientError) -> WorkerError {
         // A lease that is not found has expired.
-        let codes = [ClientError::NOT_FOUND, store::RESOURCE_EXHAUSTED];
-        let is_transient =
-            store::is_retryable(&error) || codes.iter().any(|code| store::has_code(&error, *code));
+        let is_transient = store::is_retryable(&error)
+            || store::has_code(&error, ClientError::NOT_FOUND)
+            || store::has_code(&error, store::RESOURCE_EXHAUSTED);
         if is_transient { WorkerError::Cluster(error) } else { WorkerError::Fatal(error.into()) }
     }
 }
@@ -89,29 +106,18 @@ struct Worker<'a> {
     signals: Signals,
 }
 
-/// Processes one job. With `--forever`, continues until a stop signal or a fatal error, and backs
-/// off after cluster errors.
+/// Processes one job, or with `--forever`, one job after another.
 pub(super) async fn run(queue: &Queue<'_>, args: &TakeArgs, session: &Session) -> CliResult {
     let worker = Worker { queue, args, session, signals: child::stop_signals()? };
-    let mut backoff = None;
-    loop {
-        match (worker.process_one().await, args.forever) {
-            (Ok(()), false) | (Err(WorkerError::Stopped), true) => return Ok(()),
-            (Err(WorkerError::Stopped), false) => {
-                return Err(CliError::other("stopped before a job was done"));
-            }
-            (Err(WorkerError::Fatal(failure)), _) => return Err(failure),
-            (Err(WorkerError::Job(error)), false) => return Err(error),
-            (Err(WorkerError::Cluster(error)), false) => return Err(error.into()),
-            (Ok(()), true) => backoff = None,
-            (Err(WorkerError::Job(reason)), true) => errln!("Error: {reason}"),
-            (Err(WorkerError::Cluster(error)), true) => {
-                if backoff.is_none() {
-                    errln!("{error}. Retrying until it succeeds");
-                }
-                Timer::after(backoff.get_or_insert(RECONNECT).next_pause()).await;
-            }
-        }
+    if args.forever {
+        return worker.process_forever().await;
+    }
+
+    match worker.process_one().await {
+        Ok(()) => Ok(()),
+        Err(WorkerError::Stopped) => Err(CliError::other("stopped before a job was done")),
+        Err(WorkerError::Job(error) | WorkerError::Fatal(error)) => Err(error),
+        Err(WorkerError::Cluster(error)) => Err(error.into()),
     }
 }
 
@@ -123,16 +129,50 @@ async fn retry_transient<T>(
     let mut backoff = RECONNECT;
     loop {
         match step().await {
-            Err(error) if store::is_retryable(&error) => Timer::after(backoff.next_pause()).await,
-            done => return done,
-        };
+            Err(error) if store::is_retryable(&error) => {}
+            result => return result,
+        }
+        Timer::after(backoff.next_pause()).await;
     }
 }
 
 impl Worker<'_> {
+    /// Processes jobs until a stop signal or a fatal error, and backs off after cluster errors.
+    async fn process_forever(&self) -> CliResult {
+        let mut backoff = None;
+        loop {
+            match self.process_one().await {
+                Ok(()) => backoff = None,
+                Err(WorkerError::Stopped) => return Ok(()),
+                Err(WorkerError::Fatal(error)) => return Err(error),
+                Err(WorkerError::Job(reason)) => errln!("Error: {reason}"),
+                Err(WorkerError::Cluster(error)) => {
+                    // Report each outage once.
+                    if backoff.is_none() {
+                        errln!("{error}. Retrying until it succeeds");
+                    }
+                    let pause = backoff.get_or_insert(RECONNECT).next_pause();
+                    Timer::after(pause).await;
+                }
+            }
+        }
+    }
+
+    /// Fails when a stop signal arrives. It never succeeds, so it can be raced with any step.
     async fn stopped<T>(&self) -> Result<T, WorkerError> {
         (&self.signals).next().await;
         Err(WorkerError::Stopped)
+    }
+
+    /// Like `stopped`, but also fails at the deadline of `--wait`.
+    async fn stopped_or_timed_out<T>(&self, deadline: Option<Instant>) -> Result<T, WorkerError> {
+        let timed_out = async {
+            sleep_until(deadline).await;
+            let time = go::duration(self.args.wait.unwrap_or_default());
+            let message = format!("got no job from {} within {time}", self.queue.name);
+            Err(WorkerError::Job(CliError::other(message)))
+        };
+        or(self.stopped(), timed_out).await
     }
 
     /// Joins the line of workers, then claims and runs one job while the lease is renewed.
@@ -141,13 +181,15 @@ impl Worker<'_> {
         let ttl_s = input::ceil_seconds(self.args.ttl).max(1);
         let turn = self.queue.client.turn(waiters.as_bytes(), Bytes::new(), ttl_s);
         let turn = or(self.stopped(), async { Ok(turn.await?) }).await?;
+
         let lease = LeaseState { is_lost: Cell::new(false), changed: Signal::new() };
         let work = async {
             let lost = async { Err(lease.lost().await.into()) };
             let (job, lease_id) = or(self.claim(&turn), lost).await?;
             self.work(&job, lease_id, &lease).await
         };
-        let done = or(lease.keep_alive(&turn), work).await;
+        let result = or(lease.keep_alive(&turn), work).await;
+
         if !lease.is_lost.get()
             && let Err(error) = turn.end().await
         {
@@ -156,7 +198,7 @@ impl Worker<'_> {
                  Other workers may have to wait until it expires"
             );
         }
-        done
+        result
     }
 
     /// Waits for a job and takes it. Returns the job and the lease that holds it. A stop signal or
@@ -165,54 +207,74 @@ impl Worker<'_> {
     /// A job that has used all its attempts, or whose ID is too long, is moved to the failed jobs
     /// instead.
     async fn claim(&self, turn: &Turn<'_>) -> Result<(Job, i64), WorkerError> {
-        let Worker { queue, args, .. } = self;
-        let deadline = args.wait.and_then(|wait| Instant::now().checked_add(wait));
-        let aborted = async || {
-            let timed_out = async {
-                sleep_until(deadline).await;
-                let time = go::duration(args.wait.unwrap_or_default());
-                let message = format!("got no job from {} within {time}", queue.name);
-                Err::<(), _>(WorkerError::Job(CliError::other(message)))
-            };
-            or(self.stopped(), timed_out).await.expect_err("both are errors")
-        };
-        let mut found =
-            or(async { Ok(turn.wait().await?) }, async { Err(aborted().await) }).await?;
-        let waiter = found.kvs.pop().unwrap_or_default();
+        let deadline = self.args.wait.and_then(|wait| Instant::now().checked_add(wait));
+
+        let first_in_line = async { Ok(turn.wait().await?) };
+        let mut response = or(first_in_line, self.stopped_or_timed_out(deadline)).await?;
+        let waiter = response.kvs.pop().unwrap_or_default();
+
         loop {
-            let next = async {
-                Ok(retry_transient(async || queue.next(waiter.lease).await).await.map(Some)?)
+            let next = self.next_job(turn, waiter.lease);
+            let mut job = match or(next, self.stopped_or_timed_out(deadline)).await? {
+                Some(NextJob::Held(job)) => return Ok((job, waiter.lease)),
+                Some(NextJob::Free(job)) => job,
+                None => continue,
             };
-            // Restart the watch if lease renewal moves to another member, because the watched
-            // member may be hanging.
-            let failed_over = async { Ok(turn.elsewhere().await.map(|()| None)?) };
-            let Some((mut job, is_own)) =
-                or(or(next, failed_over), async { Err(aborted().await) }).await?
-            else {
-                continue;
-            };
-            // An earlier `take` succeeded, but its response was lost.
-            if is_own {
-                return Ok((job, waiter.lease));
-            }
-            if job.attempts.count >= args.tries || !queue.can_take(&job.id) {
-                let reason = match job.attempts.reason.as_str() {
-                    _ if !queue.can_take(&job.id) => "its ID is too long",
-                    "" => WORKER_LOST,
-                    reason => reason,
-                };
-                if retry_transient(async || queue.dead_letter(&job, reason).await).await? {
-                    errln!("{}", self.failure_message(&job, reason, None));
-                }
+
+            if let Some(reason) = self.reason_to_give_up(&job) {
+                self.give_up(&job, reason).await?;
                 continue;
             }
-            match queue.take(&mut job, &waiter).await {
+
+            match self.queue.take(&mut job, &waiter).await {
                 Ok(true) => return Ok((job, waiter.lease)),
                 Err(error) if !store::is_retryable(&error) => return Err(error.into()),
                 // The next read tells whether it was taken.
-                _ => {}
+                Ok(false) | Err(_) => {}
             }
         }
+    }
+
+    /// Waits for the next job. Returns `None` if lease renewal moves to another member. The caller
+    /// must then start again, because the watched member may be hanging.
+    async fn next_job(
+        &self,
+        turn: &Turn<'_>,
+        lease_id: i64,
+    ) -> Result<Option<NextJob>, WorkerError> {
+        let next = async {
+            let job = retry_transient(async || self.queue.next(lease_id).await).await?;
+            Ok(Some(job))
+        };
+        let failed_over = async {
+            turn.elsewhere().await?;
+            Ok(None)
+        };
+        or(next, failed_over).await
+    }
+
+    /// Returns the failure reason to record for a free job that must not be run.
+    fn reason_to_give_up<'j>(&self, job: &'j Job) -> Option<&'j str> {
+        if !self.queue.can_take(&job.id) {
+            return Some("its ID is too long");
+        }
+        if job.attempts.count < self.args.tries {
+            return None;
+        }
+
+        match job.attempts.reason.as_str() {
+            "" => Some(WORKER_LOST),
+            reason => Some(reason),
+        }
+    }
+
+    /// Moves a free job to the failed jobs, and reports that.
+    async fn give_up(&self, job: &Job, reason: &str) -> Result<(), ClientError> {
+        let is_moved = retry_transient(async || self.queue.dead_letter(job, reason).await).await?;
+        if is_moved {
+            errln!("{}", self.failure_message(job, reason, None));
+        }
+        Ok(())
     }
 
     /// Runs the job and stores the outcome. `lease_id` is the lease that holds the job.
@@ -223,49 +285,64 @@ impl Worker<'_> {
     /// - After a stop signal or a fatal error, the job is released and the attempt does not count.
     /// - After the loss of the lease, nothing is stored.
     async fn work(&self, job: &Job, lease_id: i64, lease: &LeaseState) -> Result<(), WorkerError> {
-        let Worker { queue, args, .. } = self;
-        let done = self.execute(job, lease).await;
-        let doubled =
-            args.pause.saturating_mul(2u32.saturating_pow(job.attempts.count.saturating_sub(1)));
-        let pause =
-            (job.attempts.count < args.tries).then(|| doubled.min(RETRY_DELAY_MAX).max(args.pause));
-        let stored = retry_transient(async || match &done {
-            Ok(()) => queue.finish(job).await,
-            Err(WorkerError::Job(error)) => {
-                queue.fail(job, lease_id, &error.to_string(), pause).await
-            }
-            Err(_) => queue.release(job, lease_id).await,
-        });
-        let stored = match done {
-            Err(WorkerError::Cluster(ref error)) => Err(error.clone()),
-            _ => or(stored, async { Err(lease.lost().await) }).await,
-        };
-        let name = job.id.escape_ascii();
-        match (&done, stored) {
-            (Ok(()), Ok(_)) => Ok(()),
-            (Ok(()), Err(error)) => {
+        let id = job.id.escape_ascii();
+        match self.execute(job, lease).await {
+            Ok(()) => {
+                let stored = lease.retry_until_lost(async || self.queue.finish(job).await).await;
+                let Err(error) = stored else { return Ok(()) };
+
                 let message = format!(
-                    "job {name} succeeded, but may run again because the result could not be \
+                    "job {id} succeeded, but may run again because the result could not be \
                      stored: {error}"
                 );
                 Err(WorkerError::Job(CliError::other(message).caused_by(error)))
             }
-            (Err(WorkerError::Job(error)), Ok(true)) => {
-                let message = self.failure_message(job, &error.to_string(), pause);
-                Err(WorkerError::Job(CliError::other(message)))
+            Err(WorkerError::Job(error)) => {
+                let error = self.record_failure(job, lease_id, lease, &error.to_string()).await;
+                Err(WorkerError::Job(error))
             }
-            (Err(WorkerError::Job(error)), _) => {
-                Err(WorkerError::Job(CliError::other(format!("job {name} failed ({error})"))))
-            }
-            (Err(WorkerError::Cluster(error)), _) => {
+            Err(WorkerError::Cluster(error)) => {
                 let message = format!(
-                    "stopped the command for job {name} and left the job to other workers: {error}"
+                    "stopped the command for job {id} and left the job to other workers: {error}"
                 );
-                Err(WorkerError::Job(CliError::other(message).caused_by(error.clone())))
+                Err(WorkerError::Job(CliError::other(message).caused_by(error)))
             }
-            (Err(WorkerError::Stopped), _) => Err(WorkerError::Stopped),
-            (Err(WorkerError::Fatal(failure)), _) => Err(WorkerError::Fatal(failure.clone())),
+            Err(error @ (WorkerError::Stopped | WorkerError::Fatal(_))) => {
+                // If this fails, the job returns to the queue when the lease ends.
+                let release = async || self.queue.release(job, lease_id).await;
+                let _ = lease.retry_until_lost(release).await;
+                Err(error)
+            }
         }
+    }
+
+    /// Stores a failed attempt, and returns the error to show to the user.
+    async fn record_failure(
+        &self,
+        job: &Job,
+        lease_id: i64,
+        lease: &LeaseState,
+        reason: &str,
+    ) -> CliError {
+        let delay = self.retry_delay(job);
+        let fail = async || self.queue.fail(job, lease_id, reason, delay).await;
+
+        let message = match lease.retry_until_lost(fail).await {
+            Ok(true) => self.failure_message(job, reason, delay),
+            Ok(false) | Err(_) => format!("job {} failed ({reason})", job.id.escape_ascii()),
+        };
+        CliError::other(message)
+    }
+
+    /// The delay until the job's next attempt, or `None` if the current attempt is the last.
+    fn retry_delay(&self, job: &Job) -> Option<Duration> {
+        if job.attempts.count >= self.args.tries {
+            return None;
+        }
+
+        let earlier_attempts = job.attempts.count.saturating_sub(1);
+        let delay = self.args.pause.saturating_mul(2u32.saturating_pow(earlier_attempts));
+        Some(delay.min(RETRY_DELAY_MAX).max(self.args.pause))
     }
 
     /// `pause` is the delay until the next attempt, or `None` if there is no further attempt.
@@ -277,11 +354,9 @@ impl Worker<'_> {
                 self.queue.name
             ),
         };
-        format!(
-            "job {} failed on try {} ({reason}). {next}",
-            job.id.escape_ascii(),
-            job.attempts.count
-        )
+
+        let id = job.id.escape_ascii();
+        format!("job {id} failed on try {} ({reason}). {next}", job.attempts.count)
     }
 
     /// Runs the command for the job, or prints the job if there is no command.
@@ -290,27 +365,35 @@ impl Worker<'_> {
             Output::new().bytes(&self.session.style.line(&job.stored.value));
             return Ok(());
         }
-        let unusable = |error: io::Error| {
+
+        let cannot_run = |error: io::Error| {
             WorkerError::Fatal(CliError::other(format!("cannot run the command: {error}")))
         };
         let mut signals =
             child::stop_signals().map_err(|error| WorkerError::Fatal(error.into()))?;
-        let mut command = command(&self.args.command, job).map_err(unusable)?;
+        let mut command = job_command(&self.args.command, job).map_err(cannot_run)?;
         let (process, exit) =
             child::spawn(&mut command, &mut signals).map_err(WorkerError::Fatal)?;
-        let terminate = async {
+
+        let terminate_on_lease_loss = async {
             lease.lost().await;
             child::terminate(process);
             pending().await
         };
-        match or(exit, terminate).await.map_err(unusable)? {
-            _ if lease.is_lost.get() => Err(WorkerError::Cluster(lease.lost().await)),
-            // A command that was sent a stop signal may exit with status 0 without finishing its
-            // work.
-            _ if poll_once(self.stopped::<()>()).await.is_some() => Err(WorkerError::Stopped),
-            status if status.success() => Ok(()),
-            status => Err(WorkerError::Job(CliError::other(go::exit_status(status)))),
+        let status = or(exit, terminate_on_lease_loss).await.map_err(cannot_run)?;
+        if lease.is_lost.get() {
+            return Err(WorkerError::Cluster(lease.lost().await));
         }
+
+        // A command that was sent a stop signal may exit with status 0 without finishing its work.
+        let was_stopped = poll_once(self.stopped::<()>()).await.is_some();
+        if was_stopped {
+            return Err(WorkerError::Stopped);
+        }
+        if !status.success() {
+            return Err(WorkerError::Job(CliError::other(go::exit_status(status))));
+        }
+        Ok(())
     }
 }
 
@@ -329,23 +412,37 @@ impl LeaseState {
         pending().await
     }
 
+    /// Retries `step` after transient errors, for as long as the lease is held.
+    async fn retry_until_lost<T>(
+        &self,
+        step: impl AsyncFnMut() -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        or(retry_transient(step), async { Err(self.lost().await) }).await
+    }
+
+    /// Waits until the lease is lost, and returns the error that reports it.
     async fn lost(&self) -> ClientError {
         if !self.is_lost.get() {
             self.changed.notified().await;
         }
+
         let message = "this worker's lease was lost or could not be renewed".to_owned();
         ClientError::Refused { code: ClientError::NOT_FOUND, message }
     }
 }
 
-fn command(argv: &[OsString], job: &Job) -> io::Result<Command> {
+/// Builds the user's command, with the job on its standard input and in its environment.
+fn job_command(argv: &[OsString], job: &Job) -> io::Result<Command> {
     // Use a file rather than a pipe, so that nothing blocks if the command does not read its input.
     let input = File::from(memfd_create("job", MemfdFlags::CLOEXEC)?);
     input.write_all_at(&job.stored.value, 0)?;
+
     let mut command = Command::new(&argv[0]);
     command.args(&argv[1..]).stdin(input).env("SOLDER_JOB_TRY", job.attempts.count.to_string());
+
     for (name, value) in [("SOLDER_JOB_ID", &job.id), ("SOLDER_JOB_VALUE", &job.stored.value)] {
-        if value.len() <= VARIABLE_BYTES_MAX && !value.contains(&0) {
+        let fits_variable = value.len() <= VARIABLE_BYTES_MAX && !value.contains(&0);
+        if fits_variable {
             command.env(name, OsStr::from_bytes(value));
         } else {
             let id = job.id.escape_ascii();
@@ -356,6 +453,7 @@ fn command(argv: &[OsString], job: &Job) -> io::Result<Command> {
             command.env_remove(name);
         }
     }
+
     child::kill_with_parent(&mut command);
     Ok(command)
 }

@@ -1,4 +1,7 @@
 //! What a template can read: `get`, `keys`, `services` and `self`.
+//!
+//! Each function reads keys through the `KeyReader`. It passes its result through the
+//! `LineTracker`, which keeps stored line breaks from adding lines to the output.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -7,7 +10,7 @@ use minijinja::{Environment, Error, ErrorKind, Value};
 use serde_json::json;
 use solder_edge::services::{Instance, SERVICES_PREFIX, parse_key};
 
-use super::filters::{is_word, require_defined, template_error};
+use super::filters::{BYTE_ORDER_MARK, is_word, require_defined, template_error};
 use super::lines::LineTracker;
 use super::missing::MissingKeys;
 use super::reader::KeyReader;
@@ -18,6 +21,42 @@ struct NamedInstance {
     service: String,
     board: String,
     instance: Instance,
+}
+
+/// Why a template does not get a service instance.
+#[derive(Debug, thiserror::Error)]
+enum InvalidInstance {
+    #[error("the board name is not valid")]
+    BoardName,
+    #[error("a tag is not a single word")]
+    Tag,
+    #[error("its value must be IP:PORT, or JSON with `addresses` and valid fields such as `port`")]
+    Value,
+}
+
+impl NamedInstance {
+    /// Parses a service key strictly, because any client may have written it and it ends up in a
+    /// file.
+    fn parse(
+        key: &[u8],
+        value: &[u8],
+        reader: &mut KeyReader,
+    ) -> Result<NamedInstance, InvalidInstance> {
+        let (service, board) = parse_key(key).ok_or(InvalidInstance::BoardName)?;
+        if !is_word(board) && !reader.is_member(board) {
+            return Err(InvalidInstance::BoardName);
+        }
+
+        let instance = Instance::parse(value).ok_or(InvalidInstance::Value)?;
+        if !instance.tags.iter().all(|tag| is_word(tag)) {
+            return Err(InvalidInstance::Tag);
+        }
+        if instance.healthy && instance.socket_addr().is_none() {
+            return Err(InvalidInstance::Value);
+        }
+
+        Ok(NamedInstance { service: service.to_owned(), board: board.to_owned(), instance })
+    }
 }
 
 /// The state that the functions of one template share.
@@ -39,24 +78,33 @@ impl RenderContext {
     }
 
     pub(super) fn add_functions(&self, jinja: &mut Environment<'_>) {
-        let [get, keys, services] = [self.clone(), self.clone(), self.clone()];
-        jinja.add_function("get", move |key: &str, rest: &[Value], kwargs: Kwargs| {
-            get.get(key, rest, &kwargs)
+        let context = self.clone();
+        jinja.add_function("get", move |key: &str, args: &[Value], kwargs: Kwargs| {
+            context.get(key, args, &kwargs)
         });
-        jinja.add_function("keys", move |prefix: &str| keys.keys(&[&keys.unmark(prefix)]));
+
+        let context = self.clone();
+        jinja.add_function("keys", move |prefix: &str| context.keys(&[&context.unmark(prefix)]));
+
+        let context = self.clone();
         jinja.add_function("services", move |name: &str, tag: Option<&str>| {
-            services.services(name, tag)
+            context.services(name, tag)
         });
-        jinja.add_global("self", Value::from_object(SelfObject(self.clone())));
-        let lines = self.lines.clone();
-        let from_json = move |text: &Value| -> Result<Value, Error> {
-            let text = lines.unmarked(require_defined(text)?).to_string();
-            let parsed = serde_json::from_str(text.trim_start_matches('\u{feff}'));
-            let invalid = |error| template_error(format!("the value is not valid JSON: {error}"));
-            Ok(lines.track(parsed.map_err(invalid)?))
-        };
-        jinja.add_function("json", from_json.clone());
-        jinja.add_filter("from_json", from_json);
+
+        jinja.add_global("self", Value::from_object(SelfObject { context: self.clone() }));
+
+        let context = self.clone();
+        let parse_json = move |text: &Value| context.parse_json(text);
+        jinja.add_function("json", parse_json.clone());
+        jinja.add_filter("from_json", parse_json);
+    }
+
+    /// `json(TEXT)` and `TEXT | from_json`.
+    fn parse_json(&self, text: &Value) -> Result<Value, Error> {
+        let text = self.lines.unmarked(require_defined(text)?).to_string();
+        let value = serde_json::from_str(text.trim_start_matches(BYTE_ORDER_MARK))
+            .map_err(|error| template_error(format!("the value is not valid JSON: {error}")))?;
+        Ok(self.lines.track(value))
     }
 
     /// Removes line break marks (see `lines`) from an argument, which may itself be stored data.
@@ -76,70 +124,60 @@ impl RenderContext {
         if args.len() > 1 {
             return Err(ErrorKind::TooManyArguments.into());
         }
+
         let key = self.unmark(key);
-        let value = self
-            .reader()
-            .get(&key)
-            .map_err(template_error)?
-            .map(|text| self.lines.track(text.into()));
-        Ok(value.or(default).unwrap_or_else(|| self.missing.placeholder(&key)))
+        let stored = self.reader().get(&key).map_err(template_error)?;
+        match stored {
+            Some(text) => Ok(self.lines.track(text.into())),
+            None => Ok(default.unwrap_or_else(|| self.missing.placeholder(&key))),
+        }
     }
 
-    /// Keys under a later prefix replace those of the same name under an earlier one.
+    /// `keys(PREFIX)`: a mapping from names to values. Keys under a later prefix replace those of
+    /// the same name under an earlier one.
     fn keys(&self, prefixes: &[&str]) -> Result<Value, Error> {
-        let all: Result<Vec<_>, _> =
-            prefixes.iter().map(|prefix| self.reader().read_strings(prefix)).collect();
-        Ok(self.lines.track(Value::from_pairs(all.map_err(template_error)?.concat())))
+        let mut pairs = Vec::new();
+        for prefix in prefixes {
+            pairs.extend(self.reader().read_strings(prefix).map_err(template_error)?);
+        }
+        Ok(self.lines.track(Value::from_pairs(pairs)))
     }
 
-    /// The healthy instances, sorted by board name.
+    /// `services(NAME, TAG)`: the healthy instances, sorted by board name.
     fn services(&self, name: &str, tag: Option<&str>) -> Result<Value, Error> {
         let has_tag = |instance: &Instance| {
             tag.is_none_or(|tag| instance.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)))
         };
-        let all = self
-            .instances(&format!("{}/", self.unmark(name).to_ascii_lowercase()), "")?
-            .into_iter();
-        let wanted = all.filter(|found| found.instance.healthy && has_tag(&found.instance));
-        let values = wanted.filter_map(|found| instance_value(&found.board, &found.instance));
+        let start = format!("{}/", self.unmark(name).to_ascii_lowercase());
+        let instances = self.instances(&start, "")?;
+
+        let values = instances
+            .iter()
+            .filter(|named| named.instance.healthy && has_tag(&named.instance))
+            .filter_map(|named| instance_value(&named.board, &named.instance));
         Ok(self.lines.track(values.collect()))
     }
 
-    /// Returns the service, board and instance for each service key whose name starts with `start`
-    /// and ends with `end`. Skips invalid keys with a warning.
+    /// Returns the instances whose name, `SERVICE/BOARD`, starts with `start` and ends with `end`.
+    /// Skips invalid keys with a warning.
     fn instances(&self, start: &str, end: &str) -> Result<Vec<NamedInstance>, Error> {
-        let (mut reader, mut instances) = (self.reader(), Vec::new());
+        let mut reader = self.reader();
         let prefix = format!("{SERVICES_PREFIX}{start}");
+
+        let mut instances = Vec::new();
         for (key, value) in reader.read_prefix(&prefix).map_err(template_error)? {
-            // An instance is accepted if its board name is a plain word or a member's name, its
-            // tags are plain words, and it has an address or is unhealthy. Any client may have
-            // written the key, and it ends up in a file.
-            let problem = match (parse_key(&key), Instance::parse(&value)) {
-                _ if !key.ends_with(end.as_bytes()) => continue,
-                (Some((_, board)), _) if !is_word(board) && !reader.is_member(board) => {
-                    "the board name is not valid"
+            if !key.ends_with(end.as_bytes()) {
+                continue;
+            }
+
+            match NamedInstance::parse(&key, &value, &mut reader) {
+                Ok(instance) => instances.push(instance),
+                Err(problem) => {
+                    let key = go::quote(&key);
+                    let warning = format!("skipping the service instance {key}: {problem}");
+                    reader.reads.warnings.insert(warning);
                 }
-                (None, _) => "the board name is not valid",
-                (_, Some(instance)) if !instance.tags.iter().all(|tag| is_word(tag)) => {
-                    "a tag is not a single word"
-                }
-                (Some((service, board)), Some(instance))
-                    if instance.socket_addr().is_some() || !instance.healthy =>
-                {
-                    instances.push(NamedInstance {
-                        service: service.to_owned(),
-                        board: board.to_owned(),
-                        instance,
-                    });
-                    continue;
-                }
-                _ => {
-                    "its value must be IP:PORT, or JSON with `addresses` and valid fields such as \
-                     `port`"
-                }
-            };
-            let warning = format!("skipping the service instance {}: {problem}", go::quote(&key));
-            reader.reads.warnings.insert(warning);
+            }
         }
         Ok(instances)
     }
@@ -147,43 +185,58 @@ impl RenderContext {
 
 /// Converts an instance to a template value. Returns `None` if the instance has no address.
 fn instance_value(board: &str, instance: &Instance) -> Option<Value> {
-    let (address, Instance { addresses, port, healthy, tags, weight, meta, .. }) =
-        (instance.socket_addr()?, instance);
-    Some(Value::from(Serde(json!({
-        "board": board, "address": address.ip(), "port": port, "endpoint": address, "addresses": addresses,
-        "healthy": healthy, "tags": tags, "weight": weight, "meta": meta,
-    }))))
+    let endpoint = instance.socket_addr()?;
+    let fields = json!({
+        "board": board,
+        "address": endpoint.ip(),
+        "port": instance.port,
+        "endpoint": endpoint,
+        "addresses": instance.addresses,
+        "healthy": instance.healthy,
+        "tags": instance.tags,
+        "weight": instance.weight,
+        "meta": instance.meta,
+    });
+    Some(Value::from(Serde(fields)))
 }
 
 /// `self`: like the `/self` route, but with the keys of the revision that the template reads.
 #[derive(derive_more::Debug)]
 #[debug("self")]
-struct SelfObject(RenderContext);
+struct SelfObject {
+    context: RenderContext,
+}
 
 impl SelfObject {
     const FIELDS: &[&str] = &["board", "member", "addresses", "settings", "services"];
 
     fn field(&self, name: &str) -> Result<Value, Error> {
-        let own = self.0.reader().self_info().map_err(template_error)?.clone();
-        let board = own["board"].as_str().unwrap_or_default();
-        let value = match name {
-            "settings" => return self.0.keys(&["settings/all/", &format!("settings/{board}/")]),
-            "services" => {
-                let instances = self.0.instances("", &format!("/{board}"))?.into_iter();
-                let entry = |found: NamedInstance| {
-                    Some((found.service, instance_value(board, &found.instance)?))
-                };
-                Value::from_pairs(instances.filter_map(entry))
+        let info = self.context.reader().self_info().map_err(template_error)?.clone();
+        let board = info["board"].as_str().unwrap_or_default();
+
+        match name {
+            "settings" => self.context.keys(&["settings/all/", &format!("settings/{board}/")]),
+            "services" => self.services(board),
+            _ => Ok(self.context.lines.track(Value::from(Serde(&info[name])))),
+        }
+    }
+
+    /// The instances on `board`, by the name of their service.
+    fn services(&self, board: &str) -> Result<Value, Error> {
+        let mut pairs = Vec::new();
+        for named in self.context.instances("", &format!("/{board}"))? {
+            if let Some(value) = instance_value(board, &named.instance) {
+                pairs.push((named.service, value));
             }
-            _ => Value::from(Serde(&own[name])),
-        };
-        Ok(self.0.lines.track(value))
+        }
+        Ok(self.context.lines.track(Value::from_pairs(pairs)))
     }
 }
 
 impl Object for SelfObject {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
         let name = key.as_str().filter(|name| SelfObject::FIELDS.contains(name))?;
+        // This method cannot fail, so an error is returned as the engine's invalid value.
         Some(self.field(name).unwrap_or_else(Value::from))
     }
 

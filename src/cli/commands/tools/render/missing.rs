@@ -21,10 +21,11 @@ impl MissingKeys {
         self.0.lock().expect("one thread uses it")
     }
 
+    /// Returns the value that stands for the missing `key`.
     pub(super) fn placeholder(&self, key: &str) -> Value {
         let missing =
             Missing { all: self.clone(), key: key.to_owned(), is_handled: AtomicBool::new(false) };
-        missing.count(1);
+        missing.add_problems(1);
         Value::from_object(missing)
     }
 
@@ -34,6 +35,7 @@ impl MissingKeys {
     }
 }
 
+/// The placeholder that one call of `get` returns.
 #[derive(Debug)]
 struct Missing {
     all: MissingKeys,
@@ -42,7 +44,7 @@ struct Missing {
 }
 
 impl Missing {
-    fn count(&self, change: isize) {
+    fn add_problems(&self, change: isize) {
         let mut counts = self.all.counts();
         let count = counts.entry(self.key.clone()).or_default();
         *count = count.saturating_add_signed(change);
@@ -55,42 +57,51 @@ impl Object for Missing {
     }
 
     fn is_true(self: &Arc<Self>) -> bool {
-        self.count(1);
+        self.add_problems(1);
         false
     }
 
     fn render(self: &Arc<Self>, _: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.count(1);
+        self.add_problems(1);
         Ok(())
     }
 }
 
-/// Tells whether the value is a missing key, and counts that as a use.
-pub(super) fn is_used_missing(value: &Value) -> bool {
-    value.downcast_object_ref::<Missing>().inspect(|missing| missing.count(1)).is_some()
+/// If the value is a missing key, counts its use as a problem and returns true.
+pub(super) fn record_use(value: &Value) -> bool {
+    let Some(missing) = value.downcast_object_ref::<Missing>() else { return false };
+    missing.add_problems(1);
+    true
 }
 
 /// Tells whether the value is undefined or a missing key, which now counts as handled.
 fn mark_handled(value: &Value) -> bool {
     let Some(missing) = value.downcast_object_ref::<Missing>() else { return value.is_undefined() };
-    if !missing.is_handled.swap(true, Ordering::Relaxed) {
-        missing.count(-1);
+
+    let was_handled = missing.is_handled.swap(true, Ordering::Relaxed);
+    if !was_handled {
+        missing.add_problems(-1);
     }
     true
 }
 
-pub(super) fn add_defaults(jinja: &mut Environment<'_>) {
-    for name in ["default", "d"] {
-        jinja.add_filter(name, |value: &Value, rest: &[Value]| {
-            let is_replaced =
-                mark_handled(value) || rest.get(1).is_some_and(Value::is_true) && !value.is_true();
-            if is_replaced {
-                rest.first().cloned().unwrap_or_else(|| "".into())
-            } else {
-                value.clone()
-            }
-        });
+/// `VALUE | default(FALLBACK, BOOLEAN)`. As in Jinja, a true `BOOLEAN` also replaces false values.
+fn default_filter(value: &Value, args: &[Value]) -> Value {
+    let fallback = || args.first().cloned().unwrap_or_else(|| "".into());
+    let is_undefined = mark_handled(value);
+    if is_undefined {
+        return fallback();
     }
+
+    let replaces_false = args.get(1).is_some_and(Value::is_true);
+    if replaces_false && !value.is_true() { fallback() } else { value.clone() }
+}
+
+/// Replaces the engine's `default` filter and its tests for undefined values with versions that
+/// also accept placeholders.
+pub(super) fn add_defaults(jinja: &mut Environment<'_>) {
+    jinja.add_filter("default", default_filter);
+    jinja.add_filter("d", default_filter);
     jinja.add_test("undefined", mark_handled);
     jinja.add_test("defined", |value: &Value| !mark_handled(value));
 }

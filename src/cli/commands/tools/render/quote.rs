@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 
+/// One word for a POSIX shell.
 pub(crate) fn shell(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
@@ -13,57 +14,91 @@ pub(crate) fn shell(text: &str) -> String {
 /// The error is the character that cannot be written: git has no escape for CR or NUL, and systemd
 /// ends a line at both.
 pub(super) fn ini(text: &str) -> Result<String, char> {
-    if text.trim() == text
-        && !text.contains(|char: char| char.is_control() || "\"'\\;#".contains(char))
-    {
+    let is_special = |char: char| char.is_control() || "\"'\\;#".contains(char);
+    if text.trim() == text && !text.contains(is_special) {
         return Ok(text.to_owned());
     }
-    let escapes = [('\\', r"\\"), ('"', "\\\""), ('\n', r"\n"), ('\t', r"\t"), ('\x08', r"\b")];
-    if let Some(char) = text.chars().find(|char| matches!(char, '\r' | '\0')) {
-        return Err(char);
+
+    let mut escaped = String::new();
+    for char in text.chars() {
+        match char {
+            '\r' | '\0' => return Err(char),
+            '\\' => escaped.push_str(r"\\"),
+            '"' => escaped.push_str(r#"\""#),
+            '\n' => escaped.push_str(r"\n"),
+            '\t' => escaped.push_str(r"\t"),
+            '\x08' => escaped.push_str(r"\b"),
+            _ => escaped.push(char),
+        }
     }
-    let escaped =
-        escapes.iter().fold(text.to_owned(), |text, (char, escape)| text.replace(*char, escape));
     Ok(format!("\"{escaped}\""))
 }
 
 /// One quoted item in a unit file. systemd reads the escapes of JSON, and expands `%`.
 pub(super) fn systemd(text: &str) -> Result<String, char> {
     if text.contains('\0') {
-        Err('\0')
-    } else {
-        Ok(serde_json::Value::from(text.replace('%', "%%")).to_string())
+        return Err('\0');
     }
+
+    let escaped = text.replace('%', "%%");
+    Ok(serde_json::Value::from(escaped).to_string())
 }
 
-/// JSON is YAML, with two exceptions. YAML forbids some characters or takes them for line breaks.
-/// And YAML 1.1 reads a number with an exponent as a string unless it has a point and a signed
-/// exponent.
+/// Converts JSON to YAML. JSON is already valid YAML, except for some characters and for numbers
+/// with an exponent.
 pub(super) fn yaml(json: &str) -> String {
-    let (mut yaml, mut is_string, mut chars) = (String::new(), false, json.chars().peekable());
+    let mut yaml = String::new();
+    let mut in_string = false;
+    let mut chars = json.chars().peekable();
+
     while let Some(char) = chars.next() {
         match char {
-            '\u{7f}'..='\u{9f}'
-            | '\u{2028}'
-            | '\u{2029}'
-            | '\u{feff}'
-            | '\u{fffe}'
-            | '\u{ffff}' => {
-                write!(yaml, "\\u{:04x}", u32::from(char))
-                    .expect("writing to a String cannot fail");
-            }
-            '\\' => yaml.extend([char].into_iter().chain(chars.next())),
-            'e' if !is_string && yaml.ends_with(|char: char| char.is_ascii_digit()) => {
-                let has_point =
-                    yaml.trim_end_matches(|char: char| char.is_ascii_digit()).ends_with('.');
-                yaml += if has_point { "e" } else { ".0e" };
-                yaml.extend(chars.peek().filter(|next| next.is_ascii_digit()).map(|_| '+'));
-            }
-            _ => {
-                is_string ^= char == '"';
+            '"' => {
+                in_string = !in_string;
                 yaml.push(char);
             }
+            // Copy the whole escape, so that an escaped quotation mark does not end the string.
+            '\\' => {
+                yaml.push(char);
+                if let Some(escaped) = chars.next() {
+                    yaml.push(escaped);
+                }
+            }
+            'e' if !in_string && yaml.ends_with(is_digit) => {
+                start_exponent(&mut yaml, chars.peek().copied());
+            }
+            _ if needs_yaml_escape(char) => {
+                let code = u32::from(char);
+                write!(yaml, "\\u{code:04x}").expect("writing to a String cannot fail");
+            }
+            _ => yaml.push(char),
         }
     }
     yaml
+}
+
+/// Appends the `e` of the number at the end of `yaml`. `next` is the character after the `e`.
+/// YAML 1.1 reads the number as a string unless it has a point and a signed exponent.
+fn start_exponent(yaml: &mut String, next: Option<char>) {
+    let has_point = yaml.trim_end_matches(is_digit).ends_with('.');
+    if !has_point {
+        yaml.push_str(".0");
+    }
+
+    yaml.push('e');
+    if next.is_some_and(is_digit) {
+        yaml.push('+');
+    }
+}
+
+/// Whether YAML forbids this character or takes it for a line break, although JSON allows it.
+fn needs_yaml_escape(char: char) -> bool {
+    matches!(
+        char,
+        '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
+    )
+}
+
+fn is_digit(char: char) -> bool {
+    char.is_ascii_digit()
 }

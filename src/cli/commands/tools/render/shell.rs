@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::os::unix::process::CommandExt as _;
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
@@ -45,16 +45,10 @@ async fn try_run(line: &str, time_limit: Duration) -> Result<(), Failure> {
     let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
     let output = File::from(memfd_create("output", flags).map_err(io::Error::from)?);
 
-    let mut command = Command::new("/bin/sh");
-    command.args(["-c", line]).env_remove("NOTIFY_SOCKET").process_group(0);
-    let mut child = command
-        .stdin(Stdio::null())
-        .stdout(output.try_clone()?)
-        .stderr(output.try_clone()?)
-        .spawn()?;
-
+    let mut child = spawn(line, &output)?;
     let group = Pid::from_child(&child);
-    let status = within(time_limit, smol::unblock(move || child.wait())).await.transpose()?;
+    let exit = smol::unblock(move || child.wait());
+    let status = within(time_limit, exit).await.transpose()?;
     if status.is_none() {
         kill_process_group(group, Signal::KILL).map_err(io::Error::from)?;
     }
@@ -67,6 +61,18 @@ async fn try_run(line: &str, time_limit: Duration) -> Result<(), Failure> {
         Some(status) => Err(Failure::Exited { status, output: read_end(&output)? }),
         None => Err(Failure::TimedOut { limit: time_limit, output: read_end(&output)? }),
     }
+}
+
+/// Starts the shell in its own process group, so that a timeout also kills its children.
+fn spawn(line: &str, output: &File) -> io::Result<Child> {
+    Command::new("/bin/sh")
+        .args(["-c", line])
+        .env_remove("NOTIFY_SOCKET")
+        .process_group(0)
+        .stdin(Stdio::null())
+        .stdout(output.try_clone()?)
+        .stderr(output.try_clone()?)
+        .spawn()
 }
 
 fn read_end(output: &File) -> io::Result<String> {

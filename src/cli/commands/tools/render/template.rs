@@ -1,6 +1,9 @@
 //! Renders a Jinja template, and explains its errors.
+//!
+//! The template engine is synchronous and reads keys as it needs them, so each render runs on a
+//! separate thread with its own client.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io, mem};
 
 use minijinja::syntax::SyntaxConfig;
@@ -8,7 +11,7 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 use solder_base::input;
 use solder_client::client::Client;
 
-use super::filters::{self, require_defined};
+use super::filters::{self, BYTE_ORDER_MARK, require_defined};
 use super::functions::RenderContext;
 use super::lines::Violation;
 use super::missing;
@@ -25,6 +28,10 @@ const OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// A message names at most this many missing keys.
 const NAMED_KEYS_MAX: usize = 10;
 
+/// The number of characters of a template's line that an error message shows.
+const LINE_PREVIEW_CHARS: usize = 80;
+
+/// The result of a render. Even if it failed, `reads` tells which keys to watch.
 pub(super) struct Rendered {
     pub(super) text: CliResult<Vec<u8>>,
     pub(super) reads: ReadSet,
@@ -41,23 +48,39 @@ impl Rendered {
     }
 }
 
-pub(super) async fn render(path: &Path, is_strict: bool, client: &Client) -> Rendered {
-    let (path, options) = (path.to_owned(), client.options().clone());
-    smol::unblock(move || {
-        let context = RenderContext::new(KeyReader::new(Client::new(options).for_bulk_transfers()));
-        let text =
-            read_source(&path).and_then(|template| render_checked(&template, is_strict, &context));
-        let reads = mem::take(&mut context.reader().reads);
-        // A default in the template must not hide that a read has failed.
-        let text = match (text, &reads.error) {
-            (Ok(_), Some(error)) => Err(CliError::other(error)),
-            (text, _) => text,
-        };
+/// A template file, with the cluster whose keys it reads.
+pub(super) struct Template<'a> {
+    pub(super) path: PathBuf,
+    /// Reject a stored value with several lines even if it stands alone on its line.
+    pub(super) is_strict: bool,
+    pub(super) client: &'a Client,
+}
 
-        let text = text.map_err(|error| CliError::other(format!("{}: {error}", path.display())));
-        Rendered { text, reads }
-    })
-    .await
+impl Template<'_> {
+    /// Reads the file and renders it with the current keys.
+    pub(super) async fn render(&self) -> Rendered {
+        let path = self.path.clone();
+        let is_strict = self.is_strict;
+        let options = self.client.options().clone();
+        smol::unblock(move || render_blocking(&path, is_strict, Client::new(options))).await
+    }
+}
+
+fn render_blocking(path: &Path, is_strict: bool, client: Client) -> Rendered {
+    let context = RenderContext::new(KeyReader::new(client.for_bulk_transfers()));
+    let mut text =
+        read_source(path).and_then(|source| render_checked(&source, is_strict, &context));
+    let reads = mem::take(&mut context.reader().reads);
+
+    // A default in the template must not hide that a read has failed.
+    if text.is_ok()
+        && let Some(error) = &reads.error
+    {
+        text = Err(CliError::other(error));
+    }
+
+    let text = text.map_err(|error| CliError::other(format!("{}: {error}", path.display())));
+    Rendered { text, reads }
 }
 
 /// Removes the byte order mark and the CRLF line endings of Windows editors, which most programs
@@ -66,7 +89,7 @@ fn read_source(path: &Path) -> CliResult<String> {
     let bytes = fs::read(path).map_err(|error| CliError::other(go::reason(&error)))?;
     match str::from_utf8(&bytes) {
         Ok(text) if !text.contains('\0') => {
-            Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
+            Ok(text.trim_start_matches(BYTE_ORDER_MARK).replace("\r\n", "\n"))
         }
         _ => Ok(input::decode_text(&bytes)?),
     }
@@ -77,55 +100,72 @@ fn read_source(path: &Path) -> CliResult<String> {
 fn render_checked(template: &str, is_strict: bool, context: &RenderContext) -> CliResult<Vec<u8>> {
     let text = render_once(template, context)
         .map_err(|error| explain(&error, template, &context.missing.unhandled()))?;
-    let violation = context.lines.check(&text, is_strict, || render_once(template, context).ok());
+
+    let render_again = || render_once(template, context).ok();
+    match context.lines.check(&text, is_strict, render_again) {
+        None => Ok(text.into_bytes()),
+        Some(violation) => Err(explain_violation(violation, context)),
+    }
+}
+
+fn render_once(template: &str, context: &RenderContext) -> Result<String, Error> {
+    let jinja = environment(context)?;
+    let mut output = BoundedBuffer { bytes: Vec::new() };
+    jinja.template_from_str(template)?.render_captured_to((), &mut output)?;
+
+    if !context.missing.unhandled().is_empty() {
+        return Err(ErrorKind::UndefinedError.into());
+    }
+    Ok(String::from_utf8(output.bytes).expect("the engine writes strings"))
+}
+
+/// Sets up the template engine with Solder's functions and filters.
+fn environment(context: &RenderContext) -> Result<Environment<'static>, Error> {
+    // Whitespace is handled as in Ansible.
+    let syntax = SyntaxConfig::builder().trim_blocks(true).keep_trailing_newline(true).build()?;
+    let mut jinja = Environment::new();
+    jinja.set_syntax(syntax);
+    jinja.set_undefined_behavior(UndefinedBehavior::Strict);
+    jinja.set_auto_escape_callback(|_| AutoEscape::None);
+    jinja.set_fuel(Some(FUEL));
+
+    let lines = context.lines.clone();
+    jinja.set_formatter(move |output, state, value| {
+        // The only undefined value that gets here is that of an `if` without an `else`.
+        if !value.is_undefined() {
+            require_defined(value)?;
+        }
+        minijinja::escape_formatter(output, state, &lines.print(value))
+    });
+
+    context.add_functions(&mut jinja);
+    filters::add(&mut jinja, context);
+    missing::add_defaults(&mut jinja);
+    context.lines.install(&mut jinja);
+    Ok(jinja)
+}
+
+fn explain_violation(violation: Violation, context: &RenderContext) -> CliError {
     let (string, problem, filters) = match violation {
-        None => return Ok(text.into_bytes()),
-        Some(Violation::WithinLine(string)) => {
+        Violation::WithinLine(string) => {
             (string, "that would land in the middle of a line", "`trim`, `json` or `raw`")
         }
-        Some(Violation::WholeLines(string)) => {
+        Violation::WholeLines(string) => {
             (string, "that --strict does not allow", "`indent` or `raw`")
         }
-        Some(Violation::Untraceable(string)) => (
+        Violation::Untraceable(string) => (
             string,
             "that the template handles in a way that cannot be checked",
             "`lines` or `raw`",
         ),
     };
-    let origin = context
-        .reader()
-        .origin_of(&string.to_string())
-        .unwrap_or_else(|| "a JSON value".to_owned());
-    Err(CliError::other(format!(
+
+    let origin = context.reader().origin_of(&string.to_string());
+    let origin = origin.as_deref().unwrap_or("a JSON value");
+    CliError::other(format!(
         "{origin} contains a line break or NUL {problem}. Correct the key, or use a filter such \
          as {filters}"
-    )))
-}
-
-fn render_once(template: &str, context: &RenderContext) -> Result<String, Error> {
-    let mut jinja = Environment::new();
-    // As in Ansible.
-    jinja
-        .set_syntax(SyntaxConfig::builder().trim_blocks(true).keep_trailing_newline(true).build()?);
-    jinja.set_undefined_behavior(UndefinedBehavior::Strict);
-    jinja.set_auto_escape_callback(|_| AutoEscape::None);
-    let lines = context.lines.clone();
-    jinja.set_formatter(move |output, state, value| {
-        // The only undefined value that gets here is that of an `if` without an `else`.
-        let value = if value.is_undefined() { value } else { require_defined(value)? };
-        minijinja::escape_formatter(output, state, &lines.print(value))
-    });
-    jinja.set_fuel(Some(FUEL));
-    context.add_functions(&mut jinja);
-    filters::add(&mut jinja, context);
-    missing::add_defaults(&mut jinja);
-    context.lines.install(&mut jinja);
-    let mut output = BoundedBuffer(Vec::new());
-    jinja.template_from_str(template)?.render_captured_to((), &mut output)?;
-    if !context.missing.unhandled().is_empty() {
-        return Err(ErrorKind::UndefinedError.into());
-    }
-    Ok(String::from_utf8(output.0).expect("the engine writes strings"))
+    ))
 }
 
 /// Whether an undefined value caused the error. For an operator or a filter, the template engine
@@ -138,8 +178,24 @@ fn is_about_undefined(error: &Error) -> bool {
     }
 }
 
-fn explain(error: &Error, template: &str, missing: &[String]) -> CliError {
-    let reason = match (error.kind(), error.detail()) {
+/// Turns an error of the engine into a message that says where it is, what is wrong, and what to
+/// do.
+fn explain(error: &Error, template: &str, missing_keys: &[String]) -> CliError {
+    let location = error_location(error, template).unwrap_or_default();
+    let reason = error_reason(error);
+    let advice = error_advice(error, template, missing_keys);
+    CliError::other(format!("{location}{reason}{advice}"))
+}
+
+fn error_location(error: &Error, template: &str) -> Option<String> {
+    let number = error.line()?;
+    let line = template.lines().nth(number.checked_sub(1)?)?;
+    let preview: String = line.trim().chars().take(LINE_PREVIEW_CHARS).collect();
+    Some(format!("line {number} (`{preview}`): "))
+}
+
+fn error_reason(error: &Error) -> String {
+    match (error.kind(), error.detail()) {
         (ErrorKind::OutOfFuel, _) => {
             "the template takes too many steps. Check its loops".to_owned()
         }
@@ -152,34 +208,32 @@ fn explain(error: &Error, template: &str, missing: &[String]) -> CliError {
         (ErrorKind::InvalidOperation, Some(detail)) => detail.to_owned(),
         (kind, Some(detail)) => format!("{kind}: {detail}"),
         (kind, None) => kind.to_string(),
-    };
-    let missing =
-        Vec::from_iter(missing.iter().take(NAMED_KEYS_MAX).map(|key| go::quote(key.as_bytes())));
-    let advice = if !missing.is_empty() {
-        let keys = missing.join(", ");
+    }
+}
+
+fn error_advice(error: &Error, template: &str, missing_keys: &[String]) -> String {
+    if !missing_keys.is_empty() {
+        let quoted = missing_keys.iter().take(NAMED_KEYS_MAX).map(|key| go::quote(key.as_bytes()));
+        let keys = quoted.collect::<Vec<_>>().join(", ");
         format!(": there is no key {keys}. Create it, or give a default: get('KEY', 'DEFAULT')")
     } else if is_about_undefined(error) && template.replace(' ', "").contains("|json") {
         ". The `json` filter writes JSON. To parse a JSON value, use `from_json`".to_owned()
     } else {
         String::new()
-    };
-    let line = error.line().and_then(|number| {
-        let text: String =
-            template.lines().nth(number.checked_sub(1)?)?.trim().chars().take(80).collect();
-        Some(format!("line {number} (`{text}`): "))
-    });
-    CliError::other(format!("{}{reason}{advice}", line.unwrap_or_default()))
+    }
 }
 
-struct BoundedBuffer(Vec<u8>);
+/// Collects the output, and fails when it exceeds `OUTPUT_BYTES_MAX`.
+struct BoundedBuffer {
+    bytes: Vec<u8>,
+}
 
 impl io::Write for BoundedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.0.len() + bytes.len() > OUTPUT_BYTES_MAX {
-            Err(io::ErrorKind::FileTooLarge.into())
-        } else {
-            self.0.write(bytes)
+        if self.bytes.len() + bytes.len() > OUTPUT_BYTES_MAX {
+            return Err(io::ErrorKind::FileTooLarge.into());
         }
+        self.bytes.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
