@@ -58,7 +58,6 @@ pub enum ErrorKind {
 /// Parts of the messages of servers, for errors without a fixed text. The first match counts.
 const SERVER_PHRASES: &[(&str, ErrorKind)] = &[
     ("received message larger than max", ErrorKind::MessageTooLarge),
-    ("CommonName of client", ErrorKind::CommonNameRejected),
     ("is no level", ErrorKind::UnknownLevel),
     ("etcdserver:", ErrorKind::OtherEtcd),
     ("context deadline", ErrorKind::OtherEtcd),
@@ -98,6 +97,10 @@ impl ErrorKind {
     /// Classifies a server's error message.
     pub fn of_message(message: &str) -> ErrorKind {
         if let Some(status) = http_status(message) {
+            // etcd's gateway sends this error as plain text.
+            if message.contains("CommonName of client") {
+                return ErrorKind::CommonNameRejected;
+            }
             return ErrorKind::HttpStatus(status);
         }
         if message == Error::NoSpace.to_string() {
