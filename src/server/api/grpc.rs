@@ -8,35 +8,33 @@ use solder_node::auth::Need;
 use super::Api;
 use super::auth::{Caller, Needs, UserRule, authorization};
 use super::calls::{self, Endpoint};
-use super::codec::{ApiError, Code, GrpcCall, status};
+use super::codec::{ApiError, ApiResult, Code, GrpcCall, status};
 use super::routes::Route;
 use crate::http::{Closed, Stream};
 
-const NOT_GRPC_TEXT: &[u8] =
-    b"this server uses HTTP/2 only for gRPC. Use HTTP/1.1 for other requests, for example with `curl \
-        --http1.1`\n";
+const NOT_GRPC_TEXT: &[u8] = b"this server uses HTTP/2 only for gRPC. Use HTTP/1.1 for other \
+    requests, for example with `curl --http1.1`\n";
 
+/// Serves one HTTP/2 stream: finds the method, identifies the client and runs the call.
 pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed> {
     let content_type = stream.requester().header("content-type").unwrap_or_default();
     if stream.method() != "POST" || !content_type.starts_with(b"application/grpc") {
-        stream.start(
-            status::UNSUPPORTED_MEDIA_TYPE,
-            &[("content-type", "text/plain; charset=utf-8")],
-        )?;
+        let headers = &[("content-type", "text/plain; charset=utf-8")];
+        stream.start(status::UNSUPPORTED_MEDIA_TYPE, headers)?;
         stream.send(NOT_GRPC_TEXT.into()).await?;
         return stream.finish(&[]);
     }
-    let found = calls::find_method(stream.path()).filter(|_| !api.options.discovery.standalone);
-    let unknown =
-        || ApiError::new(Code::Unimplemented, format!("unknown method {}", stream.path()));
-    let endpoint = found.ok_or_else(unknown);
+
+    let endpoint = find_endpoint(api, stream.path());
     let mut grpc = GrpcCall::new(stream, api.options.message_bytes_max());
-    let endpoint = match endpoint
-        .and_then(|endpoint| grpc.check_limits(endpoint.is_long_lived()).map(|()| endpoint))
-    {
+    let endpoint = match endpoint {
         Ok(endpoint) => endpoint,
         Err(error) => return grpc.finish(Err(&error)),
     };
+    if let Err(error) = grpc.check_limits(endpoint.is_long_lived()) {
+        return grpc.finish(Err(&error));
+    }
+
     let route = Route::Call(endpoint);
     if api.member.auth().users().is_enabled {
         // Boxed, like every rare path, because a call reserves the memory for its whole future when
@@ -48,6 +46,7 @@ pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed>
         })
         .await;
     }
+
     match api.identify_caller(&route, &grpc.stream.requester()) {
         Ok(Caller::Trusted) => api.serve_grpc_call(endpoint, &Caller::Trusted, &mut grpc).await,
         Ok(caller) => Box::pin(serve_until_revoked(api, endpoint, &caller, &mut grpc)).await,
@@ -60,6 +59,15 @@ pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed>
     }
 }
 
+/// Finds the method that `path` names. A standalone discovery server has no gRPC methods.
+fn find_endpoint(api: &Api, path: &str) -> ApiResult<&'static Endpoint> {
+    match calls::find_method(path) {
+        Some(endpoint) if !api.options.discovery.standalone => Ok(endpoint),
+        _ => Err(ApiError::new(Code::Unimplemented, format!("unknown method {path}"))),
+    }
+}
+
+/// Runs a call, and ends it early if the client loses its permission.
 async fn serve_until_revoked(
     api: &Api,
     endpoint: &'static Endpoint,
@@ -68,19 +76,21 @@ async fn serve_until_revoked(
 ) -> Result<(), Closed> {
     // Before 3.5.32, etcd required the root role for `Status`. Solder's JSON API does not require
     // it, so only gRPC behaves as etcd clients expect.
-    if endpoint.handles::<StatusRequest>()
-        && let Caller::User(_) = caller
-        && let Err(error) = api
-            .authorize_with(caller, || Needs::of(Need::Authenticated).for_users(UserRule::RootRole))
-            .await
-    {
-        return grpc.finish(Err(&error));
+    if endpoint.handles::<StatusRequest>() && matches!(caller, Caller::User(_)) {
+        let needs = || Needs::of(Need::Authenticated).for_users(UserRule::RootRole);
+        if let Err(error) = api.authorize_with(caller, needs).await {
+            return grpc.finish(Err(&error));
+        }
     }
+
     let serving = api.serve_grpc_call(endpoint, caller, grpc);
     match api.until_revoked(caller, endpoint.is_authorized_once(), serving).await {
-        Some(done) => done,
+        Some(result) => result,
         // Close the stream, so that a partial response does not look complete.
         None if grpc.stream.is_started() => Err(Closed),
-        None => grpc.finish(Err(&ApiError::no_credential(true))),
+        None => {
+            let is_presented = true;
+            grpc.finish(Err(&ApiError::no_credential(is_presented)))
+        }
     }
 }

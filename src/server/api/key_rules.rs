@@ -29,6 +29,8 @@ pub(super) use super::devices::put_without_quorum;
 
 /// The maximum length of a device command or a wire.
 pub(super) const COMMAND_BYTES_MAX: usize = 256;
+
+/// The maximum length of a schedule, which is longer than a command because it can list many times.
 const SCHEDULE_BYTES_MAX: usize = 1024;
 
 /// Returns the permission that a put to `key` needs in addition to writing the key.
@@ -50,11 +52,25 @@ pub(super) fn value_needs(key: &[u8], value: &[u8]) -> Needs {
         Some(KeyPart::Set | KeyPart::Press | KeyPart::Wire(_)) => COMMAND_BYTES_MAX,
         _ => usize::MAX,
     };
+
     // A `while` clause also reveals that device's state through the output.
-    let parse = |part| Automation::parse(&part, &String::from_utf8_lossy(value)).ok()?.gate;
-    let gate = part.filter(KeyPart::is_automation).and_then(parse);
-    let needs = Vec::from_iter(gate.map(|gate| read_state(&gate.device)));
+    let mut needs = Vec::new();
+    if let Some(part) = &part
+        && let Some(device) = gate_device(part, value)
+    {
+        needs.push(read_state(&device));
+    }
+
     Needs { needs, uses_quota, has_oversized_value: value.len() > bytes_max, ..Needs::default() }
+}
+
+/// Returns the device in the `while` clause, if `value` is an automation that has such a clause.
+fn gate_device(part: &KeyPart, value: &[u8]) -> Option<DeviceName> {
+    if !part.is_automation() {
+        return None;
+    }
+    let automation = Automation::parse(part, &String::from_utf8_lossy(value)).ok()?;
+    Some(automation.gate?.device)
 }
 
 fn read_state(device: &DeviceName) -> Need {
@@ -74,29 +90,33 @@ pub(super) fn explain_oversized(name: &str) -> String {
 /// write those keys, whatever its other permissions are.
 pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> ApiResult {
     for need in needs {
-        let reserved = match need {
-            Need::Write(range) => protected_from_write(range),
-            // A range delete is rejected only if the range contains such keys.
-            Need::Delete(range) => match protected_from_delete(range) {
-                // `part` is the reserved part of the range. If it is itself a range and holds no
-                // key, allow the delete.
-                Some(part) if !part.is_single() && !api.member.has_key_in(part.clone()).await? => {
-                    None
-                }
-                part => part,
-            },
-            _ => None,
-        };
-        if let Some(part) = reserved {
+        if let Some(reserved) = reserved_keys(api, need).await? {
             let reason = format!(
-                "{client} may change a device only through its keys `set`, `press`, `label`, `schedule` and \
-                 `wire/..`. Only boards may write {}",
-                describe_range(&part)
+                "{client} may change a device only through its keys `set`, `press`, `label`, \
+                 `schedule` and `wire/..`. Only boards may write {}",
+                describe_range(&reserved)
             );
             return Err(ApiError::from(AuthError::Denied).because(reason));
         }
     }
     Ok(())
+}
+
+/// Returns the keys that `need` would change although only boards may write them.
+async fn reserved_keys(api: &Api, need: &Need) -> ApiResult<Option<KeyRange>> {
+    match need {
+        Need::Write(range) => Ok(protected_from_write(range)),
+        Need::Delete(range) => {
+            let Some(reserved) = protected_from_delete(range) else { return Ok(None) };
+
+            // A range delete is allowed if the reserved part of the range holds no key.
+            if !reserved.is_single() && !api.member.has_key_in(reserved.clone()).await? {
+                return Ok(None);
+            }
+            Ok(Some(reserved))
+        }
+        _ => Ok(None),
+    }
 }
 
 /// Returns an operation to run in the same transaction as `put`. For a device command from an
@@ -106,9 +126,14 @@ pub(super) fn companion_op(api: &Api, caller: &Caller, put: &PutRequest) -> Opti
     if matches!(caller, Caller::Trusted | Caller::Unauthenticated(_)) {
         return None;
     }
+
     let (device, part) = DeviceName::from_key(&put.key)?;
-    (part == KeyPart::Set)
-        .then(|| txn::put(device.key(&KeyPart::Asked), &*client_name(api, caller, ""), put.lease))
+    if part != KeyPart::Set {
+        return None;
+    }
+
+    let client = client_name(api, caller, "");
+    Some(txn::put(device.key(&KeyPart::Asked), client.as_str(), put.lease))
 }
 
 /// Returns the client's display name. `anonymous` is the name for a client without a credential.
@@ -127,14 +152,20 @@ pub(super) async fn automations_under(
     api: &Api,
     prefix: &[u8],
 ) -> ApiResult<Vec<(Bytes, WireEnds)>> {
-    let Some(range) = KeyRange::prefix(prefix).intersection(&KeyRange::prefix(DEVICES.as_bytes()))
-    else {
+    let device_keys = KeyRange::prefix(DEVICES.as_bytes());
+    let Some(range) = KeyRange::prefix(prefix).intersection(&device_keys) else {
         return Ok(Vec::new());
     };
     let (rows, _) = api.member.read_local(range).await?;
-    let parts = rows.iter().filter_map(|row| DeviceName::from_key(&row.key));
-    let automations = parts.filter(|(_, part)| part.is_automation()).map(|(output, part)| {
-        (output.key(&part), WireEnds { input: part.automation_id(), output: output.to_string() })
-    });
-    Ok(automations.collect())
+
+    let mut automations = Vec::new();
+    for row in &rows {
+        if let Some((output, part)) = DeviceName::from_key(&row.key)
+            && part.is_automation()
+        {
+            let ends = WireEnds { input: part.automation_id(), output: output.to_string() };
+            automations.push((output.key(&part), ends));
+        }
+    }
+    Ok(automations)
 }

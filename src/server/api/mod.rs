@@ -5,7 +5,7 @@
 //!   http --Exchange--> routes --> auth: authenticates the client and authorizes the request
 //!                        |
 //!                        +-- calls        etcd's RPCs under /v3/, and Solder's extensions
-//!                        +-- rest         endpoints for curl: raw values, services, this board's settings
+//!                        +-- rest         for curl: raw values, services, this board's settings
 //!                        +-- devices      /devices, and the device parts of the other endpoints
 //!                        +-- discovery    /new, /<token>/...
 //!                        +-- monitoring   version, health, metrics
@@ -57,7 +57,7 @@ mod trace;
 mod web_ui;
 
 use std::cell::RefCell;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -69,6 +69,7 @@ use solder_base::types::{
 };
 use solder_client::rpc;
 use solder_core::store;
+use solder_edge::services::{Catalogue, ServicesHandle};
 use solder_node::member::{self, Applied, Member};
 
 use self::auth::{Caller, PasswordChecker, send_unauthorized};
@@ -107,6 +108,7 @@ const JSON_OVERHEAD_BYTES: usize = 64 << 10;
 /// `--experimental-watch-progress-notify-interval`.
 const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 
+/// The limits and settings of the client API.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// etcd's `--max-request-bytes`.
@@ -166,8 +168,8 @@ pub struct ApiState {
     waiters: WaiterLimit,
     auth_log_limit: RefCell<RateLimit>,
     passwords: PasswordChecker,
-    services: Option<solder_edge::services::ServicesHandle>,
-    catalogue: solder_edge::services::Catalogue,
+    services: Option<ServicesHandle>,
+    catalogue: Catalogue,
     devices: Option<devices::View>,
     overview: overview::OverviewState,
     #[cfg(feature = "page")]
@@ -183,6 +185,7 @@ impl Handler for Api {
             return Box::pin(async move { api.authenticate_and_serve(route, exchange).await })
                 .await;
         }
+
         match self.identify_caller(&route, &exchange.requester()) {
             Ok(Caller::Trusted) => self.serve(route, &Caller::Trusted, exchange).await,
             // A long-running response ends when the client loses its permission.
@@ -202,8 +205,45 @@ impl Handler for Api {
 }
 
 impl Api {
-    /// The futures are boxed, so that an idle connection does not reserve memory for the largest
-    /// handler.
+    pub fn new(member: Member, options: Options) -> Api {
+        let shared = ApiState {
+            passwords: PasswordChecker::new(options.auth.clone()),
+            wear: monitoring::WearMeter::new(options.wear),
+            options,
+            counters: CallCounters::default(),
+            hash_cache: HashCache::default(),
+            token_limiter: TokenRateLimiter::default(),
+            waiters: WaiterLimit::default(),
+            auth_log_limit: RefCell::default(),
+            services: None,
+            catalogue: Catalogue::new(member::Cluster::new(&member)),
+            devices: None,
+            overview: overview::OverviewState::default(),
+            #[cfg(feature = "page")]
+            web_ui: web_ui::WebUiState::new(),
+        };
+
+        Api {
+            member: member.for_client(),
+            client_ip: Ipv4Addr::LOCALHOST.into(),
+            shared: Rc::new(shared),
+        }
+    }
+
+    /// Lets clients add services to this board.
+    pub fn with_services(self, services: ServicesHandle) -> Api {
+        self.configure(|shared| shared.services = Some(services))
+    }
+
+    /// Changes the shared state. This is possible only before the first request.
+    fn configure(mut self, change: impl FnOnce(&mut ApiState)) -> Api {
+        let shared = Rc::get_mut(&mut self.shared).expect("no request is served yet");
+        change(shared);
+        self
+    }
+
+    /// Runs the handler of `route`. The futures are boxed, so that an idle connection does not
+    /// reserve memory for the largest handler.
     async fn serve(
         &self,
         route: Route,
@@ -239,24 +279,25 @@ impl Api {
         }
     }
 
+    /// Like [`Api::serve`], but ends the response early if the client loses its permission.
     async fn serve_until_revoked(
         &self,
         route: Route,
         caller: &Caller,
         exchange: &mut Exchange<'_>,
     ) -> Result<(), Closed> {
-        let (requested, is_authorized_once) = (route.clone(), route.is_authorized_once());
-        match self
-            .until_revoked(caller, is_authorized_once, self.serve(route, caller, exchange))
-            .await
-        {
-            Some(done) => done,
+        let requested = route.clone();
+        let is_authorized_once = route.is_authorized_once();
+
+        let serving = self.serve(route, caller, exchange);
+        match self.until_revoked(caller, is_authorized_once, serving).await {
+            Some(result) => result,
             // Close the connection, so that a partial response does not look complete.
             None if exchange.has_responded() => Err(Closed),
             None => {
                 let is_presented = true;
-                send_unauthorized(&requested, exchange, &ApiError::no_credential(is_presented))
-                    .await
+                let error = ApiError::no_credential(is_presented);
+                send_unauthorized(&requested, exchange, &error).await
             }
         }
     }
@@ -274,6 +315,7 @@ impl Api {
             // response.
             return Some(serving.await);
         }
+
         let revoked = async {
             self.wait_for_revocation(caller).await;
             None
@@ -289,54 +331,17 @@ impl Api {
         Api { member: self.member.for_client(), client_ip, shared: self.shared.clone() }
     }
 
-    pub fn new(member: Member, options: Options) -> Api {
-        let (counters, hash_cache, token_limiter, waiters, auth_log_limit) = Default::default();
-        let shared = ApiState {
-            passwords: PasswordChecker::new(options.auth.clone()),
-            wear: monitoring::WearMeter::new(options.wear),
-            options,
-            counters,
-            hash_cache,
-            token_limiter,
-            waiters,
-            auth_log_limit,
-            services: None,
-            catalogue: solder_edge::services::Catalogue::new(member::Cluster::new(&member)),
-            devices: None,
-            overview: overview::OverviewState::default(),
-            #[cfg(feature = "page")]
-            web_ui: web_ui::WebUiState::new(),
-        };
-        Api {
-            member: member.for_client(),
-            client_ip: IpAddr::from([127, 0, 0, 1]),
-            shared: Rc::new(shared),
-        }
-    }
-
-    /// Lets clients add services to this board.
-    pub fn with_services(self, services: solder_edge::services::ServicesHandle) -> Api {
-        self.configure(|shared| shared.services = Some(services))
-    }
-
-    fn configure(mut self, change: impl FnOnce(&mut ApiState)) -> Api {
-        change(Rc::get_mut(&mut self.shared).expect("no request is served yet"));
-        self
-    }
-
     /// Finds a request's route. The web UI takes an otherwise unknown path if the request asks for
     /// it. A standalone discovery server has no web UI, and serves only discovery, health and
     /// metrics.
     fn route(&self, exchange: &Exchange<'_>) -> Route {
-        match routes::find(exchange.path()) {
-            Route::NotFound
-                if web_ui::is_requested(exchange) && !self.options.discovery.standalone =>
-            {
-                Route::PublicWebUi("/".to_owned())
-            }
-            route if self.options.discovery.standalone && !route.is_discovery_route() => {
-                Route::NotFound
-            }
+        let route = routes::find(exchange.path());
+        if self.options.discovery.standalone && !route.is_discovery_route() {
+            return Route::NotFound;
+        }
+
+        match route {
+            Route::NotFound if web_ui::is_requested(exchange) => Route::PublicWebUi("/".to_owned()),
             route => route,
         }
     }
@@ -352,36 +357,47 @@ impl Api {
     /// Adds an explanation to an error if the cause is known: this member has no leader, the
     /// cluster is not founded yet, voters are missing, or a disk is full.
     fn explain(&self, error: ApiError) -> ApiError {
+        let explanation = error.explanation.clone().or_else(|| self.find_cause(&error));
+        error.with_explanation(explanation)
+    }
+
+    /// Looks for the cause of `error` in this member's health.
+    fn find_cause(&self, error: &ApiError) -> Option<String> {
         let health = self.member.health();
-        let no_leader = || {
-            if error.may_lack_leader() { Some(health.explain_blocked()?.to_string()) } else { None }
-        };
-        let other_cause = || match error.cause {
+        if error.may_lack_leader()
+            && let Some(blocked) = health.explain_blocked()
+        {
+            return Some(blocked.to_string());
+        }
+
+        match error.cause {
             Some(
                 Error::UnhealthyCluster | Error::NotEnoughStartedMembers | Error::TransferTimeout,
             ) => Some(health.missing_voters()?.to_string()),
             Some(Error::NoSpace) => health.explain_no_space(),
             _ if error.code == Code::DeadlineExceeded => Some(health.explain_stale()?.to_string()),
             _ => None,
-        };
-        let explanation = error.explanation.clone().or_else(no_leader).or_else(other_cause);
-        error.with_explanation(explanation)
+        }
     }
 
     /// Counts the keys in a range.
     async fn count_keys(&self, range: KeyRange, serializable: bool) -> Result<u64, Error> {
         let request = RangeRequest { range, count_only: true, ..RangeRequest::default() };
         let mut reader = self.member.range(request, serializable).await?;
+
+        // The count arrives with the last slice of the range.
         loop {
-            if let Some(done) = reader.next().await?.end {
-                return Ok(done.count);
+            if let Some(end) = reader.next().await?.end {
+                return Ok(end.count);
             }
         }
     }
 
     /// Grants a lease with an ID that the cluster chooses.
     async fn grant_lease(&self, ttl_s: i64) -> ApiResult<LeaseId> {
-        Ok(self.member.leases().grant(LeaseId::NONE, ttl_s).await.map_err(ApiError::from_write)?.0)
+        let granted = self.member.leases().grant(LeaseId::NONE, ttl_s).await;
+        let (lease, ..) = granted.map_err(ApiError::from_write)?;
+        Ok(lease)
     }
 
     /// Checks a command, and proposes it.

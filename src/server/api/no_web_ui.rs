@@ -23,6 +23,7 @@ pub(super) async fn handle(
     if exchange.method() != "GET" {
         return text::method_not_allowed(exchange, "GET").await;
     }
+
     let result = match overview::check_origin(exchange) {
         Ok(()) => overview::handle_get(api, caller, path, exchange).await,
         Err(error) => Err(error.into()),

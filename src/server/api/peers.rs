@@ -22,6 +22,8 @@ use solder_client::client::{Endpoint, PlainError, PlainRequest, Security, send_p
 use solder_node::access::AccessUrl;
 use solder_node::member::{Member, MemberInfo};
 
+use super::codec::status;
+
 /// The poll interval. It grows with the number of boards, because a TLS handshake takes a small
 /// board milliseconds.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -91,6 +93,7 @@ type PollResult = Result<Value, PollError>;
 
 type PollResults = BTreeMap<NodeId, PollResult>;
 
+/// The latest status of every other board.
 #[derive(Default)]
 pub(super) struct BoardPoller {
     results: RefCell<PollResults>,
@@ -109,33 +112,32 @@ impl BoardPoller {
 
     /// Returns a job that polls the boards, if a poll is due and no other client is running one.
     pub(super) fn poll(self: &Rc<BoardPoller>, member: &Member) -> Option<Job<()>> {
-        let interval = POLL_INTERVAL
-            + INTERVAL_PER_BOARD * u32::try_from(self.results.borrow().len()).unwrap_or(u32::MAX);
-        if self.in_flight.borrow().strong_count() > 0
-            || self.polled_at.get().is_some_and(|asked| asked.elapsed() < interval)
-        {
+        if !self.is_poll_due() {
             return None;
         }
+
         let in_flight = Rc::new(());
         self.in_flight.replace(Rc::downgrade(&in_flight));
-        let (peers, member) = (self.clone(), member.clone());
+
+        let poller = self.clone();
+        let member = member.clone();
         Some(Box::pin(async move {
-            // An error here comes from this board's own store, and the web UI already shows it.
-            let linearizable = false;
-            let members = member.membership().list(linearizable).await.unwrap_or_default();
-            let infos: Vec<MemberInfo> =
-                members.into_iter().filter(|info| info.id != member.id()).collect();
-            let security = own_security(&member).map(Arc::new);
-            let mut results = BTreeMap::new();
-            for group in infos.chunks(CONCURRENT_MAX) {
-                results.extend(
-                    join_all(group.iter().map(|info| poll_board(info, security.as_ref()))).await,
-                );
-            }
-            peers.store(results);
-            peers.polled_at.set(Some(Instant::now()));
+            let results = poll_other_boards(&member).await;
+            poller.store(results);
+            poller.polled_at.set(Some(Instant::now()));
             drop(in_flight);
         }))
+    }
+
+    fn is_poll_due(&self) -> bool {
+        let is_running = self.in_flight.borrow().strong_count() > 0;
+        if is_running {
+            return false;
+        }
+
+        let board_count = u32::try_from(self.results.borrow().len()).unwrap_or(u32::MAX);
+        let interval = POLL_INTERVAL + INTERVAL_PER_BOARD * board_count;
+        self.polled_at.get().is_none_or(|polled_at| polled_at.elapsed() >= interval)
     }
 
     /// Stores the results of a poll. A small board may just be busy, so only a second timeout in a
@@ -143,9 +145,10 @@ impl BoardPoller {
     fn store(&self, mut results: PollResults) {
         let timed_out =
             results.iter().filter(|(_, result)| is_timeout(result)).map(|(id, _)| *id).collect();
-        let before = self.timed_out.replace(timed_out);
+        let timed_out_before = self.timed_out.replace(timed_out);
+
         // A board that has timed out for the first time keeps its previous result.
-        for id in self.timed_out.borrow().difference(&before) {
+        for id in self.timed_out.borrow().difference(&timed_out_before) {
             results.insert(*id, self.status(*id));
         }
         self.results.replace(results);
@@ -160,12 +163,14 @@ fn is_timeout(result: &PollResult) -> bool {
 /// not use HTTPS yet.
 fn own_security(member: &Member) -> Option<Security> {
     let access = AccessUrl::parse(&member.auth().own_token_url()?).ok()?;
-    Security::new(
-        &Trust::Pinned(access.pin),
-        None,
-        Some(format!("Bearer {}", access.credential.to_token())),
-    )
-    .ok()
+    let authorization = format!("Bearer {}", access.credential.to_token());
+    Security::new(&Trust::Pinned(access.pin), None, Some(authorization)).ok()
+}
+
+/// Lists the members as this board knows them, which works without a quorum.
+async fn known_members(member: &Member) -> Result<Vec<MemberInfo>, Error> {
+    let linearizable = false;
+    member.membership().list(linearizable).await
 }
 
 /// Sends a GET request to one board, trying its addresses in order.
@@ -174,7 +179,7 @@ pub(crate) async fn get_from_board(
     board: &str,
     path: &str,
 ) -> Result<Value, BoardRequestError> {
-    let members = member.membership().list(false).await?;
+    let members = known_members(member).await?;
     let Some(info) = members.into_iter().find(|info| info.name == board) else {
         return Err(BoardRequestError::UnknownBoard { board: board.to_owned() });
     };
@@ -189,7 +194,7 @@ pub(crate) async fn get_from_board(
 /// because `body` may contain a secret. Returns the successful responses.
 pub(crate) async fn post_to_all(member: &Member, path: &str, body: &str) -> Vec<BoardResponse> {
     let security = own_security(member).map(Arc::new);
-    let members = member.membership().list(false).await.unwrap_or_default();
+    let members = known_members(member).await.unwrap_or_default();
     let peers = members.into_iter().filter(|info| info.id != member.id()).take(CONCURRENT_MAX);
 
     let post = async |info: MemberInfo| {
@@ -224,11 +229,11 @@ async fn request_endpoint(
 ) -> Result<BoardResponse, BoardRequestError> {
     let response = send_plain(&endpoint, request, REQUEST_TIMEOUT).await?;
     match response.status {
-        200 => match serde_json::from_slice(&response.body) {
+        status::OK => match serde_json::from_slice(&response.body) {
             Ok(json) => Ok(BoardResponse { board, endpoint, json }),
             Err(source) => Err(BoardRequestError::InvalidResponse { board, source }),
         },
-        404 => Err(BoardRequestError::Unsupported { board }),
+        status::NOT_FOUND => Err(BoardRequestError::Unsupported { board }),
         _ => {
             let message = String::from_utf8_lossy(&response.body);
             Err(BoardRequestError::Rejected(message.trim().to_owned()))
@@ -236,27 +241,48 @@ async fn request_endpoint(
     }
 }
 
+async fn poll_other_boards(member: &Member) -> PollResults {
+    // An error here comes from this board's own store, and the web UI already shows it.
+    let mut others = known_members(member).await.unwrap_or_default();
+    others.retain(|info| info.id != member.id());
+    let security = own_security(member).map(Arc::new);
+
+    let mut results = BTreeMap::new();
+    for group in others.chunks(CONCURRENT_MAX) {
+        let polls = group.iter().map(|info| poll_board(info, security.as_ref()));
+        results.extend(join_all(polls).await);
+    }
+    results
+}
+
+/// Tries a board's endpoints in order. Returns the first status, or else the last error.
 async fn poll_board(info: &MemberInfo, security: Option<&Arc<Security>>) -> (NodeId, PollResult) {
-    let mut last = Err(PollError::NoClientUrl);
+    let mut result = Err(PollError::NoClientUrl);
     for endpoint in endpoints(info, security).into_iter().take(URLS_MAX) {
-        last = fetch_status(&endpoint, info).await;
-        if last.is_ok() {
+        result = fetch_status(&endpoint, info).await;
+        if result.is_ok() {
             break;
         }
     }
-    (info.id, last)
+    (info.id, result)
 }
 
 /// Returns a board's endpoints. They use HTTPS if this board has an access token: HTTP addresses
 /// also accept HTTPS.
 fn endpoints(info: &MemberInfo, security: Option<&Arc<Security>>) -> Vec<Endpoint> {
-    let endpoint = |url: &String| match (Url::https_host(url), security) {
-        (Some(host), Some(security)) => {
-            Some(format!("https://{host}").parse::<Endpoint>().ok()?.secured(security))
-        }
-        _ => url.parse().ok().filter(|endpoint: &Endpoint| !endpoint.is_tls()),
-    };
-    info.client_urls.iter().filter_map(endpoint).collect()
+    info.client_urls.iter().filter_map(|url| endpoint_for(url, security)).collect()
+}
+
+fn endpoint_for(url: &str, security: Option<&Arc<Security>>) -> Option<Endpoint> {
+    if let Some(host) = Url::https_host(url)
+        && let Some(security) = security
+    {
+        let endpoint: Endpoint = format!("https://{host}").parse().ok()?;
+        return Some(endpoint.secured(security));
+    }
+
+    // Without the TLS settings, only plain HTTP can work.
+    url.parse::<Endpoint>().ok().filter(|endpoint| !endpoint.is_tls())
 }
 
 async fn fetch_status(endpoint: &Endpoint, info: &MemberInfo) -> PollResult {
@@ -276,14 +302,15 @@ async fn fetch_status(endpoint: &Endpoint, info: &MemberInfo) -> PollResult {
         Err(error) => return Err(PollError::Unreachable(Rc::new(error))),
     };
 
-    let board =
-        serde_json::from_slice::<Value>(&response.body).ok().filter(|_| response.status == 200);
-    match board {
-        Some(board) if board["id"] == info.id.to_string() => Ok(board),
+    let board = match serde_json::from_slice::<Value>(&response.body) {
+        Ok(board) if response.status == status::OK => board,
+        _ => return Err(PollError::Unsupported { url: endpoint.to_string() }),
+    };
+    if board["id"] != info.id.to_string() {
         // A different board has responded at this address.
-        Some(_) => Err(PollError::LocalOnly),
-        None => Err(PollError::Unsupported { url: endpoint.to_string() }),
+        return Err(PollError::LocalOnly);
     }
+    Ok(board)
 }
 
 fn is_loopback_host(host: &str) -> bool {

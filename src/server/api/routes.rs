@@ -1,4 +1,6 @@
-//! Maps request paths to handlers.
+//! Maps a request's path to a `Route`, which selects the handler in `Api::serve`.
+//!
+//! A call is an RPC under `/v3/`. A probe is one of etcd's version and health endpoints.
 
 use std::borrow::Cow;
 
@@ -70,6 +72,10 @@ impl ProbeCheck {
     pub(super) const READYZ: &[Self] =
         &[Self::DataCorruption, Self::SerializableRead, Self::LinearizableRead, Self::NonLearner];
 
+    fn find(checks: &[ProbeCheck], name: &str) -> Option<ProbeCheck> {
+        checks.iter().copied().find(|check| check.name() == name)
+    }
+
     pub(super) fn name(self) -> &'static str {
         match self {
             ProbeCheck::DataCorruption => "data_corruption",
@@ -82,41 +88,65 @@ impl ProbeCheck {
 
 /// The paths of all calls.
 pub fn paths() -> impl Iterator<Item = &'static str> {
-    let paths = calls().flat_map(|call| [call.target.path].into_iter().chain(call.old_path));
-    paths.filter(|path| !path.is_empty())
+    let mut paths = Vec::new();
+    for call in calls() {
+        paths.push(call.target.path);
+        if let Some(old_path) = call.old_path {
+            paths.push(old_path);
+        }
+    }
+    paths.into_iter().filter(|path| !path.is_empty())
 }
 
 /// The route of a request. `path` is as received.
 pub(super) fn find(path: &str) -> Route {
+    // Clients of older etcd versions use `/v3beta/` for the same calls.
     let path = match path.strip_prefix("/v3beta/") {
         Some(rest) => Cow::Owned(format!("/v3/{rest}")),
         None => Cow::Borrowed(path),
     };
+
     if let Some(endpoint) = calls::find(&path) {
         return Route::Call(endpoint);
     }
+    // A key may contain `//` or `..`, so it is matched before the path is cleaned.
     if let Some(key) = path.strip_prefix("/kv/") {
         return Route::Key(key.to_owned());
     }
     if let Some(clean) = clean_path(&path) {
         return Route::Redirect(clean);
     }
-    // Matches `/services` and `/services/web`, for example, and returns the rest of the path.
-    let under = |page: &str| {
-        path.strip_prefix(page)
-            .filter(|rest| rest.is_empty() || rest.starts_with('/'))
-            .map(str::to_owned)
-    };
-    let found =
-        under("/devices").map(Route::Devices).or_else(|| under("/services").map(Route::Services));
-    let found = found.or_else(|| under("/self").map(Route::SelfInfo));
-    let page = |path: String| {
-        if web_ui::is_public(&path) { Route::PublicWebUi(path) } else { Route::WebUi(path) }
-    };
-    if let Some(route) = found.or_else(|| under("/page").map(page)) {
-        return route;
+
+    find_by_prefix(&path).unwrap_or_else(|| find_by_whole_path(&path))
+}
+
+/// Finds the routes whose handlers parse the rest of the path themselves.
+fn find_by_prefix(path: &str) -> Option<Route> {
+    if let Some(rest) = strip_segment(path, "/devices") {
+        return Some(Route::Devices(rest.to_owned()));
     }
-    match &*path {
+    if let Some(rest) = strip_segment(path, "/services") {
+        return Some(Route::Services(rest.to_owned()));
+    }
+    if let Some(rest) = strip_segment(path, "/self") {
+        return Some(Route::SelfInfo(rest.to_owned()));
+    }
+
+    let rest = strip_segment(path, "/page")?;
+    if web_ui::is_public(rest) {
+        Some(Route::PublicWebUi(rest.to_owned()))
+    } else {
+        Some(Route::WebUi(rest.to_owned()))
+    }
+}
+
+/// Strips a whole leading segment: `/self` matches `/self` and `/self/name`, but not `/selfish`.
+fn strip_segment<'p>(path: &'p str, segment: &str) -> Option<&'p str> {
+    path.strip_prefix(segment).filter(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+fn find_by_whole_path(path: &str) -> Route {
+    match path {
         "/v3" => Route::Redirect("/v3/".to_owned()),
         "/version" => Route::Probe(Probe::Version),
         "/health" => Route::Probe(Probe::Health),
@@ -131,35 +161,44 @@ pub(super) fn find(path: &str) -> Route {
     }
 }
 
+/// Parses a path that names one check, such as `/readyz/non_learner`.
 fn single_check(path: &str) -> Option<Probe> {
-    let check =
-        |checks: &[ProbeCheck], name| checks.iter().copied().find(|check| check.name() == name);
     if let Some(name) = path.strip_prefix("/livez/") {
-        return check(ProbeCheck::LIVEZ, name).map(|check| Probe::Livez(Some(check)));
+        let check = ProbeCheck::find(ProbeCheck::LIVEZ, name)?;
+        return Some(Probe::Livez(Some(check)));
     }
+
     let name = path.strip_prefix("/readyz/")?;
-    check(ProbeCheck::READYZ, name).map(|check| Probe::Readyz(Some(check)))
+    let check = ProbeCheck::find(ProbeCheck::READYZ, name)?;
+    Some(Probe::Readyz(Some(check)))
 }
 
 /// Removes empty, `.` and `..` segments from a path, like Go's ServeMux. Returns `None` if the path
 /// is already clean.
 fn clean_path(path: &str) -> Option<String> {
-    let is_clean = path.starts_with('/')
-        && path[1..].split('/').rev().skip(1).all(|segment| !matches!(segment, "" | "." | ".."))
-        && !matches!(path.rsplit('/').next(), Some("." | ".."));
-    if is_clean {
+    if is_clean(path) {
         return None;
     }
+
     let mut segments = Vec::new();
     for segment in path.split('/') {
         match segment {
             "" | "." => {}
-            ".." => drop(segments.pop()),
+            ".." => {
+                segments.pop();
+            }
             segment => segments.push(segment),
         }
     }
-    let end = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
-    Some(format!("/{}{end}", segments.join("/")))
+
+    let trailing_slash = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
+    Some(format!("/{}{trailing_slash}", segments.join("/")))
+}
+
+/// Returns whether `path` is absolute and has no empty, `.` or `..` segment. It may end in a slash.
+fn is_clean(path: &str) -> bool {
+    let Some(relative) = path.strip_prefix('/') else { return false };
+    relative.split_terminator('/').all(|segment| !matches!(segment, "" | "." | ".."))
 }
 
 #[cfg(test)]
@@ -188,10 +227,14 @@ mod tests {
     }
 
     #[test]
-    fn where_paths_lead() {
+    fn finds_calls_by_their_current_and_old_paths() {
         assert_eq!(method("/v3/kv/range"), Some("Range"));
         assert_eq!(method("/v3beta/kv/range"), Some("Range"));
         assert_eq!(method("/v3/kv/lease/revoke"), Some("LeaseRevoke"));
+    }
+
+    #[test]
+    fn maps_other_paths_to_routes() {
         let moved = |to: &str| Route::Redirect(to.to_owned());
         let cases = [
             ("/v3", moved("/v3/")),
@@ -223,15 +266,17 @@ mod tests {
             ("/page/style.css", Route::PublicWebUi("/style.css".to_owned())),
             ("/page/events", Route::WebUi("/events".to_owned())),
         ];
+
         for (path, route) in cases {
             assert_eq!(find(path), route, "{path}");
         }
     }
 
     #[test]
-    fn no_path_stands_twice() {
-        let mut all: Vec<&str> = paths().collect();
-        all.sort_unstable();
-        assert!(all.windows(2).all(|two| two[0] != two[1]), "{all:?}");
+    fn call_paths_are_unique() {
+        let mut sorted: Vec<&str> = paths().collect();
+        sorted.sort_unstable();
+
+        assert!(sorted.windows(2).all(|pair| pair[0] != pair[1]), "{sorted:?}");
     }
 }

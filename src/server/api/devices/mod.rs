@@ -58,13 +58,14 @@ impl Api {
 /// Withdraws a command that the device's board has not seen yet.
 async fn withdraw(api: &Api, caller: &Caller, device: &DeviceName) -> HandlerResult {
     api.require(caller, Need::Delete(KeyRange::single(device.key(&KeyPart::Set)))).await?;
-    match view(api)?.cancel(device).await {
-        Ok(true) => Ok(()),
-        Ok(false) => {
-            Err(ApiError::new(Code::NotFound, format!("no command is pending for {device}")).into())
-        }
-        Err(error) => Err(to_api_error(device, error).into()),
+
+    let was_pending =
+        view(api)?.cancel(device).await.map_err(|error| to_api_error(device, error))?;
+    if !was_pending {
+        let reason = format!("no command is pending for {device}");
+        return Err(ApiError::new(Code::NotFound, reason).into());
     }
+    Ok(())
 }
 
 /// Sends a command to a device and waits for the result. Every route that commands a device calls
@@ -100,6 +101,7 @@ fn client(api: &Api, caller: &Caller, exchange: &Exchange<'_>, anonymous: &str) 
     CommandSender { name: client_name(api, caller, anonymous), is_local }
 }
 
+/// Returns this board's view of all devices in the cluster.
 fn view(api: &Api) -> ApiResult<&View> {
     api.devices
         .as_ref()
@@ -116,14 +118,16 @@ pub(crate) async fn put_without_quorum(
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult<bool> {
     let Some((device, KeyPart::Set)) = DeviceName::from_key(key) else { return Ok(false) };
+
     // The agent is the task that drives this board's own devices. A current member receives the
     // cluster's changes.
     let has_outputs = api.devices.as_ref().and_then(View::agent).is_some();
     if !has_outputs || api.member.health().is_current() || device.board != api.member.name() {
         return Ok(false);
     }
-    let command =
-        Command::Action(Action::parse(&String::from_utf8_lossy(value)).map_err(bad_request)?);
+
+    let action = Action::parse(&String::from_utf8_lossy(value)).map_err(bad_request)?;
+    let command = Command::Action(action);
     let sender = client(api, caller, exchange, "a client");
     send_command(api, caller, &device, &command, &sender, IfOffline::Fail).await?;
     Ok(true)
@@ -132,12 +136,13 @@ pub(crate) async fn put_without_quorum(
 /// Returns the devices that the client may read, for `/page/overview`. Returns null if there are
 /// none for this client.
 pub(super) async fn list_json(api: &Api, caller: &Caller) -> Value {
-    let (Ok(view), Ok(readable)) = (view(api), ReadScope::for_caller(api, caller).await) else {
-        return Value::Null;
-    };
+    let Ok(readable) = ReadScope::for_caller(api, caller).await else { return Value::Null };
+    let Ok(view) = view(api) else { return Value::Null };
+
     let mut subscription = view.subscribe();
     let all = subscription.loaded().await;
     let Some(registry) = subscription.registry() else { return Value::Null };
+
     let devices = all.devices.iter().filter(|device| readable.contains(api, &device.to_string()));
     devices.map(|device| device_json(device, &registry)).collect()
 }
@@ -152,25 +157,35 @@ fn device_json(name: &DeviceName, registry: &DeviceRegistry) -> Value {
 
 /// Returns the devices that the client may read. With `is_linearizable`, the result includes every
 /// acknowledged change.
-///
-/// A board is listed in full if the client may read all its devices. If the client may read only
-/// some of them, the board keeps only its protocol version and whether it has a location. Other
-/// boards are left out.
 async fn overview(api: &Api, caller: &Caller, is_linearizable: bool) -> HandlerResult<Overview> {
     let readable = ReadScope::for_caller(api, caller).await?;
+
     // Commands skip the read barrier, so local devices react immediately, even before the board
     // notices it is cut off.
-    let registry =
-        if is_linearizable { view(api)?.read().await? } else { view(api)?.read_stale().await? };
+    let view = view(api)?;
+    let registry = if is_linearizable { view.read().await? } else { view.read_stale().await? };
+
     let mut overview = registry.overview();
     if matches!(caller, Caller::Trusted) {
         overview.notes = dangling_notes(api, &registry);
     }
+
+    hide_unreadable(api, &readable, &mut overview);
+    Ok(overview)
+}
+
+/// Removes the devices and boards that are outside `readable`.
+///
+/// A board is listed in full if the client may read all its devices. If the client may read only
+/// some of them, the board keeps only its protocol version and whether it has a location.
+fn hide_unreadable(api: &Api, readable: &ReadScope, overview: &mut Overview) {
     overview.devices.retain(|name, _| readable.contains(api, name));
+
     overview.boards.retain(|name, board| {
         if readable.contains(api, name) {
             return true;
         }
+
         // A client with only some of a board's devices needs to know which automations the board
         // can run.
         *board = BoardOverview {
@@ -180,7 +195,6 @@ async fn overview(api: &Api, caller: &Caller, is_linearizable: bool) -> HandlerR
         };
         overview.devices.keys().any(|device| device.split('/').next() == Some(name))
     });
-    Ok(overview)
 }
 
 /// The devices, and the per-board lists, that a client may read.
@@ -206,11 +220,15 @@ impl ReadScope {
                 api.require(caller, Need::Authenticated).await?;
                 Ok(ReadScope::User(user.login.user.clone()))
             }
-            _ => api.require(caller, Need::Read(all)).await.map(|()| ReadScope::All),
+            _ => {
+                api.require(caller, Need::Read(all)).await?;
+                Ok(ReadScope::All)
+            }
         }
     }
 
-    /// `name`: `kitchen/lamp`, or `kitchen` for the list of that board.
+    /// Returns whether the client may read `name`: a device such as `kitchen/lamp`, or `kitchen`
+    /// for that board's list of devices and GPIO lines.
     fn contains(&self, api: &Api, name: &str) -> bool {
         let key = format!("{DEVICES}{name}");
         // A board's list requires permission to read all its devices.
@@ -219,10 +237,14 @@ impl ReadScope {
         } else {
             KeyRange::prefix(format!("{key}/").as_bytes())
         };
+
         match self {
             ReadScope::All => true,
             ReadScope::Prefix(prefix) => range.key.starts_with(prefix),
-            ReadScope::User(user) => api.member.auth().users().permits(user, &range, false),
+            ReadScope::User(user) => {
+                let writes = false;
+                api.member.auth().users().permits(user, &range, writes)
+            }
         }
     }
 }
@@ -233,20 +255,17 @@ fn dangling_notes(api: &Api, registry: &DeviceRegistry) -> Vec<String> {
         .boards()
         .map(|(board, list)| (board.to_owned(), list.and_then(dangling::names)))
         .collect();
+
     let wires: Vec<(DeviceName, DeviceName)> = registry.wires().collect();
     let mut notes = dangling::wires(wires.iter().map(|(output, input)| (output, input)), &boards);
-    let text = |prefix: &[u8]| String::from_utf8_lossy(prefix).into_owned();
-    let tokens: Vec<(String, String)> = api
-        .member
-        .auth()
-        .token_prefixes()
-        .into_iter()
-        .map(|(name, prefix)| (name, text(&prefix)))
-        .collect();
-    notes.extend(dangling::access_tokens(
-        tokens.iter().map(|(name, prefix)| (&**name, &**prefix)),
-        &boards,
-    ));
+
+    let mut tokens: Vec<(String, String)> = Vec::new();
+    for (name, prefix) in api.member.auth().token_prefixes() {
+        tokens.push((name, String::from_utf8_lossy(&prefix).into_owned()));
+    }
+    let token_prefixes = tokens.iter().map(|(name, prefix)| (name.as_str(), prefix.as_str()));
+    notes.extend(dangling::access_tokens(token_prefixes, &boards));
+
     notes.truncate(NOTES_MAX);
     notes
 }

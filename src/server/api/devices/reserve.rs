@@ -1,4 +1,7 @@
 //! Lets a put to an output's `set` key command the safe level while the store is full.
+//!
+//! A full store rejects writes with `NoSpace`, but a user must still be able to switch a pump off.
+//! Such a put is proposed again, and may then use the reserve: space that is kept for these writes.
 
 use solder_base::types::{Command, Error, TxnOp, TxnRequest};
 use solder_control::device::{Action, DeviceName, KeyPart};
@@ -24,6 +27,7 @@ pub(crate) async fn propose(api: &Api, command: Command) -> Result<Applied, Erro
 }
 
 impl CommandPut {
+    /// Returns `None` if `command` does anything other than command one output.
     fn recognize(command: &Command) -> Option<CommandPut> {
         // `key_rules::companion_op` may have added a put of the client's name.
         let (companion, put) = match command {
@@ -40,12 +44,17 @@ impl CommandPut {
         if companion.is_some_and(|companion| companion.key != device.key(&KeyPart::Asked)) {
             return None;
         }
-        let action = Action::parse(str::from_utf8(&put.value).ok()?).ok()?;
+        let value = str::from_utf8(&put.value).ok()?;
+        let action = Action::parse(value).ok()?;
 
-        let success = companion.into_iter().chain([put]).cloned().map(TxnOp::Put).collect();
+        let success = match companion {
+            Some(companion) => vec![TxnOp::Put(companion.clone()), TxnOp::Put(put.clone())],
+            None => vec![TxnOp::Put(put.clone())],
+        };
         Some(CommandPut { device, action, txn: TxnRequest { success, ..TxnRequest::default() } })
     }
 
+    /// Fails with `NoSpace` again if this action may not use the reserve.
     async fn propose_from_reserve(self, api: &Api) -> Result<Applied, Error> {
         let devices = api.devices.as_ref().ok_or(Error::NoSpace)?;
         let purpose = devices.reserve_for(&self.device, self.action).await.ok_or(Error::NoSpace)?;

@@ -1,16 +1,15 @@
 //! `/devices`: the lamps, buttons and sensors of all boards, as JSON.
 //!
-//! | request | effect |
-//! |---|---|
-//! | `GET /devices` | lists all devices and boards; without a quorum, other boards show their last known states |
-//! | `GET /devices/kitchen/lamp` | returns one device |
-//! | `PUT /devices/kitchen/lamp` with `on`, `off`, `40%`, `toggle`, `press`, `input pull-up` | responds when done |
-//! | `PUT /devices/garage/door` with `pulse` | triggers a momentary output |
-//! | `PUT` with `on for 10min`, or with `on` and `?for=10min` | switches on, and off again after that time |
-//! | `PUT` with `?when=back` | an offline board executes the command when it is back online |
-//! | `DELETE /devices/kitchen/lamp` | withdraws a pending command |
-//!
-//! "Done" means that the device has executed the command.
+//! - `GET /devices` lists all devices and boards. Without a quorum, other boards show their last
+//!   known states.
+//! - `GET /devices/kitchen/lamp` returns one device.
+//! - `PUT /devices/kitchen/lamp` with `on`, `off`, `40%`, `toggle`, `press` or `input pull-up`
+//!   sends a command, and responds when the device has executed it.
+//! - `PUT /devices/garage/door` with `pulse` triggers a momentary output.
+//! - `PUT` with `on for 10min`, or with `on` and `?for=10min`, switches on, and off again after
+//!   that time.
+//! - `PUT` with `?when=back` lets an offline board execute the command when it is back online.
+//! - `DELETE /devices/kitchen/lamp` withdraws a pending command.
 //!
 //! Clients that cannot send a body can use `?command=on` instead.
 
@@ -23,10 +22,11 @@ use super::{
     Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerError, HandlerResult, bad_request,
     client, overview, send_command, withdraw,
 };
+use crate::api::codec::query::{self, Query};
+use crate::api::codec::send_error;
 use crate::api::codec::text::{self, send_json};
-use crate::api::codec::{query, send_error};
 use crate::api::key_rules::COMMAND_BYTES_MAX;
-use crate::http::{BodyError, Closed};
+use crate::http::{BodyError, Closed, decode_path};
 
 const ALLOW: &str = "GET, HEAD, PUT, POST, DELETE";
 
@@ -44,37 +44,38 @@ pub(crate) async fn handle(
         "DELETE" if !name.is_empty() => cancel(api, caller, name, exchange).await,
         _ => return text::method_not_allowed(exchange, ALLOW).await,
     };
+
     match result {
-        Err(HandlerError::Api(error)) => send_error(exchange, &api.explain(error)).await,
         Ok(()) => Ok(()),
+        Err(HandlerError::Api(error)) => send_error(exchange, &api.explain(error)).await,
         Err(HandlerError::Closed) => Err(Closed),
     }
 }
 
+/// Sends one device, or all devices and boards if `name` is empty.
 async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     query::parse_strict(exchange.query(), &[])?;
     let is_linearizable = true;
     let mut overview = overview(api, caller, is_linearizable).await?;
-    let text = match name {
-        "" => {
-            // A 1-Wire sensor may have been connected since the start.
-            if let Some(own) = overview.boards.get_mut(&api.member.name()) {
-                own.sensors = smol::unblock(sensor_names).await;
-            }
-            serde_json::to_string(&overview)
+
+    let json = if name.is_empty() {
+        // A 1-Wire sensor may have been connected since the start.
+        if let Some(this_board) = overview.boards.get_mut(&api.member.name()) {
+            this_board.sensors = smol::unblock(sensor_names).await;
         }
-        name => {
-            let device = resolve_name(name, &overview)?;
-            // The name may also resolve to a free line: a GPIO line that is not in use as a device,
-            // and so has no state.
-            let state = overview.devices.get(&device.to_string());
-            let state = state.ok_or_else(|| {
-                ApiError::new(Code::NotFound, format!("{device} is a free line, not a device"))
-            })?;
-            serde_json::to_string(state)
-        }
+        serde_json::to_string(&overview)
+    } else {
+        // The name may also resolve to a free line: a GPIO line that is not in use as a device, and
+        // so has no state.
+        let device = resolve_name(name, &overview)?;
+        let Some(state) = overview.devices.get(&device.to_string()) else {
+            let reason = format!("{device} is a free line, not a device");
+            return Err(ApiError::new(Code::NotFound, reason).into());
+        };
+        serde_json::to_string(state)
     };
-    send_json(exchange, text.expect("texts and numbers")).await
+
+    send_json(exchange, json.expect("device states can be serialized")).await
 }
 
 /// Sends a command and waits for its result. A client that needs no credential may name itself with
@@ -82,6 +83,34 @@ async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
 /// device's board.
 async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["command", "for", "when", "as"])?;
+    let text = read_command(&query, exchange).await?;
+    let when = parse_when(&query)?;
+
+    let is_linearizable = false;
+    let overview = overview(api, caller, is_linearizable).await?;
+    let device = resolve_name(name, &overview)?;
+
+    let client_name = match query.first("as") {
+        Some(name) if matches!(caller, Caller::Trusted) => name,
+        _ => "a client",
+    };
+    let sender = client(api, caller, exchange, client_name);
+    let command = Command::parse(&text).map_err(bad_request)?;
+    let reply = send_command(api, caller, &device, &command, &sender, when).await?;
+
+    let response = json!({
+        "device": device.to_string(),
+        "state": reply.state.to_string(),
+        "shared": reply.is_replicated,
+        "quorum": api.member.health().is_current(),
+        "pulsed": is_pulse(&overview, &device, &command),
+        "notes": overview.notes,
+    });
+    send_json(exchange, response).await
+}
+
+/// Reads the text of the command from the query or the body, and appends the duration in `?for=`.
+async fn read_command(query: &Query, exchange: &mut Exchange<'_>) -> HandlerResult<String> {
     let text = match query.first("command") {
         Some(text) => text.to_owned(),
         None => match exchange.body(COMMAND_BYTES_MAX).await {
@@ -90,34 +119,28 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
             Err(error) => return Err(bad_request(error).into()),
         },
     };
-    let text = query
-        .first("for")
-        .map_or(text.clone(), |time| format!("{} for {time}", input::unquote(&text)));
-    let when = match query.first("when") {
-        None | Some("now") => IfOffline::Fail,
-        Some("back") => IfOffline::Wait,
-        Some(other) => {
-            return Err(bad_request(format!("when must be `now` or `back`, not {other:?}")).into());
-        }
-    };
-    let is_linearizable = false;
-    let overview = overview(api, caller, is_linearizable).await?;
-    let device = resolve_name(name, &overview)?;
-    let client_name = query.first("as").filter(|_| matches!(caller, Caller::Trusted));
-    let sender = client(api, caller, exchange, client_name.unwrap_or("a client"));
-    let command = Command::parse(&text).map_err(bad_request)?;
-    let done = send_command(api, caller, &device, &command, &sender, when).await?;
-    let is_momentary =
-        overview.devices.get(&device.to_string()).is_some_and(|state| state.momentary);
-    // A momentary output only switches on briefly, so every command other than "off" counts as a
-    // pulse.
-    let is_pulse =
-        is_momentary && !matches!(command, Command::Action(action) if !action.level().is_on());
-    let response = json!({
-        "device": device.to_string(), "state": done.state.to_string(), "shared": done.is_replicated, "quorum": api.member.health().is_current(),
-        "pulsed": is_pulse, "notes": overview.notes,
-    });
-    send_json(exchange, response).await
+
+    match query.first("for") {
+        Some(duration) => Ok(format!("{} for {duration}", input::unquote(&text))),
+        None => Ok(text),
+    }
+}
+
+fn parse_when(query: &Query) -> ApiResult<IfOffline> {
+    match query.first("when") {
+        None | Some("now") => Ok(IfOffline::Fail),
+        Some("back") => Ok(IfOffline::Wait),
+        Some(other) => Err(bad_request(format!("when must be `now` or `back`, not {other:?}"))),
+    }
+}
+
+/// A momentary output only switches on briefly, so every command other than "off" counts as a
+/// pulse.
+fn is_pulse(overview: &Overview, device: &DeviceName, command: &Command) -> bool {
+    let state = overview.devices.get(&device.to_string());
+    let is_momentary = state.is_some_and(|state| state.momentary);
+    let switches_off = matches!(command, Command::Action(action) if !action.level().is_on());
+    is_momentary && !switches_off
 }
 
 async fn cancel(
@@ -127,14 +150,16 @@ async fn cancel(
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
     query::parse_strict(exchange.query(), &[])?;
+
     let is_linearizable = false;
     let device = resolve_name(name, &overview(api, caller, is_linearizable).await?)?;
     withdraw(api, caller, &device).await?;
     send_json(exchange, json!({ "device": device.to_string() })).await
 }
 
+/// Finds the device that a percent-encoded name refers to.
 fn resolve_name(name: &str, overview: &Overview) -> ApiResult<DeviceName> {
-    let name = crate::http::decode_path(name).map_err(|_| ApiError::bad_escape())?;
+    let name = decode_path(name).map_err(|_| ApiError::bad_escape())?;
     resolve_device(&String::from_utf8_lossy(&name), overview)
         .map_err(|error| ApiError::new(Code::NotFound, error.to_string()))
 }

@@ -1,15 +1,15 @@
 //! Devices in the web UI: commands, the validation of automations, and the `devices` events of its
 //! event stream.
 
+use std::future;
+
 use serde_json::{Value, json};
-use solder_control::device::{
-    Automation, ChangeSet, DeviceName, DeviceRegistry, KeyPart, ListedLine,
-};
+use solder_control::device::{Automation, ChangeSet, DeviceName, DeviceRegistry, KeyPart};
 use solder_edge::devices::{Command, IfOffline, Subscription};
 
 use super::{
-    Api, ApiError, ApiResult, Caller, Exchange, HandlerError, HandlerResult, ReadScope,
-    bad_request, client, device_json, overview, send_command, view, withdraw,
+    Api, ApiResult, Caller, Exchange, HandlerError, HandlerResult, ReadScope, bad_request, client,
+    device_json, overview, send_command, view, withdraw,
 };
 use crate::api::codec::text::{self, read_json, send_json};
 
@@ -35,26 +35,27 @@ pub(crate) async fn handle_web_ui_post(
 /// response is sent when the command has been executed or has failed.
 async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = read_json(exchange).await?;
-    let [board, name, value] =
-        ["board", "name", "value"].map(|part| request[part].as_str().unwrap_or_default());
+    let board = text_field(&request, "board");
+    let name = text_field(&request, "name");
+    let value = text_field(&request, "value");
     let device = parse_device(&format!("{board}/{name}"))?;
     let when = if request["when"] == "back" { IfOffline::Wait } else { IfOffline::Fail };
-    let result = match value {
-        "cancel" => withdraw(api, caller, &device).await,
-        value => {
-            let sender = client(api, caller, exchange, "the web UI");
-            let command = Command::parse(value).map_err(bad_request)?;
-            send_command(api, caller, &device, &command, &sender, when).await.map(drop)
-        }
+
+    let failure = if value == "cancel" {
+        withdraw(api, caller, &device).await.err()
+    } else {
+        let sender = client(api, caller, exchange, "the web UI");
+        let command = Command::parse(value).map_err(bad_request)?;
+        send_command(api, caller, &device, &command, &sender, when).await.err()
     };
-    match result {
+
+    let response = match failure {
         // The web UI receives the new state through its event stream, as for any other device.
-        Ok(()) => send_json(exchange, json!({})).await,
-        Err(HandlerError::Api(error)) => {
-            send_json(exchange, json!({ "error": api.explain(error).text() })).await
-        }
-        Err(error) => Err(error),
-    }
+        None => json!({}),
+        Some(HandlerError::Api(error)) => json!({ "error": api.explain(error).text() }),
+        Some(HandlerError::Closed) => return Err(HandlerError::Closed),
+    };
+    send_json(exchange, response).await
 }
 
 /// Checks `{"output":"cellar/heater","source":"hall/temp","value":"below 20 until 21"}`, and
@@ -67,18 +68,24 @@ async fn check_automation(
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
     let request = read_json(exchange).await?;
-    let [output, source, value] =
-        ["output", "source", "value"].map(|part| request[part].as_str().unwrap_or_default());
-    let output = parse_device(output)?;
-    let part = KeyPart::from_automation_id(source);
+    let output = parse_device(text_field(&request, "output"))?;
+    let part = KeyPart::from_automation_id(text_field(&request, "source"));
+    let value = text_field(&request, "value");
     let automation = Automation::parse(&part, value).map_err(bad_request)?;
     api.authorize_put(caller, &output.key(&part), value.as_bytes()).await?;
+
     let is_linearizable = false;
     overview(api, caller, is_linearizable)
         .await?
         .check_automation(&output, &part, &automation)
         .map_err(bad_request)?;
+
     send_json(exchange, json!({ "value": automation.to_string() })).await
+}
+
+/// Returns a string field of a request. A missing field is empty.
+fn text_field<'a>(request: &'a Value, name: &str) -> &'a str {
+    request[name].as_str().unwrap_or_default()
 }
 
 fn parse_device(name: &str) -> ApiResult<DeviceName> {
@@ -90,88 +97,122 @@ type SseEvent = (&'static str, String);
 
 /// Produces the device events for one web UI. It is idle until it is started.
 #[derive(Default)]
-pub(crate) struct DeviceFeed(Option<(Subscription, ReadScope)>);
+pub(crate) struct DeviceFeed {
+    source: Option<FeedSource>,
+}
+
+/// The changes of all devices, and which of those devices the client may see.
+struct FeedSource {
+    subscription: Subscription,
+    readable: ReadScope,
+}
 
 impl DeviceFeed {
     /// Starts to follow the devices. Returns the events that list all of them, or a `denied` event.
     pub(crate) async fn start(&mut self, api: &Api, caller: &Caller) -> ApiResult<Vec<SseEvent>> {
-        let denied = |error: ApiError| {
-            ("denied", json!({ "show": "devices", "why": error.text() }).to_string())
-        };
         let readable = match ReadScope::for_caller(api, caller).await {
             Ok(readable) => readable,
-            Err(error) => return Ok(vec![denied(error)]),
+            Err(error) => {
+                let denied = json!({ "show": "devices", "why": error.text() });
+                return Ok(vec![("denied", denied.to_string())]);
+            }
         };
+
         let mut subscription = view(api)?.subscribe();
         let all = subscription.loaded().await;
-        Ok(events(api, self.0.insert((subscription, readable)), &all, true))
+        let source = self.source.insert(FeedSource { subscription, readable });
+
+        let is_full_list = true;
+        Ok(split_into_events(&source.items(api, &all), is_full_list))
     }
 
     /// Waits for a change. Cancel-safe.
     pub(crate) async fn changed(&mut self) -> ChangeSet {
-        match &mut self.0 {
-            Some((subscription, _)) => subscription.changed().await,
-            None => std::future::pending().await,
+        match &mut self.source {
+            Some(source) => source.subscription.changed().await,
+            None => future::pending().await,
         }
     }
 
     /// Returns the events for `changed` and for all changes since.
     pub(crate) fn drain(&self, api: &Api, mut changed: ChangeSet) -> Vec<SseEvent> {
-        let Some(source) = &self.0 else { return Vec::new() };
-        changed.merge(source.0.take_changes());
-        events(api, source, &changed, false)
+        let Some(source) = &self.source else { return Vec::new() };
+        changed.merge(source.subscription.take_changes());
+
+        let is_full_list = false;
+        split_into_events(&source.items(api, &changed), is_full_list)
     }
 }
 
-/// Encodes the changed boards and devices that the client may read. There is always at least one
-/// event. `is_all` means that `changed` lists everything, so the first event replaces the web UI's
-/// list.
-fn events(
-    api: &Api,
-    (subscription, readable): &(Subscription, ReadScope),
-    changed: &ChangeSet,
-    is_all: bool,
-) -> Vec<SseEvent> {
-    let mut items: Vec<Value> = Vec::new();
-    if let Some(registry) = subscription.registry() {
-        let boards = changed.boards.iter().filter(|board| readable.contains(api, board));
-        items.extend(boards.map(|board| lines(board, &registry)));
-        let devices =
-            changed.devices.iter().filter(|device| readable.contains(api, &device.to_string()));
-        items.extend(devices.map(|device| device_json(device, &registry)));
+impl FeedSource {
+    /// Encodes the changed boards and devices that the client may read.
+    fn items(&self, api: &Api, changed: &ChangeSet) -> Vec<Value> {
+        let Some(registry) = self.subscription.registry() else { return Vec::new() };
+
+        let mut items = Vec::new();
+        for board in &changed.boards {
+            if self.readable.contains(api, board) {
+                items.push(simulated_lines(board, &registry));
+            }
+        }
+        for device in &changed.devices {
+            if self.readable.contains(api, &device.to_string()) {
+                items.push(device_json(device, &registry));
+            }
+        }
+        items
     }
-    let (mut rest, mut events) = (&*items, Vec::new());
-    while events.is_empty() || !rest.is_empty() {
-        let (part, later) = rest.split_at(rest.len().min(DEVICES_MAX));
-        let data =
-            json!({ "all": is_all && events.is_empty(), "more": !later.is_empty(), "items": part });
+}
+
+/// Splits `items` into events. There is always at least one event. With `is_full_list`, the first
+/// event replaces the web UI's list.
+fn split_into_events(items: &[Value], is_full_list: bool) -> Vec<SseEvent> {
+    let mut events = Vec::new();
+    let mut remaining = items;
+    loop {
+        let (batch, rest) = remaining.split_at(remaining.len().min(DEVICES_MAX));
+        let replaces_list = is_full_list && events.is_empty();
+        let data = json!({ "all": replaces_list, "more": !rest.is_empty(), "items": batch });
         events.push(("devices", data.to_string()));
-        rest = later;
+
+        if rest.is_empty() {
+            return events;
+        }
+        remaining = rest;
     }
-    events
 }
 
 /// Lists a board's simulated GPIO lines. The web UI needs only those: it can press them, and use
 /// the free ones. A line is free if nothing uses it yet.
-fn lines(board: &str, registry: &DeviceRegistry) -> Value {
+fn simulated_lines(board: &str, registry: &DeviceRegistry) -> Value {
     let list = registry.boards().find(|(name, _)| *name == board).and_then(|(_, list)| list);
     let lines = list.map(|list| &*list.lines).unwrap_or_default();
-    let simulated = lines.iter().filter(|line| line.address.starts_with("simulated:"));
-    let (free, used): (Vec<_>, Vec<_>) = simulated.partition(|line| line.consumer.is_empty());
-    let names =
-        |lines: Vec<&ListedLine>| Vec::from_iter(lines.into_iter().map(|line| line.name.clone()));
-    json!({ "board": board, "lines": { "used": names(used), "free": names(free) } })
+
+    let mut free = Vec::new();
+    let mut used = Vec::new();
+    for line in lines.iter().filter(|line| line.address.starts_with("simulated:")) {
+        if line.consumer.is_empty() {
+            free.push(&line.name);
+        } else {
+            used.push(&line.name);
+        }
+    }
+
+    json!({ "board": board, "lines": { "used": used, "free": free } })
 }
 
 #[cfg(test)]
 mod tests {
+    use solder_control::device::{BoardList, ListedLine};
+
+    use super::*;
+
     #[test]
-    fn simulated_lines() {
-        use solder_control::device::{BoardList, DeviceRegistry, ListedLine};
-        let line = |name: &str, place: &str, user: &str| ListedLine {
+    fn lists_only_simulated_lines() {
+        let line = |name: &str, address: &str, consumer: &str| ListedLine {
             name: name.into(),
-            address: place.into(),
-            consumer: user.into(),
+            address: address.into(),
+            consumer: consumer.into(),
             ..ListedLine::default()
         };
         let lines = vec![
@@ -181,17 +222,14 @@ mod tests {
         ];
         let mut registry = DeviceRegistry::new(None);
         registry.apply_list("hall", Some(BoardList { lines, ..BoardList::default() }));
+
         assert_eq!(
-            lines_text("hall", &registry),
+            simulated_lines("hall", &registry).to_string(),
             r#"{"board":"hall","lines":{"free":["GPIO5"],"used":["GPIO6"]}}"#
         );
         assert_eq!(
-            lines_text("attic", &registry),
+            simulated_lines("attic", &registry).to_string(),
             r#"{"board":"attic","lines":{"free":[],"used":[]}}"#
         );
-    }
-
-    fn lines_text(board: &str, registry: &solder_control::device::DeviceRegistry) -> String {
-        super::lines(board, registry).to_string()
     }
 }

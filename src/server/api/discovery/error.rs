@@ -9,7 +9,11 @@ use super::{ApiError, Closed, Exchange, ResponseHead, Token, document, status};
 
 /// An error of etcd's v2 API: its HTTP status, its code and its message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct V2ErrorKind(u16, u64, &'static str);
+pub(super) struct V2ErrorKind {
+    status: u16,
+    code: u64,
+    message: &'static str,
+}
 
 /// An error response of the discovery service.
 pub(super) struct V2Error {
@@ -29,16 +33,22 @@ pub(super) enum DiscoveryError {
 pub(super) type DiscoveryResult<T = ()> = Result<T, DiscoveryError>;
 
 impl V2ErrorKind {
-    pub(super) const KEY_NOT_FOUND: Self = Self(status::NOT_FOUND, 100, "Key not found");
-    pub(super) const EXISTS: Self = Self(status::PRECONDITION_FAILED, 105, "Key already exists");
-    pub(super) const READ_ONLY: Self = Self(status::FORBIDDEN, 107, "Root is read only");
-    pub(super) const METHOD: Self = Self(status::METHOD_NOT_ALLOWED, 107, "Method Not Allowed");
+    pub(super) const KEY_NOT_FOUND: Self = Self::new(status::NOT_FOUND, 100, "Key not found");
+    pub(super) const EXISTS: Self =
+        Self::new(status::PRECONDITION_FAILED, 105, "Key already exists");
+    pub(super) const READ_ONLY: Self = Self::new(status::FORBIDDEN, 107, "Root is read only");
+    pub(super) const METHOD: Self =
+        Self::new(status::METHOD_NOT_ALLOWED, 107, "Method Not Allowed");
     pub(super) const INVALID_INDEX: Self =
-        Self(status::BAD_REQUEST, 203, "The given index in POST form is not a number");
-    pub(super) const INVALID_FIELD: Self = Self(status::BAD_REQUEST, 209, "Invalid field");
-    pub(super) const INVALID_FORM: Self = Self(status::BAD_REQUEST, 210, "Invalid POST form");
+        Self::new(status::BAD_REQUEST, 203, "The given index in POST form is not a number");
+    pub(super) const INVALID_FIELD: Self = Self::new(status::BAD_REQUEST, 209, "Invalid field");
+    pub(super) const INVALID_FORM: Self = Self::new(status::BAD_REQUEST, 210, "Invalid POST form");
     /// A temporary error. etcd retries if the request was a read.
-    pub(super) const INTERNAL: Self = Self(status::UNAVAILABLE, 300, "Raft Internal Error");
+    pub(super) const INTERNAL: Self = Self::new(status::UNAVAILABLE, 300, "Raft Internal Error");
+
+    const fn new(status: u16, code: u64, message: &'static str) -> V2ErrorKind {
+        V2ErrorKind { status, code, message }
+    }
 
     pub(super) fn with_cause(self, cause: impl Into<Cow<'static, str>>) -> V2Error {
         V2Error { kind: self, cause: cause.into(), index: 0 }
@@ -55,15 +65,19 @@ impl V2Error {
     }
 
     pub(super) async fn reply(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
-        let V2ErrorKind(status, code, message) = self.kind;
+        let V2ErrorKind { status, code, message } = self.kind;
         let body = document::failure(code, message, &self.cause, self.index);
+
         let index = self.index.to_string();
-        let headers = [("X-Etcd-Index", &*index), ("Allow", "GET, HEAD, PUT")];
-        let header_count = if self.kind == V2ErrorKind::METHOD { 2 } else { 1 };
-        let headers = &headers[..header_count];
-        exchange
-            .reply(ResponseHead { status, content_type: "application/json", headers }, &body)
-            .await
+        let index_header = ("X-Etcd-Index", index.as_str());
+        let headers: &[_] = if self.kind == V2ErrorKind::METHOD {
+            &[index_header, ("Allow", "GET, HEAD, PUT")]
+        } else {
+            &[index_header]
+        };
+
+        let head = ResponseHead { status, content_type: "application/json", headers };
+        exchange.reply(head, &body).await
     }
 }
 

@@ -3,11 +3,12 @@
 //! (`etcd --discovery URL`, up to 3.6).
 //!
 //! ```text
+//!   request                            module     result
 //!   POST /new?size=3                   tokens     a URL, http://HOST/<token>
-//!   GET  /<token>/_config/size                    3                               \
-//!   GET  /<token>                      registry   the registered boards, in order  > the token's contents in the store
-//!   PUT  /<token>/<id>                            registers one more              /
-//!   GET  /<token>?wait=true&waitIndex  poll       waits for the next one
+//!   GET  /<token>/_config/size         registry   3
+//!   GET  /<token>                      registry   the registered boards, in order
+//!   PUT  /<token>/<id>                 register   registers a board
+//!   GET  /<token>?wait=true&waitIndex  poll       waits for the next board
 //! ```
 //!
 //! A token is stored as a few ordinary keys, named as in etcd's v3 discovery. They share one lease,
@@ -95,28 +96,43 @@ pub(super) async fn handle(
     path: DiscoveryPath,
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Closed> {
-    let has_token = matches!(path, DiscoveryPath::Token(..)) || api.options.discovery.public;
-    if matches!(caller, Caller::Unauthenticated(_)) && has_token && !exchange.is_tls() {
+    let is_open_path = matches!(path, DiscoveryPath::Token(..)) || api.options.discovery.public;
+    let is_plain_anonymous = matches!(caller, Caller::Unauthenticated(_)) && !exchange.is_tls();
+    if is_open_path && is_plain_anonymous {
         api.member.authorize(None);
     } else if let Err(error) = api.require(caller, Need::Admin).await {
         return send_error(exchange, &error).await;
     }
+
     let DiscoveryPath::Token(token, name) = path else {
         return tokens::handle(api, exchange).await;
     };
-    let result = match exchange.method() {
-        _ if api.member.rejects_clients() => Err(ApiError::from(Error::IsLearner).into()),
-        "GET" | "HEAD" => get(api, &token, &name, exchange).await,
-        "PUT" => put(api, &token, &name, exchange).await,
-        "DELETE" => Err(V2ErrorKind::READ_ONLY
-            .with_cause("members cannot be removed from a token. Create a new token")
-            .into()),
-        _ => Err(V2ErrorKind::METHOD.with_cause("only GET and PUT are supported").into()),
-    };
-    match result {
+    match handle_token(api, &token, &name, exchange).await {
         Err(DiscoveryError::Rejected(error)) => error.reply(exchange).await,
         Err(DiscoveryError::Closed(closed)) => Err(closed),
         Ok(()) => Ok(()),
+    }
+}
+
+/// Handles a request for `/<token>/<name>`. An empty `name` means the token itself.
+async fn handle_token(
+    api: &Api,
+    token: &Token,
+    name: &str,
+    exchange: &mut Exchange<'_>,
+) -> DiscoveryResult {
+    if api.member.rejects_clients() {
+        return Err(Error::IsLearner.into());
+    }
+
+    match exchange.method() {
+        "GET" | "HEAD" => get(api, token, name, exchange).await,
+        "PUT" => put(api, token, name, exchange).await,
+        "DELETE" => {
+            let cause = "members cannot be removed from a token. Create a new token";
+            Err(V2ErrorKind::READ_ONLY.with_cause(cause).into())
+        }
+        _ => Err(V2ErrorKind::METHOD.with_cause("only GET and PUT are supported").into()),
     }
 }
 
@@ -126,15 +142,14 @@ async fn get(api: &Api, token: &Token, name: &str, exchange: &mut Exchange<'_>) 
         let filter = WaitFilter { name, min_index: wait_index(&query)? };
         return poll::wait(api, token, filter, exchange).await;
     }
+
     let registry = Registry::read(api, token).await?;
     let index = registry.index();
-    let body = match name {
-        "" => document::directory(token, &registry),
-        name => {
-            let node =
-                registry.node(name).ok_or_else(|| V2Error::key_not_found(token, name, index))?;
-            document::found(token, &node)
-        }
+    let body = if name.is_empty() {
+        document::directory(token, &registry)
+    } else {
+        let node = registry.node(name).ok_or_else(|| V2Error::key_not_found(token, name, index))?;
+        document::found(token, &node)
     };
     Ok(reply(exchange, status::OK, index, &body).await?)
 }
@@ -145,15 +160,16 @@ async fn put(api: &Api, token: &Token, id: &str, exchange: &mut Exchange<'_>) ->
         let cause = "a registration can be created but not changed. Use prevExist=false";
         return Err(V2ErrorKind::INVALID_FIELD.with_cause(cause).into());
     }
+
     let form = read_form(exchange).await?;
     let value = match &form[..] {
         [(name, value)] if name == "value" => value,
         _ => {
-            return Err(V2ErrorKind::INVALID_FORM
-                .with_cause("expected exactly one field: value=NAME=URL")
-                .into());
+            let cause = "expected exactly one field: value=NAME=URL";
+            return Err(V2ErrorKind::INVALID_FORM.with_cause(cause).into());
         }
     };
+
     let node = register(api, token, id, value).await?;
     let body = document::created(token, &node);
     Ok(reply(exchange, status::CREATED, node.index, &body).await?)
@@ -167,10 +183,13 @@ async fn read_form(exchange: &mut Exchange<'_>) -> DiscoveryResult<Vec<(String, 
         Err(BodyError::Busy) => return Err(ApiError::busy().into()),
         Err(error) => return Err(V2ErrorKind::INVALID_FORM.with_cause(error.to_string()).into()),
     };
-    let pairs = std::str::from_utf8(&body).ok().and_then(|text| decode_query(text).ok());
-    pairs.ok_or_else(|| {
-        V2ErrorKind::INVALID_FORM.with_cause("the form is not correctly URL-encoded").into()
-    })
+
+    if let Ok(text) = str::from_utf8(&body)
+        && let Ok(fields) = decode_query(text)
+    {
+        return Ok(fields);
+    }
+    Err(V2ErrorKind::INVALID_FORM.with_cause("the form is not correctly URL-encoded").into())
 }
 
 /// Sends a response. `index` is the token's current index.
@@ -180,7 +199,8 @@ async fn reply(
     index: u64,
     body: &[u8],
 ) -> Result<(), Closed> {
-    let headers = &[("X-Etcd-Index", &*index.to_string())];
+    let index = index.to_string();
+    let headers = &[("X-Etcd-Index", index.as_str())];
     exchange.reply(ResponseHead { status, content_type: "application/json", headers }, body).await
 }
 

@@ -1,12 +1,14 @@
 //! Parses discovery URL paths, and maps them to keys in the store.
 //!
 //! ```text
+//! path                                key
 //! /new
 //! /<token>, /<token>/                 /_etcd/registry/<token>/...
 //! /<token>/_config/size               /_etcd/registry/<token>/_config/size
 //! /<token>/<id>                       /_etcd/registry/<token>/members/<id>
-//!                                     /_etcd/tokens/<token>                   a marker, used to count tokens
 //! ```
+//!
+//! Each token also has a marker key, `/_etcd/tokens/<token>`, so that tokens can be counted.
 
 use solder_base::types::{Bytes, KeyRange, hex};
 
@@ -35,11 +37,13 @@ pub(crate) fn find(path: &str) -> Option<DiscoveryPath> {
     if path == "/new" {
         return Some(DiscoveryPath::New);
     }
+
     let (token, rest) = path.strip_prefix('/')?.split_at_checked(TOKEN_DIGITS)?;
-    let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-    if !token.bytes().all(is_digit) {
+    let is_lowercase_hex = token.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    if !is_lowercase_hex {
         return None;
     }
+
     let name = if rest.is_empty() { "" } else { rest.strip_prefix('/')? };
     Some(DiscoveryPath::Token(Token(token.to_owned()), name.to_owned()))
 }
@@ -85,7 +89,7 @@ impl Token {
     /// Returns the member ID in `key`, or `None` if it is not a member's key.
     pub(super) fn member_id<'k>(&self, key: &'k [u8]) -> Option<&'k str> {
         let rest = key.strip_prefix(self.key_prefix().as_bytes())?.strip_prefix(b"members/")?;
-        std::str::from_utf8(rest).ok().filter(|id| is_id(id))
+        str::from_utf8(rest).ok().filter(|id| is_id(id))
     }
 
     fn key_prefix(&self) -> String {
@@ -98,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths() {
+    fn parses_only_discovery_paths() {
         const TOKEN: &str = "0123456789abcdef0123456789abcdef";
         let rest =
             |name: &str| Some(DiscoveryPath::Token(Token(TOKEN.to_owned()), name.to_owned()));
@@ -116,20 +120,29 @@ mod tests {
             ("/0123456789abcdef0123456789abcde\u{fc}".to_owned(), None),
             ("/".to_owned(), None),
         ];
+
         for (path, expected) in cases {
             assert_eq!(find(&path), expected, "{path}");
         }
     }
 
     #[test]
-    fn keys_and_ids() {
+    fn maps_member_ids_to_keys_and_back() {
         let token = Token::new([0xab; 16]);
         let key = token.member_key("8e9e");
+
         assert_eq!(&key[..], format!("/_etcd/registry/{token}/members/8e9e").as_bytes());
         assert_eq!(token.member_id(&key), Some("8e9e"));
         assert_eq!(token.member_id(&token.size_key()), None);
-        assert!(token.keys().contains(&token.size_key()) && token.keys().contains(&key));
-        assert!(token.members().contains(&key) && !token.members().contains(&token.size_key()));
+
+        assert!(token.keys().contains(&token.size_key()));
+        assert!(token.keys().contains(&key));
+        assert!(token.members().contains(&key));
+        assert!(!token.members().contains(&token.size_key()));
+    }
+
+    #[test]
+    fn rejects_invalid_member_ids() {
         for bad in ["", "_config", "a/b", "a%20b", &"a".repeat(65)] {
             assert!(!is_id(bad), "{bad}");
         }

@@ -19,11 +19,12 @@ pub(super) struct WaitFilter<'n> {
 
 impl WaitFilter<'_> {
     fn find<'r>(&self, registry: &'r Registry) -> Option<RegistryNode<'r>> {
-        let node = match self.name {
-            "" => registry.members().find(|node| node.index >= self.min_index),
-            name => registry.node(name),
-        };
-        node.filter(|node| node.index >= self.min_index)
+        let is_new = |node: &RegistryNode<'_>| node.index >= self.min_index;
+        if self.name.is_empty() {
+            registry.members().find(is_new)
+        } else {
+            registry.node(self.name).filter(is_new)
+        }
     }
 }
 
@@ -34,29 +35,36 @@ pub(super) async fn wait(
     mut filter: WaitFilter<'_>,
     exchange: &mut Exchange<'_>,
 ) -> DiscoveryResult {
-    // Opened before anything is read, so that no later change is missed.
+    // The watch starts before anything is read, so that no later change is missed. Its progress
+    // notification serves as the timeout.
     let mut stream = api.member.watch_stream();
     let progress_notify = Some(api.options.discovery.poll_timeout);
     let request = WatchRequest { range: token.keys(), progress_notify, ..WatchRequest::default() };
     stream.create(WatchId(0), request)?;
+
     loop {
         let registry = Registry::read(api, token).await?;
         let index = registry.index();
         if filter.min_index == 0 {
             filter.min_index = index + 1;
         }
+
         if let Some(node) = filter.find(&registry) {
             let body = document::created(token, &node);
             return Ok(reply(exchange, status::OK, index, &body).await?);
         }
+
+        // Free the registry before the long wait.
         drop(registry);
-        let next = next_while_connected(&mut stream, exchange).await;
-        match next.map(|next| next.map(|message| message.payload)) {
-            Some(Err(error)) => return Err(ApiError::from(error).into()),
-            Some(Ok(WatchUpdate::Events(_) | WatchUpdate::Fragment(_))) => {}
-            Some(Ok(WatchUpdate::Progress | WatchUpdate::Compacted(_))) | None => {
-                return Ok(reply(exchange, status::OK, index, b"").await?);
-            }
+        let has_changed = match next_while_connected(&mut stream, exchange).await {
+            Some(message) => match message.map_err(ApiError::from)?.payload {
+                WatchUpdate::Events(_) | WatchUpdate::Fragment(_) => true,
+                WatchUpdate::Progress | WatchUpdate::Compacted(_) => false,
+            },
+            None => false,
+        };
+        if !has_changed {
+            return Ok(reply(exchange, status::OK, index, b"").await?);
         }
     }
 }

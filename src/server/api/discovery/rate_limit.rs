@@ -53,23 +53,35 @@ impl TokenRateLimiter {
     /// Charges one token to a remote client. If the client is over its limit, returns how long it
     /// has to wait.
     pub(super) fn try_acquire(&self, address: IpAddr, now: Instant) -> Result<(), Duration> {
-        let (client, mut clients) = (client_network(address), self.clients.borrow_mut());
-        let refilled_at = clients.get(&client).map_or(now, |refilled_at| (*refilled_at).max(now));
-        let debt = refilled_at.duration_since(now) + REFILL_INTERVAL;
+        let client = client_network(address);
+        let mut clients = self.clients.borrow_mut();
+
+        // The debt is the time until the client has its full burst again, including this token.
+        let refilled_at = clients.get(&client).copied().unwrap_or(now);
+        let debt = refilled_at.saturating_duration_since(now) + REFILL_INTERVAL;
         if debt > FULL_REFILL {
             return Err(debt - FULL_REFILL);
         }
+
         clients.insert(client, now + debt);
         if clients.len() > CLIENTS_MAX {
-            clients.retain(|_, refilled_at| *refilled_at > now);
-        }
-        // No entry has expired, so evict the client that has created the fewest tokens.
-        if clients.len() > CLIENTS_MAX
-            && let Some((&least, _)) = clients.iter().min_by_key(|(_, refilled_at)| **refilled_at)
-        {
-            clients.remove(&least);
+            evict(&mut clients, now);
         }
         Ok(())
+    }
+}
+
+/// Removes at least one entry from a table that has one too many.
+fn evict(clients: &mut BTreeMap<IpAddr, Instant>, now: Instant) {
+    clients.retain(|_, refilled_at| *refilled_at > now);
+    if clients.len() <= CLIENTS_MAX {
+        return;
+    }
+
+    // No entry has expired, so evict the client that has created the fewest tokens.
+    let least_active = clients.iter().min_by_key(|(_, refilled_at)| **refilled_at);
+    if let Some((&client, _)) = least_active {
+        clients.remove(&client);
     }
 }
 
@@ -81,22 +93,32 @@ mod tests {
         number.to_be_bytes().into()
     }
 
+    fn use_whole_burst(limiter: &TokenRateLimiter, client: IpAddr, now: Instant) {
+        for _ in 0..limits::DISCOVERY_BURST_MAX {
+            assert_eq!(limiter.try_acquire(client, now), Ok(()));
+        }
+    }
+
     #[test]
-    fn a_stranger_makes_few() {
-        let (limiter, now) = (TokenRateLimiter::default(), Instant::now());
-        let burst = limits::DISCOVERY_BURST_MAX;
-        assert!((0..burst).all(|_| limiter.try_acquire(host(1), now).is_ok()));
+    fn allows_a_burst_and_then_one_token_per_interval() {
+        let limiter = TokenRateLimiter::default();
+        let now = Instant::now();
+
+        use_whole_burst(&limiter, host(1), now);
+
         assert_eq!(limiter.try_acquire(host(1), now), Err(REFILL_INTERVAL));
-        assert_eq!(limiter.try_acquire(host(2), now), Ok(()), "that is another");
+        assert_eq!(limiter.try_acquire(host(2), now), Ok(()), "each client has its own limit");
+
         let later = now + REFILL_INTERVAL;
         assert_eq!(limiter.try_acquire(host(1), later), Ok(()));
         assert_eq!(
             limiter.try_acquire(host(1), later),
             Err(REFILL_INTERVAL),
-            "one, and not one more"
+            "one interval refills only one token"
         );
+
         let long_after = later + 2 * FULL_REFILL;
-        assert!((0..burst).all(|_| limiter.try_acquire(host(1), long_after).is_ok()));
+        use_whole_burst(&limiter, host(1), long_after);
         assert!(
             limiter.try_acquire(host(1), long_after).is_err(),
             "waiting does not raise the burst limit"
@@ -104,9 +126,11 @@ mod tests {
     }
 
     #[test]
-    fn many_strangers_cost_little() {
-        let (limiter, now) = (TokenRateLimiter::default(), Instant::now());
+    fn the_table_of_clients_is_bounded() {
+        let limiter = TokenRateLimiter::default();
+        let now = Instant::now();
         while limiter.try_acquire(host(0), now).is_ok() {}
+
         for client in 1..5000 {
             assert_eq!(limiter.try_acquire(host(client), now), Ok(()));
         }
@@ -115,6 +139,7 @@ mod tests {
             limiter.try_acquire(host(0), now).is_err(),
             "other clients do not reset a client's limit"
         );
+
         assert_eq!(limiter.try_acquire(host(9999), now + FULL_REFILL + REFILL_INTERVAL), Ok(()));
         assert_eq!(limiter.clients.borrow().len(), 1);
     }

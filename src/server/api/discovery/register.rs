@@ -1,4 +1,5 @@
-//! Reads a token's registry from the store, and registers new members in it.
+//! Reads a discovery token's registry (its cluster size and members) from the store, and registers
+//! new members in it.
 
 use solder_base::types::RangeRequest;
 use solder_core::store::RevRecord;
@@ -16,9 +17,11 @@ impl Registry {
     pub(super) async fn read(api: &Api, token: &Token) -> DiscoveryResult<Registry> {
         let request =
             RangeRequest { range: token.keys(), limit: ROWS_MAX, ..RangeRequest::default() };
-        let reader = api.member.range(request, false).await?;
+        let serializable = false;
+        let reader = api.member.range(request, serializable).await?;
         let revision = reader.revision();
         let rows: Vec<RevRecord> = reader.filter_map(|row| Some(row.into())).await?;
+
         Registry::from_rows(token, &rows, revision)
             .ok_or_else(|| V2Error::key_not_found(token, SIZE_PATH, 0).into())
     }
@@ -34,26 +37,32 @@ pub(super) async fn register<'m>(
     value: &'m str,
 ) -> DiscoveryResult<RegistryNode<'m>> {
     validate_registration(id, value)?;
+
     loop {
         let registry = Registry::read(api, token).await?;
-        let index = registry.index();
-        if registry.node(id).is_some() {
-            return Err(V2ErrorKind::EXISTS
-                .with_cause(format!("/{token}/{id}"))
-                .at_index(index)
-                .into());
-        }
-        if registry.is_full() {
-            let size = registry.node(SIZE_PATH).map_or("?", |node| node.value);
-            let count = registry.members().count();
-            let cause = format!(
-                "{count} members have registered for a cluster of {size}. Create a new token"
-            );
-            return Err(V2ErrorKind::READ_ONLY.with_cause(cause).at_index(index).into());
-        }
+        check_can_register(&registry, token, id)?;
+
         // The transaction fails if the registry has changed since it was read.
-        if api.propose_txn(registry.register_txn(token, id, value)).await?.succeeded {
-            return Ok(RegistryNode { name: id, value, index: index + 1 });
+        let outcome = api.propose_txn(registry.register_txn(token, id, value)).await?;
+        if outcome.succeeded {
+            return Ok(RegistryNode { name: id, value, index: registry.index() + 1 });
         }
     }
+}
+
+/// Fails if `id` is already registered, or if the token accepts no more members.
+fn check_can_register(registry: &Registry, token: &Token, id: &str) -> Result<(), V2Error> {
+    let index = registry.index();
+    if registry.node(id).is_some() {
+        return Err(V2ErrorKind::EXISTS.with_cause(format!("/{token}/{id}")).at_index(index));
+    }
+
+    if registry.is_full() {
+        let size = registry.node(SIZE_PATH).map_or("?", |node| node.value);
+        let count = registry.members().count();
+        let cause =
+            format!("{count} members have registered for a cluster of {size}. Create a new token");
+        return Err(V2ErrorKind::READ_ONLY.with_cause(cause).at_index(index));
+    }
+    Ok(())
 }

@@ -1,5 +1,8 @@
-//! The contents of a token, and the transaction that adds a member. This file does no I/O, so that
-//! `tests/joining/simulation` can try every order of events.
+//! The contents of a discovery token, and the transaction that adds a member. This file does no
+//! I/O, so that `tests/joining/simulation` can try every order of events.
+//!
+//! Each entry has an index, as in etcd's v2 API: 1 for the cluster size, then 2, 3 and so on for
+//! the members in the order of registration.
 
 use solder_base::types::{
     Compare, CompareResult, CompareValue, KeyRange, LeaseId, Revision, TxnRequest, limits,
@@ -39,15 +42,19 @@ impl Registry {
     /// Builds the registry from all the token's rows at `revision`. Returns `None` if the token
     /// does not exist.
     pub fn from_rows(token: &Token, rows: &[RevRecord], revision: Revision) -> Option<Registry> {
-        let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
-        let size = rows.iter().find(|row| row.key == token.size_key())?;
-        let member = |row: &RevRecord| {
-            let id = token.member_id(&row.key)?.to_owned();
-            Some(Registration { created: row.create, id, value: text(&row.value) })
-        };
-        let mut members: Vec<Registration> = rows.iter().filter_map(member).collect();
+        let size_row = rows.iter().find(|row| row.key == token.size_key())?;
+        let size = String::from_utf8_lossy(&size_row.value).into_owned();
+
+        let mut members = Vec::new();
+        for row in rows {
+            if let Some(id) = token.member_id(&row.key) {
+                let value = String::from_utf8_lossy(&row.value).into_owned();
+                members.push(Registration { created: row.create, id: id.to_owned(), value });
+            }
+        }
         members.sort_by_key(|member| member.created);
-        Some(Registry { size: text(&size.value), lease: size.lease, members, revision })
+
+        Some(Registry { size, lease: size_row.lease, members, revision })
     }
 
     /// The index of the newest member.
@@ -57,21 +64,20 @@ impl Registry {
 
     /// In the order of registration.
     pub fn members(&self) -> impl Iterator<Item = RegistryNode<'_>> {
-        let members = self.members.iter().zip(SIZE_INDEX + 1..);
-        members.map(|(Registration { id, value, .. }, index)| RegistryNode {
-            name: id,
-            value,
+        let indexed = self.members.iter().zip(SIZE_INDEX + 1..);
+        indexed.map(|(member, index)| RegistryNode {
+            name: &member.id,
+            value: &member.value,
             index,
         })
     }
 
+    /// Finds the entry for a member ID or for `_config/size`.
     pub fn node(&self, name: &str) -> Option<RegistryNode<'_>> {
-        match name {
-            SIZE_PATH => {
-                Some(RegistryNode { name: SIZE_PATH, value: &self.size, index: SIZE_INDEX })
-            }
-            name => self.members().find(|node| node.name == name),
+        if name == SIZE_PATH {
+            return Some(RegistryNode { name: SIZE_PATH, value: &self.size, index: SIZE_INDEX });
         }
+        self.members().find(|node| node.name == name)
     }
 
     /// Returns whether the token has all its members, plus the allowed number of late
@@ -84,16 +90,22 @@ impl Registry {
     /// Returns the transaction that appends a member. It succeeds only if the token still exists
     /// and no member was added since this registry was read.
     pub fn register_txn(&self, token: &Token, id: &str, value: &str) -> TxnRequest {
-        let compare = |range, result, revision| Compare {
-            range,
-            result,
-            value: CompareValue::Create(revision),
+        let token_exists = Compare {
+            range: KeyRange::single(token.size_key()),
+            result: CompareResult::Greater,
+            value: CompareValue::Create(Revision(0)),
         };
-        let exists =
-            compare(KeyRange::single(token.size_key()), CompareResult::Greater, Revision(0));
-        let none_newer = compare(token.members(), CompareResult::Less, self.revision.next());
-        let put = put(token.member_key(id), value, self.lease);
-        TxnRequest { compare: vec![exists, none_newer], success: vec![put], failure: Vec::new() }
+        let no_newer_member = Compare {
+            range: token.members(),
+            result: CompareResult::Less,
+            value: CompareValue::Create(self.revision.next()),
+        };
+
+        TxnRequest {
+            compare: vec![token_exists, no_newer_member],
+            success: vec![put(token.member_key(id), value, self.lease)],
+            failure: Vec::new(),
+        }
     }
 }
 
@@ -104,13 +116,11 @@ pub(super) fn validate_registration(id: &str, value: &str) -> Result<(), V2Error
         return Err(V2ErrorKind::READ_ONLY.with_cause("a token cannot be changed"));
     }
     if !is_id(id) {
-        return Err(V2ErrorKind::INVALID_FIELD
-            .with_cause("an ID must be at most 64 letters, digits, hyphens and dots"));
+        let cause = "an ID must be at most 64 letters, digits, hyphens and dots";
+        return Err(V2ErrorKind::INVALID_FIELD.with_cause(cause));
     }
-    let is_named = |part: &str| {
-        part.split_once('=').is_some_and(|(name, url)| !name.is_empty() && url.contains("://"))
-    };
-    if value.len() > limits::DISCOVERY_VALUE_BYTES_MAX || !value.split(',').all(is_named) {
+
+    if value.len() > limits::DISCOVERY_VALUE_BYTES_MAX || !value.split(',').all(is_named_url) {
         let cause = format!(
             "the value must be NAME=URL[,NAME=URL] and at most {} bytes long",
             limits::DISCOVERY_VALUE_BYTES_MAX
@@ -120,16 +130,23 @@ pub(super) fn validate_registration(id: &str, value: &str) -> Result<(), V2Error
     Ok(())
 }
 
+/// Returns whether `text` has the form `NAME=URL`.
+fn is_named_url(text: &str) -> bool {
+    text.split_once('=').is_some_and(|(name, url)| !name.is_empty() && url.contains("://"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn what_can_be_registered() {
+    fn validates_the_id_and_value_of_a_registration() {
         let longest = format!("a=http://{}", "b".repeat(limits::DISCOVERY_VALUE_BYTES_MAX - 9));
+
         for good in ["a=http://b:1", "a=http://b:1,a=https://[::1]:2", &longest] {
             assert!(validate_registration("8e9e05c52164694d", good).is_ok(), "{good}");
         }
+
         for bad in [
             "",
             "a",
@@ -141,6 +158,7 @@ mod tests {
         ] {
             assert!(validate_registration("8e9e05c52164694d", bad).is_err(), "{bad}");
         }
+
         for bad in ["", SIZE_PATH, "_config", "a/b"] {
             assert!(validate_registration(bad, "a=http://b:1").is_err(), "{bad}");
         }

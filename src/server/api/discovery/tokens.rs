@@ -24,6 +24,7 @@ pub(super) async fn handle(api: &Api, exchange: &mut Exchange<'_>) -> Result<(),
     if !allowed.contains(&exchange.method()) {
         return text::method_not_allowed(exchange, &allowed.join(", ")).await;
     }
+
     match create_token(api, exchange).await {
         Ok(url) => exchange.reply(text_head(status::OK), url.as_bytes()).await,
         Err(HandlerError::Api(error)) => {
@@ -34,45 +35,61 @@ pub(super) async fn handle(api: &Api, exchange: &mut Exchange<'_>) -> Result<(),
     }
 }
 
+/// Creates a token, and returns its URL.
 async fn create_token(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult<String> {
-    let options = &api.options.discovery;
-    if !options.public && !exchange.is_local() {
-        return Err(ApiError::remote_token_denied().into());
-    }
-    // The protocol creates tokens with GET, which any website can send without a CORS preflight.
-    // So reject cross-site requests.
-    if !matches!(exchange.header("sec-fetch-site"), None | Some(b"none" | b"same-origin")) {
-        return Err(ApiError::cross_site_token().into());
-    }
-    if api.member.rejects_clients() {
-        return Err(ApiError::from(Error::IsLearner).into());
-    }
+    check_allowed(api, exchange)?;
     let size = requested_size(exchange).await?;
-    let _permit = api.token_limiter.try_permit().ok_or(ApiError::tokens_busy())?;
-    if api.count_keys(Token::all_markers(), false).await? >= options.tokens_max {
+
+    let _permit = api.token_limiter.try_permit().ok_or_else(ApiError::tokens_busy)?;
+    let options = &api.options.discovery;
+    let serializable = false;
+    let token_count = api.count_keys(Token::all_markers(), serializable).await?;
+    if token_count >= options.tokens_max {
         return Err(ApiError::too_many_tokens(options.tokens_max).into());
     }
     if !exchange.is_local() {
-        let charged = api.token_limiter.try_acquire(exchange.peer(), Instant::now());
-        charged.map_err(ApiError::token_rate_limited)?;
+        api.token_limiter
+            .try_acquire(exchange.peer(), Instant::now())
+            .map_err(ApiError::token_rate_limited)?;
     }
+
     let token = Token::new(board::random_secret());
     let lease = api.grant_lease(limits::DISCOVERY_TTL_S).await?;
     if let Err(error) = store_token(api, &token, size, lease).await {
-        // If it cannot be revoked now, it expires.
+        // If the lease cannot be revoked now, it expires.
         let _ = api.member.leases().revoke(lease).await;
         return Err(error.into());
     }
-    Ok(match exchange.header("host").and_then(usable_host) {
-        Some(host) => format!("http://{host}/{token}"),
-        None => format!("{}/{token}", options.url.trim_end_matches('/')),
-    })
+
+    match exchange.header("host").and_then(usable_host) {
+        Some(host) => Ok(format!("http://{host}/{token}")),
+        None => Ok(format!("{}/{token}", options.url.trim_end_matches('/'))),
+    }
+}
+
+/// Checks that this client may create a token on this board.
+fn check_allowed(api: &Api, exchange: &Exchange<'_>) -> ApiResult {
+    if !api.options.discovery.public && !exchange.is_local() {
+        return Err(ApiError::remote_token_denied());
+    }
+
+    // The protocol creates tokens with GET, which any website can send without a CORS preflight.
+    // So reject cross-site requests.
+    if !matches!(exchange.header("sec-fetch-site"), None | Some(b"none" | b"same-origin")) {
+        return Err(ApiError::cross_site_token());
+    }
+
+    if api.member.rejects_clients() {
+        return Err(Error::IsLearner.into());
+    }
+    Ok(())
 }
 
 /// The size from the query, or from the form in the body.
 async fn requested_size(exchange: &mut Exchange<'_>) -> HandlerResult<u8> {
     let body = exchange.body(FORM_BYTES_MAX).await?;
-    let form = std::str::from_utf8(&body).map_err(|_| ApiError::bad_escape())?;
+    let form = str::from_utf8(&body).map_err(|_| ApiError::bad_escape())?;
+
     let pairs = format!("{}&{form}", exchange.query().unwrap_or_default());
     let query = query::parse_strict(Some(&pairs), &["size"])?;
     match query.first("size") {
@@ -82,14 +99,19 @@ async fn requested_size(exchange: &mut Exchange<'_>) -> HandlerResult<u8> {
 }
 
 fn parse_size(text: &str) -> Option<u8> {
-    let is_digits = text.bytes().all(|byte| byte.is_ascii_digit());
-    let size = text.parse().ok().filter(|_| is_digits)?;
-    (1..=limits::DISCOVERY_SIZE_MAX).contains(&size).then_some(size)
+    // `parse` alone would accept a leading `+`.
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok().filter(|size| (1..=limits::DISCOVERY_SIZE_MAX).contains(size))
 }
 
 async fn store_token(api: &Api, token: &Token, size: u8, lease: LeaseId) -> ApiResult {
-    let (range, value) = (KeyRange::single(token.size_key()), CompareValue::Create(Revision(0)));
-    let is_new = Compare { range, result: CompareResult::Equal, value };
+    let is_new = Compare {
+        range: KeyRange::single(token.size_key()),
+        result: CompareResult::Equal,
+        value: CompareValue::Create(Revision(0)),
+    };
     let txn = TxnRequest {
         compare: vec![is_new],
         success: vec![
@@ -98,6 +120,7 @@ async fn store_token(api: &Api, token: &Token, size: u8, lease: LeaseId) -> ApiR
         ],
         failure: Vec::new(),
     };
+
     let outcome = api.propose_txn(txn).await?;
     assert!(outcome.succeeded, "two random 128-bit tokens collided");
     Ok(())
@@ -106,11 +129,20 @@ async fn store_token(api: &Api, token: &Token, size: u8, lease: LeaseId) -> ApiR
 /// Returns the `Host` that the client used to reach this board, if other boards can use it too:
 /// `board.local`, `10.0.0.1:2379`, `[fd00::1]:2379`.
 fn usable_host(host: &[u8]) -> Option<&str> {
-    let host = std::str::from_utf8(host).ok()?;
-    let is_url = |host: &str| Url::parse(&format!("http://{host}")).is_ok_and(|url| url.port > 0);
+    let host = str::from_utf8(host).ok()?;
+
     // A zone such as `%eth0` names an interface, which is only meaningful on one machine.
-    let is_usable = !host.contains('%') && (is_url(host) || is_url(&format!("{host}:80")));
-    is_usable.then_some(host)
+    if host.contains('%') {
+        return None;
+    }
+
+    // The header may omit the default port.
+    let is_valid = is_host_and_port(host) || is_host_and_port(&format!("{host}:80"));
+    is_valid.then_some(host)
+}
+
+fn is_host_and_port(text: &str) -> bool {
+    Url::parse(&format!("http://{text}")).is_ok_and(|url| url.port > 0)
 }
 
 #[cfg(test)]
@@ -118,10 +150,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_that_can_be_called() {
+    fn accepts_only_hosts_that_other_boards_can_use() {
         for good in ["board", "board.local:80", "10.0.0.1:2379", "[fd00::1]", "[fd00::1]:2379"] {
             assert_eq!(usable_host(good.as_bytes()), Some(good));
         }
+
         for bad in [
             "",
             ":80",
@@ -141,10 +174,11 @@ mod tests {
     }
 
     #[test]
-    fn sizes() {
-        for (text, size) in
-            [("1", Some(1)), ("9", Some(9)), ("0", None), ("10", None), ("-1", None), ("+3", None)]
-        {
+    fn accepts_sizes_from_one_to_nine() {
+        let cases =
+            [("1", Some(1)), ("9", Some(9)), ("0", None), ("10", None), ("-1", None), ("+3", None)];
+
+        for (text, size) in cases {
             assert_eq!(parse_size(text), size, "{text}");
         }
     }

@@ -1,8 +1,11 @@
 //! etcd's version and health endpoints: `/version`, `/health`, `/livez` and `/readyz`.
+//!
+//! A supervisor restarts a process whose `/livez` fails, and a load balancer avoids a server whose
+//! `/readyz` fails. Both run a list of named checks. `/readyz/NAME` runs only one check, and
+//! `?exclude=NAME` skips one.
 
 use solder_base::types::{AlarmKind, Error, KeyRange, RangeRequest};
 use solder_client::rpc;
-use solder_node::member::Status;
 
 use crate::api::calls::alarm_type;
 use crate::api::codec::query::{self, Query};
@@ -20,6 +23,7 @@ pub(crate) async fn handle(
     if exchange.method() != "GET" {
         return text::method_not_allowed(exchange, "GET").await;
     }
+
     let query = query::parse_lenient(exchange.query());
     match probe {
         Probe::Version => version(api, exchange).await,
@@ -33,9 +37,10 @@ pub(crate) async fn handle(
 /// cluster version is "not_decided" until all members have published their feature level. Level 1
 /// corresponds to etcd 3.5.
 async fn version(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
-    let cluster =
-        if api.member.membership().cluster_level() == 0 { "not_decided" } else { CLUSTER_VERSION };
+    let is_decided = api.member.membership().cluster_level() > 0;
+    let cluster = if is_decided { CLUSTER_VERSION } else { "not_decided" };
     let body = format!(r#"{{"etcdserver":"{SERVER_VERSION}","etcdcluster":"{cluster}"}}"#);
+
     let headers = &[("Solder-Version", env!("CARGO_PKG_VERSION"))];
     exchange.reply(text::json_head(headers), body.as_bytes()).await
 }
@@ -47,6 +52,7 @@ async fn health(api: &Api, query: &Query, exchange: &mut Exchange<'_>) -> Result
     if let Some(reason) = failure_reason(api, &excluded, serializable).await {
         return unhealthy(exchange, &reason).await;
     }
+
     let head = ResponseHead {
         status: status::OK,
         content_type: "text/plain; charset=utf-8",
@@ -55,6 +61,7 @@ async fn health(api: &Api, query: &Query, exchange: &mut Exchange<'_>) -> Result
     exchange.reply(head, br#"{"health":"true","reason":""}"#).await
 }
 
+/// Sends the response of a failed `/health`.
 pub(crate) async fn unhealthy(exchange: &mut Exchange<'_>, reason: &str) -> Result<(), Closed> {
     let mut body = br#"{"health":"false","reason":"#.to_vec();
     rpc::text(&mut body, reason);
@@ -68,11 +75,15 @@ async fn failure_reason(api: &Api, excluded: &[&str], serializable: bool) -> Opt
     if let Some(name) = alarms.find(|name| !excluded.contains(name)) {
         return Some(format!("ALARM {name}"));
     }
+
     if !serializable && status.leader.is_none() {
         return Some("RAFT NO LEADER".to_owned());
     }
-    let error = probe_read(api, serializable).await.err()?;
-    Some(format!("RANGE ERROR:{error}"))
+
+    match probe_read(api, serializable).await {
+        Ok(()) => None,
+        Err(error) => Some(format!("RANGE ERROR:{error}")),
+    }
 }
 
 /// Reads a single key.
@@ -80,7 +91,8 @@ async fn probe_read(api: &Api, serializable: bool) -> Result<(), Error> {
     let request =
         RangeRequest { range: KeyRange::single(b"health"), limit: 1, ..RangeRequest::default() };
     let mut reader = api.member.range(request, serializable).await?;
-    reader.next().await.map(drop)
+    reader.next().await?;
+    Ok(())
 }
 
 /// Handles /livez and /readyz, or one of their checks.
@@ -96,19 +108,13 @@ async fn run_checks(
         Some(only) => *check == only,
         None => !excluded.contains(&check.name()),
     });
-    let (mut report, mut is_healthy) = (String::new(), true);
+    let is_livez = all == ProbeCheck::LIVEZ;
+
+    let mut report = String::new();
+    let mut is_healthy = true;
     for check in selected {
         let name = check.name();
-        let is_read = matches!(check, ProbeCheck::SerializableRead | ProbeCheck::LinearizableRead);
-        // While the member is still replaying its log at startup, read checks pass for /livez and
-        // fail for /readyz.
-        let passed = match api.member.health().replay_status().filter(|_| is_read) {
-            // The process is alive, and a restart would only repeat the startup.
-            Some(_) if all == ProbeCheck::LIVEZ => Ok(()),
-            Some(progress) => Err(ApiError::unknown(progress)),
-            None => run_check(api, check).await,
-        };
-        match passed {
+        match run_check(api, check, is_livez).await {
             Ok(()) => report += &format!("[+]{name} ok\n"),
             Err(error) => {
                 is_healthy = false;
@@ -116,32 +122,24 @@ async fn run_checks(
             }
         }
     }
+
     if !is_healthy {
         report.push('\n');
         return exchange.reply(text_head(status::UNAVAILABLE), report.as_bytes()).await;
     }
+
     let verbose = query.first("verbose").is_some();
     let text = if verbose { report + "ok\n" } else { "ok\n".to_owned() };
     exchange.reply(text_head(status::OK), text.as_bytes()).await
 }
 
-async fn run_check(api: &Api, check: ProbeCheck) -> ApiResult {
-    let corrupt =
-        |status: &Status| status.alarms.iter().any(|&(_, kind)| kind == AlarmKind::Corrupt);
-    // If this member is known to be missing the cluster's changes, report why instead of attempting
-    // the read.
-    if check == ProbeCheck::LinearizableRead
-        && !api.member.health().is_current()
-        && let Some(reason) = api.member.health().explain_stale()
-    {
-        return Err(ApiError::unknown(reason));
-    }
-    let serializable = check == ProbeCheck::SerializableRead;
+async fn run_check(api: &Api, check: ProbeCheck, is_livez: bool) -> ApiResult {
     match check {
         ProbeCheck::SerializableRead | ProbeCheck::LinearizableRead => {
-            Ok(probe_read(api, serializable).await?)
+            let serializable = check == ProbeCheck::SerializableRead;
+            check_read(api, serializable, is_livez).await
         }
-        ProbeCheck::DataCorruption if corrupt(&api.member.maintenance().status()) => {
+        ProbeCheck::DataCorruption if has_corruption_alarm(api) => {
             Err(ApiError::unknown("alarm activated: CORRUPT"))
         }
         // If the cluster chooses its voters automatically, a learner serves every request and
@@ -151,4 +149,28 @@ async fn run_check(api: &Api, check: ProbeCheck) -> ApiResult {
         }
         ProbeCheck::DataCorruption | ProbeCheck::NonLearner => Ok(()),
     }
+}
+
+async fn check_read(api: &Api, serializable: bool, is_livez: bool) -> ApiResult {
+    // While the member replays its WAL at startup, it is alive but not ready. A restart would only
+    // repeat the replay.
+    if let Some(progress) = api.member.health().replay_status() {
+        return if is_livez { Ok(()) } else { Err(ApiError::unknown(progress)) };
+    }
+
+    // If this member is known to be missing the cluster's changes, report why instead of attempting
+    // the read.
+    if !serializable
+        && !api.member.health().is_current()
+        && let Some(reason) = api.member.health().explain_stale()
+    {
+        return Err(ApiError::unknown(reason));
+    }
+
+    Ok(probe_read(api, serializable).await?)
+}
+
+fn has_corruption_alarm(api: &Api) -> bool {
+    let status = api.member.maintenance().status();
+    status.alarms.iter().any(|&(_, kind)| kind == AlarmKind::Corrupt)
 }

@@ -2,10 +2,11 @@
 //! so that dashboards for etcd work.
 //!
 //! Write every metric as a row of `metrics!`, because `docs/reference/metrics.md` is generated from
-//! those rows.
+//! those rows. The generator reads a row from a single line, so rows are never wrapped.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::{env, fs};
 
 use solder_base::types::{KeyRange, NodeId};
 use solder_node::member::{MemberMetrics, PeerMetrics, Status};
@@ -14,66 +15,96 @@ use crate::api::auth::Caller;
 use crate::api::calls::CallCounters;
 use crate::api::codec::prometheus::{MetricsWriter, escape, metrics};
 use crate::api::codec::status;
-use crate::api::monitoring::{Wear, process};
+use crate::api::monitoring::Wear;
+use crate::api::monitoring::process::ProcessStats;
 use crate::api::{Api, SERVER_VERSION, devices};
 use crate::http::{Closed, Exchange, ResponseHead, Traffic};
 
 /// The value of etcd's `cluster_version` label, which omits the patch version.
 const CLUSTER_MINOR: &str = "3.5";
 
+/// The initial capacity of the response, which saves most reallocations.
+const INITIAL_CAPACITY_BYTES: usize = 8 << 10;
+
+const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
+
 pub(crate) async fn handle(
     api: &Api,
     caller: &Caller,
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Closed> {
-    let mut page = MetricsWriter(String::with_capacity(8 << 10));
+    let mut page = MetricsWriter(String::with_capacity(INITIAL_CAPACITY_BYTES));
     page.member(&api.member.health().metrics());
     page.peers(api.member.id(), &api.member.health().peer_metrics());
     page.positions(api);
     page.conditions(api);
     page.promotions(&api.counters);
     page.cluster(api.member.membership().cluster_level());
+
     page.store(&api.member.maintenance().status());
     // The first count scans the store slice by slice. Later counts reuse most of the result.
-    if let Ok(keys) = api.count_keys(KeyRange::all(), true).await {
+    let serializable = true;
+    if let Ok(keys) = api.count_keys(KeyRange::all(), serializable).await {
         metrics! { page,
             gauge "etcd_debugging_mvcc_keys_total" = keys, "Total number of keys.";
         }
     }
+
     page.calls(&api.counters);
     page.traffic(exchange.traffic());
     devices::write_metrics(api, caller, &mut page).await;
+
     page.process();
     if let Some(wear) = api.wear.measure() {
         page.wear(&wear);
     }
     page.build_info();
+
     let content_type = "text/plain; version=0.0.4; charset=utf-8";
-    exchange
-        .reply(ResponseHead { status: status::OK, content_type, headers: &[] }, page.0.as_bytes())
-        .await
+    let head = ResponseHead { status: status::OK, content_type, headers: &[] };
+    let MetricsWriter(body) = page;
+    exchange.reply(head, body.as_bytes()).await
+}
+
+/// Returns the only sample of a metric whose information is in a label. Its value is always 1.
+fn info_sample(label: &str, text: impl Display) -> [(String, u8); 1] {
+    [(format!("{label}=\"{text}\""), 1)]
+}
+
+/// Returns one sample for each peer, with the peer's ID as the value of `label`.
+fn per_peer(
+    peers: &[PeerMetrics],
+    label: &str,
+    value: fn(&PeerMetrics) -> u64,
+) -> Vec<(String, u64)> {
+    peers.iter().map(|peer| (format!("{label}=\"{}\"", peer.id), value(peer))).collect()
 }
 
 impl MetricsWriter {
     /// Writes the per-peer metrics, with etcd's labels.
     fn peers(&mut self, own_id: NodeId, peers: &[PeerMetrics]) {
         metrics! { self,
-            gauges "etcd_server_id" = [(format!("server_id=\"{own_id}\""), 1)], "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.";
+            gauges "etcd_server_id" = info_sample("server_id", own_id), "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.";
         }
+
         // A board that is alone has no peers to report.
         if peers.is_empty() {
             return;
         }
-        let labelled = |label: &str, value: fn(&PeerMetrics) -> u64| {
-            let values = peers.iter().map(|peer| (format!("{label}=\"{}\"", peer.id), value(peer)));
-            values.collect::<Vec<_>>()
-        };
+
+        let local_and_remote = format!("Local=\"{own_id}\",Remote");
+        let active = per_peer(peers, &local_and_remote, |peer| peer.is_active.into());
+        let sent = per_peer(peers, "To", |peer| peer.bytes_sent);
+        let received = per_peer(peers, "From", |peer| peer.bytes_received);
+        let dropped = per_peer(peers, "To", |peer| peer.dropped);
+        let malformed = per_peer(peers, "From", |peer| peer.malformed);
+
         metrics! { self,
-            gauges "etcd_network_active_peers" = labelled(&format!("Local=\"{own_id}\",Remote"), |peer| peer.is_active.into()), "The current number of active peer connections.";
-            counters "etcd_network_peer_sent_bytes_total" = labelled("To", |peer| peer.bytes_sent), "The total number of bytes sent to peers.";
-            counters "etcd_network_peer_received_bytes_total" = labelled("From", |peer| peer.bytes_received), "The total number of bytes received from peers.";
-            counters "etcd_network_peer_sent_failures_total" = labelled("To", |peer| peer.dropped), "The total number of send failures from peers.";
-            counters "etcd_network_peer_received_failures_total" = labelled("From", |peer| peer.malformed), "The total number of receive failures from peers.";
+            gauges "etcd_network_active_peers" = active, "The current number of active peer connections.";
+            counters "etcd_network_peer_sent_bytes_total" = sent, "The total number of bytes sent to peers.";
+            counters "etcd_network_peer_received_bytes_total" = received, "The total number of bytes received from peers.";
+            counters "etcd_network_peer_sent_failures_total" = dropped, "The total number of send failures from peers.";
+            counters "etcd_network_peer_received_failures_total" = malformed, "The total number of receive failures from peers.";
             round_trip_histograms "etcd_network_peer_round_trip_time_seconds" = peers, "Round-Trip-Time histogram between peers";
         }
     }
@@ -85,18 +116,23 @@ impl MetricsWriter {
         }
     }
 
+    /// Writes where this member gets its entries from, and how far the other members are behind.
     fn positions(&mut self, api: &Api) {
         if let Some(source) = api.member.membership().replication_source() {
             metrics! { self,
-                gauges "solder_source" = [(format!("source=\"{source}\""), 1)], "The member that replicates entries to this member.";
+                gauges "solder_source" = info_sample("source", source), "The member that replicates entries to this member.";
             }
         }
-        let positions =
-            api.member.membership().local_positions().into_iter().filter_map(|(item, age)| {
-                let labels = format!("member=\"{}\",source=\"{}\"", item.id, item.source);
-                Some(((labels.clone(), item.behind?), (labels, age.as_secs())))
-            });
-        let (behind, ages): (Vec<_>, Vec<_>) = positions.unzip();
+
+        let mut behind = Vec::new();
+        let mut ages = Vec::new();
+        for (position, age) in api.member.membership().local_positions() {
+            let Some(entries_behind) = position.behind else { continue };
+            let labels = format!("member=\"{}\",source=\"{}\"", position.id, position.source);
+            behind.push((labels.clone(), entries_behind));
+            ages.push((labels, age.as_secs()));
+        }
+
         if !behind.is_empty() {
             metrics! { self,
                 gauges "solder_member_behind_entries" = behind, "On the leader: committed entries that a member lacks.";
@@ -106,19 +142,22 @@ impl MetricsWriter {
     }
 
     fn conditions(&mut self, api: &Api) {
-        let labels = api.member.health().conditions().into_iter().map(|item| {
-            let subject = escape(&item.subject);
-            (
-                format!(
-                    "code=\"{}\",severity=\"{}\",subject=\"{subject}\"",
-                    item.code, item.severity
-                ),
-                1,
-            )
-        });
+        // A set, because two samples of a metric must not have the same labels.
+        let mut samples = BTreeSet::new();
+        for condition in api.member.health().conditions() {
+            let labels = format!(
+                "code=\"{}\",severity=\"{}\",subject=\"{}\"",
+                condition.code,
+                condition.severity,
+                escape(&condition.subject)
+            );
+            samples.insert((labels, 1));
+        }
+
+        let is_current = api.member.health().is_current();
         metrics! { self,
-            gauge "solder_current" = u8::from(api.member.health().is_current()), "Whether this member receives and applies the cluster's changes.";
-            gauges "solder_condition" = labels.collect::<BTreeSet<_>>(), "1 for each condition that this member reports.";
+            gauge "solder_current" = u8::from(is_current), "Whether this member receives and applies the cluster's changes.";
+            gauges "solder_condition" = samples, "1 for each condition that this member reports.";
         }
     }
 
@@ -128,6 +167,7 @@ impl MetricsWriter {
         metrics! { self,
             counter "etcd_server_learner_promote_successes" = counters.promoted.get(), "The total number of successful learner promotions that this member was asked for.";
         }
+
         let failures = counters.promotion_failures.borrow();
         if !failures.is_empty() {
             let failures =
@@ -138,19 +178,19 @@ impl MetricsWriter {
         }
     }
 
+    /// Writes the cluster version. It is not decided while the cluster's feature level is 0.
     fn cluster(&mut self, level: u32) {
         if level > 0 {
             metrics! { self,
-                gauges "etcd_cluster_version" = [(format!("cluster_version=\"{CLUSTER_MINOR}\""), 1)], "Which version is running. 1 for 'cluster_version' label with current cluster version";
+                gauges "etcd_cluster_version" = info_sample("cluster_version", CLUSTER_MINOR), "Which version is running. 1 for 'cluster_version' label with current cluster version";
             }
         }
     }
 
     fn member(&mut self, figures: &MemberMetrics) {
-        let flag = u8::from;
         metrics! { self,
-            gauge "etcd_server_has_leader" = flag(figures.has_leader), "Whether or not a leader exists.";
-            gauge "etcd_server_is_leader" = flag(figures.is_leader), "Whether or not this member is a leader.";
+            gauge "etcd_server_has_leader" = u8::from(figures.has_leader), "Whether or not a leader exists.";
+            gauge "etcd_server_is_leader" = u8::from(figures.is_leader), "Whether or not this member is a leader.";
             counter "etcd_server_leader_changes_seen_total" = figures.leader_changes, "The number of leader changes seen.";
             gauge "etcd_server_proposals_committed_total" = figures.proposals_committed, "The total number of consensus proposals committed.";
             gauge "etcd_server_proposals_applied_total" = figures.proposals_applied, "The total number of consensus proposals applied.";
@@ -200,43 +240,32 @@ impl MetricsWriter {
         }
     }
 
-    /// Reads the process metrics from `/proc`, which is in memory and does not block. Omits what
-    /// cannot be read.
+    /// Writes the standard process metrics. Omits what cannot be read.
     fn process(&mut self) {
-        let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-        let seconds = |ticks: u64| ticks as f64 / rustix::param::clock_ticks_per_second() as f64;
-        let (used, started) = process::parse_ticks(&read("/proc/self/stat")).unzip();
-        let booted_at = process::boot_time_seconds(&read("/proc/stat"));
-        let started_at =
-            started.zip(booted_at).map(|(started, boot)| boot as f64 + seconds(started));
-        let page_bytes = rustix::param::page_size() as u64;
-        let (virtual_bytes, resident_bytes) =
-            process::memory_bytes(&read("/proc/self/statm"), page_bytes).unzip();
-        // The descriptor for this listing is not counted.
-        let open_fds =
-            std::fs::read_dir("/proc/self/fd").ok().map(|list| list.count().saturating_sub(1));
-        let max_fds = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-        if let Some(seconds) = used.map(seconds) {
+        let stats = ProcessStats::read();
+
+        if let Some(seconds) = stats.cpu_time_s {
             metrics! { self,
                 counter "process_cpu_seconds_total" = seconds, "Total user and system CPU time spent in seconds.";
             }
         }
         metrics! { self,
-            optional_gauge "process_start_time_seconds" = started_at, "Start time of the process since unix epoch in seconds.";
-            optional_gauge "process_resident_memory_bytes" = resident_bytes, "Resident memory size in bytes.";
-            optional_gauge "process_virtual_memory_bytes" = virtual_bytes, "Virtual memory size in bytes.";
-            optional_gauge "process_open_fds" = open_fds, "Number of open file descriptors.";
-            optional_gauge "process_max_fds" = max_fds, "Maximum number of open file descriptors.";
+            optional_gauge "process_start_time_seconds" = stats.start_time_s, "Start time of the process since unix epoch in seconds.";
+            optional_gauge "process_resident_memory_bytes" = stats.resident_bytes, "Resident memory size in bytes.";
+            optional_gauge "process_virtual_memory_bytes" = stats.virtual_bytes, "Virtual memory size in bytes.";
+            optional_gauge "process_open_fds" = stats.open_fds, "Number of open file descriptors.";
+            optional_gauge "process_max_fds" = stats.max_fds, "Maximum number of open file descriptors.";
         }
     }
 
     /// Writes the SD card wear metrics. Values that are not known yet are omitted.
     fn wear(&mut self, wear: &Wear) {
+        let lifetime_s = wear.card_days().map(|days| days.saturating_mul(SECONDS_PER_DAY));
         metrics! { self,
             counter "solder_disk_written_bytes_total" = wear.bytes, "Bytes written to disk for the WAL and the database since Solder started.";
             optional_gauge "solder_disk_written_bytes_per_day" = wear.bytes_per_day(), "Bytes written to disk per day, averaged over the last week or since Solder started.";
             optional_gauge "solder_card_endurance_bytes" = wear.card_endurance_bytes, "Bytes that can be written to a new SD card (--card-endurance).";
-            optional_gauge "solder_card_lifetime_seconds" = wear.card_days().map(|days| days.saturating_mul(86_400)), "Estimated lifetime of a new SD card at the current write rate.";
+            optional_gauge "solder_card_lifetime_seconds" = lifetime_s, "Estimated lifetime of a new SD card at the current write rate.";
         }
     }
 
@@ -247,18 +276,15 @@ impl MetricsWriter {
     }
 
     fn build_info(&mut self) {
-        let labelled = |label: &str, version: &str| [(format!("{label}=\"{version}\""), 1)];
         // `/proc` is in memory and does not block. A PC has no such file.
-        let model = std::fs::read_to_string("/proc/device-tree/model").unwrap_or_default();
-        let board = format!(
-            "arch=\"{}\",model=\"{}\"",
-            std::env::consts::ARCH,
-            escape(model.trim_end_matches('\0'))
-        );
+        let model = fs::read_to_string("/proc/device-tree/model").unwrap_or_default();
+        let model = escape(model.trim_end_matches('\0'));
+        let board = format!("arch=\"{}\",model=\"{model}\"", env::consts::ARCH);
+
         metrics! { self,
             gauges "solder_board_info" = [(board, 1)], "The board's CPU architecture, and its model if the board has a device tree.";
-            gauges "etcd_server_version" = labelled("server_version", SERVER_VERSION), "Which version is running. 1 for 'server_version' label with current version.";
-            gauges "solder_build_info" = labelled("version", env!("CARGO_PKG_VERSION")), "The version of solder.";
+            gauges "etcd_server_version" = info_sample("server_version", SERVER_VERSION), "Which version is running. 1 for 'server_version' label with current version.";
+            gauges "solder_build_info" = info_sample("version", env!("CARGO_PKG_VERSION")), "The version of solder.";
         }
     }
 }
@@ -271,24 +297,28 @@ mod tests {
     use crate::api::codec::Code;
 
     #[test]
-    fn names_as_dashboards_know_them() {
+    fn uses_the_names_and_labels_of_etcd() {
         let counters = CallCounters::default();
         let put = || counters.start(PutRequest::TARGET);
         put().finish(Code::Ok);
         put().finish(Code::Ok);
         put().finish(Code::InvalidArgument);
         let _running = put();
+
         let mut page = MetricsWriter(String::new());
         page.member(&MemberMetrics { has_leader: true, ..MemberMetrics::default() });
         page.calls(&counters);
+
         for line in [
             "# TYPE etcd_server_has_leader gauge\netcd_server_has_leader 1\n",
             "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.001\"} 0\n",
             "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"8.192\"} 0\n",
             "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"+Inf\"} 0\n",
             "etcd_disk_wal_fsync_duration_seconds_sum 0\n",
-            "grpc_server_started_total{grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"} 4\n",
-            "grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"} 2\n",
+            "grpc_server_started_total{grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",\
+             grpc_type=\"unary\"} 4\n",
+            "grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Put\",\
+             grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"} 2\n",
             "grpc_server_handled_total{grpc_code=\"InvalidArgument\",grpc_method=\"Put\",",
         ] {
             assert!(page.0.contains(line), "{line} in\n{}", page.0);
@@ -296,9 +326,10 @@ mod tests {
     }
 
     #[test]
-    fn this_process() {
+    fn reports_plausible_values_for_this_process() {
         let mut page = MetricsWriter(String::new());
         page.process();
+
         let value = |name: &str| {
             page.0.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok())
         };
@@ -309,21 +340,20 @@ mod tests {
 
     /// Every line is a comment or a sample, and every sample follows its `# TYPE` line.
     #[test]
-    fn the_page_can_be_read() {
+    fn writes_the_prometheus_text_format() {
         let mut page = MetricsWriter(String::new());
         page.member(&MemberMetrics::default());
         page.process();
         page.build_info();
-        let mut kind = "";
+
+        let mut metric = "";
         for line in page.0.lines() {
-            match line.strip_prefix("# TYPE ") {
-                Some(about) => kind = about.split(' ').next().unwrap(),
-                None if line.starts_with("# HELP ") => {}
-                None => {
-                    let (name, value) = line.rsplit_once(' ').unwrap();
-                    assert!(name.starts_with(kind), "{line} after {kind}");
-                    assert!(value.parse::<f64>().is_ok(), "{line}");
-                }
+            if let Some(name_and_type) = line.strip_prefix("# TYPE ") {
+                metric = name_and_type.split(' ').next().unwrap();
+            } else if !line.starts_with("# HELP ") {
+                let (name, value) = line.rsplit_once(' ').unwrap();
+                assert!(name.starts_with(metric), "{line} after {metric}");
+                assert!(value.parse::<f64>().is_ok(), "{line}");
             }
         }
     }

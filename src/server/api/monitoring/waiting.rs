@@ -9,25 +9,26 @@ use crate::api::monitoring::health;
 use crate::api::routes::{self, Probe, Route};
 use crate::http::{Closed, Exchange, Handler};
 
-/// Answers every request with the reason for waiting.
+/// Responds to every request with the reason for waiting.
 pub struct WaitingHandler {
     names: Vec<String>,
-    details: RefCell<String>,
+    /// Empty until the reason is known.
+    reason: RefCell<String>,
 }
 
 impl WaitingHandler {
-    /// `names` holds the board's names, or URLs with names.
+    /// `names` holds the board's host names, or URLs that contain them.
     pub fn new(names: Vec<String>) -> WaitingHandler {
-        WaitingHandler { names, details: RefCell::default() }
+        WaitingHandler { names, reason: RefCell::default() }
     }
 
     /// Changes the reason.
     pub fn set_reason(&self, reason: &str) {
-        reason.clone_into(&mut self.details.borrow_mut());
+        reason.clone_into(&mut self.reason.borrow_mut());
     }
 
     fn message(&self) -> String {
-        match &**self.details.borrow() {
+        match self.reason.borrow().as_str() {
             "" => "this board is waiting to join the cluster".to_owned(),
             reason => format!("this board is waiting to join the cluster: {reason}"),
         }
@@ -43,9 +44,8 @@ impl Handler for WaitingHandler {
             Route::Probe(Probe::Health) => health::unhealthy(exchange, &reason).await,
             Route::Call(_) => send_error(exchange, &ApiError::new(Code::Unavailable, reason)).await,
             _ => {
-                exchange
-                    .reply(text_head(status::UNAVAILABLE), format!("{reason}\n").as_bytes())
-                    .await
+                let body = format!("{reason}\n");
+                exchange.reply(text_head(status::UNAVAILABLE), body.as_bytes()).await
             }
         }
     }

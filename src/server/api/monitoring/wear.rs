@@ -2,8 +2,8 @@
 //! lasts at that rate.
 //!
 //! ```text
-//!   /proc/self/task/*/io --> WriteSample --> WearMeter --> Wear --> `solder endpoint status`, /metrics, web UI
-//!                                                           \-----> a warning while a card wears out early
+//!   /proc/self/task/*/io --> WriteSample --> WearMeter --> Wear --> status, /metrics, web UI
+//!                                                           \-----> a warning about early wear
 //! ```
 //!
 //! The count is the bytes that the WAL and database threads pass to the kernel (`wchar`). They
@@ -26,11 +26,12 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::input::{Rounding, SizeStyle, format_duration, format_size};
+use solder_client::rpc;
 use solder_client::rpc::conditions::CARD_WEAR;
-use solder_client::rpc::{self};
 
 use crate::api::Api;
 
+const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -82,20 +83,27 @@ const WRITER_THREADS: [&str; 3] = ["wal", "store", "flush"];
 fn sample() -> Option<WriteSample> {
     let tasks = fs::read_dir("/proc/self/task").ok()?;
     let tasks: Vec<PathBuf> = tasks.filter_map(|task| Some(task.ok()?.path())).collect();
-    let written = WRITER_THREADS.map(|name| thread_written_bytes(&tasks, name));
-    Some(WriteSample { at: Instant::now(), bytes: written.into_iter().sum::<Option<u64>>()? })
+
+    let mut bytes = 0;
+    for name in WRITER_THREADS {
+        bytes += thread_written_bytes(&tasks, name)?;
+    }
+    Some(WriteSample { at: Instant::now(), bytes })
 }
 
 /// Returns the bytes written by the first thread with this name. LMDB starts short-lived threads
 /// with the same name.
 fn thread_written_bytes(tasks: &[PathBuf], name: &str) -> Option<u64> {
-    let has_name = |task: &&PathBuf| {
-        fs::read_to_string(task.join("comm")).is_ok_and(|found| found.trim_end() == name)
-    };
-    let io_stats = fs::read_to_string(tasks.iter().find(has_name)?.join("io")).ok()?;
-    io_stats.lines().find_map(|line| line.strip_prefix("wchar: "))?.trim().parse().ok()
+    let task = tasks.iter().find(|task| {
+        fs::read_to_string(task.join("comm")).is_ok_and(|comm| comm.trim_end() == name)
+    })?;
+
+    let io_stats = fs::read_to_string(task.join("io")).ok()?;
+    let written = io_stats.lines().find_map(|line| line.strip_prefix("wchar: "))?;
+    written.trim().parse().ok()
 }
 
+/// Turns samples into a write rate, and decides when to warn.
 pub(crate) struct WearMeter {
     options: Options,
     /// Earlier samples to compare with: one from startup, then one per day.
@@ -105,20 +113,27 @@ pub(crate) struct WearMeter {
 
 impl WearMeter {
     pub(crate) fn new(options: Options) -> WearMeter {
-        let samples = RefCell::new((options.sample)().into_iter().collect());
-        WearMeter { options, samples, is_warning: Cell::new(false) }
+        let mut samples = VecDeque::new();
+        if let Some(first) = (options.sample)() {
+            samples.push_back(first);
+        }
+        WearMeter { options, samples: RefCell::new(samples), is_warning: Cell::new(false) }
     }
 
     /// Returns the current measurement, or `None` if writes cannot be measured on this system.
     pub(crate) fn measure(&self) -> Option<Wear> {
         let now = (self.options.sample)()?;
+
         let mut samples = self.samples.borrow_mut();
-        if samples.back().is_none_or(|last| now.at.saturating_duration_since(last.at) >= DAY) {
+        let is_sample_due =
+            samples.back().is_none_or(|last| now.at.saturating_duration_since(last.at) >= DAY);
+        if is_sample_due {
             samples.push_back(now);
         }
         while samples.len() > SAMPLES_MAX {
             samples.pop_front();
         }
+
         let first = samples.front().copied().unwrap_or(now);
         Some(Wear {
             bytes: now.bytes,
@@ -128,19 +143,24 @@ impl WearMeter {
         })
     }
 
-    /// Returns the warning text while the card is wearing out early.
-    fn warning(&self) -> Option<String> {
+    /// Updates `is_warning`. Returns the warning text while the card is wearing out early.
+    fn update_warning(&self) -> Option<String> {
         let wear = self.measure()?;
         let days = wear.card_days()?;
-        self.is_warning
-            .set(days < if self.is_warning.get() { CLEAR_ABOVE_DAYS } else { WARN_BELOW_DAYS });
-        self.is_warning.get().then(|| {
-            format!(
-                "the SD card is wearing out early. A new card lasts {} at this board's write rate of {}",
-                format_lifetime(days),
-                wear.describe_rate()
-            )
-        })
+
+        let threshold_days = if self.is_warning.get() { CLEAR_ABOVE_DAYS } else { WARN_BELOW_DAYS };
+        let is_wearing_out = days < threshold_days;
+        self.is_warning.set(is_wearing_out);
+        if !is_wearing_out {
+            return None;
+        }
+
+        Some(format!(
+            "the SD card is wearing out early. A new card lasts {} at this board's write rate of \
+             {}",
+            format_lifetime(days),
+            wear.describe_rate()
+        ))
     }
 }
 
@@ -158,54 +178,66 @@ pub(crate) struct Wear {
 impl Wear {
     /// Returns `None` if the server has not run long enough to measure a rate.
     pub(crate) fn bytes_per_day(&self) -> Option<u64> {
-        let per_day = || u128::from(self.period_bytes) * DAY.as_millis() / self.period.as_millis();
-        (self.period >= RATE_PERIOD_MIN).then(|| u64::try_from(per_day()).unwrap_or(u64::MAX))
+        if self.period < RATE_PERIOD_MIN {
+            return None;
+        }
+
+        let per_day = u128::from(self.period_bytes) * DAY.as_millis() / self.period.as_millis();
+        Some(u64::try_from(per_day).unwrap_or(u64::MAX))
     }
 
     /// Returns how many days a new card lasts, or `None` if the endurance is not configured or the
     /// server has not run long enough.
     pub(crate) fn card_days(&self) -> Option<u64> {
-        let endurance = self.card_endurance_bytes.filter(|_| self.period >= FORECAST_PERIOD_MIN)?;
+        let endurance = self.card_endurance_bytes?;
+        if self.period < FORECAST_PERIOD_MIN {
+            return None;
+        }
+
         // A board that writes nothing also gets a number, so that alert rules need no special case.
         Some(endurance / self.bytes_per_day()?.max(1))
     }
 
-    /// `210 MB a day (mean of 3 days)`
+    /// Describes the rate, as in `210 MB a day (mean of 3 days)`, or the total if there is no rate
+    /// yet.
     pub(crate) fn describe_rate(&self) -> String {
+        let period = format_duration(self.period.as_secs(), Rounding::Down);
+        if let Some(bytes) = self.bytes_per_day() {
+            return format!("{} a day (mean of {period})", format_size(bytes, SizeStyle::Plain));
+        }
+
         // Avoid showing seconds, so that the web UI does not get an update every second.
-        let time = format_duration(self.period.as_secs(), Rounding::Down);
-        match self.bytes_per_day() {
-            Some(bytes) => {
-                format!("{} a day (mean of {time})", format_size(bytes, SizeStyle::Plain))
-            }
-            None if self.period < Duration::from_secs(60) => {
-                format!("{} since Solder started", format_size(self.bytes, SizeStyle::Plain))
-            }
-            None => format!(
-                "{} since Solder started {time} ago",
-                format_size(self.bytes, SizeStyle::Plain)
-            ),
+        let total = format_size(self.bytes, SizeStyle::Plain);
+        if self.period < MINUTE {
+            format!("{total} since Solder started")
+        } else {
+            format!("{total} since Solder started {period} ago")
         }
     }
 
     /// Describes what the rate means for the card. Returns `None` if there is no rate yet.
     pub(crate) fn describe_lifetime(&self) -> Option<String> {
-        self.bytes_per_day()?;
-        Some(match (self.card_days(), self.card_endurance_bytes) {
-            (Some(days), _) => format!("a new card lasts {} at this rate", format_lifetime(days)),
-            (None, Some(_)) => "the card's lifetime is estimated after a day".into(),
-            (None, None) => {
-                "set `--card-endurance`, for example to 30TB, to see how long a card lasts at this rate"
-                    .into()
-            }
-        })
+        if self.period < RATE_PERIOD_MIN {
+            return None;
+        }
+
+        let text = if let Some(days) = self.card_days() {
+            format!("a new card lasts {} at this rate", format_lifetime(days))
+        } else if self.card_endurance_bytes.is_some() {
+            "the card's lifetime is estimated after a day".to_owned()
+        } else {
+            "set `--card-endurance`, for example to 30TB, to see how long a card lasts at this rate"
+                .to_owned()
+        };
+        Some(text)
     }
 
     /// Returns the `wear` field of the status response, or `None` if there is no rate yet.
     pub(crate) fn to_rpc(self) -> Option<rpc::Wear> {
-        let (bytes_per_day, card) = (self.bytes_per_day()?, self.describe_lifetime()?);
-        let text = format!("written to the card: {}; {card}", self.describe_rate());
-        Some(rpc::Wear { bytes_per_day: i64::try_from(bytes_per_day).unwrap_or(i64::MAX), text })
+        let bytes_per_day = i64::try_from(self.bytes_per_day()?).unwrap_or(i64::MAX);
+        let lifetime = self.describe_lifetime()?;
+        let text = format!("written to the card: {}; {lifetime}", self.describe_rate());
+        Some(rpc::Wear { bytes_per_day, text })
     }
 }
 
@@ -220,20 +252,22 @@ fn format_lifetime(days: u64) -> String {
     }
 }
 
-const WEAR_FIX: &str = "write values only when they change, and batch changes in one transaction. Or move \
-    the data to a more durable disk (--data-dir). If the card's rated endurance is higher than \
-    --card-endurance, correct that setting";
+const WEAR_FIX: &str = "write values only when they change, and batch changes in one transaction. \
+    Or move the data to a more durable disk (--data-dir). If the card's rated endurance is higher \
+    than --card-endurance, correct that setting";
 
 /// Keeps the warning of this board's status up to date.
 pub async fn watch_wear(api: Rc<Api>) {
     loop {
-        let (warned, text) = (api.wear.is_warning.get(), api.wear.warning());
+        let was_warning = api.wear.is_warning.get();
+        let warning = api.wear.update_warning();
+
         // `report` only updates the status. `warn` also logs, which happens once, when the warning
         // begins.
-        match text.map(|text| CARD_WEAR.with(text, WEAR_FIX)) {
-            Some(condition) if warned => api.member.health().report(condition),
+        match warning.map(|text| CARD_WEAR.with(text, WEAR_FIX)) {
+            Some(condition) if was_warning => api.member.health().report(condition),
             Some(condition) => api.member.health().warn(condition),
-            None if warned => {
+            None if was_warning => {
                 log::info!(
                     "the SD card is no longer wearing out early, because this board writes less"
                 );
@@ -241,6 +275,7 @@ pub async fn watch_wear(api: Rc<Api>) {
             }
             None => {}
         }
+
         Timer::after(HOUR).await;
     }
 }
@@ -257,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn rate_and_forecast() {
+    fn a_rate_needs_an_hour_and_a_forecast_needs_a_day() {
         let day = |bytes, endurance| wear(bytes, DAY, endurance);
         for (wear, per_day, card_days) in [
             (wear(GB, Duration::ZERO, Some(TB)), None, None),
@@ -275,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn sentences() {
+    fn describes_the_rate_and_the_lifetime() {
         let minutes = Duration::from_secs(300);
         assert_eq!(
             wear(3_400_000, Duration::ZERO, None).describe_rate(),
@@ -286,10 +321,12 @@ mod tests {
             "3.4 MB since Solder started 5 min ago"
         );
         assert!(wear(GB, minutes, Some(TB)).to_rpc().is_none());
+
         let status = |wear: Wear| wear.to_rpc().map(|status| status.text).unwrap_or_default();
         assert_eq!(
             status(wear(21 * GB, 3 * DAY, Some(30 * TB))),
-            "written to the card: 7.0 GB a day (mean of 3 days); a new card lasts about 11 years at this rate"
+            "written to the card: 7.0 GB a day (mean of 3 days); a new card lasts about 11 years \
+             at this rate"
         );
         assert!(
             status(wear(GB, 3 * HOUR, Some(TB))).ends_with(
@@ -300,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn lifetimes_in_one_unit() {
+    fn formats_a_lifetime_in_one_unit() {
         for (days, expected) in [
             (0, "less than two weeks"),
             (14, "about 2 weeks"),
@@ -321,56 +358,60 @@ mod tests {
         static NOW: Cell<Option<WriteSample>> = const { Cell::new(None) };
     }
 
-    /// A meter with a clock and a count that the test sets.
-    struct FakeMeter(WearMeter);
+    /// Returns a meter whose clock and count are driven by `pass_day`.
+    fn fake_meter(card_endurance_bytes: u64) -> WearMeter {
+        NOW.set(Some(WriteSample { at: Instant::now(), bytes: 0 }));
+        let card_endurance_bytes = Some(card_endurance_bytes);
+        WearMeter::new(Options { card_endurance_bytes, sample: || NOW.get() })
+    }
 
-    impl FakeMeter {
-        fn new(card_endurance_bytes: u64) -> FakeMeter {
-            NOW.set(Some(WriteSample { at: Instant::now(), bytes: 0 }));
-            let card_endurance_bytes = Some(card_endurance_bytes);
-            FakeMeter(WearMeter::new(Options { card_endurance_bytes, sample: || NOW.get() }))
-        }
+    /// Advances by one day in which `bytes` were written. Returns the daily rate.
+    fn pass_day(meter: &WearMeter, bytes: u64) -> u64 {
+        let before = NOW.get().expect("fake_meter has set the sample");
+        NOW.set(Some(WriteSample { at: before.at + DAY, bytes: before.bytes + bytes }));
 
-        /// Advances by one day in which `bytes` were written. Returns the daily rate and whether
-        /// the meter warns.
-        fn day(&self, bytes: u64) -> (u64, bool) {
-            let before = NOW.get().expect("it was set");
-            NOW.set(Some(WriteSample { at: before.at + DAY, bytes: before.bytes + bytes }));
-            let warning = self.0.warning();
-            (
-                self.0.measure().and_then(|wear| wear.bytes_per_day()).expect("a day is enough"),
-                warning.is_some(),
-            )
-        }
+        meter.measure().and_then(|wear| wear.bytes_per_day()).expect("a day is enough")
     }
 
     #[test]
-    fn the_rate_is_that_of_the_last_week() {
-        let meter = FakeMeter::new(TB);
-        assert_eq!(meter.day(8 * GB).0, 8 * GB);
-        assert_eq!(meter.day(0).0, 4 * GB);
+    fn the_rate_covers_the_last_week() {
+        let meter = fake_meter(TB);
+
+        assert_eq!(pass_day(&meter, 8 * GB), 8 * GB);
+        assert_eq!(pass_day(&meter, 0), 4 * GB);
         for _ in 0..4 {
-            meter.day(0);
+            pass_day(&meter, 0);
         }
-        assert_eq!(meter.day(0).0, 8 * GB / 7);
+        assert_eq!(pass_day(&meter, 0), 8 * GB / 7);
+
         // The first day is forgotten now.
-        assert_eq!((meter.day(GB).0, meter.0.samples.borrow().len()), (GB / 7, SAMPLES_MAX));
+        assert_eq!(pass_day(&meter, GB), GB / 7);
+        assert_eq!(meter.samples.borrow().len(), SAMPLES_MAX);
     }
 
     /// 730 GB last two years at 1 GB a day.
     #[test]
     fn a_warning_does_not_flap() {
-        let meter = FakeMeter::new(730 * GB);
+        let meter = fake_meter(730 * GB);
         let tenths_of_gb = [10, 11, 9, 10, 9, 11, 8, 9, 9, 9, 9, 2, 2, 2, 12, 12];
-        let days = (1..).zip(tenths_of_gb);
-        let warned: Vec<u32> =
-            days.filter(|(_, tenths)| meter.day(tenths * GB / 10).1).map(|(day, _)| day).collect();
-        assert_eq!(warned, (2..=12).collect::<Vec<_>>());
+
+        let mut warned_days: Vec<u32> = Vec::new();
+        for (day, tenths) in (1..).zip(tenths_of_gb) {
+            pass_day(&meter, tenths * GB / 10);
+            let warning = meter.update_warning();
+            if warning.is_some() {
+                warned_days.push(day);
+            }
+        }
+
+        assert_eq!(warned_days, (2..=12).collect::<Vec<_>>());
     }
 
     #[test]
-    fn a_kernel_that_does_not_count() {
+    fn reports_nothing_if_the_kernel_does_not_count_writes() {
         let meter = WearMeter::new(Options { card_endurance_bytes: Some(TB), sample: || None });
-        assert!(meter.measure().is_none() && meter.warning().is_none());
+
+        assert!(meter.measure().is_none());
+        assert!(meter.update_warning().is_none());
     }
 }

@@ -11,6 +11,7 @@
 //! A condition is a problem that `solder status` shows, such as an offline board.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -78,44 +79,83 @@ fn is_reported_by_all(condition: &Condition) -> bool {
     condition.blocks_writes() || condition.is(ALARM_NOSPACE) || condition.is(ALARM_CORRUPT)
 }
 
-/// Tracks since when each condition has been present but not sent, or sent but no longer present.
-/// The map's key is the condition's `identity` and whether the condition is resolved.
+/// What has happened to a condition since the last alert about it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Transition {
+    Appeared,
+    Resolved,
+}
+
+impl Transition {
+    /// How long the transition must last before its alert is due.
+    fn delay(self) -> Duration {
+        match self {
+            Transition::Appeared => scaled_timeout(FIRE_AFTER),
+            Transition::Resolved => scaled_timeout(RESOLVE_AFTER),
+        }
+    }
+}
+
+struct DueAlert {
+    condition: Condition,
+    transition: Transition,
+}
+
+/// Decides when alerts are due.
 #[derive(Default)]
-struct AlertTracker(BTreeMap<(AlertIdentity, bool), Duration>);
+struct AlertTracker {
+    /// When each transition that has had no alert yet was first seen.
+    pending_since: BTreeMap<(AlertIdentity, Transition), Duration>,
+}
 
 impl AlertTracker {
-    /// Returns the alerts that are due, each with whether it is resolved. An alert is due once its
-    /// condition has been new for `FIRE_AFTER`, or absent for `RESOLVE_AFTER`, without
-    /// interruption. While `SENT_MAX` alerts are outstanding, only conditions that every board
-    /// reports can be new.
-    fn due(
-        &mut self,
-        now: Duration,
-        present: &[Condition],
-        sent: &[Condition],
-    ) -> Vec<(Condition, bool)> {
-        let is_in = |list: &[Condition], item: &Condition| {
-            list.iter().any(|other| identity(other) == identity(item))
-        };
-        let new = present.iter().filter(|item| {
-            !is_in(sent, item) && (sent.len() < SENT_MAX || is_reported_by_all(item))
-        });
-        let resolved = sent.iter().filter(|item| !is_in(present, item));
-        let (before, mut due) = (std::mem::take(&mut self.0), Vec::new());
-        for (condition, is_resolved) in
-            new.map(|item| (item, false)).chain(resolved.map(|item| (item, true)))
-        {
-            let key = (identity(condition), is_resolved);
-            let since = before.get(&key).copied().unwrap_or(now);
-            self.0.insert(key, since);
-            if now >= since + scaled_timeout(if is_resolved { RESOLVE_AFTER } else { FIRE_AFTER }) {
-                due.push((condition.clone(), is_resolved));
+    /// Returns the alerts that are due. An alert is due once its condition has been new for
+    /// `FIRE_AFTER`, or absent for `RESOLVE_AFTER`, without interruption.
+    fn due(&mut self, now: Duration, present: &[Condition], sent: &[Condition]) -> Vec<DueAlert> {
+        // Rebuild the map, so that an interrupted transition starts over.
+        let previous = mem::take(&mut self.pending_since);
+
+        let mut due = Vec::new();
+        for (condition, transition) in transitions(present, sent) {
+            let key = (identity(condition), transition);
+            let since = previous.get(&key).copied().unwrap_or(now);
+            self.pending_since.insert(key, since);
+
+            if now >= since + transition.delay() {
+                due.push(DueAlert { condition: condition.clone(), transition });
             }
         }
         due
     }
 }
 
+/// Compares the present conditions with the sent alerts. While `SENT_MAX` alerts are outstanding,
+/// only conditions that every board reports can appear.
+fn transitions<'a>(
+    present: &'a [Condition],
+    sent: &'a [Condition],
+) -> Vec<(&'a Condition, Transition)> {
+    let mut transitions = Vec::new();
+    for condition in present {
+        let is_within_limit = sent.len() < SENT_MAX || is_reported_by_all(condition);
+        if is_within_limit && !contains_alert(sent, condition) {
+            transitions.push((condition, Transition::Appeared));
+        }
+    }
+
+    for condition in sent {
+        if !contains_alert(present, condition) {
+            transitions.push((condition, Transition::Resolved));
+        }
+    }
+    transitions
+}
+
+fn contains_alert(conditions: &[Condition], condition: &Condition) -> bool {
+    conditions.iter().any(|other| identity(other) == identity(condition))
+}
+
+/// The state of the task that sends this board's alerts.
 struct AlertSender {
     api: Rc<Api>,
     cluster: Cluster,
@@ -128,32 +168,32 @@ struct AlertSender {
     sent: Vec<Condition>,
     /// The key [`SENT_KEY`] is out of date.
     is_dirty: bool,
-    /// After its program has failed, this board sends nothing until this time, counted from the
-    /// start of the task.
+    started: Instant,
+    /// After its program has failed, this board sends nothing until this long after `started`.
     paused_until: Duration,
     backoff: Backoff,
 }
 
-/// Runs until it is dropped.
+/// Checks the conditions regularly and sends their alerts. Runs until it is dropped.
 pub async fn send_alerts(api: Rc<Api>, program: Program, runner: ProgramRunner) {
-    let (cluster, started) = (Cluster::new(&api.member), Instant::now());
-    let (tracker, lease, sent, is_dirty, paused_until) = Default::default();
-    let backoff = RETRY;
-    let mut alerts = AlertSender {
+    let mut sender = AlertSender {
+        cluster: Cluster::new(&api.member),
         api,
-        cluster,
         program,
         runner,
-        tracker,
-        lease,
-        sent,
-        is_dirty,
-        paused_until,
-        backoff,
+        tracker: AlertTracker::default(),
+        lease: None,
+        sent: Vec::new(),
+        is_dirty: false,
+        started: Instant::now(),
+        paused_until: Duration::ZERO,
+        backoff: RETRY,
     };
+
     loop {
         // One alert at a time, so that the lease is renewed in between.
-        if !alerts.check(started).await {
+        let has_sent = sender.check().await;
+        if !has_sent {
             Timer::after(scaled_timeout(CHECK_INTERVAL)).await;
         }
     }
@@ -161,64 +201,100 @@ pub async fn send_alerts(api: Rc<Api>, program: Program, runner: ProgramRunner) 
 
 impl AlertSender {
     /// Sends at most one alert that is due, and returns whether it sent one.
-    ///
-    /// 1. Collects the present conditions. Unless writes are blocked or this board is paused, it
-    ///    first tries to stay or become the sender.
-    /// 2. Picks the first due alert that this board may send. The sender may send any alert, other
-    ///    boards only those of `is_reported_by_all`, and a paused board none.
-    /// 3. Runs the program. If it fails, this board pauses and resigns as the sender, so that
-    ///    another board can try.
-    async fn check(&mut self, started: Instant) -> bool {
-        let mut present = self.api.member.health().conditions();
-        present.retain(Condition::blocks_writes);
-        let (is_paused, mut is_sender) = (started.elapsed() < self.paused_until, false);
-        if present.is_empty() {
-            is_sender = !is_paused && self.elect().await.is_ok() && self.lease.is_some();
-            let Ok(overview) = collect(&self.api, &Caller::Trusted, is_sender).await else {
-                return false;
-            };
-            present = conditions_of(&overview);
-            present.retain(|condition| condition.needs_attention() && !condition.is(ALERT_FAILED));
-        } else {
-            // While writes are blocked, this board cannot know whether other conditions are
-            // resolved.
-            present
-                .extend(self.sent.iter().filter(|condition| !condition.blocks_writes()).cloned());
+    async fn check(&mut self) -> bool {
+        let mut blocking = self.api.member.health().conditions();
+        blocking.retain(Condition::blocks_writes);
+        let is_paused = self.started.elapsed() < self.paused_until;
+
+        let mut is_sender = false;
+        if blocking.is_empty() && !is_paused {
+            let election = self.elect().await;
+            is_sender = election.is_ok() && self.lease.is_some();
         }
-        let due = self.tracker.due(started.elapsed(), &present, &self.sent);
+
+        let Some(present) = self.present_conditions(blocking, is_sender).await else {
+            return false;
+        };
+        let due = self.tracker.due(self.started.elapsed(), &present, &self.sent);
         if due.is_empty() {
             self.cluster.clear(ALERT_FAILED);
         }
-        let may_send = |(condition, _): &(Condition, bool)| {
-            !is_paused && (is_sender || is_reported_by_all(condition))
-        };
-        let Some((mut condition, is_resolved)) = due.into_iter().find(may_send) else {
+
+        // A paused board keeps tracking the conditions, but sends nothing.
+        if is_paused {
             return false;
-        };
-        for text in [&mut condition.details, &mut condition.fix] {
-            *text = text.chars().take(TEXT_CHARS_MAX).collect();
         }
-        if let Err(error) = self.send(condition.clone(), is_resolved).await {
-            let fix =
-                "Solder keeps trying. Test the program with `sudo solder run-device alert/send`";
-            self.cluster.warn(ALERT_FAILED.with(format!("cannot send an alert: {error}"), fix));
-            self.paused_until = started.elapsed() + scaled_timeout(self.backoff.next_pause());
-            // If this fails, the lease expires instead.
-            _ = self.write_as_sender(txn::delete(KeyRange::single(SENDER_KEY.as_bytes()))).await;
-            self.lease = None;
+        let next = due.into_iter().find(|alert| is_sender || is_reported_by_all(&alert.condition));
+        match next {
+            Some(alert) => self.send(alert).await,
+            None => false,
+        }
+    }
+
+    /// Returns the conditions that deserve an alert, or `None` if they cannot be read now.
+    /// `blocking` holds the conditions that block writes.
+    async fn present_conditions(
+        &self,
+        blocking: Vec<Condition>,
+        polls_peers: bool,
+    ) -> Option<Vec<Condition>> {
+        if !blocking.is_empty() {
+            // While writes are blocked, this board cannot know whether other conditions are
+            // resolved, so they count as present.
+            let others = self.sent.iter().filter(|condition| !condition.blocks_writes());
+            return Some(blocking.into_iter().chain(others.cloned()).collect());
+        }
+
+        let overview = collect(&self.api, &Caller::Trusted, polls_peers).await.ok()?;
+        let mut present = conditions_of(&overview);
+        present.retain(|condition| condition.needs_attention() && !condition.is(ALERT_FAILED));
+        Some(present)
+    }
+
+    /// Sends an alert and updates the list of sent alerts. Returns whether the program succeeded.
+    async fn send(&mut self, alert: DueAlert) -> bool {
+        let DueAlert { mut condition, transition } = alert;
+        condition.details = condition.details.chars().take(TEXT_CHARS_MAX).collect();
+        condition.fix = condition.fix.chars().take(TEXT_CHARS_MAX).collect();
+
+        if let Err(error) = self.run_program(condition.clone(), transition).await {
+            self.pause_and_resign(&error).await;
             return false;
         }
         self.backoff.reset();
-        self.is_dirty |= !is_reported_by_all(&condition);
+
+        if !is_reported_by_all(&condition) {
+            self.is_dirty = true;
+        }
         self.sent.retain(|other| identity(other) != identity(&condition));
-        self.sent.extend((!is_resolved).then_some(condition));
+        if transition == Transition::Appeared {
+            self.sent.push(condition);
+        }
         true
     }
 
-    async fn send(&self, condition: Condition, is_resolved: bool) -> Result<(), ProgramError> {
+    /// Reports that the program has failed, and stops being the sender so that another board can
+    /// try.
+    async fn pause_and_resign(&mut self, error: &ProgramError) {
+        let fix = "Solder keeps trying. Test the program with `sudo solder run-device alert/send`";
+        self.cluster.warn(ALERT_FAILED.with(format!("cannot send an alert: {error}"), fix));
+
+        let pause = scaled_timeout(self.backoff.next_pause());
+        self.paused_until = self.started.elapsed() + pause;
+
+        // If the delete fails, the key expires with its lease instead.
+        self.write_as_sender(txn::delete(KeyRange::single(SENDER_KEY.as_bytes()))).await;
+        self.lease = None;
+    }
+
+    async fn run_program(
+        &self,
+        condition: Condition,
+        transition: Transition,
+    ) -> Result<(), ProgramError> {
         let Condition { code, severity, subject, details, fix, .. } = condition;
         let alert = Alert {
-            is_resolved,
+            is_resolved: transition == Transition::Resolved,
             code,
             severity,
             subject,
@@ -234,31 +310,55 @@ impl AlertSender {
     /// is the sender if `SENDER_KEY` is attached to its lease. The result is in `self.lease`.
     async fn elect(&mut self) -> Result<(), Error> {
         let ttl = scaled_timeout(LEASE_TTL);
-        if self.lease.is_some() && self.cluster.ensure_lease(self.lease, ttl).await.is_err() {
-            log::debug!("cannot renew the lease for alerts now");
+        if self.lease.is_some() {
+            let renewal = self.cluster.ensure_lease(self.lease, ttl).await;
+            if renewal.is_err() {
+                log::debug!("cannot renew the lease for alerts now");
+            }
         }
+
         self.cluster.read_barrier().await?;
         let (rows, _) = self.cluster.read_local(KeyRange::prefix(alert::ALERTS.as_bytes())).await?;
-        let row = |key: &str| rows.iter().find(|row| row.key[..] == *key.as_bytes());
-        self.lease =
-            self.lease.filter(|lease| row(SENDER_KEY).is_some_and(|row| row.lease == *lease));
-        if self.lease.is_some() {
+        let find_row = |key: &str| rows.iter().find(|row| row.key[..] == *key.as_bytes());
+        let sender_lease = find_row(SENDER_KEY).map(|row| row.lease);
+
+        if self.lease.is_some() && self.lease == sender_lease {
             self.record().await;
             return Ok(());
         }
-        let recorded: Vec<Condition> = row(SENT_KEY)
-            .and_then(|row| serde_json::from_slice(&row.value).ok())
-            .unwrap_or_default();
+
+        self.lease = None;
+        let recorded = match find_row(SENT_KEY) {
+            Some(row) => serde_json::from_slice(&row.value).unwrap_or_default(),
+            None => Vec::new(),
+        };
+        self.adopt(recorded);
+
+        if sender_lease.is_none() {
+            self.claim_sender_key(ttl).await?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the list of sent alerts, except for the alerts that every board sends itself.
+    fn adopt(&mut self, mut recorded: Vec<Condition>) {
+        recorded.retain(|condition| !is_reported_by_all(condition));
+        recorded.truncate(SENT_MAX);
+
         self.sent.retain(is_reported_by_all);
-        self.sent
-            .extend(recorded.into_iter().filter(|item| !is_reported_by_all(item)).take(SENT_MAX));
-        if row(SENDER_KEY).is_none() {
-            let lease = self.cluster.ensure_lease(None, ttl).await?;
-            // Revision 0 makes the put succeed only if the key still does not exist.
-            let claim = vec![txn::put(SENDER_KEY.into(), self.cluster.name().into_bytes(), lease)];
-            let claimed =
-                self.cluster.txn(txn::if_unchanged(SENDER_KEY.into(), Revision(0), claim)).await?;
-            self.lease = claimed.succeeded.then_some(lease);
+        self.sent.extend(recorded);
+    }
+
+    /// Becomes the sender, unless another board is faster.
+    async fn claim_sender_key(&mut self, ttl: Duration) -> Result<(), Error> {
+        let lease = self.cluster.ensure_lease(None, ttl).await?;
+
+        // Revision 0 makes the put succeed only if the key still does not exist.
+        let put = txn::put(SENDER_KEY.into(), self.cluster.name().into_bytes(), lease);
+        let claim = txn::if_unchanged(SENDER_KEY.into(), Revision(0), vec![put]);
+        let outcome = self.cluster.txn(claim).await?;
+        if outcome.succeeded {
+            self.lease = Some(lease);
         }
         Ok(())
     }
@@ -266,27 +366,31 @@ impl AlertSender {
     /// Writes the list of sent alerts. A full disk must not stop alerts, so a failed write is just
     /// retried later.
     async fn record(&mut self) {
-        if self.is_dirty {
-            let shared = Vec::from_iter(self.sent.iter().filter(|item| !is_reported_by_all(item)));
-            let put = txn::put(
-                SENT_KEY.into(),
-                serde_json::to_vec(&shared).expect("texts"),
-                LeaseId::NONE,
-            );
-            self.is_dirty = !self.write_as_sender(put).await;
+        if !self.is_dirty {
+            return;
         }
+
+        let shared: Vec<&Condition> =
+            self.sent.iter().filter(|condition| !is_reported_by_all(condition)).collect();
+        let value = serde_json::to_vec(&shared).expect("conditions can be serialized");
+        let put = txn::put(SENT_KEY.into(), value, LeaseId::NONE);
+
+        let is_written = self.write_as_sender(put).await;
+        self.is_dirty = !is_written;
     }
 
     /// Runs `operation` if this board is still the sender, and returns whether it succeeded.
     async fn write_as_sender(&self, operation: TxnOp) -> bool {
         let Some(lease) = self.lease else { return false };
-        let (range, value) = (KeyRange::single(SENDER_KEY.as_bytes()), CompareValue::Lease(lease));
-        let compare = vec![Compare { range, result: CompareResult::Equal, value }];
-        let written = self
-            .cluster
-            .txn(TxnRequest { compare, success: vec![operation], failure: Vec::new() })
-            .await;
-        written.is_ok_and(|written| written.succeeded)
+
+        let is_sender = Compare {
+            range: KeyRange::single(SENDER_KEY.as_bytes()),
+            result: CompareResult::Equal,
+            value: CompareValue::Lease(lease),
+        };
+        let request =
+            TxnRequest { compare: vec![is_sender], success: vec![operation], failure: Vec::new() };
+        self.cluster.txn(request).await.is_ok_and(|outcome| outcome.succeeded)
     }
 }
 
@@ -298,30 +402,28 @@ mod tests {
 
     #[test]
     fn only_changes_that_last_are_due() {
-        let (offline, mut tracker) = ([BOARD_OFFLINE.with("offline", "")], AlertTracker::default());
-        let mut due = |now_s, present: &[Condition], sent: &[Condition]| {
+        let mut tracker = AlertTracker::default();
+        let mut due = |now_s, present: &[Condition], sent: &[Condition]| -> Vec<Transition> {
             let alerts = tracker.due(Duration::from_secs(now_s), present, sent);
-            Vec::from_iter(alerts.into_iter().map(|(_, is_resolved)| is_resolved))
+            alerts.iter().map(|alert| alert.transition).collect()
         };
-        for (now_s, is_present, is_sent, expected) in [
-            (0, true, false, None),
-            (50, false, false, None),
-            (60, true, false, None),
-            (119, true, false, None),
-            (120, true, false, Some(false)),
-            (130, false, true, None),
-            (140, true, true, None),
-            (150, false, true, None),
-            (170, false, true, Some(true)),
-        ] {
-            let list = |is_listed| &offline[..usize::from(is_listed)];
-            assert_eq!(
-                due(now_s, list(is_present), list(is_sent)),
-                Vec::from_iter(expected),
-                "at {now_s} s"
-            );
-        }
-        assert_eq!(due(200, &[NO_LEADER.with("", "")], &[]), [false; 0]);
-        assert_eq!(due(260, &[NO_QUORUM.with("", "")], &[]), [false]);
+        let offline = [BOARD_OFFLINE.with("offline", "")];
+
+        // The board is back for a moment, which restarts the delay.
+        assert_eq!(due(0, &offline, &[]), []);
+        assert_eq!(due(50, &[], &[]), []);
+        assert_eq!(due(60, &offline, &[]), []);
+        assert_eq!(due(119, &offline, &[]), []);
+        assert_eq!(due(120, &offline, &[]), [Transition::Appeared]);
+
+        // After the alert, the board is back, fails again, and then stays online.
+        assert_eq!(due(130, &[], &offline), []);
+        assert_eq!(due(140, &offline, &offline), []);
+        assert_eq!(due(150, &[], &offline), []);
+        assert_eq!(due(170, &[], &offline), [Transition::Resolved]);
+
+        // All conditions that block writes share one delay.
+        assert_eq!(due(200, &[NO_LEADER.with("", "")], &[]), []);
+        assert_eq!(due(260, &[NO_QUORUM.with("", "")], &[]), [Transition::Appeared]);
     }
 }

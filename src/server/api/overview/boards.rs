@@ -36,8 +36,8 @@ const ROLES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The fix for a lost quorum. The status shows it immediately, because its reader has time to
 /// think. Error messages mention recovery only after ten minutes.
-const NO_QUORUM_FIX: &str = "start the other boards, or repair the network. As a last resort, if they are lost for good, run `sudo solder \
-                           recover` on a board that is still online";
+const NO_QUORUM_FIX: &str = "start the other boards, or repair the network. As a last resort, if \
+    they are lost for good, run `sudo solder recover` on a board that is still online";
 
 /// The key that names the board that `solder demo` cuts off.
 const DEMO_KEY: &str = "demo/cut-off";
@@ -54,16 +54,87 @@ pub(crate) struct ClusterStatus {
 
 /// A short-lived cache of `ClusterStatus`, shared by all open web UIs. It is freed when the last of
 /// them closes.
-pub(super) type StatusCache = RefCell<Option<(Instant, Weak<ClusterStatus>)>>;
+#[derive(Default)]
+pub(super) struct StatusCache {
+    entry: RefCell<Option<(Instant, Weak<ClusterStatus>)>>,
+}
 
 const CACHE_TTL: Duration = Duration::from_secs(1);
+
+impl StatusCache {
+    fn get(&self) -> Option<Rc<ClusterStatus>> {
+        match &*self.entry.borrow() {
+            Some((stored_at, status)) if stored_at.elapsed() < CACHE_TTL => status.upgrade(),
+            _ => None,
+        }
+    }
+
+    fn set(&self, status: &Rc<ClusterStatus>) {
+        self.entry.replace(Some((Instant::now(), Rc::downgrade(status))));
+    }
+}
+
+/// What this board knows about one member, which may be this board itself.
+struct BoardFacts<'a> {
+    info: &'a MemberInfo,
+    /// Why the member is a voter or a learner, if the cluster chooses its voters automatically.
+    role: Option<&'a MemberRole>,
+    contact: Contact,
+    /// The board's `own_status`, or the reason why it is unavailable.
+    polled: Result<Value, PollError>,
+}
+
+impl BoardFacts<'_> {
+    fn is_offline(&self) -> bool {
+        self.contact == Contact::Unreachable
+    }
+
+    /// A member has no name until it has started for the first time.
+    fn name(&self) -> String {
+        if self.info.name.is_empty() {
+            format!("member {}", self.info.id)
+        } else {
+            self.info.name.clone()
+        }
+    }
+
+    /// Returns the board's `own_status`, or null if the poll has failed or the board is offline.
+    fn reported(&self) -> &Value {
+        match &self.polled {
+            Ok(status) if !self.is_offline() => status,
+            _ => &Value::Null,
+        }
+    }
+
+    /// Explains a failed poll, unless a condition from `board_conditions` already does.
+    fn poll_failure(&self) -> Option<String> {
+        if self.is_offline() {
+            return None;
+        }
+        match &self.polled {
+            Ok(_) | Err(PollError::Timeout(_)) => None,
+            Err(error) => Some(error.to_string()),
+        }
+    }
+
+    fn role_name(&self, leader: Option<NodeId>) -> &'static str {
+        if leader == Some(self.info.id) {
+            "leader"
+        } else if self.info.is_learner {
+            "learner"
+        } else {
+            "voter"
+        }
+    }
+}
 
 /// Returns this board's own status.
 pub(super) fn own_status(api: &Api) -> Value {
     let status = api.member.maintenance().status();
-    let (cluster, own): (Vec<_>, Vec<_>) =
-        api.member.health().conditions().into_iter().partition(|item| item.member.is_empty());
+    let all_conditions = api.member.health().conditions();
+    let (cluster, own): (Vec<_>, Vec<_>) = all_conditions.into_iter().partition(is_about_cluster);
     let wear = api.wear.measure();
+
     json!({
         "id": api.member.id().to_string(),
         "version": env!("CARGO_PKG_VERSION"),
@@ -76,6 +147,10 @@ pub(super) fn own_status(api: &Api) -> Value {
     })
 }
 
+fn is_about_cluster(condition: &Condition) -> bool {
+    condition.member.is_empty()
+}
+
 /// Formats conditions as text for `solder status` of early 0.2.0, which does not support
 /// conditions.
 fn compat_notes(conditions: &[Condition]) -> Vec<String> {
@@ -83,177 +158,202 @@ fn compat_notes(conditions: &[Condition]) -> Vec<String> {
 }
 
 fn describe_disk(api: &Api, status: &Status) -> String {
-    let size = |bytes| format_size(bytes, SizeStyle::Plain);
-    let data =
-        format!("{} of the {} quota used", size(status.db_in_use_bytes), size(status.quota_bytes));
-    match api.member.health().disk_usage() {
-        Some(disk) => {
-            format!(
-                "{data}; {} of {} free on the disk",
-                size(disk.free_bytes),
-                size(disk.size_bytes)
-            )
-        }
-        None => data,
-    }
+    let used = format_size(status.db_in_use_bytes, SizeStyle::Plain);
+    let quota = format_size(status.quota_bytes, SizeStyle::Plain);
+    let store_usage = format!("{used} of the {quota} quota used");
+
+    let Some(disk) = api.member.health().disk_usage() else { return store_usage };
+    let free = format_size(disk.free_bytes, SizeStyle::Plain);
+    let total = format_size(disk.size_bytes, SizeStyle::Plain);
+    format!("{store_usage}; {free} of {total} free on the disk")
 }
 
+/// Returns the status of all boards, from the cache if possible.
 pub(crate) async fn cluster_status(api: &Api) -> Result<Rc<ClusterStatus>, Error> {
-    let cached = api.overview.cache.borrow().clone().filter(|(at, _)| at.elapsed() < CACHE_TTL);
-    if let Some(status) = cached.and_then(|(_, status)| status.upgrade()) {
+    if let Some(status) = api.overview.cache.get() {
         return Ok(status);
     }
+
     let status = Rc::new(collect_status(api).await?);
-    api.overview.cache.replace(Some((Instant::now(), Rc::downgrade(&status))));
+    api.overview.cache.set(&status);
     Ok(status)
 }
 
 async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
-    let me = own_status(api);
+    let local_status = own_status(api);
     let leader = api.member.maintenance().status().leader;
-    let (roles, mut all) = zip(fetch_roles(api), api.member.health().cluster_conditions()).await;
-    // Several members may report the same condition. `board_status` adds a separate condition for
-    // each offline board.
-    let mut seen = BTreeSet::new();
-    all.retain(|item| {
-        !item.is(conditions::BOARD_OFFLINE) && seen.insert((item.code.clone(), item.member.clone()))
-    });
-    all.iter_mut()
-        .filter(|item| item.is(conditions::NO_QUORUM))
-        .for_each(|item| NO_QUORUM_FIX.clone_into(&mut item.fix));
-    let mut offline = Vec::new();
-    let unreached = api.member.health().unreachable_members(&roles);
+    let (roles, all_conditions) = zip(fetch_roles(api), fetch_conditions(api)).await;
+
+    let unreachable = api.member.health().unreachable_members(&roles);
     // The members whose reachability is not known yet, because the leader was just elected.
-    let awaited = api.member.health().undecided(&roles);
+    let undecided = api.member.health().undecided(&roles);
     let has_autopilot = api.member.membership().has_autopilot();
     let linearizable = false;
-    let boards = api.member.membership().list(linearizable).await?.into_iter().map(|info| {
-        let role = roles.iter().find(|role| has_autopilot && role.id == info.id);
-        let contact = match () {
-            () if unreached.contains(&info.id) => Contact::Unreachable,
-            () if awaited.contains(&info.id) => Contact::Pending,
-            () => Contact::Reachable,
-        };
-        let known = if info.id == api.member.id() {
-            Ok(me.clone())
+    let members = api.member.membership().list(linearizable).await?;
+
+    let mut boards = BTreeMap::new();
+    let mut offline = Vec::new();
+    for info in members {
+        let role = if has_autopilot { roles.iter().find(|role| role.id == info.id) } else { None };
+        let contact = contact_of(info.id, &unreachable, &undecided);
+        let polled = if info.id == api.member.id() {
+            Ok(local_status.clone())
         } else {
             api.overview.peers.status(info.id)
         };
-        offline.extend((contact == Contact::Unreachable).then(|| info.name.clone()));
-        (
-            info.id.to_string(),
-            board_status(api, &info, role, leader, contact, known, &all).to_string(),
-        )
-    });
-    let boards = boards.collect();
-    let demo = api.member.read_local(KeyRange::single(DEMO_KEY.as_bytes())).await?.0;
-    let cut_off = demo.first().map(|row| String::from_utf8_lossy(&row.value).into_owned());
+        let board = BoardFacts { info: &info, role, contact, polled };
+
+        if board.is_offline() {
+            offline.push(info.name.clone());
+        }
+        let status = board_status(api, &board, leader, &all_conditions);
+        boards.insert(info.id.to_string(), status.to_string());
+    }
+
+    let cut_off_board = demo_cut_off_board(api).await?;
+    let cluster_conditions: Vec<_> = all_conditions.into_iter().filter(is_about_cluster).collect();
     let cluster = json!({
-        "conditions": all.iter().filter(|item| item.member.is_empty()).collect::<Vec<_>>(),
-        "notes": me["cluster"],
+        "conditions": cluster_conditions,
+        "notes": local_status["cluster"],
         "hasLeader": leader.is_some(),
         "asked": api.member.name(),
-        "demo": cut_off,
+        "demo": cut_off_board,
     });
     Ok(ClusterStatus { boards, cluster: cluster.to_string(), offline })
 }
 
 /// Fetches the members' roles. Returns an empty list after an error or a timeout.
 async fn fetch_roles(api: &Api) -> Vec<MemberRole> {
-    within(ROLES_TIMEOUT, api.member.membership().contacts())
-        .await
-        .and_then(Result::ok)
-        .unwrap_or_default()
+    match within(ROLES_TIMEOUT, api.member.membership().contacts()).await {
+        Some(Ok(roles)) => roles,
+        Some(Err(_)) | None => Vec::new(),
+    }
 }
 
-/// Builds the JSON of one board. `known` is the board's `own_status`, or the reason why it is
-/// unavailable. `all` holds the conditions of all boards and of the cluster.
-///
-/// An offline board, or a board whose poll has timed out, gets a matching condition. Any other
-/// failure of the poll only appears as text in the field `unknown`. `state` is "away" for an
-/// offline board, "awaited" while its reachability is not known yet, and otherwise "warning" or
-/// "good".
+/// Fetches the conditions of all boards and of the cluster.
+async fn fetch_conditions(api: &Api) -> Vec<Condition> {
+    let mut all_conditions = api.member.health().cluster_conditions().await;
+
+    // `board_conditions` adds a separate condition for each offline board.
+    all_conditions.retain(|condition| !condition.is(conditions::BOARD_OFFLINE));
+
+    // Several members may report the same condition.
+    let mut seen = BTreeSet::new();
+    all_conditions
+        .retain(|condition| seen.insert((condition.code.clone(), condition.member.clone())));
+
+    for condition in &mut all_conditions {
+        if condition.is(conditions::NO_QUORUM) {
+            NO_QUORUM_FIX.clone_into(&mut condition.fix);
+        }
+    }
+    all_conditions
+}
+
+fn contact_of(id: NodeId, unreachable: &[NodeId], undecided: &[NodeId]) -> Contact {
+    if unreachable.contains(&id) {
+        Contact::Unreachable
+    } else if undecided.contains(&id) {
+        Contact::Pending
+    } else {
+        Contact::Reachable
+    }
+}
+
+async fn demo_cut_off_board(api: &Api) -> Result<Option<String>, Error> {
+    let (rows, _) = api.member.read_local(KeyRange::single(DEMO_KEY.as_bytes())).await?;
+    Ok(rows.first().map(|row| String::from_utf8_lossy(&row.value).into_owned()))
+}
+
+/// Builds the JSON of one board. Its `state` is "away" for an offline board, "awaited" while its
+/// reachability is not known yet, and otherwise "warning" or "good".
 fn board_status(
     api: &Api,
-    info: &MemberInfo,
-    role: Option<&MemberRole>,
+    board: &BoardFacts<'_>,
     leader: Option<NodeId>,
-    contact: Contact,
-    known: Result<Value, PollError>,
-    all: &[Condition],
+    all_conditions: &[Condition],
 ) -> Value {
-    let kind = match () {
-        () if leader == Some(info.id) => "leader",
-        () if info.is_learner => "learner",
-        () => "voter",
-    };
-    let name = if info.name.is_empty() { format!("member {}", info.id) } else { info.name.clone() };
-    let mut own: Vec<Condition> =
-        all.iter().filter(|item| item.member == info.id.to_string()).cloned().collect();
-    let is_offline = contact == Contact::Unreachable;
-    let unreached =
-        if is_offline { api.member.health().describe_unreachable(info.id) } else { None };
-    let (known, unknown) = match known {
-        _ if is_offline => {
-            // A board that has joined again shares its name with the member that it was before.
-            let selector = if api.member.health().has_unique_name(info.id) {
-                name.clone()
-            } else {
-                info.id.to_string()
-            };
-            own.push(offline_condition(&selector, unreached.as_deref(), leader.is_some()));
-            (Value::Null, None)
-        }
-        Ok(known) => (known, None),
-        Err(PollError::Timeout(error)) => {
-            let fix = "check whether its process is stopped or its disk is stuck";
-            own.push(conditions::BOARD_UNRESPONSIVE.with(error.to_string(), fix));
-            (Value::Null, None)
-        }
-        Err(error) => (Value::Null, Some(error.to_string())),
-    };
-    // Conditions do not arrive over the peer connections from early 0.2.0 or earlier, or while
-    // there is no leader. In those cases, take them from the polled status.
-    let is_old_or_unknown = known["conditions"].is_null();
-    let is_leaderless_peer = leader.is_none() && info.id != api.member.id();
-    if is_old_or_unknown || is_leaderless_peer {
-        own.extend(conditions_of(&known));
-    }
-    let own: Vec<Condition> =
-        own.into_iter().map(|item| item.about_board(info.id, name.clone())).collect();
-    let state = match contact {
+    let id = board.info.id;
+    let offline_details =
+        if board.is_offline() { api.member.health().describe_unreachable(id) } else { None };
+    let conditions =
+        board_conditions(api, board, offline_details.as_deref(), leader.is_some(), all_conditions);
+
+    let state = match board.contact {
         Contact::Unreachable => "away",
         Contact::Pending => "awaited",
-        Contact::Reachable if own.iter().any(Condition::needs_attention) => "warning",
+        Contact::Reachable if conditions.iter().any(Condition::needs_attention) => "warning",
         Contact::Reachable => "good",
     };
+    let role_since_s = board.role.map(|role| role.since_s).filter(|&since_s| since_s > 0);
+    let notes = if board.is_offline() { Vec::new() } else { compat_notes(&conditions) };
+    let reported = board.reported();
+
     json!({
-        "id": info.id.to_string(),
-        "name": name,
-        "role": kind,
-        "why": role.map(|role| role.why.clone()),
-        "since": role.filter(|role| role.since_s > 0).map(|role| logging::format_utc(role.since_s)),
+        "id": id.to_string(),
+        "name": board.name(),
+        "role": board.role_name(leader),
+        "why": board.role.map(|role| &role.why),
+        "since": role_since_s.map(logging::format_utc),
         "state": state,
-        "isStale": own.iter().any(Condition::makes_stale),
-        "conditions": own,
-        "unreached": unreached,
-        "isHere": info.id == api.member.id(),
-        "version": known["version"],
-        "disk": known["disk"],
-        "written": known["written"],
-        "card": known["card"],
-        "notes": compat_notes(if is_offline { &[] } else { &own }),
-        "unknown": unknown,
+        "isStale": conditions.iter().any(Condition::makes_stale),
+        "conditions": conditions,
+        "unreached": offline_details,
+        "isHere": id == api.member.id(),
+        "version": reported["version"],
+        "disk": reported["disk"],
+        "written": reported["written"],
+        "card": reported["card"],
+        "notes": notes,
+        "unknown": board.poll_failure(),
     })
 }
 
-fn offline_condition(name_or_id: &str, how: Option<&str>, has_leader: bool) -> Condition {
-    let details = how.map_or("offline".to_owned(), |how| format!("offline ({how})"));
-    let remove = if has_leader {
-        format!(". If it is lost for good, run `solder member remove {name_or_id}`")
-    } else {
-        String::new()
+/// Selects the conditions that are about `board`. Adds a condition if the board is offline, or if
+/// its poll has timed out.
+fn board_conditions(
+    api: &Api,
+    board: &BoardFacts<'_>,
+    offline_details: Option<&str>,
+    has_leader: bool,
+    all_conditions: &[Condition],
+) -> Vec<Condition> {
+    let id = board.info.id;
+    let id_text = id.to_string();
+    let mut found: Vec<Condition> =
+        all_conditions.iter().filter(|condition| condition.member == id_text).cloned().collect();
+
+    if board.is_offline() {
+        // A board that has joined again shares its name with the member that it was before.
+        let name_or_id =
+            if api.member.health().has_unique_name(id) { board.name() } else { id_text };
+        found.push(offline_condition(&name_or_id, offline_details, has_leader));
+    } else if let Err(PollError::Timeout(error)) = &board.polled {
+        let fix = "check whether its process is stopped or its disk is stuck";
+        found.push(conditions::BOARD_UNRESPONSIVE.with(error.to_string(), fix));
+    }
+
+    // Conditions do not arrive over the peer connections from early 0.2.0 or earlier, or while
+    // there is no leader. In those cases, take them from the polled status.
+    let is_old_or_unknown = board.reported()["conditions"].is_null();
+    let is_leaderless_peer = !has_leader && id != api.member.id();
+    if is_old_or_unknown || is_leaderless_peer {
+        found.extend(conditions_of(board.reported()));
+    }
+
+    found.into_iter().map(|condition| condition.about_board(id, board.name())).collect()
+}
+
+fn offline_condition(name_or_id: &str, details: Option<&str>, has_leader: bool) -> Condition {
+    let details = match details {
+        Some(details) => format!("offline ({details})"),
+        None => "offline".to_owned(),
     };
-    conditions::BOARD_OFFLINE
-        .with(details, format!("check its power, its network and its solder service{remove}"))
+
+    // Removing a member is a write, which needs a leader.
+    let mut fix = "check its power, its network and its solder service".to_owned();
+    if has_leader {
+        fix += &format!(". If it is lost for good, run `solder member remove {name_or_id}`");
+    }
+    conditions::BOARD_OFFLINE.with(details, fix)
 }

@@ -5,11 +5,12 @@
 //!   /page/overview     the state of everything at one point in time
 //!   /page/board        what only this board knows: its disk usage, version and problems
 //!   /page/past         the history of a device; see `devices::history`
-//!     boards, peers      the status of all boards; `peers` queries the other boards
-//!     services           encodes service instances
-//!     summary            the headline, and one list of all conditions
-//!     alerts             runs a program when a condition persists
 //! ```
+//!
+//! - `boards` builds the status of all boards, with what `api::peers` fetches from the others.
+//! - `services` encodes service instances.
+//! - `summary` adds the headline, and one list of all conditions (problems and notices).
+//! - `alerts` runs a program when a condition persists.
 
 mod alerts;
 pub(super) mod boards;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use solder_base::signal::within;
 use solder_base::types::{Bytes, Error, KeyRange, RangeRequest};
+use solder_core::store::RecordRef;
 use solder_edge::services::{SERVICES_PREFIX, TASK_ERRORS_PREFIX};
 use solder_node::auth::Need;
 
@@ -33,6 +35,13 @@ use super::codec::{ApiError, ApiResult, Code, HandlerResult};
 use super::peers::BoardPoller;
 use super::{Api, devices};
 use crate::http::Exchange;
+
+/// How long the overview waits for the other boards.
+const PEERS_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// These limits keep the list of task failures to what fits on a screen.
+const TASK_FAILURES_MAX: i64 = 20;
+const TASK_REASON_BYTES_MAX: usize = 2000;
 
 /// State shared by all requests: the other boards' responses, and the latest status of all boards.
 #[derive(Default)]
@@ -68,21 +77,23 @@ pub(super) async fn handle_get(
 /// none of them.
 pub(super) fn narrow_prefix(caller: &Caller, prefix: &[u8]) -> Option<Bytes> {
     let Caller::Access(grant) = caller else { return Some(prefix.into()) };
+
     let token_prefix = &grant.rights.prefix;
-    match () {
-        () if prefix.starts_with(token_prefix) => Some(prefix.into()),
-        () if token_prefix.starts_with(prefix) => Some(token_prefix.clone()),
-        () => None,
+    if prefix.starts_with(token_prefix) {
+        Some(prefix.into())
+    } else if token_prefix.starts_with(prefix) {
+        Some(token_prefix.clone())
+    } else {
+        None
     }
 }
 
-/// How long the overview waits for the other boards.
-const PEERS_TIMEOUT: Duration = Duration::from_secs(4);
-
 async fn send_overview(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     api.require(caller, Need::Authenticated).await?;
+
     let polls_peers = true;
-    send_json(exchange, collect(api, caller, polls_peers).await?).await
+    let overview = collect(api, caller, polls_peers).await?;
+    send_json(exchange, overview).await
 }
 
 /// Builds the overview. With `polls_peers`, it first polls the other boards for their own status.
@@ -91,15 +102,22 @@ async fn collect(api: &Api, caller: &Caller, polls_peers: bool) -> HandlerResult
     if polls_peers && let Some(poll) = api.overview.peers.poll(&api.member) {
         within(PEERS_TIMEOUT, poll).await;
     }
+
     let status = boards::cluster_status(api).await?;
-    let value = |text: &String| serde_json::from_str::<Value>(text).unwrap_or_default();
-    let mut overview = json!({
-        "cluster": value(&status.cluster),
-        "boards": status.boards.values().map(value).collect::<Vec<_>>(),
-        "devices": devices::list_json(api, caller).await,
-        "services": services(api, caller).await?,
-        "troubles": if may_read_task_failures(api, caller).await { task_failures(api).await? } else { Value::Null },
-    });
+    let parse = |text: &String| serde_json::from_str::<Value>(text).unwrap_or_default();
+
+    // A part that the client may not read is null.
+    let mut overview = json!({});
+    overview["cluster"] = parse(&status.cluster);
+    overview["boards"] = status.boards.values().map(parse).collect();
+    overview["devices"] = devices::list_json(api, caller).await;
+    overview["services"] = list_services(api, caller).await;
+    overview["troubles"] = if may_read_task_failures(api, caller).await {
+        task_failures(api).await?
+    } else {
+        Value::Null
+    };
+
     summarize(&mut overview);
     Ok(overview)
 }
@@ -107,39 +125,47 @@ async fn collect(api: &Api, caller: &Caller, polls_peers: bool) -> HandlerResult
 /// Returns whether the client may read task failures. Their messages may quote the value of any
 /// key.
 pub(super) async fn may_read_task_failures(api: &Api, caller: &Caller) -> bool {
-    api.require(caller, Need::Read(KeyRange::prefix(TASK_ERRORS_PREFIX.as_bytes()))).await.is_ok()
-}
-
-/// Returns the failures that commands such as `solder render` have reported, limited to what fits
-/// on a screen.
-pub(super) async fn task_failures(api: &Api) -> Result<Value, Error> {
-    const SHOWN_MAX: i64 = 20;
-    const REASON_BYTES_MAX: usize = 2000;
     let range = KeyRange::prefix(TASK_ERRORS_PREFIX.as_bytes());
-    let request = RangeRequest { range, limit: SHOWN_MAX, ..RangeRequest::default() };
-    let slice = api.member.range(request, true).await?.next().await?;
-    let task_failures = slice.rows.iter().map(|row| {
-        let name = String::from_utf8_lossy(&row.key[TASK_ERRORS_PREFIX.len()..]);
-        let (host, task) = name.split_once('/').unwrap_or((&name, ""));
-        json!({ "host": host, "task": task, "why": String::from_utf8_lossy(&row.value[..row.value.len().min(REASON_BYTES_MAX)]) })
-    });
-    Ok(task_failures.collect())
+    api.require(caller, Need::Read(range)).await.is_ok()
 }
 
-async fn services(api: &Api, caller: &Caller) -> HandlerResult<Value> {
+/// Returns the failures that long-running commands such as `solder render` have reported.
+pub(super) async fn task_failures(api: &Api) -> Result<Value, Error> {
+    let range = KeyRange::prefix(TASK_ERRORS_PREFIX.as_bytes());
+    let request = RangeRequest { range, limit: TASK_FAILURES_MAX, ..RangeRequest::default() };
+    let serializable = true;
+    let slice = api.member.range(request, serializable).await?.next().await?;
+
+    Ok(slice.rows.iter().map(|row| task_failure_json(&row)).collect())
+}
+
+/// Encodes a failure. Its key ends in `HOST/TASK`, and its value is the reason.
+fn task_failure_json(row: &RecordRef<'_>) -> Value {
+    let name = String::from_utf8_lossy(&row.key[TASK_ERRORS_PREFIX.len()..]);
+    let (host, task) = name.split_once('/').unwrap_or((&name, ""));
+    let reason = &row.value[..row.value.len().min(TASK_REASON_BYTES_MAX)];
+
+    json!({ "host": host, "task": task, "why": String::from_utf8_lossy(reason) })
+}
+
+/// Lists the service instances that the client may read. Returns null if they cannot be read.
+async fn list_services(api: &Api, caller: &Caller) -> Value {
     let Some(prefix) = narrow_prefix(caller, SERVICES_PREFIX.as_bytes()) else {
-        return Ok(Value::Null);
+        return Value::Null;
     };
     if api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.is_err() {
-        return Ok(Value::Null);
+        return Value::Null;
     }
+
     // Clients can write more services than this board reads in one request. Still return the rest
     // of the overview.
-    let Ok(listing) = api.catalogue.list(&prefix).await else { return Ok(Value::Null) };
-    let all = listing.into_iter().flat_map(|(service, instances)| {
-        instances
-            .into_iter()
-            .map(move |(board, found)| services::instance(&service, &board, Some(found)))
-    });
-    Ok(all.collect())
+    let Ok(listing) = api.catalogue.list(&prefix).await else { return Value::Null };
+
+    let mut items = Vec::new();
+    for (service, instances) in listing {
+        for (board, instance) in instances {
+            items.push(services::instance(&service, &board, Some(instance)));
+        }
+    }
+    Value::Array(items)
 }

@@ -1,4 +1,5 @@
-//! Encodes services as JSON for the overview and the web UI.
+//! Encodes services as JSON for the overview and the web UI. An instance is one service on one
+//! board, and is stored in the key `services/<service>/<board>`.
 
 use serde_json::{Value, json};
 use solder_core::store::RecordRef;
@@ -7,18 +8,31 @@ use solder_edge::services::{Instance, parse_key};
 /// Encodes a service's key. The field `instance` is null if the instance was removed.
 pub(crate) fn record_json(record: &RecordRef<'_>) -> Option<Value> {
     let (service, board) = parse_key(record.key)?;
-    Some(instance(service, board, Instance::parse(record.value).filter(|_| !record.tombstone)))
+    let parsed = if record.tombstone { None } else { Instance::parse(record.value) };
+    Some(instance(service, board, parsed))
 }
 
+/// Encodes an instance together with the names of its service and its board.
 pub(crate) fn instance(service: &str, board: &str, instance: Option<Instance>) -> Value {
-    let instance = instance.map(|found| {
-        let address = found.socket_addr().map(|address| match address.port() {
-            0 => address.ip().to_string(),
-            _ => address.to_string(),
-        });
-        json!({ "place": address, "tags": found.tags, "healthy": found.healthy, "error": found.error, "since": found.since, "isWeb": found.web })
+    let details = instance.as_ref().map(details_json);
+    json!({ "service": service, "board": board, "instance": details })
+}
+
+fn details_json(instance: &Instance) -> Value {
+    // Port 0 means that the service has no port.
+    let address = instance.socket_addr().map(|address| match address.port() {
+        0 => address.ip().to_string(),
+        _ => address.to_string(),
     });
-    json!({ "service": service, "board": board, "instance": instance })
+
+    json!({
+        "place": address,
+        "tags": instance.tags,
+        "healthy": instance.healthy,
+        "error": instance.error,
+        "since": instance.since,
+        "isWeb": instance.web,
+    })
 }
 
 #[cfg(test)]
@@ -41,18 +55,30 @@ mod tests {
     }
 
     #[test]
-    fn services() {
-        let bad =
+    fn encodes_an_unhealthy_instance() {
+        let stored =
             r#"{"addresses":["10.0.0.7"],"port":80,"healthy":false,"error":"<b>refused</b>"}"#;
-        let instance = r#"{"error":"<b>refused</b>","healthy":false,"isWeb":false,"place":"10.0.0.7:80","since":"","tags":[]}"#;
+        let instance = concat!(
+            r#"{"error":"<b>refused</b>","healthy":false,"isWeb":false,"#,
+            r#""place":"10.0.0.7:80","since":"","tags":[]}"#,
+        );
+
         assert_eq!(
-            encode("services/web/hall", bad),
+            encode("services/web/hall", stored),
             format!(r#"{{"board":"hall","instance":{instance},"service":"web"}}"#)
         );
+    }
+
+    #[test]
+    fn a_removed_instance_is_null() {
         assert_eq!(
             encode("services/web/hall", ""),
             r#"{"board":"hall","instance":null,"service":"web"}"#
         );
+    }
+
+    #[test]
+    fn ignores_a_key_without_a_board() {
         assert_eq!(encode("services/web", "x"), "");
     }
 }

@@ -12,137 +12,202 @@ use solder_client::rpc::{Condition, conditions};
 /// Sets the fields `summary` and `conditions`.
 pub fn summarize(overview: &mut Value) {
     let boards = items(&overview["boards"]);
-    let mut all = conditions_of(&overview["cluster"]);
-    for board in boards {
-        let name = text(&board["name"]);
-        all.extend(conditions_of(board).into_iter().map(|condition| with_subject(name, condition)));
-    }
-    let is_offline = |name: &Value| {
-        boards.iter().any(|board| board["name"] == *name && board["state"] == "away")
-    };
-    let (devices, services) = (items(&overview["devices"]), items(&overview["services"]));
-    let has_alarm = all
-        .iter()
-        .any(|one| one.is(conditions::ALARM_NOSPACE) || one.is(conditions::ALARM_CORRUPT));
-    for device in devices.iter().filter(|item| !is_offline(&item["board"])) {
-        all.extend(device_condition(device, has_alarm));
-    }
-    all.extend(
-        services.iter().filter_map(|item| service_condition(item, is_offline(&item["board"]))),
-    );
-    all.extend(items(&overview["troubles"]).iter().map(|item| {
-        let (host, reason) = (text(&item["host"]), text(&item["why"]));
-        let failed =
-            conditions::TASK_FAILED.with(reason, format!("check the command's log on {host}"));
-        with_subject(&format!("on {host}"), failed)
-    }));
-    let summary = fault_tolerance(boards, all.iter().any(Condition::blocks_writes));
-    if boards.len() == 2
-        && all.iter().all(|one| !one.blocks_writes() && !one.is(conditions::BOARD_OFFLINE))
-    {
+    let mut found = collect_conditions(overview);
+
+    let is_blocked = found.iter().any(Condition::blocks_writes);
+    let headline = fault_tolerance(boards, is_blocked);
+
+    let has_offline_board = found.iter().any(|condition| condition.is(conditions::BOARD_OFFLINE));
+    if boards.len() == 2 && !is_blocked && !has_offline_board {
+        let details = "two boards keep two copies of the data, but cannot fail over";
         let fix =
             "add a third board with `solder invite`. Any always-on machine can be the third voter";
-        all.push(
-            conditions::NO_FAILOVER
-                .with("two boards keep two copies of the data, but cannot fail over", fix),
-        );
+        found.push(conditions::NO_FAILOVER.with(details, fix));
     }
-    // Errors first, then warnings, then the rest: `false` sorts before `true`.
-    all.sort_by_key(|condition| {
-        ["error", "warning"].map(|severity| condition.severity != severity)
-    });
-    overview["summary"] = summary.into();
-    overview["conditions"] = json!(all);
+    found.sort_by_key(severity_rank);
+
+    overview["summary"] = headline.into();
+    overview["conditions"] = json!(found);
 }
 
-/// The conditions of the cluster or of one board. Early 0.2.0 sends only notes.
+/// Collects the conditions of the cluster, the boards, the devices, the services and the tasks.
+fn collect_conditions(overview: &Value) -> Vec<Condition> {
+    let boards = items(&overview["boards"]);
+    let mut found = conditions_of(&overview["cluster"]);
+    for board in boards {
+        for condition in conditions_of(board) {
+            found.push(with_subject(text(&board["name"]), condition));
+        }
+    }
+
+    let has_alarm = found.iter().any(is_alarm);
+    for device in items(&overview["devices"]) {
+        if !is_on_offline_board(device, boards)
+            && let Some(condition) = device_condition(device, has_alarm)
+        {
+            found.push(condition);
+        }
+    }
+
+    for service in items(&overview["services"]) {
+        if let Some(condition) = service_condition(service, is_on_offline_board(service, boards)) {
+            found.push(condition);
+        }
+    }
+
+    found.extend(items(&overview["troubles"]).iter().map(task_condition));
+    found
+}
+
+/// Orders errors first, then warnings, then the rest.
+fn severity_rank(condition: &Condition) -> u8 {
+    match condition.severity.as_str() {
+        "error" => 0,
+        "warning" => 1,
+        _ => 2,
+    }
+}
+
+fn is_alarm(condition: &Condition) -> bool {
+    condition.is(conditions::ALARM_NOSPACE) || condition.is(conditions::ALARM_CORRUPT)
+}
+
+fn is_offline(board: &Value) -> bool {
+    board["state"] == "away"
+}
+
+/// Returns whether a device or a service instance belongs to an offline board.
+fn is_on_offline_board(item: &Value, boards: &[Value]) -> bool {
+    boards.iter().any(|board| board["name"] == item["board"] && is_offline(board))
+}
+
+/// Returns the conditions of the cluster or of one board.
 pub(super) fn conditions_of(part: &Value) -> Vec<Condition> {
-    Vec::deserialize(&part["conditions"]).unwrap_or_else(|_| {
-        let offline =
-            (part["state"] == "away").then(|| conditions::BOARD_OFFLINE.with("offline", ""));
-        items(&part["notes"])
-            .iter()
-            .map(|note| Condition::from_note(text(note)))
-            .chain(offline)
-            .collect()
-    })
+    if let Ok(found) = Vec::deserialize(&part["conditions"]) {
+        return found;
+    }
+
+    // Early 0.2.0 sends only notes.
+    let notes = items(&part["notes"]);
+    let mut found: Vec<_> = notes.iter().map(|note| Condition::from_note(text(note))).collect();
+    if is_offline(part) {
+        found.push(conditions::BOARD_OFFLINE.with("offline", ""));
+    }
+    found
 }
 
 /// Returns the headline: how many more boards may fail before writes stop. Only current voters
 /// count: those that are online and not stale. A stale board misses changes although it is online,
 /// for example because its disk is full. `is_blocked`: some condition says that writes are blocked.
 fn fault_tolerance(boards: &[Value], is_blocked: bool) -> String {
-    let voters: Vec<&Value> = boards.iter().filter(|board| board["role"] != "learner").collect();
-    let online: Vec<&&Value> = voters.iter().filter(|board| board["state"] != "away").collect();
-    let current = online.iter().filter(|board| board["isStale"] != true);
-    let mut current: Vec<&str> = current.map(|board| text(&board["name"])).collect();
-    current.sort();
-    let (total, count, quorum) = (boards.len(), voters.len(), voters.len() / 2 + 1);
-    let noun = if count == total { "boards" } else { "voters" };
-    let advice = if total == 2 { ". Add a third board" } else { "" };
-    // The number of spare voters, or `None` if fewer than a quorum are current.
-    match current.len().checked_sub(quorum) {
-        _ if total == 1 => {
-            "1 board: no other board has a copy of its data. Add one with `solder invite`"
-                .to_owned()
-        }
-        _ if online.len() < quorum => {
-            format!("No quorum: {} of {count} {noun} online. Writes are blocked", online.len())
-        }
-        None => format!(
-            "{total} boards: only {} of {count} voters can store changes. Writes are blocked",
-            current.len()
-        ),
-        // Boards count as online for a moment after they have failed.
-        _ if is_blocked => format!("{total} boards: writes are blocked"),
-        Some(0) => {
-            format!(
-                "{total} boards, no failover: writes stop if {} fails{advice}",
-                current.join(" or ")
-            )
-        }
-        Some(1) => format!("{total} boards: one may fail"),
-        Some(spare) => format!("{total} boards: {spare} may fail"),
+    let total = boards.len();
+    if total == 1 {
+        return "1 board: no other board has a copy of its data. Add one with `solder invite`"
+            .to_owned();
     }
+
+    let voters: Vec<&Value> = boards.iter().filter(|board| board["role"] != "learner").collect();
+    let voter_count = voters.len();
+    let quorum = voter_count / 2 + 1;
+
+    let online: Vec<&Value> = voters.into_iter().filter(|board| !is_offline(board)).collect();
+    if online.len() < quorum {
+        let noun = if voter_count == total { "boards" } else { "voters" };
+        return format!(
+            "No quorum: {} of {voter_count} {noun} online. Writes are blocked",
+            online.len()
+        );
+    }
+
+    let current: Vec<&Value> =
+        online.into_iter().filter(|board| board["isStale"] != true).collect();
+    if current.len() < quorum {
+        return format!(
+            "{total} boards: only {} of {voter_count} voters can store changes. Writes are blocked",
+            current.len()
+        );
+    }
+
+    // Boards count as online for a moment after they have failed.
+    if is_blocked {
+        return format!("{total} boards: writes are blocked");
+    }
+
+    match current.len() - quorum {
+        0 => no_failover_headline(total, &current),
+        1 => format!("{total} boards: one may fail"),
+        spare => format!("{total} boards: {spare} may fail"),
+    }
+}
+
+/// Returns the headline for a cluster that needs every one of its current voters.
+fn no_failover_headline(total: usize, current_voters: &[&Value]) -> String {
+    let mut names: Vec<&str> = current_voters.iter().map(|board| text(&board["name"])).collect();
+    names.sort();
+
+    let advice = if total == 2 { ". Add a third board" } else { "" };
+    format!("{total} boards, no failover: writes stop if {} fails{advice}", names.join(" or "))
 }
 
 /// Returns a device's most important problem: a failure, then a broken automation, then throttling.
 /// An offline device has no separate condition.
 fn device_condition(item: &Value, has_alarm: bool) -> Option<Condition> {
-    let (device, name) =
-        (&item["device"], format!("{}/{}", text(&item["board"]), text(&item["name"])));
+    let device = &item["device"];
+    let health = text(&device["health"]);
     let reason = text(&device["reason"]);
+    if health == "away" {
+        return None;
+    }
+
     // `wanted` is a requested level that the device has not reached. If the device's problem is the
     // cause, the device counts as failed whatever its health says: a device program that has failed
     // leaves the state known.
     let is_stuck = !reason.is_empty() && device["wanted"]["why"] == reason;
-    let condition = match text(&device["health"]) {
-        "away" => return None,
-        "failed" if has_alarm => conditions::DEVICE_FAILED.with(reason, "clear the cluster's alarm first"),
-        health if health == "failed" || is_stuck => conditions::DEVICE_FAILED
-            .with(reason, "check its wiring, and its entry in the board's config file"),
-        _ if item["broken"].is_string() => conditions::AUTOMATION_BROKEN.with(
-            text(&item["broken"]),
-            "if a board is missing, let it join again. Otherwise create the automation again, or remove \
-             it. See `solder gpio automations`",
-        ),
-        _ if device["throttled"] == true => conditions::DEVICE_THROTTLED
-            .with("throttled: it changes too often, so its reports or wires are delayed", ""),
-        _ => return None,
+
+    let condition = if health == "failed" && has_alarm {
+        conditions::DEVICE_FAILED.with(reason, "clear the cluster's alarm first")
+    } else if health == "failed" || is_stuck {
+        let fix = "check its wiring, and its entry in the board's config file";
+        conditions::DEVICE_FAILED.with(reason, fix)
+    } else if let Some(automation) = item["broken"].as_str() {
+        let fix = "if a board is missing, let it join again. Otherwise create the automation \
+                   again, or remove it. See `solder gpio automations`";
+        conditions::AUTOMATION_BROKEN.with(automation, fix)
+    } else if device["throttled"] == true {
+        let details = "throttled: it changes too often, so its reports or wires are delayed";
+        conditions::DEVICE_THROTTLED.with(details, "")
+    } else {
+        return None;
     };
+
+    let name = format!("{}/{}", text(&item["board"]), text(&item["name"]));
     Some(with_subject(&name, condition))
 }
 
 /// Reports a service instance as down if its board is offline or the instance is unhealthy.
 fn service_condition(item: &Value, is_board_offline: bool) -> Option<Condition> {
-    let (instance, board) = (item["instance"].as_object()?, text(&item["board"]));
-    let condition = match instance.get("error").map_or("", text) {
-        _ if is_board_offline => conditions::SERVICE_DOWN
-            .with(format!("down, because {board} is offline"), format!("start {board}")),
-        _ if instance.get("healthy")? == true => return None,
-        error => conditions::SERVICE_DOWN.with(error, format!("check the program on {board}")),
+    let instance = item["instance"].as_object()?;
+    let board = text(&item["board"]);
+
+    let condition = if is_board_offline {
+        let details = format!("down, because {board} is offline");
+        conditions::SERVICE_DOWN.with(details, format!("start {board}"))
+    } else if instance.get("healthy")? == true {
+        return None;
+    } else {
+        let error = instance.get("error").map_or("", text);
+        conditions::SERVICE_DOWN.with(error, format!("check the program on {board}"))
     };
-    Some(with_subject(&format!("{} on {board}", text(&item["service"])), condition))
+
+    let service = text(&item["service"]);
+    Some(with_subject(&format!("{service} on {board}"), condition))
+}
+
+fn task_condition(failure: &Value) -> Condition {
+    let host = text(&failure["host"]);
+    let fix = format!("check the command's log on {host}");
+    let condition = conditions::TASK_FAILED.with(text(&failure["why"]), fix);
+    with_subject(&format!("on {host}"), condition)
 }
 
 fn with_subject(subject: &str, mut condition: Condition) -> Condition {
@@ -164,16 +229,18 @@ mod tests {
 
     /// Each letter is a board: `v` a current voter, `o` an offline voter, `s` a stale voter, `l` a
     /// learner.
-    fn summary(boards: &str) -> Value {
-        let board = |(index, kind)| {
-            let (role, state) = (
-                if kind == 'l' { "learner" } else { "voter" },
-                if kind == 'o' { "away" } else { "good" },
-            );
-            json!({ "name": format!("b{index}"), "role": role, "state": state, "isStale": kind == 's' })
-        };
-        let mut overview =
-            json!({ "boards": boards.chars().enumerate().map(board).collect::<Vec<_>>() });
+    fn summary(kinds: &str) -> Value {
+        let mut boards = Vec::new();
+        for (index, kind) in kinds.chars().enumerate() {
+            boards.push(json!({
+                "name": format!("b{index}"),
+                "role": if kind == 'l' { "learner" } else { "voter" },
+                "state": if kind == 'o' { "away" } else { "good" },
+                "isStale": kind == 's',
+            }));
+        }
+
+        let mut overview = json!({ "boards": boards });
         summarize(&mut overview);
         overview
     }
@@ -197,17 +264,34 @@ mod tests {
     }
 
     #[test]
-    fn an_overview_of_an_older_server_gets_conditions() {
-        let device = |board, health| json!({ "board": board, "name": "lamp", "device": { "health": health, "reason": "no line" } });
+    fn reports_blocked_writes_while_all_boards_still_count_as_online() {
         let mut overview = json!({
             "cluster": { "notes": ["no leader: 1 of 3 voters reachable"] },
-            "boards": [{ "name": "a", "notes": ["sending the store to member b", "the disk is full"] }, { "name": "b", "state": "away" }],
+            "boards": [{}, {}, {}],
+        });
+
+        summarize(&mut overview);
+
+        assert_eq!(overview["summary"], "3 boards: writes are blocked");
+    }
+
+    #[test]
+    fn an_overview_of_an_older_server_gets_conditions() {
+        let device = |board, health| {
+            let state = json!({ "health": health, "reason": "no line" });
+            json!({ "board": board, "name": "lamp", "device": state })
+        };
+        let mut overview = json!({
+            "cluster": { "notes": ["no leader: 1 of 3 voters reachable"] },
+            "boards": [
+                { "name": "a", "notes": ["sending the store to member b", "the disk is full"] },
+                { "name": "b", "state": "away" },
+            ],
             "devices": [device("a", "healthy"), device("a", "failed"), device("b", "failed")],
         });
-        let mut unnoticed = json!({ "cluster": overview["cluster"], "boards": [{}, {}, {}] });
-        summarize(&mut unnoticed);
-        assert_eq!(unnoticed["summary"], "3 boards: writes are blocked");
+
         summarize(&mut overview);
+
         let found: Vec<_> = conditions_of(&overview)
             .iter()
             .map(|item| format!("{} {}", item.code, item.subject))

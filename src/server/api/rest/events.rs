@@ -24,7 +24,9 @@
 use std::time::Duration;
 
 use solder_base::types::{Error, KeyRange, Revision, limits};
-use solder_node::member::{SharedEvent, WatchEvent, WatchId, WatchRequest, WatchUpdate};
+use solder_node::member::{
+    SharedEvent, WatchEvent, WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate,
+};
 
 use crate::api::calls::next_while_connected;
 use crate::api::codec::text::NO_SNIFF;
@@ -35,6 +37,18 @@ use crate::http::{Closed, Exchange, ResponseHead};
 
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
+const EVENT_STREAM_HEAD: ResponseHead<'static> = ResponseHead {
+    status: status::OK,
+    content_type: "text/event-stream",
+    headers: &[
+        ("Cache-Control", "no-cache"),
+        UNBUFFERED,
+        NO_SNIFF,
+        ("Content-Security-Policy", "sandbox"),
+    ],
+};
+
+/// Streams the changes in `range`. Without `start`, the stream begins with the next change.
 pub(crate) async fn watch(
     api: &Api,
     range: KeyRange,
@@ -42,59 +56,69 @@ pub(crate) async fn watch(
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
     api.member.wait_replayed().await;
-    let start = resume_revision(exchange)?.or(start).unwrap_or(api.member.header().revision.next());
+    let requested_start = resume_revision(exchange)?.or(start);
+    let start = requested_start.unwrap_or_else(|| api.member.header().revision.next());
+    check_watch(api, &range, start)?;
+
+    let mut stream = api.member.watch_stream();
+    let progress_notify = Some(KEEP_ALIVE);
+    let request = WatchRequest { range, start, progress_notify, ..WatchRequest::default() };
+    stream.create(WatchId(0), request)?;
+
+    exchange.start(EVENT_STREAM_HEAD).await?;
+    exchange.chunk(format!(": watching from revision {start}\n\n").as_bytes()).await?;
+    send_updates(&mut stream, exchange).await?;
+    Ok(exchange.finish().await?)
+}
+
+/// Rejects a watch that cannot work, while the error can still have an HTTP status.
+fn check_watch(api: &Api, range: &KeyRange, start: Revision) -> ApiResult {
     if range.key.is_empty() {
         return Err(Error::EmptyKey.into());
     }
     if range.key.len() > limits::KEY_BYTES_MAX {
         return Err(Error::KeyTooLong { bytes: range.key.len() }.into());
     }
-    if start.0 < 1 {
-        return Err(ApiError::bad_revision().into());
+    if start < Revision(1) {
+        return Err(ApiError::bad_revision());
     }
     if api.member.health().is_corrupt() {
         return Err(Error::Corrupt.into());
     }
-    let mut stream = api.member.watch_stream();
-    let progress_notify = Some(KEEP_ALIVE);
-    let request = WatchRequest { range, start, progress_notify, ..WatchRequest::default() };
-    stream.create(WatchId(0), request)?;
-    let headers = &[
-        ("Cache-Control", "no-cache"),
-        UNBUFFERED,
-        NO_SNIFF,
-        ("Content-Security-Policy", "sandbox"),
-    ];
-    exchange
-        .start(ResponseHead { status: status::OK, content_type: "text/event-stream", headers })
-        .await?;
-    exchange.chunk(format!(": watching from revision {start}\n\n").as_bytes()).await?;
-    loop {
-        let message = match next_while_connected(&mut stream, exchange).await {
-            Some(Ok(message)) => message,
+    Ok(())
+}
+
+/// Sends updates until the client disconnects, the watch fails or its history is compacted.
+async fn send_updates(stream: &mut WatchStream, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+    while let Some(next) = next_while_connected(stream, exchange).await {
+        let message = match next {
+            Ok(message) => message,
             // When the client reconnects, it gets the error as an HTTP status.
-            Some(Err(error)) => {
-                exchange.chunk(format!(": {error}\n\n").as_bytes()).await?;
-                return Ok(exchange.finish().await?);
-            }
-            None => return Ok(exchange.finish().await?),
+            Err(error) => return exchange.chunk(format!(": {error}\n\n").as_bytes()).await,
         };
-        let last = matches!(message.payload, WatchUpdate::Compacted(_));
-        match &message.payload {
-            WatchUpdate::Fragment(events) if has_large(events) => {
-                send_large(exchange, events, Some(message.revision)).await?;
-            }
-            WatchUpdate::Events(events) if has_large(events) => {
-                send_large(exchange, events, None).await?
-            }
-            _ => {
-                let text = text(message.revision, &message.payload);
-                drop(message);
-                exchange.chunk(&text).await?;
-            }
+
+        let is_last = matches!(message.payload, WatchUpdate::Compacted(_));
+        send_update(message, exchange).await?;
+        if is_last {
+            break;
         }
-        if last {
-            return Ok(exchange.finish().await?);
+    }
+    Ok(())
+}
+
+async fn send_update(message: WatchMessage, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+    match &message.payload {
+        WatchUpdate::Fragment(events) if has_large(events) => {
+            send_large(exchange, events, Some(message.revision)).await
+        }
+        WatchUpdate::Events(events) if has_large(events) => {
+            send_large(exchange, events, None).await
+        }
+        _ => {
+            let text = encode_update(message.revision, &message.payload);
+            // Free the events before waiting for a client that may be slow.
+            drop(message);
+            exchange.chunk(&text).await
         }
     }
 }
@@ -104,14 +128,16 @@ fn resume_revision(exchange: &Exchange<'_>) -> ApiResult<Option<Revision>> {
     let Some(id) = exchange.header("last-event-id").filter(|id| !id.is_empty()) else {
         return Ok(None);
     };
-    let id = std::str::from_utf8(id).ok().and_then(|text| text.trim().parse::<i64>().ok());
-    let start = id.and_then(|id| id.checked_add(1)).ok_or(ApiError::bad_revision())?;
+
+    let id = str::from_utf8(id).map_err(|_| ApiError::bad_revision())?;
+    let last_seen: i64 = id.trim().parse().map_err(|_| ApiError::bad_revision())?;
+    let start = last_seen.checked_add(1).ok_or_else(ApiError::bad_revision)?;
     Ok(Some(Revision(start)))
 }
 
 /// Encodes one watch update. A large revision arrives as `Fragment`s followed by one `Events`, and
 /// gets its id only at the end.
-fn text(revision: Revision, payload: &WatchUpdate) -> Vec<u8> {
+fn encode_update(revision: Revision, payload: &WatchUpdate) -> Vec<u8> {
     match payload {
         WatchUpdate::Progress => format!(": still here\nid: {revision}\n\n").into_bytes(),
         WatchUpdate::Compacted(compacted) => {
@@ -147,9 +173,14 @@ fn with_ids(
     open: Option<Revision>,
 ) -> impl Iterator<Item = (&SharedEvent, Option<Revision>)> {
     events.iter().enumerate().map(move |(index, event)| {
-        let this = event.record.rev.main;
-        let next = events.get(index + 1).map(|next| next.record.rev.main).or(open);
-        (event, (next != Some(this)).then_some(this))
+        let revision = event.record.rev.main;
+        let next_revision = match events.get(index + 1) {
+            Some(next) => Some(next.record.rev.main),
+            None => open,
+        };
+
+        let id = if next_revision == Some(revision) { None } else { Some(revision) };
+        (event, id)
     })
 }
 
@@ -158,7 +189,10 @@ fn event_prefix(event: &WatchEvent) -> &'static [u8] {
 }
 
 fn event_suffix(id: Option<Revision>) -> Vec<u8> {
-    id.map_or_else(|| b"\n\n".to_vec(), |revision| format!("\nid: {revision}\n\n").into_bytes())
+    match id {
+        Some(revision) => format!("\nid: {revision}\n\n").into_bytes(),
+        None => b"\n\n".to_vec(),
+    }
 }
 
 fn has_large(events: &[SharedEvent]) -> bool {
@@ -202,39 +236,43 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_has_its_id_at_its_end() {
+    fn only_the_last_event_of_a_revision_has_an_id() {
         let events =
             WatchUpdate::Events(vec![event(8, 0, false), event(8, 1, true), event(9, 0, true)]);
+
         let expected = concat!(
             "event: put\ndata: {\"key\":\"a\",\"value\":\"1\",\"rev\":8}\n\n",
             "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\nid: 8\n\n",
             "event: delete\ndata: {\"key\":\"a\",\"rev\":9}\nid: 9\n\n",
         );
-        assert_eq!(String::from_utf8(text(Revision(9), &events)).unwrap(), expected);
+        assert_eq!(String::from_utf8(encode_update(Revision(9), &events)).unwrap(), expected);
     }
 
     #[test]
-    fn a_revision_in_parts_has_its_id_behind_its_end() {
+    fn a_fragmented_revision_gets_its_id_with_the_last_part() {
         let part =
             WatchUpdate::Fragment(vec![event(7, 0, false), event(8, 0, true), event(8, 1, true)]);
+
         let expected = concat!(
             "event: put\ndata: {\"key\":\"a\",\"value\":\"1\",\"rev\":7}\nid: 7\n\n",
             "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\n\n",
             "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\n\n",
         );
-        assert_eq!(String::from_utf8(text(Revision(8), &part)).unwrap(), expected);
-        assert_eq!(text(Revision(8), &WatchUpdate::Events(Vec::new())), b"id: 8\n\n");
+        assert_eq!(String::from_utf8(encode_update(Revision(8), &part)).unwrap(), expected);
+
+        assert_eq!(encode_update(Revision(8), &WatchUpdate::Events(Vec::new())), b"id: 8\n\n");
         let last = "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\nid: 8\n\n";
         assert_eq!(
-            text(Revision(8), &WatchUpdate::Events(vec![event(8, 2, true)])),
+            encode_update(Revision(8), &WatchUpdate::Events(vec![event(8, 2, true)])),
             last.as_bytes()
         );
     }
 
     #[test]
-    fn what_is_no_change() {
-        assert_eq!(text(Revision(9), &WatchUpdate::Progress), b": still here\nid: 9\n\n");
+    fn encodes_progress_and_compaction() {
+        assert_eq!(encode_update(Revision(9), &WatchUpdate::Progress), b": still here\nid: 9\n\n");
+
         let compacted = b"event: compacted\ndata: {\"rev\":7}\nid: 6\n\n";
-        assert_eq!(text(Revision(9), &WatchUpdate::Compacted(Revision(7))), compacted);
+        assert_eq!(encode_update(Revision(9), &WatchUpdate::Compacted(Revision(7))), compacted);
     }
 }

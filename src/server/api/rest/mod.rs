@@ -4,5 +4,7 @@
 mod events;
 pub(super) mod keys;
 mod ndjson;
+mod precondition;
 pub(super) mod self_info;
+mod service_description;
 pub(super) mod services;

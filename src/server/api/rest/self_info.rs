@@ -26,7 +26,7 @@ use crate::api::Api;
 use crate::api::auth::Caller;
 use crate::api::calls::next_while_connected;
 use crate::api::codec::text::{self, bad_request, text_head};
-use crate::api::codec::{ApiError, HandlerError, HandlerResult, query, status};
+use crate::api::codec::{ApiError, ApiResult, HandlerError, HandlerResult, query, status};
 use crate::http::{Closed, Exchange, decode_path};
 
 const SETTINGS: &str = "settings/";
@@ -38,8 +38,11 @@ pub(crate) async fn handle(
     path: &str,
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Closed> {
+    if api.member.rejects_clients() {
+        return text::send_if_error(api, Err(Error::IsLearner.into()), exchange).await;
+    }
+
     let result = match exchange.method() {
-        _ if api.member.rejects_clients() => Err(Error::IsLearner.into()),
         "GET" | "HEAD" => get(api, caller, path, exchange).await,
         _ => return text::method_not_allowed(exchange, "GET, HEAD").await,
     };
@@ -49,44 +52,31 @@ pub(crate) async fn handle(
 /// Returns the ranges that `/self` reads: the default settings, the board's own settings, and the
 /// services.
 fn ranges(board: &str) -> [KeyRange; 3] {
-    let prefix =
-        [format!("{SETTINGS}all/"), format!("{SETTINGS}{board}/"), SERVICES_PREFIX.to_owned()];
-    prefix.map(|prefix| KeyRange::prefix(prefix.as_bytes()))
+    [
+        KeyRange::prefix(format!("{SETTINGS}all/").as_bytes()),
+        KeyRange::prefix(format!("{SETTINGS}{board}/").as_bytes()),
+        KeyRange::prefix(SERVICES_PREFIX.as_bytes()),
+    ]
 }
 
 async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["wait"])?;
+
     let board = api.member.name();
     for range in ranges(&board) {
         api.require(caller, Need::Read(range)).await?;
     }
-    match query.first("wait") {
-        None => {}
-        Some("") => wait_for_change(api, &board, api.member.header().revision, exchange).await?,
-        Some(text) => {
-            let after = text.parse().ok().filter(|revision| (0..i64::MAX).contains(revision));
-            let invalid = || {
-                bad_request(format!(
-                    "wait must be a revision from an earlier response, not {text:?}"
-                ))
-            };
-            let after = after.ok_or_else(invalid)?;
-            wait_for_change(api, &board, Revision(after), exchange).await?;
-        }
+
+    if let Some(wait) = query.first("wait") {
+        let after = if wait.is_empty() { api.member.header().revision } else { parse_wait(wait)? };
+        wait_for_change(api, &board, after, exchange).await?;
     }
+
     let info = board_info(api, &board).await?;
     let path = decode_path(path.trim_matches('/')).map_err(|_| ApiError::bad_escape())?;
     let path = String::from_utf8_lossy(&path).into_owned();
-    let found = match path.strip_prefix("settings/") {
-        // Names of settings may have slashes.
-        Some(name) => info["settings"].get(name),
-        None => path
-            .split('/')
-            .filter(|part| !part.is_empty())
-            .try_fold(&info, |found, part| found.get(part)),
-    };
 
-    let (head, text) = match found {
+    let (head, text) = match select(&info, &path) {
         None => (text_head(status::NOT_FOUND), format!("{board} has no {path}\n")),
         Some(Value::String(text)) => (text_head(status::OK), text.clone()),
         Some(value) if wants_text(exchange) => (text_head(status::OK), to_lines(value, "")),
@@ -95,34 +85,78 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     Ok(exchange.reply(head, text.as_bytes()).await?)
 }
 
+fn parse_wait(text: &str) -> ApiResult<Revision> {
+    match text.parse::<i64>() {
+        // The watch starts at the following revision, which must not overflow.
+        Ok(revision) if (0..i64::MAX).contains(&revision) => Ok(Revision(revision)),
+        _ => {
+            let reason = format!("wait must be a revision from an earlier response, not {text:?}");
+            Err(bad_request(reason))
+        }
+    }
+}
+
+/// Returns the part of `info` that a path such as `services/web/port` names.
+fn select<'a>(info: &'a Value, path: &str) -> Option<&'a Value> {
+    // Names of settings may have slashes.
+    if let Some(name) = path.strip_prefix("settings/") {
+        return info["settings"].get(name);
+    }
+
+    let mut selected = info;
+    for field in path.split('/').filter(|field| !field.is_empty()) {
+        selected = selected.get(field)?;
+    }
+    Some(selected)
+}
+
+/// Tells settings from services among the keys in `ranges`.
+fn is_setting(key: &[u8]) -> bool {
+    !key.starts_with(SERVICES_PREFIX.as_bytes())
+}
+
+/// Returns the name of the service if `key` belongs to a service on `board`.
+fn service_on<'k>(board: &str, key: &'k [u8]) -> Option<&'k str> {
+    match parse_key(key) {
+        Some((service, owner)) if owner == board => Some(service),
+        _ => None,
+    }
+}
+
 fn wants_text(exchange: &Exchange<'_>) -> bool {
     exchange.header("accept").is_some_and(|accept| accept.starts_with(b"text/plain"))
 }
 
+/// Builds the whole response of `/self` from this board's local data.
 async fn board_info(api: &Api, board: &str) -> Result<Value, Error> {
-    let (mut settings, mut services) = (BTreeMap::new(), BTreeMap::new());
+    let mut settings = BTreeMap::new();
+    let mut services = BTreeMap::new();
     let mut oldest = Revision(0);
+
     // The board's own settings are read second, so they override the defaults.
     for range in ranges(board) {
-        let prefix = range.key.len();
+        let prefix_len = range.key.len();
         let (rows, revision) = api.member.read_local(range).await?;
+
         // Report the oldest revision, so that the next `?wait` sees a change that happened between
         // two reads.
-        oldest = if oldest == Revision(0) { revision } else { oldest.min(revision) };
+        if oldest == Revision(0) || revision < oldest {
+            oldest = revision;
+        }
+
         for row in rows {
-            if !row.key.starts_with(SERVICES_PREFIX.as_bytes()) {
-                let name = String::from_utf8_lossy(&row.key[prefix..]).into_owned();
+            if is_setting(&row.key) {
+                let name = String::from_utf8_lossy(&row.key[prefix_len..]).into_owned();
                 settings.insert(name, String::from_utf8_lossy(&row.value).into_owned());
-            } else if let Some((service, of)) = parse_key(&row.key)
-                && of == board
-            {
+            } else if let Some(service) = service_on(board, &row.key) {
                 services.insert(service.to_owned(), Instance::parse(&row.value));
             }
         }
     }
+
     Ok(json!({
         "board": board,
-        "member": format!("{}", api.member.id()),
+        "member": api.member.id().to_string(),
         "addresses": addresses(),
         "hasLeader": api.member.health().has_leader(),
         "services": services,
@@ -143,20 +177,22 @@ async fn wait_for_change(
     if after > api.member.header().revision {
         return Ok(());
     }
+
     let mut stream = api.member.watch_stream();
     for (id, range) in (0..).zip(ranges(board)) {
         stream.create(WatchId(id), changes_after(range, after))?;
     }
-    let is_own = |key: &[u8]| {
-        !key.starts_with(SERVICES_PREFIX.as_bytes())
-            || parse_key(key).is_some_and(|of| of.1 == board)
-    };
+
+    let is_relevant = |key: &[u8]| is_setting(key) || service_on(board, key).is_some();
     loop {
-        let message =
-            next_while_connected(&mut stream, exchange).await.ok_or(HandlerError::Closed)??;
-        let changes = into_events(message.payload);
-        // `None` means that the history was compacted, so a change may have been missed.
-        if changes.is_none_or(|events| events.iter().any(|event| is_own(&event.record.key))) {
+        let Some(message) = next_while_connected(&mut stream, exchange).await else {
+            return Err(HandlerError::Closed);
+        };
+        let Some(events) = into_events(message?.payload) else {
+            // The history was compacted, so a change may have been missed.
+            return Ok(());
+        };
+        if events.iter().any(|event| is_relevant(&event.record.key)) {
             return Ok(());
         }
     }
@@ -164,20 +200,29 @@ async fn wait_for_change(
 
 /// Formats one value per line, for shell scripts: `settings/interval=5`.
 fn to_lines(value: &Value, path: &str) -> String {
-    let prefix =
-        |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}/{name}") };
-    let plain = |value: &Value| match value {
-        Value::String(text) => text.replace('\\', "\\\\").replace('\n', "\\n"),
-        value => value.to_string(),
-    };
     match value {
-        Value::Object(map) => {
-            map.iter().map(|(name, value)| to_lines(value, &prefix(name))).collect()
+        Value::Object(fields) => {
+            let mut lines = String::new();
+            for (name, field) in fields {
+                let field_path =
+                    if path.is_empty() { name.clone() } else { format!("{path}/{name}") };
+                lines += &to_lines(field, &field_path);
+            }
+            lines
         }
         Value::Array(items) => {
-            format!("{path}={}\n", items.iter().map(plain).collect::<Vec<_>>().join(","))
+            let items: Vec<String> = items.iter().map(plain_text).collect();
+            format!("{path}={}\n", items.join(","))
         }
-        value => format!("{path}={}\n", plain(value)),
+        value => format!("{path}={}\n", plain_text(value)),
+    }
+}
+
+/// Formats a value without quotes, and escapes line breaks so that it stays on one line.
+fn plain_text(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.replace('\\', "\\\\").replace('\n', "\\n"),
+        value => value.to_string(),
     }
 }
 
@@ -186,8 +231,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_lines() {
-        let value = json!({"board": "hall", "addresses": ["10.0.0.7"], "settings": {"a/b": "1\n2"}, "revision": 7});
+    fn formats_one_value_per_line() {
+        let value = json!({
+            "board": "hall",
+            "addresses": ["10.0.0.7"],
+            "settings": { "a/b": "1\n2" },
+            "revision": 7,
+        });
+
         assert_eq!(
             to_lines(&value, ""),
             "addresses=10.0.0.7\nboard=hall\nrevision=7\nsettings/a/b=1\\n2\n"

@@ -1,13 +1,13 @@
 //! `/services`: lists which services run on which boards, and registers services on this board.
 //!
-//! | request | effect |
-//! |---|---|
-//! | `GET /services`, `GET /services/web` | lists the instances that this board knows, even without a leader |
-//! | `PUT /services/web` with `port=8080&check=/health`, or the same as JSON | registers the service on this board |
-//! | `DELETE /services/web` | removes the service; with `?temporary`, only if it is a temporary service |
-//! | `PUT /services/web/pass`, `PUT /services/web/fail` with a reason | reports the service's health |
-
-use std::collections::BTreeMap;
+//! - `GET /services` and `GET /services/web` list the instances that this board knows, even without
+//!   a leader. An instance is one service on one board.
+//! - `PUT /services/web` with `port=8080&check=/health`, or the same as JSON, registers the service
+//!   on this board.
+//! - `DELETE /services/web` removes the service. With `?temporary`, it removes only a temporary
+//!   service.
+//! - `PUT /services/web/pass`, and `PUT /services/web/fail` with a reason, report the service's
+//!   health.
 
 use solder_base::types::{Error, KeyRange};
 use solder_edge::services::{SERVICES_PREFIX, ServiceError, ServiceRequest, key, validate_name};
@@ -16,8 +16,9 @@ use solder_node::auth::Need;
 use crate::api::Api;
 use crate::api::auth::Caller;
 use crate::api::codec::text::{self, bad_request, text_head};
-use crate::api::codec::{HandlerResult, query, status};
-use crate::http::{Closed, Exchange, decode_query};
+use crate::api::codec::{ApiResult, HandlerResult, query, status};
+use crate::api::rest::service_description::parse_description;
+use crate::http::{Closed, Exchange};
 
 const ALLOW: &str = "GET, HEAD, PUT, POST, DELETE";
 
@@ -30,6 +31,43 @@ enum Operation {
     Fail,
 }
 
+impl Operation {
+    fn parse_request(self, query: Option<&str>, body: &str) -> ApiResult<ServiceRequest> {
+        match self {
+            Operation::Register => {
+                let description = parse_description(query, body).map_err(bad_request)?;
+                Ok(ServiceRequest::Add(description))
+            }
+            Operation::Remove => {
+                let query = query::parse_strict(query, &["temporary"])?;
+                if query.flag("temporary")? {
+                    Ok(ServiceRequest::RemoveTemporary)
+                } else {
+                    Ok(ServiceRequest::Remove)
+                }
+            }
+            Operation::Pass => {
+                query::parse_strict(query, &[])?;
+                Ok(ServiceRequest::Heartbeat)
+            }
+            Operation::Fail => {
+                query::parse_strict(query, &[])?;
+                Ok(ServiceRequest::Fail(body.trim().to_owned()))
+            }
+        }
+    }
+
+    /// Describes the service after the operation, as in "web is registered on kitchen".
+    fn confirmation(self) -> &'static str {
+        match self {
+            Operation::Register => "is registered",
+            Operation::Remove => "is no longer registered",
+            Operation::Pass => "is healthy",
+            Operation::Fail => "is unhealthy",
+        }
+    }
+}
+
 /// Handles a request. `path` is what follows `/services`.
 pub(crate) async fn handle(
     api: &Api,
@@ -37,9 +75,12 @@ pub(crate) async fn handle(
     path: &str,
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Closed> {
+    if api.member.rejects_clients() {
+        return text::send_if_error(api, Err(Error::IsLearner.into()), exchange).await;
+    }
+
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     let result = match (exchange.method(), &parts[..]) {
-        _ if api.member.rejects_clients() => Err(Error::IsLearner.into()),
         ("GET" | "HEAD", []) => list(api, caller, None, exchange).await,
         ("GET" | "HEAD", [name]) => list(api, caller, Some(name), exchange).await,
         ("PUT" | "POST", [name]) => change(api, caller, name, Operation::Register, exchange).await,
@@ -58,6 +99,7 @@ pub(crate) async fn handle(
     text::send_if_error(api, result, exchange).await
 }
 
+/// Sends the instances of the service `name`, or of all services.
 async fn list(
     api: &Api,
     caller: &Caller,
@@ -65,26 +107,30 @@ async fn list(
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
     let name = name.map(validate_name).transpose().map_err(bad_request)?;
-    let prefix = name
-        .as_ref()
-        .map_or(SERVICES_PREFIX.to_owned(), |name| format!("{SERVICES_PREFIX}{name}/"));
+    let prefix = match &name {
+        Some(name) => format!("{SERVICES_PREFIX}{name}/"),
+        None => SERVICES_PREFIX.to_owned(),
+    };
     api.require(caller, Need::Read(KeyRange::prefix(prefix.as_bytes()))).await?;
+
     let services = api.catalogue.list(prefix.as_bytes()).await?;
-    let text = match &name {
+    let json = match &name {
         None => serde_json::to_vec(&services),
-        Some(name) => match services.get(&**name) {
-            Some(instances) => serde_json::to_vec(instances),
-            None => {
+        Some(name) => {
+            let Some(instances) = services.get(&**name) else {
                 let text = format!("no board serves {name}\n");
                 return Ok(exchange.reply(text_head(status::NOT_FOUND), text.as_bytes()).await?);
-            }
-        },
+            };
+            serde_json::to_vec(instances)
+        }
     };
-    let mut text = text.expect("names and instances");
-    text.push(b'\n');
-    Ok(exchange.reply(text::json_head(&[text::NO_SNIFF]), &text).await?)
+
+    let mut body = json.expect("instances can be serialized");
+    body.push(b'\n');
+    Ok(exchange.reply(text::json_head(&[text::NO_SNIFF]), &body).await?)
 }
 
+/// Applies `operation` to this board's service `name`, and responds with one line of text.
 async fn change(
     api: &Api,
     caller: &Caller,
@@ -97,152 +143,16 @@ async fn change(
     api.require(caller, Need::Write(KeyRange::single(key(&name, &board)))).await?;
 
     let body = exchange.body(api.options.request_bytes_max).await?;
-    let text = String::from_utf8(body).map_err(|_| bad_request("the body is not UTF-8 text"))?;
-    let query = exchange.query();
-    let (request, done) = match operation {
-        Operation::Remove => {
-            let is_temporary = query::parse_strict(query, &["temporary"])?.flag("temporary")?;
-            let remove =
-                if is_temporary { ServiceRequest::RemoveTemporary } else { ServiceRequest::Remove };
-            (remove, "is no longer registered")
-        }
-        Operation::Register => {
-            let description = parse_description(query, &text).map_err(bad_request)?;
-            (ServiceRequest::Add(description), "is registered")
-        }
-        Operation::Pass => {
-            query::parse_strict(query, &[])?;
-            (ServiceRequest::Heartbeat, "is healthy")
-        }
-        Operation::Fail => {
-            query::parse_strict(query, &[])?;
-            (ServiceRequest::Fail(text.trim().to_owned()), "is unhealthy")
-        }
-    };
+    let body = String::from_utf8(body).map_err(|_| bad_request("the body is not UTF-8 text"))?;
+    let request = operation.parse_request(exchange.query(), &body)?;
 
-    let services = api
-        .services
-        .as_ref()
-        .ok_or_else(|| bad_request("services are not available on this board"))?;
+    let Some(services) = &api.services else {
+        return Err(bad_request("services are not available on this board").into());
+    };
     let (status, text) = match services.send(&name, request).await {
-        Ok(()) => (status::OK, format!("{name} {done} on {board}\n")),
+        Ok(()) => (status::OK, format!("{name} {} on {board}\n", operation.confirmation())),
         Err(error @ ServiceError::NotFound { .. }) => (status::NOT_FOUND, format!("{error}\n")),
         Err(error) => return Err(bad_request(error).into()),
     };
     Ok(exchange.reply(text_head(status), text.as_bytes()).await?)
-}
-
-/// Why the query and the body of a request do not describe a service.
-#[derive(Debug, thiserror::Error)]
-enum DescriptionError {
-    #[error("{key} is given twice")]
-    Repeated { key: String },
-    #[error("the description has an invalid %-escape")]
-    BadEscape,
-    #[error("{text:?} is not a service description. Example: port=8080&check=/health")]
-    UnknownFormat { text: String },
-    #[error("the body is not a JSON object: {0}")]
-    Json(#[from] serde_json::Error),
-    #[error("invalid value for {key}: {value}")]
-    InvalidValue { key: String, value: serde_json::Value },
-}
-
-/// The parameters that may be repeated, as in `curl -d tags=a -d tags=b`.
-const LIST_PARAMETERS: [&str; 2] = ["tags", "meta"];
-
-/// Merges the query and the body of a request, which may both describe the service.
-fn parse_description(
-    query: Option<&str>,
-    body: &str,
-) -> Result<BTreeMap<String, String>, DescriptionError> {
-    let mut all: BTreeMap<String, String> = BTreeMap::new();
-    for (key, value) in
-        parse_form(query.unwrap_or_default())?.into_iter().chain(parse_body(body.trim())?)
-    {
-        match all.get_mut(&key) {
-            None => drop(all.insert(key, value)),
-            Some(items) if LIST_PARAMETERS.contains(&&*key) => *items += &format!(",{value}"),
-            Some(_) => return Err(DescriptionError::Repeated { key }),
-        }
-    }
-    Ok(all)
-}
-
-/// `port=8080&check=/health`
-fn parse_form(text: &str) -> Result<Vec<(String, String)>, DescriptionError> {
-    let pairs = decode_query(text).map_err(|_| DescriptionError::BadEscape)?;
-    Ok(pairs.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value)).collect())
-}
-
-/// `port=8080&check=/health`, or `{"port": 8080, "tags": ["v2"]}`.
-fn parse_body(text: &str) -> Result<Vec<(String, String)>, DescriptionError> {
-    use serde_json::Value;
-    if !text.starts_with('{') {
-        return if text.is_empty() || text.contains('=') {
-            parse_form(text)
-        } else {
-            Err(DescriptionError::UnknownFormat { text: text.to_owned() })
-        };
-    }
-
-    let plain = |value: &Value| match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Number(number) => Some(number.to_string()),
-        Value::Bool(on) => Some(on.to_string()),
-        _ => None,
-    };
-    let pair = |(key, value): (&String, &Value)| {
-        let text = match value {
-            Value::Array(items) => {
-                items.iter().map(plain).collect::<Option<Vec<_>>>().map(|items| items.join(","))
-            }
-            Value::Object(pairs) => {
-                let pairs =
-                    pairs.iter().map(|(key, value)| Some(format!("{key}={}", plain(value)?)));
-                pairs.collect::<Option<Vec<_>>>().map(|pairs| pairs.join(","))
-            }
-            value => plain(value),
-        };
-        let text = text.ok_or_else(|| DescriptionError::InvalidValue {
-            key: key.clone(),
-            value: value.clone(),
-        })?;
-        Ok((key.to_ascii_lowercase(), text))
-    };
-
-    let object: serde_json::Map<String, Value> = serde_json::from_str(text)?;
-    object.iter().map(pair).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn descriptions() {
-        let parse = |text: &str| match parse_description(None, text) {
-            Ok(pairs) => pairs
-                .into_iter()
-                .map(|(key, value)| format!("{key}={value}"))
-                .collect::<Vec<_>>()
-                .join(" "),
-            Err(error) => error.to_string(),
-        };
-        assert_eq!(parse("port=8080&check=%2Fhealth\n"), "check=/health port=8080");
-        assert_eq!(parse(""), "");
-        let json = r#"{"Port": 8080, "udp": true, "tags": ["a", "b"], "meta": {"path": "/x"}}"#;
-        assert_eq!(parse(json), "meta=path=/x port=8080 tags=a,b udp=true");
-        assert_eq!(parse(r#"{"port": null}"#), "invalid value for port: null");
-        assert!(parse("{port: 1}").starts_with("the body is not a JSON object"));
-        assert!(parse("a=%zz").contains("%-escape"));
-        assert_eq!(parse("tags=a&meta=x=1&Tags=b&meta=y=2"), "meta=x=1,y=2 tags=a,b");
-        assert_eq!(parse("port=80&port=81"), "port is given twice");
-        assert!(
-            parse("port: 80")
-                .starts_with("\"port: 80\" is not a service description. Example: port=8080")
-        );
-        let both = parse_description(Some("port=80&tags=a"), r#"{"tags": ["b"]}"#).expect("right");
-        assert_eq!((&*both["port"], &*both["tags"]), ("80", "a,b"));
-        assert!(parse_description(Some("port=80"), "port=81").is_err());
-    }
 }

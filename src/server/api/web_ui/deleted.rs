@@ -1,6 +1,7 @@
 //! Lists deleted keys whose values may still be in the history. The store has no index of deleted
 //! keys, so this scans the history.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -10,8 +11,8 @@ use solder_node::member::{WatchId, WatchUpdate, changes_after, into_events};
 
 use super::tree::text;
 use super::{
-    Api, ApiError, Caller, Code, Exchange, HandlerResult, authorize_prefix, key_param, query,
-    send_json,
+    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, authorize_prefix, key_param,
+    query, send_json,
 };
 
 /// The maximum length of the list. People do not read more.
@@ -26,21 +27,38 @@ const TRACKED_MAX: usize = 10_000;
 
 const WATCH: WatchId = WatchId(0);
 
-/// Replays the history under the prefix `below` through a watch, and sends the keys whose last
-/// change is a deletion, most recent first.
+/// Sends the deleted keys under the prefix `below`, the most recently deleted first.
 pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["below"])?;
     let prefix = authorize_prefix(api, caller, key_param(&query, "below")?).await?;
-    let range = KeyRange::prefix(&prefix);
+
+    let tombstones = scan_history(api, KeyRange::prefix(&prefix)).await?;
+    let mut deleted: Vec<(Bytes, Revision)> = tombstones.into_iter().collect();
+    deleted.sort_by_key(|(_, revision)| Reverse(*revision));
+
+    let mut entries = Vec::new();
+    for (key, revision) in deleted.iter().take(ENTRIES_MAX) {
+        let name = text(&key[prefix.len()..]);
+        entries.push(json!({ "key": hex(key), "text": name, "deleted": revision.0 }));
+    }
+    send_json(exchange, json!({ "entries": entries })).await
+}
+
+/// Replays the history of `range` through a watch. Returns the keys whose last change is a deletion
+/// (a tombstone), each with the revision of that deletion.
+async fn scan_history(api: &Api, range: KeyRange) -> ApiResult<BTreeMap<Bytes, Revision>> {
     let started = Instant::now();
     let mut stream = api.member.watch_stream();
-    let mut tombstones: BTreeMap<Bytes, Revision> = BTreeMap::new();
     stream.create(WATCH, changes_after(range.clone(), Revision(0)))?;
+
     // The progress message with this ID arrives after all changes.
     let mut end_marker = WatchId(1);
     stream.request_progress(end_marker);
+
+    let mut tombstones = BTreeMap::new();
     loop {
         let message = stream.next().await?;
+
         // The start of the history is compacted. Restart after the compacted revision, with a new
         // end marker, so that a progress message for the old watch cannot end the scan.
         if let WatchUpdate::Compacted(oldest) = message.payload {
@@ -50,8 +68,9 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
             continue;
         }
         if message.watch == end_marker {
-            break;
+            return Ok(tombstones);
         }
+
         for event in into_events(message.payload).unwrap_or_default() {
             let record = &event.record;
             if record.tombstone {
@@ -60,14 +79,10 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
                 tombstones.remove(&record.key);
             }
         }
+
         if started.elapsed() > SCAN_TIMEOUT || tombstones.len() > TRACKED_MAX {
             let reason = "the history is too large to search. Open the key's folder and try again";
-            return Err(ApiError::new(Code::ResourceExhausted, reason).into());
+            return Err(ApiError::new(Code::ResourceExhausted, reason));
         }
     }
-    let mut newest: Vec<(Bytes, Revision)> = tombstones.into_iter().collect();
-    newest.sort_by_key(|(_, deleted)| std::cmp::Reverse(*deleted));
-    let entry = |(key, deleted): &(Bytes, Revision)| json!({ "key": hex(key), "text": text(&key[prefix.len()..]), "deleted": deleted.0 });
-    let entries: Vec<_> = newest.iter().take(ENTRIES_MAX).map(entry).collect();
-    send_json(exchange, json!({ "entries": entries })).await
 }

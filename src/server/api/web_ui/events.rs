@@ -1,18 +1,18 @@
 //! The server-sent event stream of one open web UI: the current state, and then every change.
 //!
-//! ```text
-//!   event: hello      {"board":"kitchen","token":"9f86.."}
-//!   event: boards     {"cluster":{..},"ids":["8e9e..",..],"changed":[{"id":"8e9e..",..}]}
-//!   event: devices    {"all":true,"items":[..]}          all devices, or only changes if `all` is not set;
-//!                                                        with `more`, the list continues in the next event
-//!   event: services   like `devices`
-//!   event: offline    [{"service":"web","board":"hall",..}]   services of offline boards, whose keys may have expired
-//!   event: troubles   [{"host":"hall","why":".."}]       failing rendered files and mirrors; sent with `boards`
-//!   event: denied     {"show":"devices","why":".."}
-//!   event: keys       {}                                 a key under the prefix has changed, so the UI reloads them
-//!   event: trouble    {"why":".."}                       the error that ends the stream
-//!   event: alive      {}                                 a keep-alive while nothing else happens
-//! ```
+//! - `hello`, `{"board":"kitchen","token":"9f86.."}`: always the first event.
+//! - `boards`, `{"cluster":{..},"ids":["8e9e..",..],"changed":[{"id":"8e9e..",..}]}`: the IDs of
+//!   all boards, and the status of those that have changed.
+//! - `devices` and `services`, `{"all":true,"items":[..]}`: the whole list, or only changes if
+//!   `all` is not set. With `more`, the list continues in the next event.
+//! - `offline`, `[{"service":"web","board":"hall",..}]`: the services of offline boards, whose keys
+//!   may have expired.
+//! - `troubles`, `[{"host":"hall","why":".."}]`: failing tasks, such as rendered files and mirrors.
+//!   It is sent with `boards`.
+//! - `denied`, `{"show":"devices","why":".."}`: the client may not read this part.
+//! - `keys`, `{}`: a key under the prefix has changed, so the web UI reloads the keys.
+//! - `trouble`, `{"why":".."}`: the error that ends the stream.
+//! - `alive`, `{}`: a keep-alive while nothing else happens.
 //!
 //! A tab can stay open across an upgrade, so the event names must not change.
 //!
@@ -21,27 +21,27 @@
 //!
 //! The parameter `show` selects boards, devices and services. The parameter `keys` is the prefix
 //! that the key browser displays, in hexadecimal. `hello` carries the CSRF token and the client's
-//! limits. An error ends the stream.
+//! limits.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use futures_lite::future;
+use futures_lite::FutureExt as _;
 use serde_json::{Value, json};
 use solder_base::signal::{Job, finished, returning};
 use solder_base::types::{Bytes, Error, KeyRange, RangeRequest, Revision};
 use solder_control::device::ChangeSet;
-use solder_core::store::RevRecord;
 use solder_edge::services::SERVICES_PREFIX;
 use solder_node::member::{WatchId, WatchMessage, WatchStream, changes_after, into_events};
 
 use super::overview::boards::{self, ClusterStatus};
 use super::overview::{self, services};
 use super::{
-    Api, ApiError, Caller, Exchange, HandlerError, HandlerResult, NO_SNIFF, NO_STORE, Need,
-    ResponseHead, authorize_prefix, bad_request, decode_hex_key, login, query, status,
+    Api, ApiError, ApiResult, Caller, Exchange, HandlerError, HandlerResult, NO_SNIFF, NO_STORE,
+    Need, ResponseHead, authorize_prefix, bad_request, decode_hex_key, login, query, status,
 };
 use crate::api::calls::next_message;
 use crate::api::codec::UNBUFFERED;
@@ -75,8 +75,42 @@ struct KeyWatch {
     prefix: Bytes,
     /// Each restart uses a new ID, so that late messages from the canceled watch are ignored.
     watch: WatchId,
-    /// When to restart the watch, and after which revision.
-    restart: Option<(Instant, Revision)>,
+    /// Set while the watch is canceled.
+    pause: Option<WatchPause>,
+}
+
+struct WatchPause {
+    until: Instant,
+    /// The restarted watch reports the changes after this revision.
+    resume_after: Revision,
+}
+
+/// The parts that the parameter `show` selects.
+#[derive(Clone, Copy, Default)]
+struct ShownParts {
+    boards: bool,
+    devices: bool,
+    services: bool,
+}
+
+impl ShownParts {
+    /// Parses a list such as `boards,devices`.
+    fn parse(list: &str) -> ApiResult<ShownParts> {
+        let mut shown = ShownParts::default();
+        for name in list.split(',') {
+            match name {
+                "" => {}
+                "boards" => shown.boards = true,
+                "devices" => shown.devices = true,
+                "services" => shown.services = true,
+                _ => {
+                    let reason = format!("cannot show {name:?}. Use boards, devices or services");
+                    return Err(bad_request(reason));
+                }
+            }
+        }
+        Ok(shown)
+    }
 }
 
 /// The state of one event stream.
@@ -95,10 +129,13 @@ struct EventStream<'a, 'x> {
     services: Option<Bytes>,
     /// The running poll of the other boards' status, if this stream has started it.
     peer_poll: Option<Job<()>>,
+    /// When the status of the boards is refreshed next.
     refresh_at: Instant,
+    /// When the last event was sent.
     sent_at: Instant,
 }
 
+/// What an idle event stream waits for.
 enum UiWakeup {
     Disconnected,
     Devices(ChangeSet),
@@ -115,67 +152,86 @@ pub(super) async fn stream(
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["show", "keys"])?;
-    let shown: Vec<&str> = query
-        .first("show")
-        .unwrap_or_default()
-        .split(',')
-        .filter(|name| !name.is_empty())
-        .collect();
-    if let Some(name) = shown.iter().find(|name| !["boards", "devices", "services"].contains(name))
-    {
-        return Err(
-            bad_request(format!("cannot show {name:?}. Use boards, devices or services")).into()
-        );
-    }
+    let shown = ShownParts::parse(query.first("show").unwrap_or_default())?;
     api.require(caller, Need::Authenticated).await?;
     api.member.wait_replayed().await;
-    let prefix = query.first("keys").map(decode_hex_key).transpose()?;
-    let cookie = login::renewed_cookie(caller, exchange);
-    let mut headers = vec![NO_STORE, UNBUFFERED, NO_SNIFF];
-    headers.extend(cookie.as_deref().map(|cookie| ("Set-Cookie", cookie)));
-    let head =
-        ResponseHead { status: status::OK, content_type: "text/event-stream", headers: &headers };
-    exchange.start(head).await?;
-    let now = Instant::now();
-    let mut sse = EventStream {
-        api,
-        backpressure: exchange.backpressure(),
-        exchange,
-        stream: api.member.watch_stream(),
-        key_watch: None,
-        devices: DeviceFeed::default(),
-        boards: shown.contains(&"boards").then(Rc::default),
-        task_failures: overview::may_read_task_failures(api, caller).await.then_some(Value::Null),
-        services: None,
-        peer_poll: None,
-        refresh_at: now,
-        sent_at: now,
-    };
-    sse.send_hello(caller).await?;
-    let result = async {
-        if shown.contains(&"devices") {
-            let events = sse.devices.start(api, caller).await?;
-            sse.send_all(events).await?;
-        }
-        if shown.contains(&"services") {
-            sse.watch_services(caller).await?;
-        }
-        if let Some(prefix) = prefix {
-            sse.watch_keys(prefix, caller).await?;
-        }
-        sse.run().await
-    };
-    match result.await {
+    let key_prefix = query.first("keys").map(decode_hex_key).transpose()?;
+
+    start_response(caller, exchange).await?;
+    let mut events = EventStream::new(api, exchange);
+    if shown.boards {
+        events.boards = Some(Rc::default());
+    }
+    if overview::may_read_task_failures(api, caller).await {
+        events.task_failures = Some(Value::Null);
+    }
+    events.send_hello(caller).await?;
+
+    match events.run(caller, shown, key_prefix).await {
+        Ok(()) => {}
         // The web UI reconnects, and gets the error again if it persists.
         Err(HandlerError::Api(error)) => {
-            sse.send("trouble", &json!({ "why": api.explain(error).text() })).await?;
-            Ok(sse.exchange.finish().await?)
+            events.send("trouble", &json!({ "why": api.explain(error).text() })).await?;
         }
-        ended => ended,
+        Err(HandlerError::Closed) => return Err(HandlerError::Closed),
     }
+    Ok(events.exchange.finish().await?)
 }
 
-impl EventStream<'_, '_> {
+/// Sends the head of the response, which also renews the browser's cookie.
+async fn start_response(caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+    let cookie = login::renewed_cookie(caller, exchange);
+    let mut headers = vec![NO_STORE, UNBUFFERED, NO_SNIFF];
+    if let Some(cookie) = &cookie {
+        headers.push(("Set-Cookie", cookie.as_str()));
+    }
+
+    let head =
+        ResponseHead { status: status::OK, content_type: "text/event-stream", headers: &headers };
+    Ok(exchange.start(head).await?)
+}
+
+impl<'a, 'x> EventStream<'a, 'x> {
+    /// Returns a stream that follows nothing yet.
+    fn new(api: &'a Api, exchange: &'a mut Exchange<'x>) -> EventStream<'a, 'x> {
+        let now = Instant::now();
+        EventStream {
+            api,
+            backpressure: exchange.backpressure(),
+            exchange,
+            stream: api.member.watch_stream(),
+            key_watch: None,
+            devices: DeviceFeed::default(),
+            boards: None,
+            task_failures: None,
+            services: None,
+            peer_poll: None,
+            refresh_at: now,
+            sent_at: now,
+        }
+    }
+
+    /// Sends the initial state of the selected parts, and then their changes.
+    async fn run(
+        &mut self,
+        caller: &Caller,
+        shown: ShownParts,
+        key_prefix: Option<Bytes>,
+    ) -> HandlerResult {
+        if shown.devices {
+            let events = self.devices.start(self.api, caller).await?;
+            self.send_all(events).await?;
+        }
+        if shown.services {
+            self.watch_services(caller).await?;
+        }
+        if let Some(prefix) = key_prefix {
+            self.watch_keys(prefix, caller).await?;
+        }
+
+        self.follow_changes().await
+    }
+
     async fn send(&mut self, name: &str, data: &Value) -> HandlerResult {
         self.send_text(name, &data.to_string()).await
     }
@@ -184,7 +240,9 @@ impl EventStream<'_, '_> {
     async fn send_text(&mut self, name: &str, json: &str) -> HandlerResult {
         self.sent_at = Instant::now();
         self.backpressure.wait().await;
-        Ok(self.exchange.chunk(format!("event: {name}\ndata: {json}\n\n").as_bytes()).await?)
+
+        let event = format!("event: {name}\ndata: {json}\n\n");
+        Ok(self.exchange.chunk(event.as_bytes()).await?)
     }
 
     async fn send_hello(&mut self, caller: &Caller) -> HandlerResult {
@@ -197,7 +255,12 @@ impl EventStream<'_, '_> {
                 "prefix": String::from_utf8_lossy(&grant.rights.prefix),
             }),
         };
-        let hello = json!({ "board": self.api.member.name(), "token": self.api.web_ui.csrf_token, "limits": limits });
+
+        let hello = json!({
+            "board": self.api.member.name(),
+            "token": self.api.web_ui.csrf_token,
+            "limits": limits,
+        });
         self.send("hello", &hello).await
     }
 
@@ -214,24 +277,27 @@ impl EventStream<'_, '_> {
 
     /// Sends all services, and starts watching for later changes.
     async fn watch_services(&mut self, caller: &Caller) -> HandlerResult {
-        let range =
-            match authorize_prefix(self.api, caller, SERVICES_PREFIX.as_bytes().into()).await {
-                Ok(prefix) => KeyRange::prefix(&prefix),
-                Err(error) => return self.send_denied("services", &error).await,
-            };
+        let all_services = Bytes::from(SERVICES_PREFIX.as_bytes());
+        let range = match authorize_prefix(self.api, caller, all_services).await {
+            Ok(prefix) => KeyRange::prefix(&prefix),
+            Err(error) => return self.send_denied("services", &error).await,
+        };
         self.services = Some(range.key.clone());
+
         let request = RangeRequest { range: range.clone(), ..RangeRequest::default() };
         let serializable = true;
         let mut reader = self.api.member.range(request, serializable).await?;
         self.stream.create(SERVICES_WATCH, changes_after(range, reader.revision()))?;
+
         let mut is_first = true;
         loop {
             let slice = reader.next().await?;
             let items: Vec<Value> =
                 slice.rows.iter().filter_map(|row| services::record_json(&row)).collect();
             let is_last = slice.end.is_some();
-            self.send("services", &json!({ "all": is_first, "more": !is_last, "items": items }))
-                .await?;
+            let event = json!({ "all": is_first, "more": !is_last, "items": items });
+            self.send("services", &event).await?;
+
             if is_last {
                 return Ok(());
             }
@@ -244,28 +310,33 @@ impl EventStream<'_, '_> {
             Ok(prefix) => prefix,
             Err(error) => return self.send_denied("keys", &error).await,
         };
+
         let range = KeyRange::prefix(&prefix);
         let watch = WatchId(SERVICES_WATCH.0 + 1);
         self.stream.create(watch, changes_after(range, self.api.member.header().revision))?;
-        self.key_watch = Some(KeyWatch { prefix, watch, restart: None });
+        self.key_watch = Some(KeyWatch { prefix, watch, pause: None });
         Ok(())
     }
 
-    async fn run(&mut self) -> HandlerResult {
+    /// Sends changes until the client disconnects or has to reconnect.
+    async fn follow_changes(&mut self) -> HandlerResult {
         loop {
             if self.boards.is_some() && Instant::now() >= self.refresh_at {
                 self.refresh_boards().await?;
             }
-            match self.next().await {
-                UiWakeup::Disconnected => return Ok(self.exchange.finish().await?),
+
+            match self.next_wakeup().await {
+                UiWakeup::Disconnected => return Ok(()),
                 UiWakeup::Watch(message) => {
-                    if !self.send_changes(message?).await? {
-                        return Ok(self.exchange.finish().await?);
+                    let flow = self.send_changes(message?).await?;
+                    if flow.is_break() {
+                        return Ok(());
                     }
                 }
                 UiWakeup::Devices(changed) => {
                     Timer::after(BATCH_WINDOW).await;
-                    self.send_all(self.devices.drain(self.api, changed)).await?;
+                    let events = self.devices.drain(self.api, changed);
+                    self.send_all(events).await?;
                 }
                 UiWakeup::PeersPolled => self.refresh_at = Instant::now(),
                 UiWakeup::TimerFired => self.on_timer().await?,
@@ -273,18 +344,30 @@ impl EventStream<'_, '_> {
         }
     }
 
-    async fn next(&mut self) -> UiWakeup {
-        let restart =
-            self.key_watch.as_ref().and_then(|key_watch| key_watch.restart).map(|(at, _)| at);
-        let refresh = self.boards.as_ref().map(|_| self.refresh_at);
-        let due = [Some(self.sent_at + KEEP_ALIVE), restart, refresh].into_iter().flatten().min();
+    async fn next_wakeup(&mut self) -> UiWakeup {
+        let deadline = self.next_deadline();
         let EventStream { exchange, peer_poll, stream, backpressure, devices, .. } = self;
-        let timer = returning(Timer::at(due.unwrap_or_else(Instant::now)), UiWakeup::TimerFired);
+
         let disconnected = returning(exchange.closed(), UiWakeup::Disconnected);
         let polled = returning(finished(peer_poll), UiWakeup::PeersPolled);
-        let change = async { UiWakeup::Watch(next_message(stream, backpressure).await) };
-        let change = future::or(change, async { UiWakeup::Devices(devices.changed().await) });
-        future::or(future::or(disconnected, polled), future::or(change, timer)).await
+        let key_change = async { UiWakeup::Watch(next_message(stream, backpressure).await) };
+        let device_change = async { UiWakeup::Devices(devices.changed().await) };
+        let timer = returning(Timer::at(deadline), UiWakeup::TimerFired);
+
+        // If several are ready, the first in this order wins.
+        disconnected.or(polled).or(key_change).or(device_change).or(timer).await
+    }
+
+    /// Returns when the next keep-alive, restart of the key watch or refresh is due.
+    fn next_deadline(&self) -> Instant {
+        let mut deadline = self.sent_at + KEEP_ALIVE;
+        if let Some(KeyWatch { pause: Some(pause), .. }) = &self.key_watch {
+            deadline = deadline.min(pause.until);
+        }
+        if self.boards.is_some() {
+            deadline = deadline.min(self.refresh_at);
+        }
+        deadline
     }
 
     /// Sends what has changed since the last refresh: the task failures, the services of offline
@@ -294,74 +377,92 @@ impl EventStream<'_, '_> {
         if self.peer_poll.is_none() {
             self.peer_poll = self.api.overview.peers.poll(&self.api.member);
         }
-        if self.task_failures.is_some() {
-            let failures = overview::task_failures(self.api).await?;
-            if self.task_failures.replace(failures.clone()).as_ref() != Some(&failures) {
-                self.send("troubles", &failures).await?;
-            }
-        }
+
+        self.refresh_task_failures().await?;
+
         let current = boards::cluster_status(self.api).await?;
         let previous = self.boards.replace(current.clone()).unwrap_or_default();
         if previous == current {
             return Ok(());
         }
-        if let Some(prefix) = self.services.as_ref().filter(|_| previous.offline != current.offline)
-        {
-            let registered = self.api.catalogue.registered(prefix).await?;
-            let offline =
-                registered.into_iter().filter(|entry| current.offline.contains(&entry.board));
-            let items = offline.map(|entry| {
-                services::instance(&entry.service, &entry.board, Some(entry.instance))
-            });
-            self.send("offline", &items.collect()).await?;
+
+        if previous.offline != current.offline {
+            self.send_offline_services(&current.offline).await?;
         }
-        let changed =
-            current.boards.iter().filter(|(id, board)| previous.boards.get(*id) != Some(board));
-        let changed: Vec<&str> = changed.map(|(_, board)| &**board).collect();
-        let (cluster, ids) = (&current.cluster, json!(current.boards.keys().collect::<Vec<_>>()));
-        let event =
-            format!(r#"{{"cluster":{cluster},"ids":{ids},"changed":[{}]}}"#, changed.join(","));
-        self.send_text("boards", &event).await
+        self.send_text("boards", &boards_event(&previous, &current)).await
     }
 
-    /// Sends a change, batched with the changes that follow shortly. Returns false if the history
+    async fn refresh_task_failures(&mut self) -> HandlerResult {
+        let Some(previous) = &self.task_failures else { return Ok(()) };
+
+        let current = overview::task_failures(self.api).await?;
+        if current != *previous {
+            self.send("troubles", &current).await?;
+            self.task_failures = Some(current);
+        }
+        Ok(())
+    }
+
+    async fn send_offline_services(&mut self, offline_boards: &[String]) -> HandlerResult {
+        let Some(prefix) = &self.services else { return Ok(()) };
+
+        let mut items = Vec::new();
+        for entry in self.api.catalogue.registered(prefix).await? {
+            if offline_boards.contains(&entry.board) {
+                items.push(services::instance(&entry.service, &entry.board, Some(entry.instance)));
+            }
+        }
+        self.send("offline", &Value::Array(items)).await
+    }
+
+    /// Sends a change, batched with the changes that follow shortly. Returns `Break` if the history
     /// was compacted, in which case the web UI has to reconnect.
-    async fn send_changes(&mut self, first: WatchMessage) -> HandlerResult<bool> {
-        let mut items: BTreeMap<Bytes, Value> = BTreeMap::new();
-        let (mut message, mut count) = (Some(first), 0);
+    async fn send_changes(&mut self, first: WatchMessage) -> HandlerResult<ControlFlow<()>> {
         // Only changes to services wait for a batch. `keys_changed` limits the rate of `keys`
         // events.
-        if message.as_ref().is_some_and(|first| first.watch <= SERVICES_WATCH) {
+        if first.watch <= SERVICES_WATCH {
             Timer::after(BATCH_WINDOW).await;
         }
-        while let Some(WatchMessage { watch, revision, payload }) = message {
+
+        // A later change to a service's key replaces an earlier change.
+        let mut changed_services: BTreeMap<Bytes, Value> = BTreeMap::new();
+        let mut next = Some(first);
+        let mut message_count = 0;
+        while let Some(WatchMessage { watch, revision, payload }) = next {
             if watch > SERVICES_WATCH {
                 self.keys_changed(watch, revision).await?;
             } else {
-                let Some(events) = into_events(payload) else { return Ok(false) };
-                let item = |record: &RevRecord| {
-                    Some((record.key.clone(), services::record_json(&record.as_record())?))
-                };
-                items.extend(events.iter().filter_map(|event| item(&event.record)));
+                let Some(events) = into_events(payload) else { return Ok(ControlFlow::Break(())) };
+                for event in &events {
+                    if let Some(item) = services::record_json(&event.record.as_record()) {
+                        changed_services.insert(event.record.key.clone(), item);
+                    }
+                }
             }
-            count += 1;
-            message = if count < MESSAGES_MAX { self.stream.take() } else { None };
+
+            message_count += 1;
+            next = if message_count < MESSAGES_MAX { self.stream.take() } else { None };
         }
-        if !items.is_empty() {
-            self.send("services", &json!({ "items": items.into_values().collect::<Vec<_>>() }))
-                .await?;
+
+        if !changed_services.is_empty() {
+            let event = json!({ "items": changed_services.into_values().collect::<Vec<_>>() });
+            self.send("services", &event).await?;
         }
-        Ok(true)
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Sends a `keys` event and pauses the watch, because one change is enough to make the web UI
     /// reload the keys.
     async fn keys_changed(&mut self, watch: WatchId, revision: Revision) -> HandlerResult {
-        let is_active =
-            |current: &&mut KeyWatch| current.watch == watch && current.restart.is_none();
-        let Some(key_watch) = self.key_watch.as_mut().filter(is_active) else { return Ok(()) };
+        let Some(key_watch) = &mut self.key_watch else { return Ok(()) };
+        let is_canceled = key_watch.watch != watch || key_watch.pause.is_some();
+        if is_canceled {
+            return Ok(());
+        }
+
         self.stream.cancel(watch);
-        key_watch.restart = Some((Instant::now() + KEYS_EVENT_INTERVAL, revision));
+        let until = Instant::now() + KEYS_EVENT_INTERVAL;
+        key_watch.pause = Some(WatchPause { until, resume_after: revision });
         self.send("keys", &json!({})).await
     }
 
@@ -369,14 +470,32 @@ impl EventStream<'_, '_> {
     async fn on_timer(&mut self) -> HandlerResult {
         let now = Instant::now();
         if let Some(key_watch) = &mut self.key_watch
-            && let Some((_, revision)) = key_watch.restart.take_if(|(at, _)| *at <= now)
+            && let Some(pause) = &key_watch.pause
+            && pause.until <= now
         {
+            let request = changes_after(KeyRange::prefix(&key_watch.prefix), pause.resume_after);
+            key_watch.pause = None;
             key_watch.watch = WatchId(key_watch.watch.0 + 1);
-            self.stream.create(
-                key_watch.watch,
-                changes_after(KeyRange::prefix(&key_watch.prefix), revision),
-            )?;
+            self.stream.create(key_watch.watch, request)?;
         }
-        if self.sent_at + KEEP_ALIVE <= now { self.send("alive", &json!({})).await } else { Ok(()) }
+
+        if self.sent_at + KEEP_ALIVE <= now {
+            self.send("alive", &json!({})).await?;
+        }
+        Ok(())
     }
+}
+
+/// Builds the data of a `boards` event. The parts of a `ClusterStatus` are already JSON text.
+fn boards_event(previous: &ClusterStatus, current: &ClusterStatus) -> String {
+    let mut changed = Vec::new();
+    for (id, board) in &current.boards {
+        if previous.boards.get(id) != Some(board) {
+            changed.push(board.as_str());
+        }
+    }
+
+    let cluster = &current.cluster;
+    let ids = json!(current.boards.keys().collect::<Vec<_>>());
+    format!(r#"{{"cluster":{cluster},"ids":{ids},"changed":[{}]}}"#, changed.join(","))
 }

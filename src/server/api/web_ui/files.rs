@@ -24,6 +24,9 @@ macro_rules! embed {
     };
 }
 
+/// The part of a file's hash that is its `ETag`. It only has to tell versions of one file apart.
+const ETAG_HASH_BYTES: usize = 8;
+
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
@@ -62,10 +65,12 @@ const SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 
 /// Returns whether a browser is requesting the web UI at `/`. Other clients get the same response
 /// there as from etcd.
 pub(crate) fn is_requested(exchange: &Exchange<'_>) -> bool {
+    exchange.path() == "/" && exchange.header("accept").is_some_and(accepts_html)
+}
+
+fn accepts_html(accept: &[u8]) -> bool {
     const HTML: &[u8] = b"text/html";
-    let accepts =
-        |accept: &[u8]| accept.windows(HTML.len()).any(|part| part.eq_ignore_ascii_case(HTML));
-    exchange.path() == "/" && exchange.header("accept").is_some_and(accepts)
+    accept.windows(HTML.len()).any(|part| part.eq_ignore_ascii_case(HTML))
 }
 
 pub(super) fn find(path: &str) -> Option<&'static StaticFile> {
@@ -77,7 +82,8 @@ pub(super) async fn send(file: &StaticFile, exchange: &mut Exchange<'_>) -> Resu
         return text::method_not_allowed(exchange, "GET, HEAD").await;
     }
 
-    let tag = format!("\"{}\"", hex(&digest(&SHA256, file.bytes).as_ref()[..8]));
+    let hash = digest(&SHA256, file.bytes);
+    let tag = format!("\"{}\"", hex(&hash.as_ref()[..ETAG_HASH_BYTES]));
     let is_cached = exchange.header("if-none-match") == Some(tag.as_bytes());
     let headers = &[
         ("Cache-Control", "no-cache"),
@@ -91,9 +97,12 @@ pub(super) async fn send(file: &StaticFile, exchange: &mut Exchange<'_>) -> Resu
     ];
 
     // `reply` omits the body of a 304.
-    let (status, content_type) =
-        if is_cached { (status::NOT_MODIFIED, "") } else { (status::OK, file.content_type) };
-    exchange.reply(ResponseHead { status, content_type, headers }, file.bytes).await
+    let head = if is_cached {
+        ResponseHead { status: status::NOT_MODIFIED, content_type: "", headers }
+    } else {
+        ResponseHead { status: status::OK, content_type: file.content_type, headers }
+    };
+    exchange.reply(head, file.bytes).await
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use solder_base::types::{
     Bytes, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision, TxnOp, hex,
 };
 use solder_control::device::txn;
-use solder_core::store::{RecordRef, RevRecord};
+use solder_core::store::{self, RecordRef, RevRecord};
 
 use super::tree::text;
 use super::{
@@ -19,11 +19,17 @@ use crate::api::codec::text::TEXT_BYTES_MAX;
 /// The maximum number of versions in one response. Each version takes a separate read.
 const VERSIONS_MAX: usize = 10;
 
+/// How much is shown of a value that cannot be edited.
+const PREVIEW_BYTES: usize = 256;
+
+/// A read at revision 0 returns the newest version.
+const NEWEST: Revision = Revision(0);
+
 fn range_request(key: &Bytes, revision: Revision) -> RangeRequest {
     RangeRequest { range: KeyRange::single(key.clone()), revision, ..RangeRequest::default() }
 }
 
-/// Reads a key as of `revision` from this board's local data. Revision 0 means the newest version.
+/// Reads a key as of `revision` from this board's local data.
 async fn read_at(api: &Api, key: &Bytes, revision: Revision) -> Result<Option<RevRecord>, Error> {
     let serializable = true;
     let mut reader = api.member.range(range_request(key, revision), serializable).await?;
@@ -31,33 +37,42 @@ async fn read_at(api: &Api, key: &Bytes, revision: Revision) -> Result<Option<Re
     Ok(slice.rows.iter().next().map(RevRecord::from))
 }
 
+/// Reads the version that a key had just before `revision`.
+async fn read_before(api: &Api, key: &Bytes, revision: i64) -> Result<Option<RevRecord>, Error> {
+    // Nothing precedes revision 1, and subtracting from it would give `NEWEST`.
+    if revision <= 1 {
+        return Ok(None);
+    }
+    read_at(api, key, Revision(revision - 1)).await
+}
+
 /// Encodes a value: in full if it is editable text, otherwise only its start. The response has an
 /// age in seconds instead of a time, because a browser's clock is more reliable than a board's.
 fn value_json(api: &Api, row: &RecordRef<'_>) -> Value {
-    let full = str::from_utf8(row.value)
-        .ok()
-        .filter(|text| text.len() <= TEXT_BYTES_MAX && !text.contains('\0'));
-    let preview = &row.value[..row.value.len().min(256)];
+    let can_edit = str::from_utf8(row.value)
+        .is_ok_and(|text| text.len() <= TEXT_BYTES_MAX && !text.contains('\0'));
+    let shown = if can_edit { row.value } else { &row.value[..row.value.len().min(PREVIEW_BYTES)] };
+
     json!({
-        "value": full.map_or_else(|| json!(text(preview)), |full| json!(full)),
-        "canEdit": full.is_some(),
+        "value": String::from_utf8_lossy(shown),
+        "canEdit": can_edit,
         "revision": row.rev.main.0,
         "age": api.member.revision_age(row.rev.main).map(|age| age.as_secs()),
     })
 }
 
+/// Sends a key's newest value and its details, or `isGone` if the key does not exist.
 pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["key"])?;
     let key = key_param(&query, "key")?;
     api.require(caller, Need::Read(KeyRange::single(key.clone()))).await?;
-    solder_core::store::check_range(&range_request(&key, Revision(0)))?;
-    let Some(row) = read_at(api, &key, Revision(0)).await? else {
-        return send_json(
-            exchange,
-            json!({ "key": hex(&key), "text": text(&key), "isGone": true }),
-        )
-        .await;
+
+    store::check_range(&range_request(&key, NEWEST))?;
+    let Some(row) = read_at(api, &key, NEWEST).await? else {
+        let response = json!({ "key": hex(&key), "text": text(&key), "isGone": true });
+        return send_json(exchange, response).await;
     };
+
     let mut response = value_json(api, &row.as_record());
     response["key"] = json!(hex(&key));
     response["text"] = json!(text(&key));
@@ -75,14 +90,18 @@ async fn describe_lease(api: &Api, id: LeaseId) -> String {
     let name = format!("lease {:016x}", id.0);
     let with_keys = false;
     match api.member.leases().time_to_live(id, with_keys).await {
-        Ok(Some(remaining)) => {
-            let [remaining, full] = [remaining.ttl_s, remaining.granted_ttl_s]
-                .map(|seconds| format_duration(seconds.max(0).unsigned_abs(), Rounding::Down));
-            format!("{name}: expires in {remaining} unless it is renewed (TTL {full})")
+        Ok(Some(lease)) => {
+            let remaining = format_ttl(lease.ttl_s);
+            let granted = format_ttl(lease.granted_ttl_s);
+            format!("{name}: expires in {remaining} unless it is renewed (TTL {granted})")
         }
         Ok(None) => format!("{name}: expired"),
         Err(error) => format!("{name}: {}", api.explain(error.into()).text()),
     }
+}
+
+fn format_ttl(seconds: i64) -> String {
+    format_duration(u64::try_from(seconds).unwrap_or(0), Rounding::Down)
 }
 
 /// Sends the versions before the revision `before`, newest first. In the response, `end` explains
@@ -96,31 +115,27 @@ pub(super) async fn history(
     let query = query::parse_strict(exchange.query(), &["key", "before"])?;
     let key = key_param(&query, "key")?;
     api.require(caller, Need::Read(KeyRange::single(key.clone()))).await?;
-    let before = query
-        .first("before")
-        .and_then(|text| text.parse::<i64>().ok())
-        .filter(|before| *before > 0);
-    let mut before = before.ok_or(ApiError::bad_revision())?;
+    let mut before = match query.first("before").map(str::parse::<i64>) {
+        Some(Ok(before)) if before > 0 => before,
+        _ => return Err(ApiError::bad_revision().into()),
+    };
+
     let mut versions = Vec::new();
     let end = loop {
         if versions.len() == VERSIONS_MAX {
             break None;
         }
-        // Revision 0 would read the newest version.
-        let found =
-            if before > 1 { read_at(api, &key, Revision(before - 1)).await } else { Ok(None) };
-        match found {
+        match read_before(api, &key, before).await {
             Ok(Some(row)) => {
                 versions.push(value_json(api, &row.as_record()));
                 before = row.rev.main.0;
             }
             Ok(None) => break Some("The key did not exist before this."),
-            Err(Error::Compacted(_)) => {
-                break Some("Older values were removed by compaction.");
-            }
+            Err(Error::Compacted(_)) => break Some("Older values were removed by compaction."),
             Err(error) => return Err(error.into()),
         }
     };
+
     send_json(exchange, json!({ "versions": versions, "before": before, "end": end })).await
 }
 
@@ -128,13 +143,13 @@ pub(super) async fn history(
 /// exist.
 fn parse_key_revision(request: &Value) -> ApiResult<(Bytes, Revision)> {
     let key = decode_hex_key(request["key"].as_str().unwrap_or_default())?;
-    let revision = request["revision"]
-        .as_i64()
-        .filter(|revision| *revision >= 0)
-        .ok_or(ApiError::bad_revision())?;
-    Ok((key, Revision(revision)))
+    match request["revision"].as_i64() {
+        Some(revision) if revision >= 0 => Ok((key, Revision(revision))),
+        _ => Err(ApiError::bad_revision()),
+    }
 }
 
+/// Creates a key or changes its value.
 pub(super) async fn change(
     api: &Api,
     caller: &Caller,
@@ -145,6 +160,7 @@ pub(super) async fn change(
     let value =
         request["value"].as_str().ok_or_else(|| bad_request("the field `value` is missing"))?;
     api.authorize_put(caller, &key, value.as_bytes()).await?;
+
     // A changed value keeps its lease.
     let ignore_lease = shown > Revision(0);
     let put =
@@ -160,9 +176,11 @@ pub(super) async fn delete(
     let (key, shown) = parse_key_revision(&read_json(exchange).await?)?;
     let range = KeyRange::single(key.clone());
     api.require(caller, Need::Delete(range.clone())).await?;
+
     write_if_unchanged(api, key, shown, txn::delete(range), exchange).await
 }
 
+/// Runs `op` if the key still has the revision `shown`, and responds with the new revision.
 async fn write_if_unchanged(
     api: &Api,
     key: Bytes,
@@ -170,10 +188,11 @@ async fn write_if_unchanged(
     op: TxnOp,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
-    let txn = api.propose_txn(txn::if_unchanged(key, shown, vec![op])).await?;
-    if txn.succeeded {
-        return send_json(exchange, json!({ "revision": txn.revision.0 })).await;
+    let outcome = api.propose_txn(txn::if_unchanged(key, shown, vec![op])).await?;
+    if outcome.succeeded {
+        return send_json(exchange, json!({ "revision": outcome.revision.0 })).await;
     }
+
     let reason = match shown {
         Revision(0) => "the key already exists. Choose another name, or edit the existing key",
         _ => "the key was changed by another client. Load the new value and try again",

@@ -22,34 +22,56 @@ pub(crate) fn is_public(path: &str) -> bool {
     path == "/login" || files::find(path).is_some()
 }
 
+/// Handles `{"user":"..","password":".."}` or `{"code":".."}`.
 pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = read_json(exchange).await?;
+
     if let Some(user) = request["user"].as_str() {
-        let password = request["password"].as_str().unwrap_or_default().to_owned();
-        let auth_revision = api.check_password(user, password).await?;
-        // The login expires like any other login of this user.
-        let token = api.issue_token(Login { user: user.to_owned(), auth_revision }).await?;
-        return set_cookie(exchange, USER_COOKIE, &token, json!({ "user": user })).await;
+        let password = request["password"].as_str().unwrap_or_default();
+        login_with_password(api, user, password, exchange).await
+    } else {
+        let code = request["code"].as_str().unwrap_or_default();
+        login_with_code(api, code.trim(), exchange).await
     }
-    let code = request["code"].as_str().unwrap_or_default();
-    let code = Credential::from_header(format!("Bearer {}", code.trim()).as_bytes()).ok_or_else(|| {
-        bad_request("the login code is invalid. Run `solder access new phone` on a board, then scan the QR code or paste the URL")
-    })?;
+}
+
+async fn login_with_password(
+    api: &Api,
+    user: &str,
+    password: &str,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    let auth_revision = api.check_password(user, password.to_owned()).await?;
+
+    // The login expires like any other login of this user.
+    let token = api.issue_token(Login { user: user.to_owned(), auth_revision }).await?;
+    set_cookie(exchange, USER_COOKIE, &token, json!({ "user": user })).await
+}
+
+async fn login_with_code(api: &Api, code: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
+    let Some(code) = Credential::from_header(format!("Bearer {code}").as_bytes()) else {
+        let reason = "the login code is invalid. Run `solder access new phone` on a board, then \
+                      scan the QR code or paste the URL";
+        return Err(bad_request(reason).into());
+    };
+
     // The browser may be failing over from another board's web UI, see `failover`.
     if let Some(token) = api.web_ui.failover.redeem(&code) {
-        return set_cookie(exchange, ACCESS_COOKIE, &token, json!({ "access": code.token_name() }))
-            .await;
+        let response = json!({ "access": code.token_name() });
+        return set_cookie(exchange, ACCESS_COOKIE, &token, response).await;
     }
-    let opened = match api.member.auth().redeem_browser_code(&code).await {
-        Ok(opened) => opened,
+
+    let credential = match api.member.auth().redeem_browser_code(&code).await {
+        Ok(credential) => credential,
         Err(AccessError::Failed(error)) => return Err(ApiError::from_write(error).into()),
         Err(rejection) => {
             api.log_wrong_credential(&exchange.requester());
             return Err(ApiError::new(Code::Unauthenticated, rejection.to_string()).into());
         }
     };
-    let token = opened.cookie_value().unwrap_or_default();
-    set_cookie(exchange, ACCESS_COOKIE, &token, json!({ "access": opened.token_name() })).await
+
+    let token = credential.cookie_value().unwrap_or_default();
+    set_cookie(exchange, ACCESS_COOKIE, &token, json!({ "access": credential.token_name() })).await
 }
 
 /// Returns a `Set-Cookie` value that restarts the lifetime of the cookie with which the caller is
@@ -61,7 +83,8 @@ pub(super) fn renewed_cookie(caller: &Caller, exchange: &Exchange<'_>) -> Option
     let cookies = str::from_utf8(exchange.header("cookie")?).ok()?;
     match caller {
         Caller::Access(grant) => {
-            Some(format_cookie(exchange, ACCESS_COOKIE, &grant.credential.cookie_value()?))
+            let token = grant.credential.cookie_value()?;
+            Some(format_cookie(exchange, ACCESS_COOKIE, &token))
         }
         Caller::User(_) => {
             let mut pairs = cookies.split(';').filter_map(|pair| pair.trim().split_once('='));
@@ -97,6 +120,10 @@ pub(super) async fn send_json_with_cookie(
     response: Value,
 ) -> HandlerResult {
     let mut headers = vec![NO_STORE, NO_SNIFF];
-    headers.extend(cookie.map(|cookie| ("Set-Cookie", cookie)));
-    Ok(exchange.reply(text::json_head(&headers), response.to_string().as_bytes()).await?)
+    if let Some(cookie) = cookie {
+        headers.push(("Set-Cookie", cookie));
+    }
+
+    let body = response.to_string();
+    Ok(exchange.reply(text::json_head(&headers), body.as_bytes()).await?)
 }

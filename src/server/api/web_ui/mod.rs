@@ -2,23 +2,23 @@
 //! CSS and JavaScript are in `src/server/web`.
 //!
 //! ```text
-//!   files      /, /page/style.css, ..      static files embedded in the binary; they need no credential
-//!   login      /page/login                 exchanges a one-time code or a password for a cookie; `events` and
-//!                                          `failover` renew the cookie
-//!   events     /page/events?show=boards    the current state and every change, as server-sent events;
-//!                                          boards, devices and services have the format of `overview`
-//!   tree       /page/keys, /page/find      lists and searches keys, one screen at a time
-//!   key        /page/key, /page/history    reads, edits and deletes one key
-//!   deleted    /page/gone                  deleted keys whose values may still be in the history
-//!   failover   /page/onward, /page/keep    one-time codes for failing over to another board's web UI
-//!   (devices)  /page/device                switches an output, and waits for its board to confirm
-//!              /page/automation            validates an automation before the web UI writes its key
-//!   backup     /page/backup                downloads a snapshot
-//!   qr         /page/qr                    encodes a QR code
-//!              /page/v3/..                 any RPC, with this browser's permissions
+//!   files      /, /page/style.css, ..     embedded static files, which need no credential
+//!   login      /page/login                exchanges a one-time code or a password for a cookie
+//!   events     /page/events?show=boards   the state and every change, as server-sent events
+//!   tree       /page/keys, /page/find     lists and searches keys, one screen at a time
+//!   key        /page/key, /page/history   reads, edits and deletes one key
+//!   deleted    /page/gone                 deleted keys whose values may still be in the history
+//!   failover   /page/onward, /page/keep   one-time codes for failing over to another board
+//!   (devices)  /page/device               switches an output, and waits for its board to confirm
+//!              /page/automation           validates an automation before its key is written
+//!   backup     /page/backup               downloads a snapshot
+//!   qr         /page/qr                   encodes a QR code
+//!              /page/v3/..                any RPC, with this browser's permissions
 //! ```
 //!
 //! - This module uses no resources while no browser has the web UI open.
+//! - Boards, devices and services have the same format as in `overview`.
+//! - `events` and `failover` renew the login cookie.
 //! - Keys are sent in hexadecimal, because they can contain any bytes. All text is sent as JSON,
 //!   and the web UI renders it as text, never as HTML.
 //! - Cross-origin requests are rejected, regardless of `--cors`. Every change also needs the CSRF
@@ -34,7 +34,7 @@ mod login;
 mod qr;
 mod tree;
 
-use solder_base::types::{Bytes, Error, KeyRange, hex};
+use solder_base::types::{Bytes, Error, KeyRange, from_hex, hex};
 use solder_node::auth::Need;
 use solder_node::board::random_secret;
 
@@ -81,8 +81,10 @@ pub(super) async fn handle(
     if let Err(error) = overview::check_origin(exchange) {
         return text::send_if_error(api, Err(error.into()), exchange).await;
     }
+
     let result = match exchange.method() {
         "GET" => handle_get(api, caller, path, exchange).await,
+        // A browser has no CSRF token before it logs in, and `/keep` comes from another board.
         "POST" if path == "/login" => login::login(api, exchange).await,
         "POST" if path == "/keep" => failover::issue_code(api, caller, exchange).await,
         "POST" if !has_csrf_token(api, exchange) => {
@@ -142,12 +144,14 @@ fn has_csrf_token(api: &Api, exchange: &Exchange<'_>) -> bool {
 }
 
 fn decode_hex_key(digits: &str) -> ApiResult<Bytes> {
-    let pairs = digits.as_bytes().chunks(2);
-    let byte = |pair: &[u8]| {
-        solder_base::types::from_hex::<1>(str::from_utf8(pair).ok()?).map(|[byte]| byte)
-    };
-    let bytes: Option<Vec<u8>> = pairs.map(byte).collect();
-    bytes.map(Bytes::from).ok_or_else(|| bad_request("the key must be in hexadecimal"))
+    let mut key = Vec::with_capacity(digits.len() / 2);
+    for pair in digits.as_bytes().chunks(2) {
+        let Some([byte]) = str::from_utf8(pair).ok().and_then(from_hex::<1>) else {
+            return Err(bad_request("the key must be in hexadecimal"));
+        };
+        key.push(byte);
+    }
+    Ok(Bytes::from(key))
 }
 
 /// Decodes a hexadecimal key from the query. A missing parameter is the empty key.
@@ -159,5 +163,6 @@ fn key_param(query: &Query, name: &str) -> ApiResult<Bytes> {
 /// token that is limited to a longer prefix, it checks and returns the token's prefix instead.
 async fn authorize_prefix(api: &Api, caller: &Caller, prefix: Bytes) -> ApiResult<Bytes> {
     let prefix = narrow_prefix(caller, &prefix).unwrap_or(prefix);
-    api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.map(|()| prefix)
+    api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await?;
+    Ok(prefix)
 }
