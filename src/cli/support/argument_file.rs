@@ -1,5 +1,14 @@
 //! `solder render @FILE` and `solder mirror @FILE`: reads a command's arguments from a file. The
 //! packaged systemd units pass their arguments this way.
+//!
+//! People write these files in any editor, and often paste a whole command that they have tried in
+//! a shell. So for `render`, these three files mean the same:
+//!
+//! ```text
+//!   site.j2 site.conf --check 'nginx -t'
+//!   render site.j2 site.conf --check 'nginx -t'
+//!   sudo /usr/bin/solder render site.j2 site.conf --check 'nginx -t'
+//! ```
 
 use std::ffi::OsString;
 use std::{fs, io};
@@ -47,31 +56,52 @@ fn read(path: &str, command: &str) -> Result<Vec<String>, ArgumentFileError> {
 /// separates words.
 fn parse(bytes: &[u8], command: &str) -> Result<Vec<String>, ArgumentFileError> {
     let lines = normalize_lines(&input::decode_text(bytes)?);
-    let words_until = |line: usize| shlex::split(&(lines[..line].join("\n") + "\n"));
-    let Some(mut words) = words_until(lines.len()) else {
-        let complete = (0..lines.len()).rfind(|line| words_until(*line).is_some()).unwrap_or(0);
-        return Err(ArgumentFileError::UnclosedQuote { line: complete + 1 });
+    let Some(mut words) = split_words(&lines) else {
+        return Err(ArgumentFileError::UnclosedQuote { line: line_of_unclosed_quote(&lines) });
     };
 
-    // People paste a whole command that they have tried in a shell.
-    let is_program = |word: &String| word.rsplit('/').next() == Some("solder");
-    let is_command_line =
-        |program: &usize| command_index(&words[program + 1..], command, true).is_some();
-    let program = words.iter().position(is_program).filter(is_command_line);
+    // Remove `sudo solder`. Any other word there, such as `VARIABLE=value`, is an error, because
+    // dropping it would silently change what the command does.
+    let program = program_index(&words, command);
     if let Some(program) = program {
         if let Some(index) = words[..program].iter().position(|word| word != "sudo") {
-            let has_word =
-                |line: &usize| words_until(*line).is_some_and(|words| words.len() > index);
-            let line = (1..=lines.len()).find(has_word).unwrap_or(1);
+            let line = line_of_word(&lines, index);
             return Err(ArgumentFileError::WordBeforeProgram { line, word: words.remove(index) });
         }
         words.drain(..=program);
     }
 
+    // Remove the command's name, which the real command line already has.
     if let Some(index) = command_index(&words, command, program.is_some()) {
         words.remove(index);
     }
     Ok(words)
+}
+
+/// Returns `None` if the lines end inside a quotation.
+fn split_words(lines: &[String]) -> Option<Vec<String>> {
+    shlex::split(&(lines.join("\n") + "\n"))
+}
+
+/// shlex reports no positions, so this finds the most leading lines that it can split. The quote
+/// opens on the next line.
+fn line_of_unclosed_quote(lines: &[String]) -> usize {
+    let valid_lines = (0..lines.len()).rfind(|&count| split_words(&lines[..count]).is_some());
+    valid_lines.unwrap_or(0) + 1
+}
+
+/// Returns the line number of the word with this index: the fewest leading lines that contain it.
+fn line_of_word(lines: &[String], index: usize) -> usize {
+    let has_word = |count| split_words(&lines[..count]).is_some_and(|words| words.len() > index);
+    (1..=lines.len()).find(|&count| has_word(count)).unwrap_or(1)
+}
+
+/// Finds the word `solder`, or a path to it. It is the program only if `command` follows, unlike in
+/// `--prefix solder`.
+fn program_index(words: &[String], command: &str) -> Option<usize> {
+    let index = words.iter().position(|word| word.rsplit('/').next() == Some("solder"))?;
+    let follows_program = true;
+    command_index(&words[index + 1..], command, follows_program).map(|_| index)
 }
 
 /// Splits the text into lines, with quotes and continuations in the form that shlex expects.
@@ -85,8 +115,8 @@ fn normalize_lines(text: &str) -> Vec<String> {
         };
         lines.push(start.to_owned());
 
-        // Between words, the line break alone is enough. shlex would make an empty word of the
-        // backslash.
+        // Put the backslash back only if the line ends inside a word or a quotation. Between words
+        // the line break is enough, and shlex would make an empty word of the backslash.
         let ends_word = start.is_empty() || start.ends_with([' ', '\t']);
         let is_quoted = shlex::split(&lines.join("\n")).is_none();
         if !ends_word || is_quoted {
@@ -96,12 +126,14 @@ fn normalize_lines(text: &str) -> Vec<String> {
     lines
 }
 
-/// Finds the name of the command after the leading flags. Unless `is_expected`, a word that may be
-/// a flag's value does not count.
-fn command_index(words: &[String], command: &str, is_expected: bool) -> Option<usize> {
+/// Finds the name of the command after the leading flags.
+///
+/// This does not know which flags take a value, so `--prefix mirror` is ambiguous. The word counts
+/// as the command only if `follows_program`, because a whole command line must contain a command.
+fn command_index(words: &[String], command: &str, follows_program: bool) -> Option<usize> {
     let mut may_be_value = false;
     for (index, word) in words.iter().enumerate() {
-        if word == command && (is_expected || !may_be_value) {
+        if word == command && (follows_program || !may_be_value) {
             return Some(index);
         }
 

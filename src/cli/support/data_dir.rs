@@ -1,17 +1,19 @@
-//! Replaces a board's data and keeps the old data as a backup. A power cut at any moment leaves
-//! either the old or the new data.
+//! Replaces a board's data and keeps the old data as a backup, for `restore`, `recover` and `join
+//! --fresh`. A power cut at any moment leaves either the old or the new data.
 //!
-//! ```text
-//!   DIR.new                  is filled while DIR is unchanged
-//!   DIR      <-exchanged->   DIR.new
-//!   DIR.old-2026-12-24       the backup, which only the operator deletes
-//! ```
+//! The new data is built and synced first, and then installed in one of two ways:
 //!
-//! That is impossible for a mount point, in a read-only parent, and on a file system without an
-//! atomic exchange. `board::swap` then replaces the contents of DIR, and the backup is inside DIR.
+//! - By *exchange*. The data is built in `DIR.new`, and one atomic rename exchanges it with `DIR`.
+//!   The old data is then renamed to `DIR.old-DATE`.
+//! - *In place*, if `DIR` is a mount point, its parent is read-only, or its file system cannot
+//!   exchange directories. `ContentSwap` moves the files one by one, in a way that the next start
+//!   can finish or revert. The backup is then inside `DIR`.
 //!
-//! This runs as root while the service is stopped. The service's user may have left links in DIR,
-//! so a link is followed only to files that this user owns anyway.
+//! This runs as root while the service is stopped. The service's user controls `DIR`, and could
+//! leave a link to `/etc/shadow` there to receive a readable copy. So a link is followed only to
+//! files that this user owns anyway.
+//!
+//! `crash_point` marks the places at which tests kill the process.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
@@ -86,10 +88,14 @@ impl Replacement {
     /// Accepts the new data and returns the path of the backup. Deletes the backup if no client
     /// ever used that store.
     pub(crate) fn commit(self) -> Option<PathBuf> {
-        let is_unused = matches!(
-            startup::find_store_use(&self.backup, "", &solder_edge::DeviceKeyLayout),
-            Ok(None)
+        // If the store cannot be read, it counts as used and is kept.
+        let no_discovery_token = "";
+        let evidence_of_use = startup::find_store_use(
+            &self.backup,
+            no_discovery_token,
+            &solder_edge::DeviceKeyLayout,
         );
+        let is_unused = matches!(evidence_of_use, Ok(None));
         if is_unused && fs::remove_dir_all(&self.backup).is_ok() {
             return None;
         }
@@ -120,6 +126,7 @@ fn resolve(dir: &Path, owner: Owner) -> io::Result<PathBuf> {
     let dir: PathBuf = dir.components().collect();
     for path in dir.ancestors().filter(|path| path.is_symlink()) {
         let link_owner = fs::symlink_metadata(path)?.uid();
+        // Trust root's links, and links to something that the link's creator owns.
         if link_owner != 0 && link_owner != fs::metadata(path)?.uid() {
             return Err(foreign_link_error(path));
         }
@@ -136,18 +143,21 @@ fn resolve(dir: &Path, owner: Owner) -> io::Result<PathBuf> {
 fn can_rename(dir: &Path) -> bool {
     let Some(parent) = dir.parent() else { return false };
     let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
-    // A bind mount can have its parent's device number. Renaming `.` always fails, but Linux first
-    // checks that both paths are on one mount.
+    // A bind mount can have its parent's device number, so also probe with a rename that changes
+    // nothing. Renaming `.` always fails, and the error is `EXDEV` if the two paths are on
+    // different mounts.
     let is_mount_point = device(dir) != device(parent)
         || rustix::fs::rename(dir.join("."), parent.join(".")) == Err(Errno::XDEV);
 
-    // Earlier backups must not end up inside a backup that `commit` may delete.
+    // An exchange would move the backups inside `dir` into the new backup, which
+    // `Replacement::commit` may delete.
     !is_mount_point && access(parent, Access::WRITE_OK).is_ok() && !swap::has_backup(dir)
 }
 
 /// Makes `source` the data of `dir`, and returns where the previous data is. An error means that
 /// the previous data still applies, so later failures are only warnings.
 fn install(swap: &ContentSwap, source: &Path, dir: &Path) -> io::Result<PathBuf> {
+    // A directory cannot be exchanged with its own subdirectory.
     if !source.starts_with(dir) {
         crash_point("exchange-filled");
         match renameat_with(CWD, source, CWD, dir, RenameFlags::EXCHANGE) {
@@ -158,6 +168,8 @@ fn install(swap: &ContentSwap, source: &Path, dir: &Path) -> io::Result<PathBuf>
         }
     }
 
+    // In place. `commit` decides which data applies, so its result is the result of this function.
+    // `settle` must run either way: it completes a successful commit, and reverts a failed commit.
     let planned_backup = swap.commit(source);
     match swap.settle() {
         Ok(Some(backup)) => Ok(backup),
@@ -184,7 +196,8 @@ fn keep_as_backup(old: &Path, dir: &Path) -> PathBuf {
     backup
 }
 
-/// Gives a newly created tree to `owner`, and syncs it. The owner can enter it only at the end.
+/// Gives a newly created tree to `owner`, and syncs it. The top directory comes last, so that the
+/// owner cannot add links while root is still walking the tree.
 fn hand_over(path: &Path, owner: Owner) -> io::Result<()> {
     if fs::symlink_metadata(path)?.is_dir() {
         for entry in fs::read_dir(path)? {
@@ -241,6 +254,8 @@ pub(crate) fn copy_data(dir: &Path, new: &Path) -> io::Result<()> {
 
     for entry in fs::read_dir(dir)? {
         let name = entry?.file_name();
+        // In place, `dir` also holds `new` itself and earlier backups, which must not be copied.
+        // `is_swapped` selects the files of the store.
         if !is_in_place || swap::is_swapped(&name.to_string_lossy()) {
             copier.copy(&dir.join(&name), &new.join(&name))?;
         }

@@ -85,20 +85,24 @@ pub(crate) fn normalize_switches(
 
     let mut plain = Vec::new();
     let mut after_separator = false;
-    let mut chosen = command;
+    let mut current_command = command;
     for argument in args {
         after_separator |= argument == "--";
-        chosen = chosen.find_subcommand(&argument).unwrap_or(chosen);
+        current_command = current_command.find_subcommand(&argument).unwrap_or(current_command);
 
         let text = String::from_utf8_lossy(argument.as_bytes());
-        let switch = text.strip_prefix("--").and_then(|text| text.split_once('='));
-        let switch = switch.filter(|(name, _)| {
-            !after_separator && switches.contains(*name) && !takes_value(chosen, name)
-        });
-        match switch.and_then(|(name, value)| Some((name, input::parse_bool(value)?))) {
-            Some((name, true)) => plain.push(format!("--{name}").into()),
-            Some((_, false)) => {}
-            None => plain.push(argument),
+        if !after_separator
+            && let Some((name, value)) =
+                text.strip_prefix("--").and_then(|flag| flag.split_once('='))
+            && switches.contains(name)
+            && !takes_value(current_command, name)
+            && let Some(is_on) = input::parse_bool(value)
+        {
+            if is_on {
+                plain.push(format!("--{name}").into());
+            }
+        } else {
+            plain.push(argument);
         }
     }
     plain

@@ -240,12 +240,16 @@ impl Session {
             CliError::new(Status::BadFeature, what)
         })?;
 
-        let found = if needs_server { Login::load()? } else { None };
-        let (endpoints, login) = match found {
-            found if !globals.endpoints.is_empty() => (globals.resolve_endpoints(found)?, None),
-            Some(found) => (found.endpoints()?, Some(found)),
-            None if needs_server => (vec![local_server()?], None),
-            None => (vec![endpoint(local_server::DEFAULT_ADDRESS)?], None),
+        let saved_login = if needs_server { Login::load()? } else { None };
+        let (endpoints, login) = if !globals.endpoints.is_empty() {
+            // The login supplies at most the TLS settings and credentials for these endpoints.
+            (globals.resolve_endpoints(saved_login)?, None)
+        } else if let Some(login) = saved_login {
+            (login.endpoints()?, Some(login))
+        } else if needs_server {
+            (vec![local_server()?], None)
+        } else {
+            (vec![endpoint(local_server::DEFAULT_ADDRESS)?], None)
         };
         let authorization = if needs_server { globals.authorization()? } else { None };
 
@@ -412,18 +416,18 @@ fn local_server() -> CliResult<Endpoint> {
 
     // Any user of this machine can announce an address, so only addresses of this machine count.
     let is_local = |address: &SocketAddr| is_own_address(address.ip());
-    let others: Vec<SocketAddr> = local_server::find().into_iter().filter(is_local).collect();
-    let use_default = others.is_empty()
+    let announced: Vec<SocketAddr> = local_server::find().into_iter().filter(is_local).collect();
+    let use_default = announced.is_empty()
         || TcpStream::connect_timeout(&local_server::DEFAULT_ADDRESS, CONNECT_TIMEOUT).is_ok();
 
     if use_default {
         return endpoint(local_server::DEFAULT_ADDRESS);
     }
-    if let [only] = others[..] {
+    if let [only] = announced[..] {
         return endpoint(only);
     }
 
-    let addresses: Vec<String> = others.iter().map(ToString::to_string).collect();
+    let addresses: Vec<String> = announced.iter().map(ToString::to_string).collect();
     Err(CliError::usage(format!(
         "several servers are running on this board. Choose one with --endpoints: {}",
         addresses.join(" or ")

@@ -180,6 +180,7 @@ impl<'a> RangeCursor<'a> {
 /// next server may have different data, for example after a restore.
 pub(crate) struct ChangeStream {
     stream: Stream,
+    /// The last message was a fragment, so the next message continues or ends it.
     is_mid_revision: bool,
 }
 
@@ -200,6 +201,7 @@ impl ChangeStream {
             rpc::encode_into(&WatchRequest::Create(request), &mut body);
         }
 
+        // `led_stream` asks the member to end the stream when it has no leader.
         let stream = client.led_stream(WatchRequest::TARGET.path, &body).await?;
         Ok(ChangeStream { stream, is_mid_revision: false })
     }

@@ -10,6 +10,10 @@
 //!
 //! The caller passes the desired values to `start`, and then waits for `finish_pending` or for the
 //! time that `due` returns.
+//!
+//! The publisher remembers what it has `published`, and writes the difference to the desired
+//! values. So to have a key written again, it just forgets the key. It does that after the lease
+//! has expired, and when the periodic verification finds that a client has changed the key.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -113,6 +117,7 @@ impl ServicePublisher {
             return;
         }
 
+        // Request the lease, or renew it if that is due.
         self.lease.start();
 
         let may_write =
@@ -169,7 +174,8 @@ impl ServicePublisher {
         self.lease.renew_now();
     }
 
-    /// Waits until an operation begun by `start` has finished. Cancel-safe.
+    /// Verifies the published keys if that is due. Otherwise waits until an operation begun by
+    /// `start` has finished, and records its result. Cancel-safe.
     pub(super) async fn finish_pending(&mut self) {
         if !self.unverified.is_empty() {
             self.verify_published().await;

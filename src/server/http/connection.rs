@@ -255,12 +255,12 @@ impl Connection {
         self.head = self.cursor..self.cursor;
 
         // The number of unread bytes at the last attempt to parse.
-        let mut parsed_at = 0;
+        let mut parsed_bytes = 0;
         loop {
             if self.unread().is_empty() {
                 self.wait_idle().await.ok()?;
-            } else if self.is_worth_parsing(parsed_at) {
-                parsed_at = self.unread().len();
+            } else if self.is_worth_parsing(parsed_bytes) {
+                parsed_bytes = self.unread().len();
                 match parse_head(self.unread(), self.shared.limits.head_bytes_max) {
                     Ok(Some(head)) => return Some(self.begin_request(head)),
                     Ok(None) => {}
@@ -298,10 +298,12 @@ impl Connection {
     /// Returns true after an empty line, or when the input has doubled since the last parse. This
     /// keeps parsing cheap when a head arrives byte by byte, and still rejects a malformed head
     /// early.
-    fn is_worth_parsing(&self, parsed_at: usize) -> bool {
+    fn is_worth_parsing(&self, parsed_bytes: usize) -> bool {
         let unread = self.unread();
-        let new = &unread[parsed_at.saturating_sub(2)..];
-        unread.len() >= 2 * parsed_at
+        // The head ends with an empty line, which may have begun in the last two bytes that were
+        // already parsed.
+        let new = &unread[parsed_bytes.saturating_sub(2)..];
+        unread.len() >= 2 * parsed_bytes
             || new.windows(2).any(|pair| pair == b"\n\n" || pair == b"\n\r")
     }
 

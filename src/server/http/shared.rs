@@ -129,6 +129,7 @@ impl ServerState {
             return Ok(None);
         }
 
+        // Twice the size, because the decoded values are about as large as the body.
         match within(BODY_MEMORY_TIMEOUT, self.bodies.acquire(2 * bytes)).await {
             Some(share) => Ok(Some(share)),
             None => Err(BodyError::Busy),
@@ -139,7 +140,9 @@ impl ServerState {
     /// false if that exceeds the limit while other messages also hold memory.
     pub(super) fn reserve_message(&self, bytes: usize, held: usize) -> bool {
         let total = self.messages_bytes.get();
-        let fits = total <= held || total + bytes <= self.limits.bodies_bytes_max;
+        // A single message is always admitted. Its own size limit bounds it.
+        let is_only_message = total <= held;
+        let fits = is_only_message || total + bytes <= self.limits.bodies_bytes_max;
         if fits {
             self.messages_bytes.set(total + bytes);
         }

@@ -1,5 +1,13 @@
-//! A client's socket, plain or TLS. It also tracks the connection's phase and progress, which
-//! `sweeper` uses to enforce timeouts.
+//! A client's socket, plain or TLS, with the state that decides when the client has timed out.
+//!
+//! Connections set no timers. Each records its *phase*, which is what it is waiting for. One task,
+//! the *sweeper*, visits all sockets periodically, and aborts a socket in two cases:
+//!
+//! - `waited_ms` exceeds the timeout of the phase. While a body or a response is being transferred,
+//!   each `PROGRESS_BYTES_MIN` bytes restart that timeout.
+//! - `is_too_slow`. A large body or response has a *share*, a reservation from the server's memory
+//!   budget. A client could keep its share for a long time by trickling data, so it must be much
+//!   faster while other requests wait for that memory.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -125,6 +133,8 @@ impl ClientSocket {
             return false;
         }
 
+        // Measure over periods of `body_timeout`. `last_sample` marks the start of the current
+        // period, and the first visit starts one.
         let now = ProgressSample { bytes: self.total_bytes.get(), at_ms: now_ms };
         let before = self.last_sample.get().unwrap_or(now);
         if u128::from(now_ms - before.at_ms) < limits.body_timeout.as_millis() {
@@ -162,7 +172,8 @@ impl ClientSocket {
         }
     }
 
-    /// How long the connection has been in this phase, as far as the sweeper has seen.
+    /// Returns how long the connection has been in this phase without enough progress. The first
+    /// call in a phase starts the clock and returns 0.
     pub(super) fn waited_ms(&self, now_ms: u64) -> u64 {
         let since_ms = self.since_ms.get().unwrap_or(now_ms);
         self.since_ms.set(Some(since_ms));
@@ -203,9 +214,10 @@ impl ClientSocket {
             return Poll::Ready(Ok(()));
         }
 
-        // `Async::poll_readable` ignores an event from a reactor round that was already running,
-        // and then waits again. In an idle member a round is always running, so that can repeat for
-        // a long time. This future ignores only one.
+        // The simpler `Async::poll_readable` can be slow to notice input. It ignores an event if
+        // async-io's reactor was already waiting for events when it was called, and then registers
+        // again. On an idle server the reactor is always waiting, so that can repeat many times. A
+        // `ReadableOwned` that is kept between polls ignores at most one event.
         let mut wait =
             self.pending_read.take().unwrap_or_else(|| self.stream.clone().readable_owned());
         let polled = Pin::new(&mut wait).poll(cx);

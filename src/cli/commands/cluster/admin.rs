@@ -83,6 +83,8 @@ pub(crate) async fn alarm(command: AlarmCommand, session: &Session) -> CliResult
 /// Returns the cluster's alarms. Without a leader, falls back to the local view of the board that
 /// responds.
 async fn list_alarms(session: &Session) -> CliResult<AlarmResponse> {
+    // Without a leader, an `impatient` client fails immediately instead of waiting.
+    // `needs_diagnosis` recognizes that kind of failure.
     match session.client.impatient().alarm(&AlarmRequest::default()).await {
         Err(error) if needs_diagnosis(&error) => {
             let Ok(status) = session.client.status().await else { return Err(error.into()) };

@@ -70,10 +70,10 @@ impl Report {
         }
 
         out.single_line(format_args!("solder {version}, one client through {via}"));
-        out.line(format_args!("put: {}\nget: {}\n", text(put), text(get)));
+        out.line(format_args!("put: {}\nget: {}\n", format_value(put), format_value(get)));
 
         let mut rows = vec![COLUMNS.map(str::to_uppercase)];
-        rows.extend(boards.iter().map(|board| COLUMNS.map(|field| text(&board[field]))));
+        rows.extend(boards.iter().map(|board| COLUMNS.map(|field| format_value(&board[field]))));
         out.list(&rows, format);
 
         for board in boards {
@@ -103,9 +103,10 @@ pub(crate) async fn run(
 ) -> CliResult {
     let list = session.client.member_list(&MemberListRequest { linearizable: false }).await?;
     let members = &list.members;
-    let targets = targets::find(true, session).await?;
+    let whole_cluster = true;
+    let targets = targets::find(whole_cluster, session).await?;
     let scrape =
-        || join_all(members.iter().map(|member| metrics(member, members, &targets, session)));
+        || join_all(members.iter().map(|member| fetch_metrics(member, members, &targets, session)));
 
     let before = scrape().await;
     let (put, get) = measure_puts_and_gets(&prefix, session).await;
@@ -113,15 +114,15 @@ pub(crate) async fn run(
 
     let mut boards = Vec::new();
     for ((member, before), after) in members.iter().zip(before).zip(after) {
-        let name = name(members, member.id);
+        let name = member_name(members, member.id);
         boards.push(match after {
-            Ok(page) => figures(&before.unwrap_or_default(), &page, member, members),
+            Ok(metrics) => figures(&before.unwrap_or_default(), &metrics, member, members),
             Err(NoMetrics::Failed(reason)) => json!({ "name": name, "error": reason }),
             Err(NoMetrics::Skipped(reason)) => json!({ "name": name, "skipped": reason }),
         });
     }
 
-    let via = name(members, list.header.map_or(0, |header| header.member_id));
+    let via = member_name(members, list.header.map_or(0, |header| header.member_id));
     let report = Report { via, put, get, boards };
     report.print(session.style.format);
     if report.has_errors() { Err(CliError::silent(Status::Error)) } else { Ok(()) }
@@ -181,13 +182,13 @@ fn ms(seconds: f64) -> f64 {
     (seconds * 1e5).round() / 100.0
 }
 
-fn name(members: &[Member], id: u64) -> String {
+fn member_name(members: &[Member], id: u64) -> String {
     let named = members.iter().find(|member| member.id == id && !member.name.is_empty());
     named.map_or_else(|| format!("{id:x}"), |member| member.name.clone())
 }
 
-fn text(value: &Value) -> String {
-    let field = |(name, value)| format!("{name} {}", text(value));
+fn format_value(value: &Value) -> String {
+    let field = |(name, value)| format!("{name} {}", format_value(value));
     match value {
         Value::Null => "-".to_owned(),
         Value::Object(fields) => Vec::from_iter(fields.iter().map(field)).join(", "),
@@ -198,22 +199,25 @@ fn text(value: &Value) -> String {
 
 /// Fetches a board's metrics from the first of its client URLs that works, or else reports why the
 /// last URL failed.
-async fn metrics(
+async fn fetch_metrics(
     member: &Member,
     all: &[Member],
     targets: &[Target],
     session: &Session,
 ) -> Result<String, NoMetrics> {
-    let name = name(all, member.id);
+    let name = member_name(all, member.id);
     let is_own = |target: &&Target| target.member.as_ref().is_some_and(|own| own.id == member.id);
     let mut failure =
         NoMetrics::Failed(format!("{name} has no client URL. Check that it has started"));
 
     for target in targets.iter().filter(is_own) {
         let client = session.client.of(&target.endpoint);
-        let page = client.page("GET", "/metrics").await.map(|page| (responder(&page), page));
-        failure = match target.verify(&client, page, |(header, _)| header).await {
-            Ok((_, page)) => return Ok(page),
+        let metrics = client
+            .page("GET", "/metrics")
+            .await
+            .map(|metrics| (responder_header(&metrics), metrics));
+        failure = match target.verify(&client, metrics, |(header, _)| header).await {
+            Ok((_, metrics)) => return Ok(metrics),
             Err(TargetError::Failed(error)) => {
                 NoMetrics::Failed(format!("{name}: {}", target.explain(&error)))
             }
@@ -225,44 +229,55 @@ async fn metrics(
 }
 
 /// The value of a label in the first sample of a metric. An empty value counts as absent.
-fn label<'a>(page: &'a str, metric: &str, label: &str) -> Option<&'a str> {
-    let sample = page.lines().find(|line| line.starts_with(metric))?;
+fn label<'a>(metrics: &'a str, metric: &str, label: &str) -> Option<&'a str> {
+    let sample = metrics.lines().find(|line| line.starts_with(metric))?;
     let (_, rest) = sample.split_once(&format!("{label}=\""))?;
     rest.split('"').next().filter(|value| !value.is_empty())
 }
 
-fn responder(page: &str) -> Option<ResponseHeader> {
-    let member_id = u64::from_str_radix(label(page, "etcd_server_id", "server_id")?, 16).ok()?;
+/// Builds the header from which `Target::verify` learns who responded. A published URL such as
+/// `localhost` can lead to another board.
+fn responder_header(metrics: &str) -> Option<ResponseHeader> {
+    let member_id = u64::from_str_radix(label(metrics, "etcd_server_id", "server_id")?, 16).ok()?;
     Some(ResponseHeader { member_id, ..ResponseHeader::default() })
+}
+
+/// Returns the value on the line of `series`, which is a metric's name with its labels.
+fn sample(metrics: &str, series: &str) -> Option<f64> {
+    metrics.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok())
+}
+
+/// Returns the mean of the durations that a histogram has recorded between two readings of
+/// `/metrics`, or `None` if it has recorded none. Its `_sum` and `_count` are running totals.
+fn mean_ms(before: &str, after: &str, histogram: &str, labels: &str) -> Option<f64> {
+    let growth = |suffix: &str| {
+        let series = format!("{histogram}_{suffix}{labels}");
+        Some(sample(after, &series)? - sample(before, &series).unwrap_or(0.0))
+    };
+
+    let count = growth("count").filter(|count| *count > 0.0)?;
+    Some(ms(growth("sum")? / count))
 }
 
 /// Extracts a board's figures from its metrics before and after the test. A figure that it does not
 /// report is null.
-fn figures(before: &str, page: &str, member: &Member, members: &[Member]) -> Value {
-    let sample = |page: &str, name: &str| -> Option<f64> {
-        page.lines().find_map(|row| row.strip_prefix(name)?.trim().parse().ok())
-    };
-    let mean_ms = |since: &str, name: &str, labels: &str| {
-        let growth =
-            |name: String| Some(sample(page, &name)? - sample(since, &name).unwrap_or(0.0));
-        let count = growth(format!("{name}_count{labels}")).filter(|count| *count > 0.0)?;
-        Some(ms(growth(format!("{name}_sum{labels}"))? / count))
-    };
-
-    // Members measure round trips too rarely for a mean over the test.
-    let round_trip = |id| mean_ms("", ROUND_TRIPS, &format!("{{To=\"{id:x}\"}}"));
-    let round_trips =
-        members.iter().filter_map(|peer| Some((name(members, peer.id), round_trip(peer.id)?)));
+fn figures(before: &str, after: &str, member: &Member, members: &[Member]) -> Value {
+    // Members measure round trips too rarely for a mean over the test. An empty first reading gives
+    // the mean since the member started.
+    let round_trip = |id| mean_ms("", after, ROUND_TRIPS, &format!("{{To=\"{id:x}\"}}"));
+    let round_trips = members
+        .iter()
+        .filter_map(|peer| Some((member_name(members, peer.id), round_trip(peer.id)?)));
 
     let role = if member.is_learner { "learner" } else { "voter" };
     json!({
-        "name": name(members, member.id),
-        "role": if sample(page, "etcd_server_is_leader") == Some(1.0) { "leader" } else { role },
-        "version": label(page, "solder_build_info", "version"),
-        "model": label(page, "solder_board_info", "model"),
-        "arch": label(page, "solder_board_info", "arch"),
-        "rss_kb": sample(page, "process_resident_memory_bytes").map(|bytes| bytes as u64 / 1000),
-        "sync_ms": mean_ms(before, "etcd_disk_wal_fsync_duration_seconds", ""),
+        "name": member_name(members, member.id),
+        "role": if sample(after, "etcd_server_is_leader") == Some(1.0) { "leader" } else { role },
+        "version": label(after, "solder_build_info", "version"),
+        "model": label(after, "solder_board_info", "model"),
+        "arch": label(after, "solder_board_info", "arch"),
+        "rss_kb": sample(after, "process_resident_memory_bytes").map(|bytes| bytes as u64 / 1000),
+        "sync_ms": mean_ms(before, after, "etcd_disk_wal_fsync_duration_seconds", ""),
         "round_trip_ms": Value::from_iter(round_trips),
     })
 }

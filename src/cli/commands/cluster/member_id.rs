@@ -27,6 +27,7 @@ enum LookupError {
 
 /// The id of the member that `text` names.
 pub(crate) async fn resolve(text: &str, session: &Session) -> CliResult<u64> {
+    // Without a leader, an `impatient` client fails immediately instead of waiting.
     let list =
         session.client.impatient().member_list(&MemberListRequest { linearizable: true }).await;
     match (list, parse_id(text)) {

@@ -357,7 +357,10 @@ async fn change_password(name: String, input: &PasswordArgs, session: &Session) 
     let is_anonymous = session.client.options().authorization.is_none();
     let response = match session.client.user_change_password(&request).await {
         Err(error) if !session.as_etcdctl && is_anonymous && needs_login(&error) => {
-            change_via_console(&request, &session.client).await.ok_or(error)??
+            match change_via_console(&request, &session.client).await {
+                Some(response) => response?,
+                None => return Err(error.into()),
+            }
         }
         response => response?,
     };

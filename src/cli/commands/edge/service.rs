@@ -340,17 +340,11 @@ fn summary(instance: &Instance) -> String {
 /// The keys are read first. They are the fallback if the server responds with 404.
 async fn fetch_listing(service: Option<&str>, session: &Session) -> CliResult<ServiceListing> {
     let request = store::range_at(range(service)?, 0);
+    // The HTTP path mirrors the key prefix: `/services`, or `/services/web` for one service.
     let path = format!("/{}", String::from_utf8_lossy(&request.key).trim_end_matches('/'));
-    // For one service, the server returns only its instances. The name is then taken from the end
-    // of `path`.
-    let parse = |text: &str| match service {
-        Some(_) => serde_json::from_str(text).map(|instances| {
-            ServiceListing::from([(path[SERVICES_PREFIX.len() + 1..].to_owned(), instances)])
-        }),
-        None => serde_json::from_str(text),
-    };
 
     // A linearizable read selects an up-to-date board, and waits until that board has all changes.
+    // Without a leader, an `impatient` client fails immediately instead of waiting.
     let client = session.client.impatient();
     let stored = match client.range(&request).await {
         Err(error) if needs_diagnosis(&error) => {
@@ -361,7 +355,7 @@ async fn fetch_listing(service: Option<&str>, session: &Session) -> CliResult<Se
     };
 
     match client.page("GET", &path).await {
-        Ok(text) => Ok(parse(&text)
+        Ok(text) => Ok(parse_listing(&path, &text)
             .map_err(|error| CliError::other(format!("the response is invalid: {error}")))?),
         // There is no such service, or the server is etcd.
         Err(error) if error.kind() == ErrorKind::HttpStatus(404) => {
@@ -372,6 +366,15 @@ async fn fetch_listing(service: Option<&str>, session: &Session) -> CliResult<Se
             Ok(all)
         }
         Err(error) => Err(error.into()),
+    }
+}
+
+/// Parses the response to `GET path`. For a single service, the server returns only its instances,
+/// so the name is taken from the path.
+fn parse_listing(path: &str, body: &str) -> serde_json::Result<ServiceListing> {
+    match path.strip_prefix("/services/") {
+        Some(name) => Ok(ServiceListing::from([(name.to_owned(), serde_json::from_str(body)?)])),
+        None => serde_json::from_str(body),
     }
 }
 

@@ -1,4 +1,13 @@
 //! Finds the flags that the unit's `ExecStart=` passes to the server.
+//!
+//! An operator can add flags such as `--config-file` in a drop-in unit. Code that runs outside the
+//! server needs those flags to arrive at the same settings. `systemctl show` prints the command
+//! line without its quotes and with its variables unexpanded, so this module reconstructs it:
+//!
+//! ```text
+//!   /usr/bin/solder serve --config-file /a b.toml --data-dir=${DIR}/x --gpio-all
+//!   config-file = "/a b.toml", data-dir = "/mnt/x" (if DIR is /mnt), gpio-all = "true"
+//! ```
 
 use std::collections::BTreeMap;
 use std::env;
@@ -39,12 +48,14 @@ fn parse(
 
     let mut flags = BTreeMap::new();
     while let Some(word) = words.next() {
+        // `solder serve URL` is short for `solder serve --discovery URL`.
         if JoinUrl::looks_like_url(word) {
             flags.insert("discovery", word.to_owned());
             continue;
         }
 
         let (key, inline_value) = parse_flag(word)?;
+        // A switch needs no value. Any other flag takes the next word, whatever it looks like.
         let first_word = inline_value.or_else(|| words.next_if(|_| !key.switch));
         let mut value = Vec::from_iter(first_word);
 
@@ -62,6 +73,7 @@ fn parse(
     Some(flags)
 }
 
+/// Parses `--name` or `--name=value`. Returns `None` unless it names one of the server's settings.
 fn parse_flag(word: &str) -> Option<(&'static Key, Option<&str>)> {
     let flag = word.strip_prefix("--").or_else(|| word.strip_prefix('-'))?;
     match flag.split_once('=') {
@@ -70,7 +82,8 @@ fn parse_flag(word: &str) -> Option<(&'static Key, Option<&str>)> {
     }
 }
 
-/// Splits the command line, and expands `$NAME` and `${NAME}` as systemd.service(5) describes.
+/// Splits the command line, and expands variables as systemd.service(5) describes. `$NAME` as a
+/// whole word becomes any number of words. `${NAME}` is replaced within its word.
 fn expand_variables(
     command_line: &str,
     environment: &BTreeMap<String, String>,

@@ -2,6 +2,10 @@
 //!
 //! A response can be as large as the store, so it is never held in memory whole. The handlers read
 //! rows in slices and send each slice as it arrives.
+//!
+//! The server checks a handler's `needs`, the permissions for the request, before it calls `serve`.
+//! `Api::propose` replicates a write through Raft, and returns once it is applied. Any later error
+//! goes through `after_write`, so that the client does not repeat the write.
 
 use solder_base::types::{
     Command, Error, KeyRange, OpOutcome, Outcome, PutOutcome, Revision, TxnOp, TxnRequest,
@@ -57,7 +61,8 @@ impl RawUnaryHandler for rpc::PutRequest {
         caller: &Caller,
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult {
-        // A device command also records who sent it, in the same transaction.
+        // Devices such as GPIO pins are switched by a put to their command key. For such a key, a
+        // companion operation records who sent the command, in the same transaction.
         let put = convert::put(self);
         let command = match key_rules::companion_op(api, caller, &put) {
             None => Command::Put(put),

@@ -2,6 +2,9 @@
 //!
 //! `Need::Mutate` is the permission to change something other than a key. A call that affects when
 //! a lease's keys are deleted also needs write permission for those keys.
+//!
+//! Those rules are for access tokens. `for_users` gives etcd's rule for users with passwords, where
+//! it differs.
 
 use futures_lite::future;
 use solder_base::signal::returning;

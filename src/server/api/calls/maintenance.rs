@@ -3,6 +3,10 @@
 //!
 //! A condition is a problem that this member currently has. An alarm is etcd's replicated flag for
 //! a full or corrupt store.
+//!
+//! Each handler's `needs` gives the permission that an access token must have, and `for_users` adds
+//! etcd's rule for users with passwords. `unmapped` reports their denial with the code `Unknown`,
+//! as etcd does for that call. A handler without `needs` is for operators only.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

@@ -6,6 +6,9 @@
 //!
 //! A large JSON message is sent in several parts, so that it never has to be in memory as a whole.
 //! A [`PartPosition`] says whether a part begins or ends its message.
+//!
+//! A handler alternates between two steps: `next_request` decodes what has already arrived, and
+//! `receive` waits for more. It sends responses with `respond`, and ends with `finish` or `fail`.
 
 use std::mem;
 
@@ -105,6 +108,8 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
             return Some(request);
         }
 
+        // The buffer can hold several JSON requests in a row. `decode_bounded` limits the list
+        // items of a request and needs a `Result`, hence the transposing there and back.
         let mut documents = Documents::new(&self.received[self.decoded_bytes..]);
         let request = decode_bounded(|| documents.next().transpose()).transpose();
 

@@ -1,25 +1,42 @@
-//! Replaces values of `:authority` that h2 would reject, before h2 reads them.
+//! Replaces values of the `:authority` header that the h2 crate would reject, before h2 reads them.
 //!
-//! etcd's clientv3 3.5.0 sends `#initially=[host:2379]`, and gRPC's C core sends `a:2379,b:2379`
-//! for several addresses. Solder does not use the value. The replacement has the same length both
-//! encoded and decoded, so the frames and the HPACK tables stay as they are.
+//! `:authority` is HTTP/2's `Host`, and some gRPC clients send invalid values. etcd's clientv3
+//! 3.5.0 sends `#initially=[host:2379]`, and gRPC's C core sends `a:2379,b:2379` for several
+//! addresses. Solder does not use the value, so it overwrites the bytes: `a:2379,b:2379` becomes
+//! `xxxxxxxxxxxxx`.
+//!
+//! To find the value, this module parses just enough of the frames (RFC 9113, section 4.1) and of
+//! their header compression, HPACK (RFC 7541). The headers of a request form a *block* of fields. A
+//! field can refer to a header, or only to its name, by an index into one of two tables. The
+//! *static table* is fixed. The *dynamic table* holds the connection's recent headers, newest
+//! first. Sizes are in bits:
 //!
 //! ```text
-//!   frame   length:24 type:8 flags:8 stream:32 payload                               RFC 9113, section 4.1
-//!   field   1 index:7 | 01 name:6 [string] string | 000x name:4 [string] string | 001 size:5     RFC 7541, section 6
-//!   string  huffman:1 length:7 bytes
+//!   frame   length:24 type:8 flags:8 stream:32 payload
+//!   field   1    index:7                name and value from a table
+//!           01   index:6 [name] value   a new value, which is added to the dynamic table
+//!           000x index:4 [name] value   a new value, which is not added
+//!           001  size:5                 resizes the dynamic table
+//!   string  huffman:1 length:7 bytes    a value, or the name that follows an index of 0
 //! ```
 //!
-//! Malformed input is passed on unchanged, and h2 reports it.
+//! A replacement keeps the encoded length, so that the frame's length stays correct. It also keeps
+//! the decoded length, which decides when the client and h2 evict entries from their dynamic
+//! tables. Malformed input is passed on unchanged, and h2 reports it.
 
 use std::ops::Range;
 
 use super::HEAD_BYTES_MAX;
 
+/// The length of the fixed text that a client sends before its first frame.
 const PREFACE_BYTES: usize = 24;
 const FRAME_HEAD_BYTES: usize = 9;
+
+// Frame types.
 const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
+
+// Frame flags.
 const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
@@ -31,7 +48,7 @@ const PRIORITY_BYTES: usize = 5;
 const STATIC_INDEX: usize = 1;
 const DYNAMIC_INDEX: usize = 62;
 
-/// The end of the dynamic table's indexes. See `AuthorityRewriter::entries`.
+/// The end of the dynamic table's indexes. See `AuthorityRewriter::authority_entries`.
 const DYNAMIC_INDEX_END: usize = DYNAMIC_INDEX + u128::BITS as usize;
 
 /// The length of the shortest Huffman code.
@@ -57,7 +74,8 @@ const SYMBOLS: [&[u8]; 15] = [
     b"\\",
 ];
 
-/// The lengths and codes of `$ ' ! X j b a`, which an authority may contain.
+/// The symbols from which a Huffman-coded replacement is built, as (length in bits, code). They are
+/// `$ ' ! X j b a`, which are all valid in an authority.
 const FILLERS: [(usize, u32); 7] =
     [(13, 0x1ff9), (11, 0x7fa), (10, 0x3f8), (8, 0xfc), (7, 0x74), (6, 0x23), (5, 0x3)];
 
@@ -67,12 +85,12 @@ pub(super) struct AuthorityRewriter {
     skip: usize,
     /// Bit N is set if entry N of the dynamic table is named `:authority`. A table of 4096 bytes
     /// has at most 128 entries.
-    entries: u128,
+    authority_entries: u128,
 }
 
 impl AuthorityRewriter {
     pub(super) fn new() -> AuthorityRewriter {
-        AuthorityRewriter { skip: PREFACE_BYTES, entries: 0 }
+        AuthorityRewriter { skip: PREFACE_BYTES, authority_entries: 0 }
     }
 
     /// Repairs `input` in place, and returns how many bytes are done. The next call must start with
@@ -89,7 +107,7 @@ impl AuthorityRewriter {
             self.skip = match frame.kind {
                 HEADERS => match self.repair_frames(&mut input[at..]) {
                     Some(bytes) => bytes,
-                    // h2 rejects such a large block anyway.
+                    // Stop buffering an incomplete block that is so large that h2 will reject it.
                     None if input.len() - at > 2 * HEAD_BYTES_MAX as usize => frame_bytes,
                     None => return at,
                 },
@@ -159,7 +177,7 @@ impl AuthorityRewriter {
                         .is_some_and(|name| name == b":authority")
                 }
                 DYNAMIC_INDEX..DYNAMIC_INDEX_END => {
-                    (self.entries >> (index - DYNAMIC_INDEX)) & 1 == 1
+                    (self.authority_entries >> (index - DYNAMIC_INDEX)) & 1 == 1
                 }
                 _ => index == STATIC_INDEX,
             };
@@ -169,7 +187,9 @@ impl AuthorityRewriter {
                 repair_value(&mut block[value], is_huffman);
             }
             if kind == FieldKind::LiteralWithIndexing {
-                self.entries = self.entries << 1 | u128::from(is_authority);
+                // The new entry becomes entry 0, and all others move up by one. Evictions need no
+                // tracking, because a valid block never refers to an evicted entry.
+                self.authority_entries = self.authority_entries << 1 | u128::from(is_authority);
             }
         }
         Some(())
@@ -268,7 +288,12 @@ fn read_string(block: &[u8], at: &mut usize) -> Option<(Range<usize>, bool)> {
     (range.end <= block.len()).then_some((range, is_huffman))
 }
 
-/// `None`: the text has symbols that are not printable ASCII.
+/// Decodes a string. Returns `None` if it has a Huffman code that `SYMBOLS` lacks.
+///
+/// In a canonical Huffman code, the codes of one length are consecutive numbers, and the longer
+/// codes continue after them. For example, `010100` starts with the five bits for 10. That is past
+/// the ten 5-bit symbols, which leaves 10 - 10 = 0. With the sixth bit it is still 0, so this is
+/// the first 6-bit symbol, a space.
 fn decode_string(bytes: &[u8], is_huffman: bool) -> Option<Vec<u8>> {
     if !is_huffman {
         return Some(bytes.to_vec());

@@ -1,17 +1,25 @@
-//! HTTP/2, which carries gRPC: many concurrent requests on one connection, each on its own stream.
+//! Serves an HTTP/2 connection, which carries gRPC. The h2 crate implements the protocol. This
+//! module drives h2, spawns a task for each request (*stream*), and bounds their memory.
 //!
-//! ```text
-//!   socket --> authority repair --> h2 --a task for each stream--> Handler::handle_stream
-//! ```
+//! A `Budget` is a semaphore that counts bytes or connections. A `BudgetPermit` is a part of a
+//! budget, and returns to the budget when it is dropped.
 //!
-//! Memory is bounded by back-pressure. These rules keep one stream from blocking the others:
+//! # Receiving
 //!
-//! - A large request waits for its share of memory. Data that it receives while waiting does not
-//!   count against the connection's flow-control window. While much data is held this way, each
-//!   stream gets only a narrow window.
-//! - Streams take turns to hand small chunks to h2, which buffers whatever the socket does not
-//!   accept.
-//! - A stream is reset only if its client has stalled while others wait for its memory.
+//! A client may send only as much unread data as two flow-control *windows* allow: the stream's,
+//! and the connection's, which all streams share. A large request is not read until it has a permit
+//! for its memory. The data that arrives in the meantime is *held*.
+//!
+//! Held data could cause a deadlock. Suppose that request A has the memory, and four requests wait
+//! for it with 64 KiB each. They fill the connection's window of 256 KiB, so the rest of A never
+//! arrives. `adjust_windows` therefore enlarges that window by the held bytes. To keep those bytes
+//! few, it switches streams to a *narrow* window when the server holds too many.
+//!
+//! # Sending
+//!
+//! h2 buffers whatever the socket does not accept. So a stream needs a permit from its connection's
+//! `queue` for each chunk that it hands to h2. `accept_streams` drops the permits once the chunks
+//! are written.
 
 mod authority;
 mod stream;
@@ -100,16 +108,20 @@ struct Http2Session {
     shared: Rc<ServerState>,
     socket: Rc<ClientSocket>,
     from: IpAddr,
-    /// `None`: there are too many connections, so every call is rejected.
+    /// This connection's place in `Http2Budgets::connections`. `None`: there are too many
+    /// connections, so every call is rejected.
     slot: Option<BudgetPermit>,
     /// This connection's part of `Http2Budgets::held`.
     held: Cell<usize>,
+    /// Wakes the connection's task when `held` changes.
     waker: Cell<Option<Waker>>,
     /// What is left of `READ_QUOTA_BYTES`.
     read_quota: Cell<usize>,
+    /// Limits the response data that waits inside h2.
     queue: Rc<Budget>,
-    /// The shares of `queue` for the chunks that h2 has not written yet.
+    /// The permits from `queue` for the chunks that h2 has not written yet.
     queued: RefCell<Vec<BudgetPermit>>,
+    /// When data last moved in each direction. Streams use this to detect a stalled client.
     sending: ConnectionProgress,
     receiving: ConnectionProgress,
 }
@@ -142,13 +154,8 @@ impl Http2Session {
         }
     }
 
-    /// Enlarges the connection's window by the data that waiting requests hold. Otherwise that data
-    /// would block the requests that they are waiting for.
-    ///
-    /// Stream windows become narrow if this connection holds such data and the server's total
-    /// exceeds `NARROW_THRESHOLD_BYTES`. They stay narrow until this connection holds none. The
-    /// connection's window is left alone while a needed narrowing has not been applied, or if the
-    /// held data is excessive.
+    /// Adapts both windows to the held data. `is_narrow` is the state that the client was last
+    /// told.
     fn adjust_windows(
         &self,
         h2: &mut h2::server::Connection<Http2Transport, Bytes>,
@@ -157,6 +164,8 @@ impl Http2Session {
         let held = self.held.get();
         let budgets = &self.shared.http2;
 
+        // Only connections that contribute to the shortage are narrowed. They stay narrow until
+        // they hold nothing, so that the setting does not flip with every request.
         let wants_narrow = held > 0 && (*is_narrow || budgets.held.get() > NARROW_THRESHOLD_BYTES);
         let window = if wants_narrow { NARROW_WINDOW } else { STREAM_WINDOW };
         // This fails until the client has acknowledged the previous settings.
@@ -164,7 +173,10 @@ impl Http2Session {
             *is_narrow = wants_narrow;
         }
 
-        // Only a client that ignores the narrow window reaches this limit.
+        // Each enlargement lets more data be held, so it must stop while the stream windows do not
+        // limit that data: before the narrowing is applied, or if the client ignores it. A narrow
+        // window is twice `STREAM_BYTES`, so all streams together should hold at most twice the
+        // capacity of `streams`.
         let is_excessive =
             budgets.held.get() / 2 > budgets.streams.capacity() || held > HELD_BYTES_MAX;
         let is_narrowing_pending = wants_narrow && !*is_narrow;
@@ -184,8 +196,9 @@ fn builder() -> Builder {
         .max_frame_size(FRAME_BYTES as u32)
         .max_send_buffer_size(STREAM_WINDOW as usize)
         .max_header_list_size(HEAD_BYTES_MAX)
-        // A cancelled call takes at least 25 bytes, and all calls are accepted before the next
-        // turn.
+        // h2 ends a connection with too many calls that were cancelled before they were accepted.
+        // All calls are accepted after each read quota, and a cancelled call takes at least 25
+        // bytes. Allow twice as many as fit into a quota.
         .max_pending_accept_reset_streams(2 * READ_QUOTA_BYTES / 25)
         // h2 charges up to 256 bytes for each unread frame. The whole window may be filled with
         // keep-alives of 8 bytes.
@@ -215,6 +228,7 @@ pub(super) async fn run<H: Handler>(
     let result = match session.slot {
         Some(_) => serving.await,
         None => {
+            // The client gets GOAWAY within one `head_timeout`, and another in which to disconnect.
             let timeout = 2 * shared.limits.head_timeout;
             within(timeout, Box::pin(serving)).await.unwrap_or(Ok(()))
         }
@@ -287,9 +301,10 @@ async fn accept_streams(
             }
         }
 
+        // This task now yields to the others, so it may read again at its next poll.
         session.read_quota.set(READ_QUOTA_BYTES);
-        // Unless the socket is full, h2 has written all queued chunks, so release their shares of
-        // `queue`.
+        // `Phase::Write` means that the socket is full. Otherwise h2 has written all queued chunks,
+        // so drop their permits.
         if session.socket.phase() != Phase::Write {
             session.queued.take();
         }

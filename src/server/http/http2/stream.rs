@@ -1,8 +1,17 @@
-//! One HTTP/2 request and its response.
+//! One HTTP/2 request and its response, with the accounting for their memory.
 //!
-//! A large message needs a *share*: a reservation from the server's memory budget. A stream has no
-//! fixed timeout. It fails only if its client stalls while the stream's memory is *contended*,
-//! which means that other requests are waiting for it.
+//! A large message needs a *share*: a reservation from the server's memory budget. A client that
+//! stops in the middle of such a message would keep its share forever. A fixed timeout cannot solve
+//! that, because all streams of a connection take turns, and on a slow link a healthy stream may
+//! wait for a long time. So a stream is aborted only if both of these hold:
+//!
+//! - Its memory is *contended*: other requests are waiting for it.
+//! - It has *stalled* for `body_timeout`. Either the whole connection has made no progress in that
+//!   time, or the stream has made none and was *overtaken*.
+//!
+//! For example, stream A starts to wait at 0 s, and stream B at 3 s. If B then makes progress and A
+//! does not, B has overtaken A: the link works, but the client neglects A. If only streams that
+//! began to wait before A make progress, A's turn has yet to come.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -136,6 +145,7 @@ impl Stream {
     /// Shrinks the reservation made by `reserve_body` to what a body of this size needs.
     pub(crate) fn shrink_body(&self, bytes: usize) {
         if let Some(share) = self.share.borrow_mut().as_mut().and_then(Rc::get_mut) {
+            // Once for the body, and once for the values that are decoded from it.
             share.shrink_to(2 * bytes);
         }
     }
@@ -156,6 +166,7 @@ impl Stream {
                         held.extend_from_slice(&data);
                     }
                     Some(Err(_)) => return Poll::Ready(Err(BodyError::Closed)),
+                    // The whole request has arrived. Keep waiting for the memory.
                     None => return Poll::Pending,
                 }
             }
@@ -199,12 +210,15 @@ impl Stream {
         let session = self.session.clone();
         let share = self.share.borrow().clone();
 
-        // The client could not send while this message waited for memory.
-        let since = *progress.since.get_or_insert_with(|| session.receiving.record(Instant::now()));
+        // Start the clock at the first call, and count that as progress of the connection. Until
+        // now the message may have waited for memory, which is not the client's fault.
+        let waiting_since =
+            *progress.waiting_since.get_or_insert_with(|| session.receiving.record(Instant::now()));
 
         let is_contended = || share.as_deref().is_some_and(BudgetPermit::has_waiters);
         let bytes =
-            or(self.receive(), session.receiving.stalled(&session, since, is_contended)).await?;
+            or(self.receive(), session.receiving.stalled(&session, waiting_since, is_contended))
+                .await?;
         progress.record(&session.receiving, bytes.as_ref().map_or(0, Bytes::len));
         Ok(bytes)
     }
@@ -255,6 +269,10 @@ impl Stream {
         let share = self.share.borrow().clone();
         let length = bytes.len();
         let output = self.output.as_mut().expect("the response has begun");
+
+        // The server also limits the response data that clients have not read, and counts this
+        // message until `unsent` is dropped. If a share already accounts for the message, only the
+        // copy of one frame counts. `unsent` is `None` for data that is too small to count.
         let unsent_bytes = if share.is_some() { length.min(FRAME_BYTES) } else { length };
         let unsent = session.shared.track_unsent(None, unsent_bytes);
 
@@ -271,11 +289,12 @@ impl Stream {
             // Each round waits for the client's flow-control window, then for space in the
             // connection's queue, and sends at most one frame.
             let wanted = (length - sent).min(FRAME_BYTES);
-            let since = *progress.since.get_or_insert_with(Instant::now);
+            let waiting_since = *progress.waiting_since.get_or_insert_with(Instant::now);
             output.reserve_capacity(wanted);
             if output.capacity() == 0 {
                 // Boxed, because most responses do not wait.
-                let stalled = Box::pin(session.sending.stalled(session, since, is_contended));
+                let stalled =
+                    Box::pin(session.sending.stalled(session, waiting_since, is_contended));
                 or(wait_for_window(output), stalled).await?;
             }
 
@@ -287,6 +306,7 @@ impl Stream {
             if chunk_bytes == 0 {
                 continue;
             }
+            // An owned message that fits into one chunk is moved instead of copied.
             let chunk = if chunk_bytes == length {
                 std::mem::take(&mut bytes).into_owned()
             } else {
@@ -349,7 +369,8 @@ fn header_map(headers: &[(&'static str, &str)]) -> HeaderMap {
 pub struct MessageProgress {
     /// When the current wait began. It restarts each time `PROGRESS_BYTES_MIN` bytes have been
     /// transferred.
-    since: Option<Instant>,
+    waiting_since: Option<Instant>,
+    /// The bytes transferred since `waiting_since`.
     bytes: usize,
 }
 
@@ -357,9 +378,9 @@ impl MessageProgress {
     fn record(&mut self, connection: &ConnectionProgress, bytes: usize) {
         self.bytes += bytes;
         if self.bytes >= PROGRESS_BYTES_MIN
-            && let Some(since) = self.since
+            && let Some(waiting_since) = self.waiting_since
         {
-            self.since = Some(connection.record(since));
+            self.waiting_since = Some(connection.record(waiting_since));
             self.bytes = 0;
         }
     }
@@ -370,37 +391,41 @@ pub(super) struct ConnectionProgress {
     last_progress: Cell<Instant>,
     /// The latest start time of any completed wait. A stream that has been waiting since earlier
     /// was overtaken.
-    served_since: Cell<Instant>,
+    latest_served_wait: Cell<Instant>,
 }
 
 impl ConnectionProgress {
     pub(super) fn new() -> ConnectionProgress {
-        Self { last_progress: Cell::new(Instant::now()), served_since: Cell::new(Instant::now()) }
+        Self {
+            last_progress: Cell::new(Instant::now()),
+            latest_served_wait: Cell::new(Instant::now()),
+        }
     }
 
-    /// Records that a stream made progress after waiting from `since`. Returns the current time.
-    fn record(&self, since: Instant) -> Instant {
-        self.served_since.set(self.served_since.get().max(since));
+    /// Records that a stream made progress after waiting from `waiting_since`. Returns the current
+    /// time.
+    fn record(&self, waiting_since: Instant) -> Instant {
+        self.latest_served_wait.set(self.latest_served_wait.get().max(waiting_since));
         self.last_progress.set(Instant::now());
         self.last_progress.get()
     }
 
-    /// Fails once the client has stalled a stream and other requests need its memory. The wait
-    /// began at `since`.
-    ///
-    /// On a slow link, a stream may wait a long time for its turn. It counts as stalled only if
-    /// another stream overtook it, or if the whole connection makes no progress.
+    /// Fails once a stream has stalled while its memory is contended. It never succeeds, so callers
+    /// race it against their I/O.
     async fn stalled<T>(
         &self,
         session: &Http2Session,
-        since: Instant,
+        waiting_since: Instant,
         is_contended: impl Fn() -> bool,
     ) -> Result<T, Closed> {
         let timeout: Duration = session.shared.limits.body_timeout;
         loop {
-            Timer::after(since.elapsed().clamp(timeout / 40, timeout / 10)).await;
+            // Nothing signals contention, so poll for it: often at first, and less often as the
+            // wait grows.
+            Timer::after(waiting_since.elapsed().clamp(timeout / 40, timeout / 10)).await;
 
-            let is_overtaken = since.elapsed() >= timeout && self.served_since.get() > since;
+            let is_overtaken =
+                waiting_since.elapsed() >= timeout && self.latest_served_wait.get() > waiting_since;
             let is_connection_stalled = self.last_progress.get().elapsed() >= timeout;
             if is_contended() && (is_overtaken || is_connection_stalled) {
                 let from = session.from;

@@ -1,5 +1,13 @@
 //! Adapts a client's socket to the tokio I/O traits that h2 requires. The traits do not need the
 //! tokio runtime.
+//!
+//! Output goes straight to the socket. Input is buffered, so that `AuthorityRewriter` can repair an
+//! invalid `:authority` header before h2 sees it. The rewriter needs all headers of a request
+//! together, so an incomplete header block is withheld:
+//!
+//! ```text
+//!   input:   read by h2 | ready: scanned, for h2 to read | incomplete, scanned again later
+//! ```
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -34,13 +42,16 @@ impl Http2Transport {
         Self { session, input, ready, rewriter, is_drained: false }
     }
 
-    /// Returns the number of new bytes.
+    /// Reads from the socket, and updates `ready`. Returns the number of bytes read, which is 0 at
+    /// the end of input.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let Http2Session { socket, shared, read_quota, .. } = &*self.session;
         self.input.drain(..self.ready.end);
         self.ready = 0..0;
 
         loop {
+            // A fast client must not starve other tasks. Yield, and ask to be polled again. The
+            // connection's task renews the quota in between.
             if read_quota.get() == 0 {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
@@ -118,6 +129,8 @@ impl AsyncWrite for Http2Transport {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Http2Session { socket, shared, .. } = &*self.session;
         ready!(shared.poll_output(socket, cx, || socket.try_flush()))?;
+        // `poll_output` enters `Phase::Write`, which has a timeout, when the socket is full.
+        // Everything is sent now, so leave that phase.
         if socket.phase() == Phase::Write {
             shared.set_phase(socket, Phase::Streams);
         }

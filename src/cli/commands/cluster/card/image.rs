@@ -1,5 +1,13 @@
-//! Inspects the boot partition of an operating system image: its architecture, and how it runs a
-//! script at boot.
+//! Inspects the boot partition of a freshly flashed SD card, for `solder invite --card --package`.
+//!
+//! The board must install Solder's package at its first boot, but this command can write only to
+//! the boot partition. So it checks that the package suits the image's architecture, and adds a
+//! *hook* that runs `solder-install.sh`. The hook depends on the image:
+//!
+//! - An image with a `user-data` file uses cloud-init. The hook goes into `vendor-data`, which
+//!   cloud-init also runs, so that the user's own file stays unchanged.
+//! - Otherwise the hook is a line in `firstrun.sh`, which an argument in the kernel's `cmdline.txt`
+//!   runs. Raspberry Pi Imager may already have created both the script and the argument.
 
 use std::fs;
 use std::path::Path;
@@ -45,7 +53,8 @@ fn architectures(card: &Path) -> CliResult<&'static [&'static str]> {
         |file: &[u8]| String::from_utf8_lossy(file).lines().any(|line| line == "arm_64bit=1");
 
     Ok(match config {
-        // The 32-bit Raspberry Pi OS also has a 64-bit kernel.
+        // Look for 32-bit kernels first, because the 32-bit Raspberry Pi OS also has a 64-bit
+        // kernel.
         _ if has_any(card, &["kernel.img", "kernel7.img", "kernel7l.img"]) => &["armhf"],
         _ if has_any(card, &["kernel8.img", "kernel_2712.img"]) => &["arm64"],
         Some(config) if is_64_bit(&config) => &["arm64"],
@@ -60,6 +69,8 @@ pub(super) fn read_package(path: &Path, card: &Path) -> CliResult<Vec<u8>> {
     let error = |problem: &str| CliError::other(format!("{} {problem}", path.display()));
     let dpkg = |action: &str| Command::new("dpkg-deb").args([action, "--"]).arg(path).output().ok();
 
+    // Older packages lack the unit that imports the config file from the card. If this machine has
+    // no dpkg-deb, only the first bytes of the file are checked.
     let contents = dpkg("--contents");
     let is_usable = contents.is_none_or(|output| {
         output.status.success()
@@ -97,8 +108,8 @@ pub(super) fn install_hooks(card: &Path) -> CliResult<Vec<(&'static str, String)
         ))
     };
 
-    // After a failed installation, the board tries again at each boot, so it can still use a new
-    // package.
+    // A board that has booted leaves its status on the card. A new package is then only of use if
+    // the installation failed, because the board tries again at each boot.
     let status = read_text(card, "solder-status.txt")?;
     if status.is_some_and(|text| !text.starts_with("Solder is not installed")) {
         let fix = "Omit --package, or flash the card again";
@@ -109,6 +120,7 @@ pub(super) fn install_hooks(card: &Path) -> CliResult<Vec<(&'static str, String)
 
     if has_any(card, &["user-data"]) {
         let old = read_text(card, "vendor-data")?.unwrap_or_default();
+        // The first three lines include the comment that says that Solder wrote the file.
         let is_ours = old.lines().take(3).eq(VENDOR_DATA.lines().take(3));
         if !old.trim().is_empty() && !is_ours {
             return Err(unsupported(

@@ -1,11 +1,14 @@
-//! `solder invite --card`: prepares the boot partition of an SD card, so that the board joins at
-//! its first boot.
+//! `solder invite --card`: prepares the boot partition of an SD card, so that the board joins the
+//! cluster at its first boot.
 //!
-//! ```text
-//!   vendor-data or firstrun.sh --> solder-install.sh --> solder.deb --> solder-import.service --> solder.toml
-//! ```
+//! The card gets a config file, `solder.toml`, with the board's name and a single-use invite URL.
+//! On the board, Solder's package imports that file at boot (`packaging/import`).
 //!
-//! The first three files are written only with `--package`. The importer is `packaging/import`.
+//! If the image does not contain Solder, `--package` also writes the package, a script that
+//! installs it, and the *hooks*: files that make the image run that script.
+//!
+//! An invite URL gives access to all data. So everything is validated before the invitation is
+//! created, and the invitation is revoked if it cannot be written.
 
 mod image;
 
@@ -81,7 +84,8 @@ pub(super) async fn prepare(
         return Err(revoke_unwritten(&invitation.id, failure, session).await);
     }
 
-    // An invitation for several boards may also be on other cards, so it stays valid.
+    // If the card was prepared before, its unused invitation has just been overwritten, so revoke
+    // it. An invitation for several boards may also be on other cards, and stays valid.
     let previous = input::decode_text(&previous.unwrap_or_default()).unwrap_or_default();
     for old in invites {
         if old.uses == 1 && old.used == 0 && previous.contains(&old.id) {
@@ -128,6 +132,8 @@ async fn revoke_unwritten(id: &str, failure: CliError, session: &Session) -> Cli
 /// Validates the config file as the board will load it. Returns its text with `name` set, and its
 /// settings.
 fn load_config(path: Option<&Path>, name: &str) -> CliResult<(String, Settings)> {
+    // The invitation does not exist yet, so validate with a well-formed invite URL made of zeros.
+    // `write_invitation` replaces it.
     let placeholder = format!("https://127.0.0.1:2380/join/{0:016}#{0:032}.{0:064}", 0);
     let flags = Flags::from_pairs([
         ("config-file", path.map(|path| path.display().to_string())),

@@ -9,8 +9,9 @@ pub(super) enum JoinError {
     #[display("{reason}")]
     DataConflict {
         reason: String,
-        /// The reason already tells the user about `--fresh`.
-        suggests_fresh: bool,
+        /// `reason` already mentions `--fresh`, the flag that joins without the data. If it does
+        /// not, the command adds that advice.
+        reason_mentions_fresh: bool,
     },
     /// After a data conflict, the user chose to keep the data.
     #[display("this board kept its data and did not join the cluster")]
@@ -21,7 +22,7 @@ pub(super) enum JoinError {
 impl JoinError {
     pub(super) fn foreign_data(details: &str) -> JoinError {
         let reason = format!("this board's data belongs to another cluster, {details}");
-        JoinError::DataConflict { reason, suggests_fresh: false }
+        JoinError::DataConflict { reason, reason_mentions_fresh: false }
     }
 
     /// Classifies a message from the server. A server that has failed leaves only a status text
@@ -34,8 +35,8 @@ impl JoinError {
             return JoinError::Failed(CliError::other(reason));
         }
 
-        let suggests_fresh = reason.contains("--fresh");
-        JoinError::DataConflict { reason, suggests_fresh }
+        let reason_mentions_fresh = reason.contains("--fresh");
+        JoinError::DataConflict { reason, reason_mentions_fresh }
     }
 }
 
@@ -68,12 +69,12 @@ mod tests {
             ["member 1 was removed from the cluster", "member 1 has already been bootstrapped"]
         {
             let error = classify(status);
-            assert!(matches!(error, JoinError::DataConflict { suggests_fresh: false, .. }));
+            assert!(matches!(error, JoinError::DataConflict { reason_mentions_fresh: false, .. }));
             assert_eq!(error.to_string(), status);
         }
 
         let ignored = classify("--discovery is ignored: run `sudo solder join --fresh`");
-        assert!(matches!(ignored, JoinError::DataConflict { suggests_fresh: true, .. }));
+        assert!(matches!(ignored, JoinError::DataConflict { reason_mentions_fresh: true, .. }));
         assert!(matches!(classify("the invitation has expired"), JoinError::Failed(_)));
     }
 }

@@ -72,6 +72,7 @@ pub(crate) fn run(args: JoinArgs) -> CliResult {
                 let old = old.display();
                 errln!("This board's old data is in {old}. Delete it when you no longer need it");
             }
+            // If only `--replace` has failed, the board is a member, so nothing is rolled back.
             replace_error.map_or(Ok(()), Err)
         }
         Err(error) => {
@@ -97,7 +98,8 @@ fn roll_back(unit: &Unit, file: &ConfigFile<'_>, backup: Option<Replacement>) ->
 fn explain_failure(error: &JoinError, had_backup: bool) -> CliError {
     let outcome = match error {
         _ if had_backup => "The settings and the data are unchanged",
-        JoinError::DataConflict { suggests_fresh: false, .. } => {
+        // Suggest `--fresh`, unless the server's message has already done so.
+        JoinError::DataConflict { reason_mentions_fresh: false, .. } => {
             "The settings are unchanged\n\
              To move this board's data to a backup and join without it, run \
              `sudo solder join --fresh`"
@@ -132,7 +134,9 @@ fn join(
         Some(false) => return Err(JoinError::Declined),
         None => return Err(conflict),
     }
-    wait::restart_and_wait(unit, settings, false)
+
+    let had_data = false;
+    wait::restart_and_wait(unit, settings, had_data)
 }
 
 fn back_up_data(unit: &Unit, dir: &std::path::Path) -> CliResult<Replacement> {

@@ -50,6 +50,8 @@ pub(super) fn restart_and_wait(
     let check = async || poll_status(&client, settings, had_data, started).await;
     // The cluster may be offline for any length of time, and Ctrl-C is safe here.
     let timeout = None;
+
+    // `?` handles a failure of the service. What remains is the outcome from `poll_status`.
     async_io::block_on(poll::until(unit, &restart, timeout, check, report))?
 }
 
@@ -90,6 +92,7 @@ async fn poll_status(
         return Ok(PollResult::Done(Ok(Joined { message, replace_error: None })));
     }
 
+    // A local view is a member list that no leader has confirmed.
     let (list, is_local_view) = client.members().await?;
     if is_local_view {
         // Each new text is printed, so the text must not include the elapsed time.

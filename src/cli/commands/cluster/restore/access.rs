@@ -1,8 +1,21 @@
 //! Decides which users, access tokens and invitations a restored cluster has.
 //!
-//! They come from the board's current data if that data is newer than the backup, so that whatever
-//! was revoked stays revoked. Otherwise they come from the backup. Authentication is on if it is on
-//! in either.
+//! A restore must not bring back a revoked credential. Suppose that Monday's backup has the token
+//! of a phone, which is stolen and revoked on Tuesday. A restore on Wednesday should return
+//! Monday's keys, but keep Tuesday's credentials. So this module also consults the *current data*,
+//! which the restore replaces. That data is one of:
+//!
+//! - *Newer*: it has all of the backup's changes to credentials, and possibly later changes. The
+//!   credentials then come from the current data. In the other cases they come from the backup.
+//! - *Older*: it is from the same cluster, but may lack some of those changes.
+//! - *Unrelated*: it is from another cluster, as on a new SD card.
+//!
+//! Authentication is on if it is on in either the backup or the current data.
+//!
+//! A token is *undecided* if a restore has left it out although nobody revoked or rejected it, for
+//! example because a script could not prompt. The restored cluster records those names. Otherwise a
+//! second restore of the same backup would find newer data without these tokens, and take them for
+//! revoked.
 
 use std::path::Path;
 
@@ -25,6 +38,7 @@ pub(crate) struct Backup {
 impl Backup {
     /// Reads and verifies the whole file.
     pub(crate) fn read(file: &Path, skip_hash_check: bool) -> CliResult<Backup> {
+        // Tokens and invitations are private keys. The services are for the final report.
         let is_needed = |key: &[u8]| is_private(key) || key.starts_with(SERVICES_PREFIX.as_bytes());
         let extract = || snapshot::extract_with(file, skip_hash_check, is_needed);
         let contents = progress::during("verifying the snapshot", extract)?;
@@ -34,7 +48,8 @@ impl Backup {
         Ok(Backup { contents, cluster, tokens })
     }
 
-    /// The names of all access tokens at the time of the backup, including the omitted tokens.
+    /// The names of all access tokens at the time of the backup. A snapshot without the CA omits
+    /// the tokens themselves, but still lists their names.
     pub(crate) fn token_names(&self) -> Vec<String> {
         [self.tokens.token_names(), snapshot::omitted_tokens(&self.contents.members)].concat()
     }
@@ -42,6 +57,7 @@ impl Backup {
 
 /// The data that a restore replaces.
 pub(crate) struct CurrentData {
+    /// The data's users (`cluster.auth`), and its tokens and invitations (`inherited`).
     pub(super) store: Predecessor,
     pub(super) relation: BackupRelation,
 }
@@ -56,7 +72,7 @@ impl CurrentData {
     }
 
     /// Whether the data has every revocation since the backup.
-    pub(super) fn has_revocations(&self) -> bool {
+    pub(super) fn knows_all_revocations(&self) -> bool {
         self.is_newer() && !self.store.is_damaged
     }
 }
@@ -67,14 +83,17 @@ pub(super) fn choose_auth(saved: &AuthState, current: Option<&CurrentData>) -> A
     let mut auth = current.store.cluster.auth.clone();
 
     let backup_would_disable = auth.is_enabled && !saved.is_enabled;
-    if !current.is_newer() && !backup_would_disable {
+    let keeps_current_users = current.is_newer() || backup_would_disable;
+    if !keeps_current_users {
         return saved.clone();
     }
 
-    // The backup may hold secrets that were deleted before authentication was turned off.
+    // Turn authentication back on. The restored keys may hold secrets that the operator deleted
+    // before turning it off.
     if saved.is_enabled && !auth.is_enabled {
         auth.is_enabled = true;
 
+        // Without a root user, nobody could manage the cluster afterwards.
         let has_root = auth.users.get(ROOT).is_some_and(|root| root.roles.contains(ROOT));
         if !has_root && let Some(root) = saved.users.get(ROOT) {
             auth.users.insert(ROOT.to_owned(), root.clone());
@@ -90,40 +109,49 @@ pub(super) struct ChosenTokens {
     pub(super) undecided: Vec<String>,
 }
 
-/// Chooses the tokens and invitations, and prompts if there is no `choice` yet. `is_trusted` means
-/// that clients still trust the board's certificate, without which no token is of any use.
+/// Chooses the tokens and invitations. `choice` is the operator's selection of tokens (`all`,
+/// `none` or names), and this prompts if there is none yet. `keeps_certificate` means that clients
+/// will still trust the board's certificate, without which no token is of any use.
 pub(super) fn choose_tokens(
     backup: &Backup,
     current: Option<&CurrentData>,
     choice: Option<String>,
-    is_trusted: bool,
+    keeps_certificate: bool,
 ) -> CliResult<ChosenTokens> {
     let newer = current.filter(|current| current.is_newer());
+
+    // Find the backup's tokens that may come back. A token that newer data lacks was revoked,
+    // unless that data lists it as undecided.
     let mut undecided = match newer {
         Some(newer) => newer.store.cluster.undecided_tokens(&backup.cluster).to_vec(),
         None => backup.token_names(),
     };
-    if !is_trusted {
+    if !keeps_certificate {
         return Ok(ChosenTokens { kept: InheritedTokens::default(), undecided });
     }
 
+    // Collect the candidates: the most recent set of tokens, and the undecided tokens.
     let mut kept = newer.map_or(&backup.tokens, |newer| &newer.store.inherited).clone();
     kept.add_missing_tokens(&backup.tokens, &undecided);
-    // A backup without the CA has only the names of its tokens.
+    // A backup without the CA has only their names, but the board may still have the tokens.
     if let Some(related) = current.filter(|current| current.is_related()) {
         kept.add_missing_tokens(&related.store.inherited, &undecided);
     }
 
+    // Keep the candidates that the operator selects. Without a selection, keep only tokens that are
+    // known to be unrevoked.
     let offered = kept.token_names();
     let choice = choice.or_else(|| tokens::prompt_for_tokens(&offered));
     let names = match (&choice, newer) {
         (Some(choice), _) => tokens::parse_choice(choice, &offered)?,
-        (None, Some(newer)) if newer.has_revocations() => newer.store.inherited.token_names(),
+        (None, Some(newer)) if newer.knows_all_revocations() => newer.store.inherited.token_names(),
         // The tokens may have been revoked since the backup.
         (None, _) => Vec::new(),
     };
     kept.retain_tokens(&names);
 
+    // An operator who made a selection has rejected the other offered tokens. Without a selection,
+    // whatever was left out stays undecided.
     let decided = if choice.is_some() { &offered } else { &names };
     undecided.retain(|name| !decided.contains(name));
     Ok(ChosenTokens { kept, undecided })

@@ -1,15 +1,17 @@
-//! `solder restore`: restores this board from a snapshot. Solder must be installed as a service.
+//! `solder restore`: restores this board from a snapshot, the *backup*. Solder must be installed as
+//! a service.
 //!
-//! ```text
-//!   verify the snapshot --> stop --> build a new data directory --> swap it in --> start --> wait until it serves
-//!                            ^                                                                  |
-//!                            +-- roll back if any step fails -----------------------------------+
-//! ```
+//! 1. Verify the backup, while the service still runs.
+//! 2. Stop the service, and read the board's current data. It may know of credentials that were
+//!    revoked after the backup. `access` decides which users and access tokens to keep.
+//! 3. Build a new data directory, and swap it in. The old directory is kept.
+//! 4. Start the service, and wait until it serves. If any step fails, put the old directory back.
 //!
-//! The board starts a new cluster, which the other boards then join. `access` decides which users
-//! and access tokens it has.
+//! The board starts a new cluster, which the other boards then join. With a static member list
+//! (`--initial-cluster`), each board is restored separately instead.
 //!
-//! `solder_core::snapshot` and `solder_node::member` build the store from the snapshot.
+//! Clients trust the cluster's certificate authority (CA), which a snapshot does not contain. To
+//! keep them working, the restore takes the CA from `FILE.authority` or from the current data.
 
 pub(super) mod access;
 pub(super) mod next_steps;
@@ -70,17 +72,19 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
     let owner = require_root(&unit, dir, &format!("restore '{}'", file.display()))?;
 
     let skip_hash_check = false;
-    let source = Backup::read(file, skip_hash_check)?;
+    let backup = Backup::read(file, skip_hash_check)?;
     let saved_ca =
-        ca_copy::path(file).exists().then(|| ca_copy::load(file, &source.cluster)).transpose()?;
+        ca_copy::path(file).exists().then(|| ca_copy::load(file, &backup.cluster)).transpose()?;
 
-    // The running server's tokens are the candidates only if the backup is from its cluster.
+    // Ask for the tokens to keep, or validate `--accesses`, before the service is down. The running
+    // server's tokens are the right ones to offer only if the backup is from its cluster. That is
+    // so if the backup lists this board's incarnation, the random ID of its data directory.
     let client = poll::client(&settings)?;
     let mut choice = args.accesses.clone();
-    let is_in_backup =
-        board::incarnation(dir).is_some_and(|own| source.cluster.identity().contains(&own));
-    if unit.is_running && (is_in_backup || choice.is_some()) {
-        choice = tokens::prompt_early(choice, &client, source.token_names())?;
+    let is_own_backup =
+        board::incarnation(dir).is_some_and(|own| backup.cluster.identity().contains(&own));
+    if unit.is_running && (is_own_backup || choice.is_some()) {
+        choice = tokens::prompt_early(choice, &client, backup.token_names())?;
     }
 
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
@@ -89,17 +93,17 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
         args,
         unit: &unit,
         settings: &settings,
-        source: &source,
+        backup: &backup,
         saved_ca,
         owner,
-        backup: None,
+        replacement: None,
     };
     let restored = match attempt.run(choice, &client, &mut signals) {
         Ok(restored) => restored,
-        Err(error) => return Err(roll_back(&unit, attempt.backup, error, "restored")),
+        Err(error) => return Err(roll_back(&unit, attempt.replacement, error, "restored")),
     };
 
-    let old = attempt.backup.and_then(Replacement::commit);
+    let old = attempt.replacement.and_then(Replacement::commit);
     restored.print(old.as_deref());
     Ok(())
 }
@@ -167,16 +171,17 @@ struct RestoreAttempt<'a> {
     args: &'a RestoreArgs,
     unit: &'a Unit,
     settings: &'a Settings,
-    source: &'a Backup,
+    backup: &'a Backup,
     /// The CA from `FILE.authority`, if that file exists.
     saved_ca: Option<CaBackup>,
     owner: Owner,
-    backup: Option<Replacement>,
+    /// Set once the new data directory is in place. It can bring the old directory back.
+    replacement: Option<Replacement>,
 }
 
 impl<'a> RestoreAttempt<'a> {
     /// Stops the service, builds and swaps in the new data directory, and waits for the server.
-    /// Sets `self.backup` as soon as there is something to roll back.
+    /// Sets `self.replacement` as soon as there is something to roll back.
     fn run(
         &mut self,
         choice: Option<String>,
@@ -185,17 +190,19 @@ impl<'a> RestoreAttempt<'a> {
     ) -> CliResult<RestoredBoard<'a>> {
         self.unit.stop()?;
         let dir = &self.settings.data_dir;
-        let source = self.source;
+        let backup = self.backup;
 
-        // Keep a CA only if this board starts the cluster alone and has peer networking.
+        // The CA is for a cluster that other boards join by invitation. It does not apply to a
+        // static member list, or to a board without peer networking.
         let (current, ca) = self.read_current_data();
         let is_alone = self.settings.peers.initial_cluster.len() <= 1;
         let ca = ca.filter(|_| is_alone && self.settings.peers.network.is_some());
 
-        let is_trusted = ca.is_some() || self.settings.clients.client_tls.is_some();
-        let tokens = choose_tokens(source, current.as_ref(), choice, is_trusted)?;
+        // Clients still trust the board if it keeps the CA, or uses the operator's own certificate.
+        let keeps_certificate = ca.is_some() || self.settings.clients.client_tls.is_some();
+        let tokens = choose_tokens(backup, current.as_ref(), choice, keeps_certificate)?;
         let auth = choose_auth(
-            &source.cluster.auth,
+            &backup.cluster.auth,
             current.as_ref().filter(|_| !self.args.auth_from_backup),
         );
         let config = RestoreConfig {
@@ -208,28 +215,29 @@ impl<'a> RestoreAttempt<'a> {
         };
 
         let mut options = member_options(self.settings);
+        // The board keeps its current name, unless the settings give it a name.
         if let Some(name) = board::member_name(dir).filter(|_| self.settings.is_default_name) {
             options.name = name;
         }
         let mut keys = 0;
         let has_services = dir.join(SERVICES_FILE).exists();
-        let backup = data_dir::replace(dir, self.owner, |new| {
+        let replacement = data_dir::replace(dir, self.owner, |new| {
             new.clone_into(&mut options.data_dir);
-            startup::restore(&self.args.file, &source.cluster, &options, config)?;
+            startup::restore(&self.args.file, &backup.cluster, &options, config)?;
             keys = snapshot::count_keys(new)?;
             data_dir::copy_services(new, dir)
         })?;
-        self.backup = Some(backup);
+        self.replacement = Some(replacement);
 
         let restart = self.unit.restart()?;
         let poll = async || poll_serving(client, is_alone).await;
         let readiness = poll::until_interrupted(self.unit, &restart, stop, poll)?;
         let awaits_quorum = readiness == Readiness::AwaitingQuorum;
 
-        let has_unchosen_tokens = is_trusted
-            && source.tokens.token_names().iter().any(|name| tokens.undecided.contains(name));
+        let has_unchosen_tokens = keeps_certificate
+            && backup.tokens.token_names().iter().any(|name| tokens.undecided.contains(name));
         let outcome = RestoreOutcome {
-            backup: source,
+            backup,
             settings: self.settings,
             replaced: current,
             name: options.name,
@@ -248,17 +256,19 @@ impl<'a> RestoreAttempt<'a> {
         let saved_ca = self.saved_ca.take();
         let Ok(Some(store)) = Predecessor::read(dir) else { return (None, saved_ca) };
 
-        let own_ca = CaBackup::from_key_dir(&board::tls_dir(dir), self.source.cluster.id)
+        let own_ca = CaBackup::from_key_dir(&board::tls_dir(dir), self.backup.cluster.id)
             .ok()
             .map(|(ca, _)| ca);
         let has_same_ca = match (&own_ca, &saved_ca) {
             (Some(own), Some(saved)) => own.ca_fingerprint() == saved.ca_fingerprint(),
             _ => false,
         };
-        let relation = store.cluster.relation_to(&self.source.cluster, has_same_ca);
+        let relation = store.cluster.relation_to(&self.backup.cluster, has_same_ca);
         let current = CurrentData { store, relation };
 
-        // The board's copy has the current HTTPS CA, which may have been replaced since the backup.
+        // Prefer the saved CA, and fall back to the board's if it is from the backup's cluster. The
+        // exception is a newer copy of the same CA. A copy can include a CA for HTTPS, which
+        // may have been replaced since the backup because an SD card was stolen.
         let ca = if has_same_ca && current.is_newer() {
             own_ca
         } else {
@@ -275,7 +285,8 @@ enum Readiness {
     AwaitingQuorum,
 }
 
-/// Checks whether the restored server serves.
+/// Checks whether the restored server serves, by reading an arbitrary key. A demand for a login
+/// also shows that it does. A board that is not alone cannot serve until others are restored.
 async fn poll_serving(
     client: &Client,
     is_alone: bool,
@@ -293,12 +304,18 @@ async fn poll_serving(
 
 /// Rolls back to the old data, and returns an error that reports both the failure and the result of
 /// the rollback.
-fn roll_back(unit: &Unit, backup: Option<Replacement>, error: CliError, verb: &str) -> CliError {
+fn roll_back(
+    unit: &Unit,
+    replacement: Option<Replacement>,
+    error: CliError,
+    verb: &str,
+) -> CliError {
     let revert = || -> CliResult {
         unit.stop()?;
-        if let Some(backup) = backup {
-            backup.undo()?;
+        if let Some(replacement) = replacement {
+            replacement.undo()?;
         }
+        // `is_running` is the state from before this command stopped the service.
         if unit.is_running {
             unit.restart()?;
         }

@@ -1,5 +1,10 @@
 //! Prints what a restore did not bring back, and the operator's next steps. They go to standard
 //! error, after the result.
+//!
+//! The report compares three states: the `backup`, the data that the restore has `replaced`, and
+//! the result (`auth` and `tokens`). The replaced data is *related* if it is from the backup's
+//! cluster. It is *newer* if it also has all of the backup's changes to credentials, so that it
+//! knows what was revoked later. Its `inherited` field holds its access tokens and invitations.
 
 use std::collections::BTreeSet;
 
@@ -70,6 +75,8 @@ impl RestoreOutcome<'_> {
         let mut tokens = self.tokens.token_names();
         let mut invitations = self.tokens.invitations();
 
+        // Leave out whatever was valid just before the restore. Damaged data may lack recent
+        // revocations, so it rules out nothing.
         if let Some(replaced) = &self.replaced
             && !replaced.store.is_damaged
         {
@@ -78,6 +85,7 @@ impl RestoreOutcome<'_> {
             if replaced.is_newer() {
                 let valid_before = before.inherited.token_names();
                 tokens.retain(|name| !valid_before.contains(name));
+                // The invitations were taken from the newer data, not from the backup.
                 invitations.clear();
             }
         }

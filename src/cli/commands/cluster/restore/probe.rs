@@ -1,5 +1,10 @@
 //! Queries the state of the cluster's boards before a recovery. It uses the peer protocol, which
 //! needs no quorum and no access token.
+//!
+//! `solder recover` makes this board a cluster of its own, so it must first know whether other
+//! boards are running and have newer data. The prober connects with this board's TLS keys, gets the
+//! member list from the local server, and then contacts each member. A member responds with a
+//! `Greeting`: its ID (`from`), its cluster, its last log entry, and whether it has a leader.
 
 use std::time::{Duration, SystemTime};
 
@@ -48,6 +53,8 @@ impl Prober {
         let tls_dir = board::tls_dir(&settings.data_dir);
         let keys = TlsIdentity::open(&tls_dir)?.filter(|keys| keys.has_certificate());
 
+        // Connect as the server does: with the certificate from the cluster's own CA if the board
+        // has one, and otherwise with etcd-style peer URLs and certificate files.
         let peers = &settings.peers;
         let (tls, mut own_urls) = match &peers.network {
             Some(network) if keys.is_some() => (Some(Tls::Board(tls_dir)), network.listen.clone()),
@@ -57,6 +64,7 @@ impl Prober {
                 (peers.peer_tls.clone().map(Tls::Files), urls)
             }
         };
+        // A server that listens on all addresses (`0.0.0.0` or `[::]`) is reachable by loopback.
         for url in own_urls.iter_mut().filter(|url| url.is_unspecified()) {
             url.host = "localhost".to_owned();
         }

@@ -5,6 +5,10 @@
 //! ```
 //!
 //! The original data is never changed. It is the backup, and it is put back if a step fails.
+//!
+//! A cluster without a quorum cannot remove its lost members. So this command *converts* the data
+//! offline into that of a new cluster with one member. That loses writes which only other boards
+//! have, and splits the cluster if those boards still run. Hence the probe and the confirmation.
 
 use std::path::Path;
 
@@ -121,6 +125,7 @@ fn check_recoverable(probe: &ClusterProbe, is_unattended: bool) -> CliResult {
     let ClusterProbe { own, is_voter, others } = probe;
     let online = || others.iter().filter_map(|board| Some((board, board.state.as_ref().ok()?)));
 
+    // A recovery gives a board a new cluster ID.
     let recovered = online().find(|(_, state)| state.cluster != own.cluster);
     if let Some((ProbedBoard { name, .. }, _)) = recovered {
         return Err(CliError::other(format!(
@@ -140,6 +145,7 @@ fn check_recoverable(probe: &ClusterProbe, is_unattended: bool) -> CliResult {
         ));
     }
 
+    // `memory.last` is the position of a board's last Raft log entry.
     let newer = online().find(|(_, state)| state.memory.last > own.memory.last);
     if is_unattended && let Some((board, _)) = newer {
         return Err(CliError::other(format!(

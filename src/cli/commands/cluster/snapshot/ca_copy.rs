@@ -3,6 +3,12 @@
 //! The key is read from a local data directory, so the user must be able to read that directory.
 //! The key lets any board join the cluster. So a server never sends it to a client, not even over
 //! TLS or on the same board, where any user or program could request it.
+//!
+//! The snapshot comes from any endpoint and the CA from a local directory, so they could belong to
+//! different clusters. The cluster ID cannot tell, because all default installations have the same
+//! ID. Instead, `save` checks that the directory belongs to one of the snapshot's members. It then
+//! records the cluster's *identity* in the file, for `load` to check. The identity is a set of
+//! *incarnations*, the random IDs of the data directories of the cluster's founder and members.
 
 use std::path::{Path, PathBuf};
 
@@ -29,7 +35,8 @@ pub(super) struct LocalCa {
 
 impl LocalCa {
     fn is_held_by_member_of(&self, cluster: &ClusterSummary) -> bool {
-        // A restored board registers its key a few seconds after it has started to serve.
+        // A snapshot taken right after a restore has no member keys, because the board registers
+        // its key a few seconds after it has started to serve. Compare the incarnation instead.
         if cluster.boards.iter().all(|board| board.key.is_empty()) {
             return self.incarnation.is_some_and(|own| cluster.identity().contains(&own));
         }

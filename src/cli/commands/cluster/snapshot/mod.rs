@@ -127,23 +127,23 @@ async fn save(args: SnapshotSaveArgs, session: &Session) -> CliResult {
         )));
     }
 
-    let ca_copy = match &args.with_authority {
+    let local_ca = match &args.with_authority {
         Some(dir) => Some(ca_copy::read_local(dir.as_deref().or(args.data_dir.as_deref()))?),
         None => None,
     };
 
     if let Some(data_dir) = &args.data_dir {
         let content =
-            if ca_copy.is_some() { SnapshotScope::Full } else { SnapshotScope::ClientVisible };
+            if local_ca.is_some() { SnapshotScope::Full } else { SnapshotScope::ClientVisible };
         let _progress = Progress::start("snapshot");
         snapshot::save_offline(data_dir, &file, content)?;
     } else {
-        let ca_proof = ca_copy.as_ref().map(|local| local.copy.proof());
+        let ca_proof = local_ca.as_ref().map(|local| local.copy.proof());
         download(&file, ca_proof, args.is_backup, session).await?;
     }
 
     outln!("Snapshot saved at {}", file.display());
-    ca_copy::save(ca_copy, &file)
+    ca_copy::save(local_ca, &file)
 }
 
 fn restore(args: SnapshotRestoreArgs) -> CliResult {
@@ -160,18 +160,25 @@ fn restore(args: SnapshotRestoreArgs) -> CliResult {
     let options = member_options(&settings);
 
     let backup = Backup::read(&args.file, args.skip_hash_check)?;
-    let copy =
-        args.with_authority.then(|| ca_copy::load(&args.file, &backup.cluster)).transpose()?;
+    let ca = args.with_authority.then(|| ca_copy::load(&args.file, &backup.cluster)).transpose()?;
 
-    // Without the CA, tokens are deleted, because the new cluster may get the ID of their issuer.
-    // With the CA, they stay valid for one restore as they are. Rewriting them takes a revision.
-    let tokens = if copy.is_some() { backup.tokens.clone() } else { InheritedTokens::default() };
-    let rewrites_tokens = copy.is_none() || backup.cluster.restored_from != ClusterId(0);
+    // Each access token names the cluster that issued it. It is valid there, and in a cluster that
+    // was restored directly from that cluster with its CA. Rewriting the tokens adds a revision, so
+    // it is done only when needed:
+    //
+    // - Without the CA, to delete them. The new cluster could otherwise get their issuer's ID.
+    // - If the snapshot's cluster was itself restored, to reassign them. Their issuer may now be
+    //   two restores away.
+    let tokens = if ca.is_some() { backup.tokens.clone() } else { InheritedTokens::default() };
+    let was_restored_before = backup.cluster.restored_from != ClusterId(0);
+    let rewrites_tokens = ca.is_none() || was_restored_before;
+
+    // Record that nobody revoked the dropped tokens, so that another restore may bring them back.
     let undecided_tokens =
         if tokens.token_names().is_empty() { backup.token_names() } else { Vec::new() };
 
     let restore_config = startup::RestoreConfig {
-        ca: copy.as_ref(),
+        ca: ca.as_ref(),
         inherited: rewrites_tokens.then_some(&tokens),
         undecided_tokens: &undecided_tokens,
         bump_revision: args.bump_revision,
@@ -192,11 +199,11 @@ fn restore(args: SnapshotRestoreArgs) -> CliResult {
         name: options.name.clone(),
         auth: backup.cluster.auth.clone(),
         tokens,
-        kept_ca: copy.is_some(),
+        kept_ca: ca.is_some(),
         has_services: false,
     };
     outcome.print_next_steps();
-    if copy.is_none() && ca_copy::path(&args.file).exists() {
+    if ca.is_none() && ca_copy::path(&args.file).exists() {
         errln!(
             "{} was not used. To keep the old CA, restore with --with-authority",
             ca_copy::path(&args.file).display()
@@ -213,6 +220,7 @@ async fn download(
     is_backup: bool,
     session: &Session,
 ) -> CliResult {
+    // etcdctl insists on a single endpoint. `solder backup` and a saved login may use any board.
     if session.endpoints().len() > 1 && !session.has_login() && !is_backup {
         return Err(CliError::usage(format!(
             "snapshot must be requested to one selected node, not multiple [{}]",

@@ -1,4 +1,8 @@
 //! Splits the text of a transaction into its parts and their lines.
+//!
+//! A transaction has three parts, each ended by an empty line: the conditions, the operations for
+//! success, and the operations for failure. A *statement* is one condition or operation. It takes
+//! one line, unless a quoted value contains line breaks.
 
 use std::collections::VecDeque;
 use std::io::BufRead;
@@ -13,7 +17,7 @@ pub(super) struct Script<'a> {
     /// Lines that were read ahead.
     lookahead: VecDeque<Line>,
     source: Source,
-    parts_read: usize,
+    part_number: usize,
 }
 
 /// Where a transaction comes from. The default is a pipe.
@@ -29,7 +33,7 @@ pub(super) struct Source {
 impl<'a> Script<'a> {
     pub(super) fn new(input: Box<dyn BufRead + 'a>, source: Source) -> Script<'a> {
         let lines = LineReader::new(input);
-        Script { lines, lookahead: VecDeque::new(), source, parts_read: 0 }
+        Script { lines, lookahead: VecDeque::new(), source, part_number: 0 }
     }
 
     /// Parses the next part: the lines up to an empty one. Prints `prompt` first if the input is
@@ -43,14 +47,16 @@ impl<'a> Script<'a> {
             outln!("{prompt}");
         }
 
-        self.parts_read += 1;
-        let may_end = self.parts_read > 2 || (self.parts_read == 2 && self.source.is_file);
+        // The input may end anywhere in the third part. A file may also end in the second, and so
+        // omit the failure operations. Any earlier end is an error, even in the middle of a line.
+        self.part_number += 1;
+        let allows_eof = self.part_number > 2 || (self.part_number == 2 && self.source.is_file);
 
         let mut items = Vec::new();
         loop {
             let line = match self.statement()? {
-                Some(line) if may_end || !line.is_unterminated => line,
-                None if may_end => return Ok(items),
+                Some(line) if allows_eof || !line.is_unterminated => line,
+                None if allows_eof => return Ok(items),
                 _ => {
                     return Err(CliError::invalid_input(
                         "EOF: each of the three parts must end with an empty line",

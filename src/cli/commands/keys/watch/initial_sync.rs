@@ -42,6 +42,8 @@ pub(super) async fn run(
     loop {
         let (revision, seen) = sync_current(&request, &mut handled, &mut watcher, session).await?;
         let request = WatchCreateRequest { start_revision: revision + 1, ..request.clone() };
+        // `after` fails the watch with `HISTORY_CHANGED` if the server lacks what was just read, as
+        // after a restore. `patient` keeps it retrying while no server is reachable.
         watcher.watch = session.client.watch(request).after(seen).patient(warn_disconnected);
 
         loop {
@@ -49,7 +51,8 @@ pub(super) async fn run(
                 Ok(response) => watcher.handle(response, session).await?,
                 Err(error) if store::has_code(&error, ClientError::HISTORY_CHANGED) => {
                     errln!("{error}");
-                    // Equal revisions no longer mean equal values.
+                    // Equal revisions no longer mean equal values. No key has revision 0, so all
+                    // keys are handled again. Their names stay, to detect deletions.
                     for revision in handled.values_mut() {
                         *revision = 0;
                     }
@@ -107,6 +110,7 @@ async fn sync_current(
             // The revision of a page was compacted, or the next endpoint does not have it yet. Read
             // everything again.
             Err(error) if store::is_retryable(&error) => {
+                // Remember what this attempt has handled, so that the command does not run twice.
                 handled.append(&mut current);
                 range = all.clone();
                 first_header = None;

@@ -192,15 +192,18 @@ struct Watcher<'a> {
 impl Watcher<'_> {
     /// Prints the next message and lets the command run.
     async fn step(&mut self, session: &Session) -> CliResult<WatchResponse> {
-        let response = self.next().await??;
-        self.handle(response, session).await
+        let watch_result = self.next().await?;
+        self.handle(watch_result?, session).await
     }
 
-    /// Runs scheduled commands until the watch has a result. The outer error is that of a command.
+    /// Waits for the watch's next result, and meanwhile runs the delayed commands and retries that
+    /// become due. The outer error is that of the user's command. The watch's own error is kept
+    /// apart, because `--now` can recover from it.
     async fn next(&mut self) -> CliResult<Result<WatchResponse, ClientError>> {
         loop {
             let due = returning(self.hook.due(), None);
-            let Some(mut result) = due.or(async { Some(self.watch.next().await) }).await else {
+            let received = async { Some(self.watch.next().await) };
+            let Some(mut result) = due.or(received).await else {
                 self.hook.run_next().await?;
                 continue;
             };

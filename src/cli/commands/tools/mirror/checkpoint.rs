@@ -1,8 +1,18 @@
-//! A mirror's checkpoint, stored as JSON in the target's key `solder/mirror/PREFIX`.
+//! A mirror's checkpoint, stored as JSON in the key `solder/mirror/PREFIX`.
 //!
-//! The checkpoint records how far the source cluster has been copied to the target cluster, how to
-//! recognize that source again, and which keys at the target are *foreign*, which means written by
-//! other clients.
+//! A mirror copies keys from a *source* cluster to a *target* cluster. It writes the checkpoint to
+//! the target in the same transaction as the copied keys. A restarted mirror learns three things
+//! from it:
+//!
+//! - Where to resume (`revision`, `events`). These count in the source's revisions.
+//! - Whether the source is still the same (`sources`, `sample`, `term`). Its ID is not enough,
+//!   because a wiped or restored cluster can keep its ID.
+//! - Which keys are *foreign*: written to the target by other clients, and so not the mirror's to
+//!   delete (`written`, `foreign`). These count in the target's revisions. If the mirror's own
+//!   writes got the revisions 39 and 45, a key last modified at 40 to 44 is foreign.
+//!
+//! A *comparison* reads all keys of both clusters and writes the differences. The mirror makes one
+//! at first, and whenever it cannot resume from the source's history.
 //!
 //! ```text
 //!   {"sources":["cdf818194e3a8c32"],"revision":812,"events":0,"is_comparing":false,
@@ -26,7 +36,7 @@ pub(super) const FOREIGN_MAX: usize = 32;
 #[derive(Default, Deserialize, Serialize)]
 pub(super) struct Checkpoint {
     /// The source's cluster ID, followed by the IDs of the clusters that the source mirrors these
-    /// keys from.
+    /// keys from. With mirrors from A to B and from B to C, C stores `[B, A]`. This reveals cycles.
     pub(super) sources: Vec<String>,
     /// Identifies the clusters in `sources` after the first. Older versions do not record this.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -49,8 +59,8 @@ pub(super) struct Checkpoint {
     /// A source with this ID once lacked the sample. From then on, a source that has compacted the
     /// sample is rejected too.
     pub(super) is_doubted: bool,
-    /// The target revision of the mirror's last write. The stored JSON holds the revision of the
-    /// write before that.
+    /// The target revision of the mirror's last write. A transaction cannot know its own revision,
+    /// so the stored JSON is one write behind. `parse` catches up from the key's mod revision.
     pub(super) written: i64,
     /// The target revisions between the mirror's writes. Other clients wrote the keys with these
     /// revisions, so the mirror must not delete them.
@@ -193,8 +203,9 @@ impl Checkpoint {
         kv.mod_revision > self.written || self.foreign_span(kv.mod_revision).is_some()
     }
 
-    /// Drops the spans that contain no key, then merges the closest spans until at most half of
-    /// `FOREIGN_MAX` remain. Merging errs on the side of keeping keys.
+    /// Drops the spans that contain no key, given one entry of `has_key` for each span. Then merges
+    /// the closest spans until at most half of `FOREIGN_MAX` remain. Merging can make the mirror's
+    /// own keys look foreign, which at worst keeps a key that should be deleted.
     pub(super) fn retain_foreign(&mut self, has_key: &[bool]) {
         let mut spans = Vec::new();
         for (&span, &has_key) in self.foreign.iter().zip(has_key) {

@@ -4,6 +4,14 @@
 //! The source is the cluster that is read, and the target is the cluster that is written. The
 //! checkpoint records the source revision that the target has reached. A *foreign* key is one that
 //! another client wrote at the target.
+//!
+//! The link to the source may be slow, so a repeated comparison avoids reading values again. If the
+//! target was complete at revision 100, the mirror lists only the names of the source's keys, and
+//! reads the values of those modified after 100. It fetches an older value only if the target's
+//! copy is missing, foreign or on the wrong lease.
+//!
+//! `is_copied` is false for the few keys that are never mirrored, such as checkpoints. `.on(side)`
+//! names the cluster in a request's error.
 
 use solder_base::types::Bytes;
 use solder_client::rpc::{KeyValue, RangeRequest};
@@ -139,6 +147,8 @@ impl<'a> Comparison<'a> {
         let Some(original) = original else { return Ok(()) };
 
         if copy.is_some_and(|copy| copy.value == original.value) {
+            // Nothing to write, but this may be the newest copied value, which the checkpoint keeps
+            // as its `sample`.
             writer.checkpoint.record_value(&original);
             return Ok(());
         }

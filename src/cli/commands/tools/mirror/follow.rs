@@ -3,6 +3,14 @@
 //! The source is the cluster that is read, and the target is the cluster that is written. The
 //! checkpoint records the source revision that the target has reached. A large watch response
 //! arrives in *fragments*, which can end in the middle of a revision.
+//!
+//! Changes collect in the `BatchWriter`, which writes them together with the checkpoint. Readers of
+//! the target should not see half of a source transaction, so a revision is split only if it is too
+//! large for one transaction. The checkpoint then also counts events. For example, `revision: 7,
+//! events: 127` means that the target has all of revision 7 and the first 127 events of revision 8.
+//! A restarted mirror watches from revision 8 and skips those events.
+//!
+//! `.on(side)` names the cluster in a request's error.
 
 use std::time::Duration;
 use std::{mem, slice};
@@ -113,6 +121,7 @@ async fn next_update(
 ) -> MirrorResult<WatchUpdate> {
     let mut message = poll_once(changes.next()).await;
     if message.is_none() {
+        // `stored_at` changes only if the flush had something to write.
         let stored_before = writer.checkpoint.stored_at;
         writer.flush().await?;
         if writer.checkpoint.stored_at != stored_before {
@@ -163,6 +172,8 @@ async fn is_readable(route: &Route, revision: i64) -> MirrorResult<bool> {
 async fn probe(route: &Route, writer: &BatchWriter<'_>) -> MirrorResult {
     let Route { source, target, range, prefix } = route;
 
+    // A hanging member looks like an idle watch. `moves` counts the client's failovers, so it grows
+    // if this read has to go to another member.
     let failovers = source.client.moves();
     source.header(range).await?;
     if source.client.moves() != failovers {
@@ -273,6 +284,7 @@ impl Replay {
         if keeps_every_value && changes.iter().any(|change| writer.is_pending(&change.kv.key)) {
             writer.flush().await?;
         }
+        // Start a new transaction unless the whole revision fits into the current one.
         writer.reserve(changes.len(), total_bytes(changes)).await?;
 
         let skipped = changes.len().min(self.events_to_skip);

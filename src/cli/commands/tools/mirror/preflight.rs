@@ -1,12 +1,23 @@
-//! Decides whether a mirror may run, and from which checkpoint. It enforces two rules: each prefix
-//! has a single source, and no key is deleted unless the user asked for that.
+//! Decides whether a mirror may copy keys from its *source* cluster to its *target* cluster, and
+//! from which checkpoint. The checkpoint is a key at the target that records which source was
+//! copied, and how far.
 //!
-//! Clusters that were bootstrapped with the same flags have the same ID, so equal IDs do not prove
-//! that two clusters are the same.
+//! A mirror deletes keys that its source lacks, so a wrong setup destroys data. `check` rejects:
 //!
-//! A checkpoint is a key at the target that records which source was copied, and up to which
-//! revision. Its *sample* identifies the newest copied value, and is used to recognize the source's
-//! history. A *mark* is a sample together with a revision and a Raft term.
+//! - A second mirror into an overlapping prefix (`stored_checkpoint`).
+//! - A cycle, such as A to B to A (`source_chain`), or A to A (`reject_same_cluster`).
+//! - A source that was wiped or restored since the last run (`mismatch`), or a target that has keys
+//!   of its own (`describe_existing_keys`). `--overwrite` and `--merge` allow these two.
+//!
+//! # Recognizing a cluster
+//!
+//! Clusters that were started with the same flags have the same ID, so equal IDs prove nothing. A
+//! checkpoint therefore also has a *mark* of the source's history: a revision, a Raft term, and a
+//! *sample* such as "the key `a/b` got a value with this checksum at revision 812". `has_history`
+//! tests a cluster against a mark. A cluster that has compacted the sample gets the benefit of the
+//! doubt, unless it has failed the test before (`is_doubted`).
+//!
+//! `.on(side)` names the cluster in a request's error.
 
 use solder_base::types::KeyRange;
 use solder_client::client::ClientError;
@@ -217,8 +228,9 @@ async fn source_chain(
     }
     chain.ids[1..].sort();
 
-    // A copy can resemble the original's history, so an accepted chain is not checked again. A
-    // cycle would make the chain longer.
+    // Skip the search for a cycle if an earlier run has accepted this same chain. With mirrors from
+    // A to B to C, the target C by now holds A's values, possibly at the same revisions, and could
+    // be mistaken for A. A cycle that was added since would have made the chain longer.
     if let Some(accepted) = stored.and_then(Checkpoint::parse)
         && accepted.sources == chain.ids
         && mismatch(route, &accepted, source).await?.is_none()
@@ -236,7 +248,8 @@ async fn source_chain(
     Ok(chain)
 }
 
-/// Whether the target can be among the sources of `upstream`, which is a mirror into the source.
+/// Whether the keys that the source receives may come from the target. `upstream` is the checkpoint
+/// of a mirror into the source.
 async fn comes_from_target(
     route: &Route,
     upstream: &Checkpoint,
@@ -248,10 +261,17 @@ async fn comes_from_target(
         return Ok(false);
     }
 
-    // The ID decides, unless several clusters are known to share it and their marks are recorded.
+    // The source receives keys from a cluster with the target's ID. Take that for a cycle, unless
+    // the source has this ID too, which shows that IDs do not tell these clusters apart.
+    if source.cluster_id != target.cluster_id {
+        return Ok(true);
+    }
+
+    // Older versions recorded a mark only for the first of `sources`. If one of the others has the
+    // target's ID, nothing can rule out a cycle.
     let marks = upstream.marks();
-    let lacks_marks = marks.len() < upstream.sources.len() && upstream.sources[1..].contains(&id);
-    if source.cluster_id != target.cluster_id || lacks_marks {
+    let lacks_marks = marks.len() < upstream.sources.len();
+    if lacks_marks && upstream.sources[1..].contains(&id) {
         return Ok(true);
     }
 

@@ -2,6 +2,9 @@
 //!
 //! The target is the cluster that the mirror writes. The checkpoint records how far the source has
 //! been copied, and which target revisions are *foreign*, which means written by other clients.
+//!
+//! The transaction succeeds only if the stored checkpoint is unchanged. So the keys and the
+//! checkpoint stay in step, even after a crash, a lost response, or the start of a second mirror.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -162,8 +165,9 @@ impl<'a> BatchWriter<'a> {
         Ok(())
     }
 
-    /// Fails because `key` cannot be copied. Makes the next run compare instead of follow, because
-    /// the source's history still contains the key after the user deletes it.
+    /// Fails because `key` cannot be copied. Even after the user deletes the key, replaying the
+    /// source's history would run into it again. So this sets `is_comparing`, which makes the next
+    /// run compare the current keys instead.
     async fn reject_key(&mut self, key: &[u8], reason: &str) -> MirrorResult {
         self.checkpoint.is_comparing = true;
         self.save().await?;

@@ -13,6 +13,14 @@
 //! A job is *free* if it has no `taken` key. The methods that change a job return false if a
 //! condition of their transaction did not hold, for example because another worker was faster. A
 //! mod revision of 0 in a condition means that the key must not exist.
+//!
+//! Any etcd client can add a job, so a job may be at the store's size limits. Such a job must not
+//! block the queue:
+//!
+//! - If its ID is too long for a `taken` key, the job fails without running. Its `failed` key gets
+//!   a shortened ID.
+//! - If its value is too large for a transaction, `move_value` moves the job in several steps.
+//! - If even that fails, the failed job stays under `jobs/`, and is marked `UNMOVABLE`.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -168,7 +176,7 @@ impl Queue<'_> {
             return Ok(None);
         };
 
-        let tries = if self.can_take(&id) {
+        let tries = if self.id_fits_keys(&id) {
             let tries_key = self.key(KeyKind::Tries, &id);
             store::get(self.client, &tries_key, revision).await?.unwrap_or_default()
         } else {
@@ -235,7 +243,7 @@ impl Queue<'_> {
     /// The conditions that the job and its attempts are unchanged, and that it is not taken.
     fn if_free(&self, job: &Job) -> Vec<Compare> {
         let mut compare = vec![job.if_unchanged()];
-        if self.can_take(&job.id) {
+        if self.id_fits_keys(&job.id) {
             let taken_key = self.key(KeyKind::Taken, &job.id);
             let tries_key = self.key(KeyKind::Tries, &job.id);
             compare.push(mod_revision_is(&taken_key, 0));
@@ -256,7 +264,7 @@ impl Queue<'_> {
     }
 
     /// Tells whether a job's ID is short enough for its `taken` and `tries` keys.
-    pub(super) fn can_take(&self, id: &[u8]) -> bool {
+    pub(super) fn id_fits_keys(&self, id: &[u8]) -> bool {
         self.key(KeyKind::Taken, id).len() <= KEY_BYTES_MAX
     }
 
@@ -283,7 +291,8 @@ impl Queue<'_> {
     ) -> ClientResult<bool> {
         let mut changes = vec![delete(job.stored.key.clone())];
         let shortened_id = self.shortened_id(job);
-        if shortened_id.is_some() && self.can_take(&job.id) {
+        // The attempts move to the shortened ID too, so delete their old key, if it can exist.
+        if shortened_id.is_some() && self.id_fits_keys(&job.id) {
             changes.push(delete(self.key(KeyKind::Tries, &job.id)));
         }
 
@@ -295,7 +304,7 @@ impl Queue<'_> {
         match self.move_value(compare.clone(), failed_key, &job.stored.value, changes).await {
             // The name `failed` is two bytes longer than `jobs`, so a job of the largest size does
             // not fit.
-            Err(error) if is_too_large(&error) && self.can_take(&job.id) => {
+            Err(error) if is_too_large(&error) && self.id_fits_keys(&job.id) => {
                 let marker = put(self.key(KeyKind::Taken, &job.id), UNMOVABLE, 0);
                 let record = self.put_attempts(job, job.attempts.count, reason);
                 self.txn(compare, vec![marker, record]).await
@@ -304,8 +313,10 @@ impl Queue<'_> {
         }
     }
 
-    /// Writes a value and applies `other_changes`, in one transaction if that fits into a request.
-    /// Otherwise only the first condition in `compare` guards `other_changes`.
+    /// Writes `value` to its new `key`, and applies `other_changes`, which delete the old key. The
+    /// first condition in `compare` must be that the old key is unchanged.
+    ///
+    /// If one transaction is too large for that, it takes three requests: check, write, and delete.
     async fn move_value(
         &self,
         mut compare: Vec<Compare>,
@@ -327,6 +338,9 @@ impl Queue<'_> {
 
         // Write the value first, so that an interruption loses nothing.
         self.client.put(&store::put_request(key, value.clone())).await?;
+
+        // Check only that the old key is unchanged. The put itself may have broken another
+        // condition, such as that the new key does not exist.
         compare.truncate(1);
         self.txn(compare, other_changes).await
     }

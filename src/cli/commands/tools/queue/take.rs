@@ -255,7 +255,7 @@ impl Worker<'_> {
 
     /// Returns the failure reason to record for a free job that must not be run.
     fn reason_to_give_up<'j>(&self, job: &'j Job) -> Option<&'j str> {
-        if !self.queue.can_take(&job.id) {
+        if !self.queue.id_fits_keys(&job.id) {
             return Some("its ID is too long");
         }
         if job.attempts.count < self.args.tries {

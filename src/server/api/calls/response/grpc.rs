@@ -7,6 +7,15 @@
 //!
 //! A row is a key-value pair, and the store returns rows in slices. A share is a reservation in the
 //! server's memory budget.
+//!
+//! For example, a range of 10 MB has this plan. The second pass reads at the same revision, so it
+//! gets the rows that were measured:
+//!
+//! ```text
+//!   Bytes(gRPC prefix, header)   Rows(10 MB, to read again)   Bytes(more, count)
+//! ```
+//!
+//! The parent module drives the first pass through the `Encoder` trait, and then calls `send`.
 
 use std::mem;
 
@@ -54,6 +63,8 @@ enum Segment {
 impl MessagePlan {
     /// Starts the plan of a response with its header.
     pub(super) fn response(header: rpc::ResponseHeader) -> MessagePlan {
+        // The top-level plan keeps the share of its rows, so it needs no limit of its own: it
+        // encodes any range that the store returns in a single slice.
         let segments = vec![Segment::Bytes(GrpcCall::new_message())];
         MessagePlan { segments, bytes: 0, inline_bytes_max: usize::MAX, share: None }
             .with_header(header)
@@ -87,7 +98,8 @@ impl MessagePlan {
         self.segments.push(Segment::Bytes(writer.out));
     }
 
-    /// Appends a message as a field.
+    /// Appends `message` as a field: its tag and length, and then its segments. Small encoded
+    /// segments are merged, so that a transaction of small results stays one buffer.
     fn nest(&mut self, field: u32, message: MessagePlan) {
         self.write(|out| out.begin(field, message.bytes));
 
@@ -104,8 +116,8 @@ impl MessagePlan {
         self.bytes += message.bytes;
     }
 
-    /// Sends the response. While it waits, it must not hold a resource that other requests are
-    /// waiting for.
+    /// The second pass: sends the segments in order. Each slice's share is released before the next
+    /// slice is read, because requests that hold one share and wait for another could deadlock.
     pub(super) async fn send(mut self, api: &Api, grpc: &mut GrpcCall<'_>) -> HandlerResult {
         // The first segment starts with the gRPC message prefix.
         if let Some(Segment::Bytes(first)) = self.segments.first_mut() {
@@ -183,6 +195,7 @@ async fn send_rows(
 impl Encoder for MessagePlan {
     type Parent = MessagePlan;
 
+    /// `Writer::given` omits a value of zero, as protobuf does for defaults.
     fn scalar(&mut self, field: Field, value: impl Value + Into<u64>) {
         self.write(|out| out.given(field.number, value.into()));
     }
@@ -202,6 +215,7 @@ impl Encoder for MessagePlan {
             for row in slice.rows.iter() {
                 bytes += row_bytes(field, row);
             }
+            // Only the last slice has the totals.
             let Some(totals) = slice.end else {
                 is_single_slice = false;
                 continue;
@@ -253,6 +267,7 @@ impl Encoder for MessagePlan {
         mem::replace(self, child)
     }
 
+    /// Turns `self` back into the enclosing plan, and appends the finished nested response to it.
     async fn end_op(&mut self, parent: MessagePlan, field: Field) -> HandlerResult {
         let response = mem::replace(self, parent);
 

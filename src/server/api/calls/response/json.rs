@@ -3,6 +3,15 @@
 //! The store returns rows (key-value pairs) in slices, and each slice is sent as it is read. A
 //! slice may come with a share, which is a reservation in the server's memory budget. The encoder
 //! releases each share before it waits for the next share.
+//!
+//! The parent module walks the response, and calls the `Encoder` methods below, which write JSON
+//! text by hand. `rpc::key` appends any text, after a comma unless an object has just been opened.
+//! `rpc::member` appends a name and a value, unless the value is a default. In a transaction:
+//!
+//! ```text
+//!   "responses":[{"response_range":{"header":{..}  ,"kvs":[..]  ,"count":"1"  }}      ]
+//!   begin_op                                       rows         scalar        end_op  end_ops
+//! ```
 
 use solder_client::rpc;
 

@@ -3,6 +3,16 @@
 //! A gRPC message starts with its length, and one revision must stay in one message unless the
 //! client asked for fragments. So when a revision arrives in parts, the server first measures the
 //! rest of it in the store. It then sends the parts as they arrive.
+//!
+//! The encoding is written by hand, so that a large value need not be copied for each watcher:
+//!
+//! ```text
+//!   gRPC prefix | header, watch_id, fragment | Event | Event | ...
+//!   Event:        type | KeyValue | previous KeyValue, if requested
+//! ```
+//!
+//! `Writer::count` measures an encoding without storing it. `begin` writes the tag and length of a
+//! field whose content follows, and `given` writes a number unless it is zero.
 
 use std::mem;
 

@@ -1,11 +1,20 @@
-//! Sends watch events to the client. A message is sent whole, in fragments if the client asked for
-//! them, or in parts as the events are read from history. Only one part of a message is in memory
-//! at a time, however many events its revision has.
+//! Sends the events of a watch to its client, however many events one revision has.
 //!
-//! Parts and fragments differ. The parts of a message form a single response, and the client does
-//! not notice them. A fragment is a complete response, and all fragments but the last have etcd's
-//! `fragment` flag. A gRPC message starts with its length, so the remaining parts are measured in
-//! the store before the first part is sent.
+//! Deleting a large range creates more events than fit into memory, but etcd's API delivers all
+//! events of a revision in one message. The store therefore supplies such a revision in *parts*.
+//! The caller passes the last part, which may be empty, to `send_final`, and all earlier parts to
+//! `send_partial`. An ordinary message needs only `send_final`.
+//!
+//! The parts A, B and C reach the client in one of three ways:
+//!
+//! - JSON: as one message, written as `{..."events":[A`, then `,B`, then `,C]}`.
+//! - gRPC: as one message too. It starts with its length, so B and C are measured in the store
+//!   before A is sent.
+//! - In *fragments*, if the client has set etcd's `fragment` option. Each fragment is a complete
+//!   response, and all but the last have the `fragment` flag. B is the last if C turns out to be
+//!   empty, so each part is held back until the next arrives.
+//!
+//! An `Envelope` holds the fields of a response other than its events.
 
 #[cfg(feature = "grpc")]
 use solder_client::rpc::proto::Writer;
