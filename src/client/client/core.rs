@@ -1,12 +1,22 @@
 //! The client: chooses endpoints, and handles timeouts and retries.
 //!
-//! A call starts at the current endpoint, and tries each endpoint at most once. It *fails over* to
-//! the next endpoint if it cannot connect. Once a request is sent, it is repeated only if that is
-//! safe: a read after a transient error, or any call that was rejected for lack of disk space. A
-//! write whose outcome is unknown is not repeated.
+//! An *endpoint* is the address of one member. A call starts at the current endpoint, and tries
+//! each endpoint at most once. It *fails over* to the next endpoint if it cannot connect. Once a
+//! request is sent, it is repeated only if that is safe: a read after a transient error, or any
+//! call that was rejected for lack of disk space. A write whose outcome is unknown is not repeated.
 //!
-//! Besides API calls, the client fetches plain HTTP paths (`page`) and opens streams. "Led" in a
-//! method name means that the method needs an endpoint that has a leader.
+//! The names of these methods are part of the stable API:
+//!
+//! | Method        | Purpose                                                                 |
+//! |---------------|-------------------------------------------------------------------------|
+//! | `call`        | Sends a v3 API request, and decodes its response                        |
+//! | `page`        | Requests any other HTTP path, such as `/metrics`, and returns its text  |
+//! | `page_of_led` | Like `page`, but looks for a *led* endpoint: a member that has a leader |
+//! | `stream`      | Opens a streaming call, such as a snapshot                              |
+//! | `led_stream`  | Like `stream`, but fails when the member has no leader                  |
+//! | `impatient`   | Derives a client whose calls do not wait for an election                |
+//! | `of`          | Derives a client for a single endpoint                                  |
+//! | `moves`       | Counts the failovers                                                    |
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -218,6 +228,8 @@ impl Client {
         let mut attempted = BTreeSet::new();
         let mut last_error = None;
         let tracer = self.tracer_for(request.path);
+        // The server enforces the timeout of a traced call, so that it can still send the timeline.
+        // The client waits a little longer for that response.
         let time_limit =
             if tracer.is_some() { timeout.saturating_add(trace::GRACE) } else { timeout };
 
@@ -240,7 +252,7 @@ impl Client {
             if let Some(tracer) = tracer {
                 let elapsed = started.elapsed();
                 tracer(&trace::describe(request.path, &mut connection, elapsed, &result));
-                // Without a trace, the client would have timed out first.
+                // Report the same error as an untraced call, which would have timed out by now.
                 if result.is_err() && elapsed >= timeout {
                     result = Err(ClientError::DeadlineExceeded);
                 }
@@ -307,6 +319,7 @@ impl Client {
         retry: RetryPolicy,
     ) -> Result<String> {
         let request = Request { method, path, headers: &[], content_type: JSON, body: b"" };
+        // Any path may have side effects, so a broken connection is reported as for a write.
         let response = self.send_with_failover(&request, Kind::Write, timeout, retry).await?;
         Ok(String::from_utf8_lossy(&response.body).into_owned())
     }

@@ -25,6 +25,7 @@ impl Client {
     ///
     /// The flag is true for the local list, which may be stale.
     pub async fn members(&self) -> Result<(MemberListResponse, bool), ClientError> {
+        // An `impatient` client fails if there is no leader, instead of waiting for an election.
         let linearizable = MemberListRequest { linearizable: true };
         let error = match self.impatient().member_list(&linearizable).await {
             Ok(list) => return Ok((list, false)),

@@ -11,7 +11,13 @@
 //! position in the queue. `lost` renews the lease, so it detects a server that accepts connections
 //! but no longer responds. `wait` then switches to the endpoint that renewed the lease.
 //!
-//! The caller polls `lost` and `wait` concurrently, and calls `end` to release the lock.
+//! A `Turn` is one client's place in that queue. The caller uses it as follows:
+//!
+//! 1. `Client::turn` grants the lease.
+//! 2. The caller polls `lost` from now on. It returns only if the lease, and so the lock, is lost.
+//! 3. `wait` returns when the lock is acquired.
+//! 4. `end` releases the lock.
+//!
 //! `Client::moves` counts failovers. Passing its earlier value to `fail_over` keeps concurrent
 //! calls from failing over twice.
 
@@ -151,7 +157,8 @@ impl Turn<'_> {
         let create_revision = self.enqueue().await?;
         while let Some(predecessor) = self.predecessor(create_revision).await? {
             // After a failover, the watch may be stuck at an endpoint that no longer responds.
-            or(self.wait_for_delete(predecessor), self.elsewhere()).await?;
+            let failed_over = self.elsewhere();
+            or(self.wait_for_delete(predecessor), failed_over).await?;
         }
 
         let request = RangeRequest { key: self.key.clone(), ..RangeRequest::default() };

@@ -5,6 +5,10 @@
 //! between two fragments, the server sends the whole revision again. The watch skips the events
 //! that it already returned, which works because all members order them identically.
 //!
+//! For example, revision 7 deletes 500 keys, and the connection breaks after 200 events. The
+//! *resume position* is then `start_revision` 7 with 200 `delivered`. The next stream starts at
+//! revision 7, and its first 200 events are dropped.
+//!
 //! After a restore, the same revision numbers refer to different changes. Each new connection
 //! therefore first checks that the cluster still has the history that the watch has seen.
 
@@ -40,6 +44,7 @@ pub struct Watch<'a> {
     /// If true, send a progress request when the stream opens.
     wants_progress: bool,
     retry_delay: Duration,
+    /// A fingerprint of the history that the watch has received, to detect a restore.
     seen: Seen,
 }
 
@@ -103,6 +108,7 @@ impl<'a> Watch<'a> {
     /// attempt.
     async fn prepare_retry(&mut self, error: &ClientError, failovers: u64) {
         log::debug!("watch: {error}. Resuming at revision {}", self.request.start_revision);
+        // Every message resets the delay, so only the first failure finds it at its minimum.
         let is_new_outage = self.retry_delay == RETRY_DELAY;
         if is_new_outage && let Some(on_disconnect) = self.on_disconnect {
             on_disconnect(error);

@@ -1,5 +1,14 @@
 //! Messages for access tokens, with which other machines use the store. These calls are a Solder
 //! extension.
+//!
+//! An *access token* is a named secret that a laptop, phone or program presents. A *wire* is a
+//! stored rule by which an input device or a schedule switches an output.
+//!
+//! Macros generate the routes and the JSON and protobuf codecs:
+//!
+//! - `calls!`: `"HTTP path" = Kind SERVICE.GrpcMethod: Request => Response`. A `Read` is safe to
+//!   retry, and a `Write` is not.
+//! - `message!`: `field: Type = protobuf number`, then the JSON name if it differs.
 
 use solder_base::types::Bytes;
 

@@ -2,6 +2,13 @@
 //!
 //! A *member* is one server of the cluster. A *voter* is a member that elects the leader and counts
 //! towards the quorum. A *learner* only receives the data.
+//!
+//! Macros generate the routes and the JSON and protobuf codecs:
+//!
+//! - `calls!`: `"HTTP path" = Kind SERVICE.GrpcMethod: Request => Response`. A `Read` is safe to
+//!   retry, and a `Write` is not.
+//! - `message!`: `field: Type = protobuf number`, then the JSON name if it differs. Numbers from
+//!   1001 are Solder's additions to etcd's messages.
 
 use super::ResponseHeader;
 

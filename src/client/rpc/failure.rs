@@ -2,6 +2,9 @@
 //!
 //! A single call fails with an HTTP error status and a `Failure` as its body. A stream has already
 //! sent its status, so each of its lines is a `StreamMessage` that holds a result or a failure.
+//!
+//! `message!` generates a struct with its JSON and protobuf codecs. `= 1` is a protobuf field
+//! number.
 
 use serde::Deserializer;
 use serde::de::MapAccess;

@@ -1,4 +1,10 @@
 //! Messages for invitations, with which boards join a cluster. These calls are a Solder extension.
+//!
+//! Macros generate the routes and the JSON and protobuf codecs:
+//!
+//! - `calls!`: `"HTTP path" = Kind SERVICE.GrpcMethod: Request => Response`. A `Read` is safe to
+//!   retry, and a `Write` is not.
+//! - `message!`: `field: Type = protobuf number`, then the JSON name if it differs.
 
 use super::ResponseHeader;
 

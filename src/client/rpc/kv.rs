@@ -2,6 +2,15 @@
 //!
 //! A *revision* numbers the changes of the whole store. Each key records the revision that created
 //! it and the revision that last modified it.
+//!
+//! Macros generate the routes and the JSON and protobuf codecs:
+//!
+//! - `calls!`: `"HTTP path" = Kind SERVICE.GrpcMethod: Request => Response`. A `Read` is safe to
+//!   retry, and a `Write` is not.
+//! - `message!`: `field: Type = protobuf number`.
+//! - `oneof!`: `Variant(Type) = protobuf number "JSON name"`, for fields of which at most one is
+//!   set. A `message enum` is a whole message. The variants of a `part enum` are fields of the
+//!   message that contains it.
 
 use std::iter::once;
 
@@ -41,8 +50,8 @@ message! {
     }
 }
 
-/// A `KeyValue` that borrows its bytes, for encoding only. Its JSON and protobuf forms match those
-/// of `KeyValue`.
+/// A `KeyValue` that borrows its bytes, so that the server can encode rows without copying them.
+/// Its JSON and protobuf forms match those of `KeyValue`, and omit fields that are zero or empty.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyValueAt<'a> {
     pub key: &'a [u8],
@@ -74,7 +83,8 @@ impl<'a> KeyValueAt<'a> {
         out.push(b'}');
     }
 
-    /// Writes the fields in their protobuf form, with the field numbers of `KeyValue`.
+    /// Writes the fields in their protobuf form, with the field numbers of `KeyValue`. The `given`
+    /// methods skip a value that is zero or empty.
     pub fn put_fields(&self, out: &mut Writer) {
         out.given_bytes(1, self.key);
         out.given(2, self.create_revision as u64);
@@ -112,7 +122,7 @@ impl<'a> KeyValueAt<'a> {
     }
 }
 
-/// Like `member`, for borrowed bytes.
+/// Like `member`, which writes one `"name":value` pair of a JSON object, but for borrowed bytes.
 fn member_base64(out: &mut Vec<u8>, key: &str, bytes: &[u8]) {
     if !bytes.is_empty() {
         write::key(out, key);
@@ -190,6 +200,7 @@ message! {
         result: CompareResult = 1,
         target: CompareTarget = 2,
         key: Bytes = 3,
+        // The number 0 is a placeholder. The variant supplies the field's number and name.
         operand: CompareOperand = 0,
         range_end: Bytes = 64,
     }

@@ -2,6 +2,12 @@
 //!
 //! A *lease* expires unless a client renews it within its time to live (TTL). The keys that are
 //! attached to the lease are then deleted.
+//!
+//! Macros generate the routes and the JSON and protobuf codecs:
+//!
+//! - `calls!`: `"HTTP path" = Kind SERVICE.GrpcMethod: Request => Response`. A `Read` is safe to
+//!   retry, and a `Write` is not. A call under `streams:` has many responses.
+//! - `message!`: `field: Type = protobuf number`, then the JSON name if it differs.
 
 use solder_base::types::Bytes;
 

@@ -1,4 +1,10 @@
 //! Messages for locks and elections: `v3lockpb` and `v3electionpb`.
+//!
+//! Macros generate the routes and the JSON and protobuf codecs:
+//!
+//! - `calls!`: `"HTTP path" = Kind SERVICE.GrpcMethod: Request => Response`. A `Read` is safe to
+//!   retry, and a `Write` is not. A call under `streams:` has many responses.
+//! - `message!`: `field: Type = protobuf number`.
 
 use solder_base::types::Bytes;
 

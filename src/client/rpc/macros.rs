@@ -1,17 +1,28 @@
-//! The macros that declare API messages. `message!` takes a struct with numbered fields, and
-//! generates its JSON and protobuf codecs:
+//! The macros that declare API messages. Each message needs a JSON codec for HTTP, a protobuf codec
+//! for gRPC, and a schema for the API reference. One declaration generates all three:
 //!
 //! ```text
 //! message! {
-//!     pub struct LeaseTimeToLiveRequest {
-//!         id: i64 = 1 "ID",
+//!     pub struct LeaseTimeToLiveRequest {       JSON       {"ID":"7","keys":true}
+//!         id: i64 = 1 "ID",                     protobuf   field 1 is 7, field 2 is 1
 //!         keys: bool = 2,
 //!     }
 //! }
 //! ```
 //!
 //! `oneof!` does the same for a group of fields of which at most one is set. The other macros are
-//! their helpers. The macros wrap their impls in `const _`, to keep their imports local.
+//! their helpers. The generated code implements these traits from `message`:
+//!
+//! | Trait     | Handles     | JSON: in, out                | Protobuf: in, out                |
+//! |-----------|-------------|------------------------------|----------------------------------|
+//! | `Message` | all fields  | `read_member`, `put_members` | `merge_field`, `put_fields`      |
+//! | `Field`   | one field   | `read_named`, `put_named`    | `merge_numbered`, `put_numbered` |
+//! | `Value`   | its content | `read`, `put`                | `merge`, `put_wire`              |
+//!
+//! To decode, a message offers each piece of input to its fields in turn, until a field returns
+//! true. That piece is a `JsonMember` (a name and its value) or a `Wire` (a raw protobuf value). A
+//! `Form` is a style of JSON output. The impls are wrapped in `const _`, to keep their imports
+//! local.
 
 /// The text of an attribute that is a line of a doc comment. Empty for any other attribute.
 macro_rules! doc_line {
@@ -45,7 +56,7 @@ macro_rules! object_schema {
     };
 }
 
-/// Makes a type that is a `Message` also a `Value`.
+/// Implements `Value` for a `Message`, so that it can be a field of another message.
 macro_rules! message_value {
     ($Name:ty, $schema:expr) => {
         const _: () = {
@@ -176,6 +187,18 @@ macro_rules! message {
 /// Declares a protobuf oneof as an enum. Its variants are encoded as fields of the enclosing
 /// message. Use `message` if the oneof is the whole message, and `part` if it is one field among
 /// others.
+///
+/// ```text
+/// oneof! {
+///     part enum CompareOperand {                in a `Compare`: {"key":"YQ==","version":"3"}
+///         Version(i64) = 4 "version",
+///         Lease(i64) = 8 "lease",
+///     }
+/// }
+/// ```
+///
+/// The first rule generates the enum, with an extra variant `None`. It then invokes the internal
+/// rule `@message` or `@part`, as selected by the word before `enum`.
 macro_rules! oneof {
     (
         $(#[$($doc:tt)*])*

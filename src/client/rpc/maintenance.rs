@@ -1,4 +1,11 @@
 //! Messages of the Maintenance service: status, alarms, defragmentation, hashes and snapshots.
+//!
+//! Macros generate the routes and the JSON and protobuf codecs:
+//!
+//! - `calls!`: `"HTTP path" = Kind SERVICE.GrpcMethod: Request => Response`. A `Read` is safe to
+//!   retry, and a `Write` is not. A call under `streams:` has many responses.
+//! - `message!`: `field: Type = protobuf number`, then the JSON name if it differs. Numbers from
+//!   1001 are Solder's additions to etcd's messages.
 
 use solder_base::types::Bytes;
 

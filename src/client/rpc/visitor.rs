@@ -29,8 +29,10 @@ pub(super) fn read_list<'de, T: Value, D: Deserializer<'de>>(
 
 /// A member of a JSON object whose name has been read, and whose value comes next.
 ///
-/// A message compares every name with its fields in the same order, so the number of comparisons
-/// identifies the field that matched.
+/// A field must not occur twice, even in different spellings. To detect that without storing names,
+/// each field gets a bit in `seen_fields`. A message calls `matches` for its fields in a fixed
+/// order, so the number of calls identifies the field. If `range_end` is the second field, both
+/// `range_end` and `rangeEnd` match at the second call and use bit 2.
 pub struct JsonMember<'a, A> {
     name: &'a str,
     object: &'a mut A,

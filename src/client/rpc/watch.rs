@@ -3,6 +3,14 @@
 //! A *watch* streams an `Event` for each change of a key or range. One stream can carry several
 //! watches, which `watch_id` tells apart. A large response can be split into *fragments*: every
 //! part except the last has `fragment` set.
+//!
+//! Macros generate the routes and the JSON and protobuf codecs:
+//!
+//! - `calls!`: `"HTTP path" = Kind SERVICE.GrpcMethod: Request => Response`. A call under
+//!   `streams:` has many responses.
+//! - `message!`: `field: Type = protobuf number`, then the JSON name if it differs.
+//! - `oneof!`: `Variant(Type) = protobuf number "JSON name"`, for fields of which at most one is
+//!   set. A `message enum` is a whole message.
 
 use solder_base::types::Bytes;
 

@@ -1,5 +1,9 @@
-//! Expires access tokens. A token ends at the earliest of these limits, and no correction of a
-//! clock moves any of them closer:
+//! Expires access tokens.
+//!
+//! A token is granted for a duration, its time to live (TTL). No single timer can measure that
+//! duration: boards are switched off, lose their leader, and often have the wrong date. So a token
+//! has four limits. Each can run late, and the token ends at the earliest. No correction of a clock
+//! moves a limit closer:
 //!
 //! | limit                       | checked by                      | does not count              |
 //! |-----------------------------|---------------------------------|-----------------------------|
@@ -7,6 +11,13 @@
 //! | an uptime                   | the issuing board               | anything after its reboot   |
 //! | its TTL since it was loaded | every board                     | time before a restart       |
 //! | a date                      | boards with a confirmed clock   | time before it has the date |
+//!
+//! A clock is *confirmed* once NTP or a real-time clock vouches for it. For example, a token for
+//! one day is issued, and all boards are then switched off for a week. Only the date can show that
+//! it has expired, so the token stays valid until a clock is confirmed or another limit is reached.
+//!
+//! `CachedToken::remaining` evaluates the three limits other than the lease. The task in this file
+//! stores missing dates and deletes expired tokens.
 //!
 //! A token gets its date from the first board that has a confirmed clock. Any board that finds a
 //! token expired deletes it. That needs a quorum, so the board first records the token on its disk:
@@ -50,6 +61,8 @@ impl Access {
             self.waiters.wait_until(|| self.has_expiring_tokens()).await;
             let token_count = self.cache.borrow().tokens().len();
 
+            // Record expiries before the next two steps, which can wait for a long time. Record
+            // them again afterwards, because a newly confirmed clock may reveal more.
             self.record_expired().await;
             clock::confirm_with_backoff().await;
             if let Err(error) = self.update_tokens().await {
@@ -160,6 +173,8 @@ impl Access {
         Ok(())
     }
 
+    /// Deletes a token with its browser login, and revokes the leases of the token and of its
+    /// one-time login code.
     async fn delete_expired(&self, name: &str, token: CachedToken) -> Result<(), Error> {
         // The name may belong to a new token by now.
         let unchanged = compare(&token_key(name), CompareValue::Value(token.stored));
@@ -174,6 +189,8 @@ impl Access {
         Ok(())
     }
 
+    /// Converts a token's remaining time to a date, and stores that in the token. The issuing board
+    /// knows the remaining time exactly until it reboots. Other boards ask for the lease's time.
     async fn store_date(&self, name: &str, token: CachedToken) -> Result<(), Error> {
         let remaining_s = match token.record.exact_deadline() {
             Some(deadline) => deadline.saturating_sub(clock::uptime()).as_secs(),

@@ -6,6 +6,15 @@
 //! - `laptop`: a client's token, created by an operator.
 //! - `~MEMBER_ID`: a board's own token, with which its local commands reach the other boards.
 //! - `~browser.laptop`: a browser's secret, which has the rights of the token `laptop`.
+//!
+//! A board's date may be wrong, so the cache rejects a token at the earlier of two limits:
+//!
+//! - Its *deadline* is an uptime of this board. It is exact if this board has issued the token
+//!   since it booted. Otherwise the board allows a whole lifetime from when it first loaded the
+//!   token.
+//! - Its *date* is a Unix time. It applies only while this board's clock is *confirmed* by NTP or a
+//!   real-time clock (RTC). `clock::earliest_now_s` returns `None` until then. It also ignores
+//!   later forward jumps of the clock, so that a jump expires no token.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -166,7 +175,8 @@ impl CachedToken {
         self.remaining() == Some(Duration::ZERO)
     }
 
-    /// Returns whether this board should store an expiry date for a token that has a lease.
+    /// Returns whether this board should store an expiry date for a token that has a lease, because
+    /// the date is missing or too early.
     pub(super) fn needs_date(&self) -> bool {
         let Some(earliest_now_s) = clock::earliest_now_s() else { return false };
         let until_s = self.record.until_s;
@@ -174,12 +184,15 @@ impl CachedToken {
             return true;
         }
 
-        // An RTC may have confirmed a clock that was behind. The date is then too early.
+        // Suppose that an RTC that is a day behind confirms the clock, and this board dates a
+        // token. NTP then sets the clock forward. The date is a day too early, and other boards
+        // would reject the token. Only the issuing board can tell, from its exact deadline.
+        // `is_step` means that two times differ by more than a minute.
         let Some(deadline) = self.record.exact_deadline() else { return false };
-        let exact_s = clock::booted_at_s().saturating_add(deadline.as_secs());
-        let has_stepped = clock::is_step(earliest_now_s, clock::unix_time().as_secs());
-        let is_too_early = exact_s > until_s && clock::is_step(until_s, exact_s);
-        has_stepped && is_too_early
+        let correct_until_s = clock::booted_at_s().saturating_add(deadline.as_secs());
+        let has_clock_jumped = clock::is_step(earliest_now_s, clock::unix_time().as_secs());
+        let is_too_early = correct_until_s > until_s && clock::is_step(until_s, correct_until_s);
+        has_clock_jumped && is_too_early
     }
 }
 

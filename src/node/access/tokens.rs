@@ -104,6 +104,7 @@ impl Access {
 
     /// Returns the fingerprint that clients must pin. Creates the cluster's CA if necessary.
     async fn ensure_https_ca(&self) -> Result<String, AccessError> {
+        // The option is set if the operator has configured a certificate for HTTPS.
         if let Some(pin) = self.engine.options().https.pin {
             return Ok(hex(pin));
         }
@@ -274,6 +275,7 @@ impl Access {
     /// Returns the HTTPS addresses of this board, followed by those of other boards.
     pub(super) fn client_hosts(&self) -> Vec<String> {
         let port = self.engine.options().https.port;
+        // Leave half of the list for other boards, so that the client can fail over.
         let own_hosts = addresses()
             .into_iter()
             .take(HOSTS_MAX / 2)

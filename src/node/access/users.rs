@@ -58,8 +58,9 @@ impl Access {
         Some(login)
     }
 
-    /// Returns whether this is the key of a member. Members whose keys are not known here are
-    /// recognized by name.
+    /// Returns whether a client certificate with this key hash and common name belongs to a member.
+    /// Such a certificate must not log in as the user of the same name. Members whose keys are not
+    /// known here are recognized by name.
     pub fn is_member_identity(&self, key: &[u8; 32], name: &str) -> bool {
         let table = self.engine.member_table();
         let membership = self.engine.membership();

@@ -1,5 +1,8 @@
 //! Creates the cluster's certificate authority (CA), and uses it to certify the keys of new
 //! members.
+//!
+//! The first board creates the CA. Voters hold its private key, the *CA key*, so that any voter can
+//! admit a board. Learners have only the CA's certificate.
 
 use smol::lock::MutexGuardArc;
 use solder_base::signal::within;
@@ -37,7 +40,8 @@ impl Certificates {
         let (tls, _key_guard) = created.await?;
 
         let peer_tls = Tls::Board(self.engine.tls_dir());
-        self.engine.with_peers(|peers| peers.listen(listeners, Some(peer_tls)))??;
+        let listening = self.engine.with_peers(|peers| peers.listen(listeners, Some(peer_tls)))?;
+        listening?;
         self.set_board_tls(tls);
         Ok(())
     }
@@ -67,7 +71,7 @@ impl Certificates {
         }
 
         let request = async {
-            if self.lacks_ca_key() {
+            if self.is_voter_without_ca_key() {
                 self.fetch_ca_key(None).await
             } else {
                 self.probe_signer().await

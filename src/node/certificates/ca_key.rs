@@ -1,5 +1,6 @@
-//! Distributes the CA key. Every voter holds it, so that boards can join as long as one voter is
-//! left. The key is sent only over mutually authenticated connections (`peer`).
+//! Distributes the *CA key*: the private key of the cluster's certificate authority, which signs
+//! the certificate of each new board. Every voter holds it, so that boards can join as long as one
+//! voter is left. The key is sent only over mutually authenticated connections (`peer`).
 //!
 //! 1. Before the leader promotes a learner, it sends the learner a `CaKey` request.
 //! 2. The learner fetches the key from the leader, stores it, and responds.
@@ -40,7 +41,7 @@ impl Certificates {
         loop {
             within(CHECK_INTERVAL, self.wait_until_voter()).await;
 
-            if self.lacks_ca_key() {
+            if self.is_voter_without_ca_key() {
                 let warnings = warnings.get_or_insert_with(|| {
                     RateLimit::backing_off().not_before(Instant::now() + WARN_AFTER)
                 });
@@ -84,7 +85,7 @@ impl Certificates {
     }
 
     /// Returns whether this member is a voter that has not received the key yet.
-    pub(super) fn lacks_ca_key(&self) -> bool {
+    pub(super) fn is_voter_without_ca_key(&self) -> bool {
         self.can_receive_ca_key() && self.engine.is_voter(self.engine.id())
     }
 

@@ -1,4 +1,9 @@
-//! Replaces the HTTPS CA after a voter's SD card was stolen, because the card holds the old CA key.
+//! Replaces the certificate authority (CA) that HTTPS clients trust, after a voter's SD card was
+//! stolen. The card holds the old CA's key, with which the thief could impersonate a board.
+//!
+//! Members coordinate through *rows*, which are hidden keys in the store. The leader waits until
+//! all members have agreed, because a version that cannot install the new CA would keep serving a
+//! certificate from the old CA.
 //!
 //! ```text
 //!   an operator runs `member remove --stolen`  --> row ~ca: wanted
@@ -79,6 +84,8 @@ impl Certificates {
         let board_tls = self.board_tls.borrow();
         let tls = board_tls.as_ref().filter(|tls| tls.has_certificate())?;
 
+        // `wanted` holds the random ID of the open request. An agreement repeats that ID, so that
+        // it does not count for a later request.
         let is_requested = !state.row.wanted.is_empty();
         if is_requested {
             return self.step_for_request(&state, tls);
@@ -93,6 +100,8 @@ impl Certificates {
             return Some(CaRotationStep::Install(state.certificate.clone()));
         }
 
+        // The store names no HTTPS CA. If the leader has one on its disk, it came from a backup,
+        // and the other members need it too.
         if !self.engine.is_leader() {
             return None;
         }

@@ -1,4 +1,12 @@
-//! Decodes the rows that members use to agree on a new HTTPS CA. See `https_ca` for the protocol.
+//! Decodes the *rows*, hidden keys in the store, with which members agree to replace the
+//! certificate authority (CA) for HTTPS. `https_ca` writes them and acts on them.
+//!
+//! ```text
+//!   ~ca           {"cluster":"8e9e..","wanted":"4f1c..","certificate":""}   a request is open
+//!   ~ca.MEMBER    4f1c..                                                    MEMBER agrees to it
+//! ```
+//!
+//! The rows are stored among the access tokens, so they arrive as `TokenRow`s.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Bytes, NodeId};
@@ -57,6 +65,7 @@ pub(super) struct HttpsCa {
 }
 
 impl HttpsCa {
+    /// `cluster_ids` holds the IDs of this cluster and of the cluster that it was restored from.
     pub(super) fn read(rows: &[TokenRow], cluster_ids: &[String]) -> HttpsCa {
         let row = HttpsCaRow::find(rows, cluster_ids).unwrap_or_default();
         let certificate = decode_hex(&row.certificate).unwrap_or_default().into();

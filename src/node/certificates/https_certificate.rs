@@ -1,4 +1,12 @@
-//! Obtains this board's HTTPS certificate from the cluster's CA, and renews it before it expires.
+//! Obtains this board's HTTPS certificate from the cluster's certificate authority (CA), and keeps
+//! it current. Voters hold the CA's key and sign their own certificates. Other boards ask a voter.
+//!
+//! A periodic check requests a new certificate in two cases:
+//!
+//! - The certificate is not *current*: it is missing, lacks one of the board's names or addresses,
+//!   is not valid yet, expires soon, or is from a replaced CA.
+//! - The certificate needs an *upgrade*: version 0.1 signed it without an authority key identifier,
+//!   which strict clients such as Python require. It stays in use if the request fails.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -28,7 +36,7 @@ const UPGRADE_INTERVAL: Duration = Duration::from_secs(600);
 struct StoredKeys {
     https: HttpsIdentity,
     /// Whether the certificate is current for this board's names and the time.
-    is_valid: bool,
+    is_current: bool,
     /// The board's own keys, if they include the CA key.
     signer: Option<TlsIdentity>,
 }
@@ -37,9 +45,9 @@ impl StoredKeys {
     /// Blocks on the disk.
     fn load(dir: &Path, names: &[String], now_s: u64) -> Result<StoredKeys, CertificateError> {
         let https = HttpsIdentity::open(dir)?;
-        let is_valid = https.is_current_for(names, now_s);
+        let is_current = https.is_current_for(names, now_s);
         let signer = TlsIdentity::open(dir)?.filter(TlsIdentity::has_ca_key);
-        Ok(StoredKeys { https, is_valid, signer })
+        Ok(StoredKeys { https, is_current, signer })
     }
 }
 
@@ -97,7 +105,7 @@ impl Certificates {
 
         let names = https_names::by_usefulness(&host_name(), &self.engine.name(), &addresses);
 
-        // Without the CA key, the request has to travel to a voter.
+        // Without the CA key, the request has to travel to a voter, in a message of limited size.
         if self.has_ca_key() { names } else { https_names::fit_into_frame(names) }
     }
 
@@ -121,13 +129,11 @@ impl Certificates {
         preferred
     }
 
-    /// Returns a new TLS configuration, or `None` if the one in use is still good. `requested_at`
-    /// is the time of the last signing request.
+    /// Replaces the certificate on disk if necessary. Returns a new TLS configuration, or `None` if
+    /// the one in use is still good.
     ///
-    /// `is_installed` says that the server already uses a certificate for these `names`. A new
-    /// certificate is requested if the one on disk is not current for the names and the time. One
-    /// is also requested, at most every `UPGRADE_INTERVAL`, if it lacks the authority key id that
-    /// strict clients require. If only that upgrade fails, the old certificate stays in use.
+    /// `is_installed` says that the server already uses a certificate for these `names`.
+    /// `requested_at` is the time of the last signing request.
     async fn refresh_certificate(
         &self,
         names: &[String],
@@ -141,14 +147,14 @@ impl Certificates {
 
         let dir = self.engine.tls_dir();
         let wanted_names = names.to_vec();
-        let StoredKeys { https, is_valid, signer } =
+        let StoredKeys { https, is_current, signer } =
             smol::unblock(move || StoredKeys::load(&dir, &wanted_names, now_s)).await?;
 
         let may_upgrade = requested_at.is_none_or(|at| at.elapsed() >= UPGRADE_INTERVAL);
-        let is_up_to_date = is_valid && (https.has_authority_key_id() || !may_upgrade);
-        if !is_up_to_date {
+        let wants_upgrade = may_upgrade && !https.has_authority_key_id();
+        if !is_current || wants_upgrade {
             // A board whose clock is behind must not lose HTTPS while no voter can sign.
-            let is_usable = is_valid || https.is_ahead_of_clock(names, now_s);
+            let is_usable = is_current || https.is_ahead_of_clock(names, now_s);
 
             *requested_at = Some(Instant::now());
             let request = https.request(names.to_vec(), now_s);

@@ -1,4 +1,6 @@
-//! Renewal of this member's TLS key.
+//! Replaces the TLS key with which this member authenticates to its peers, for example after the
+//! key may have leaked. Peers know the key by its hash in the replicated *member table*, so the
+//! disk and that table must both change:
 //!
 //! 1. The member checks that a quorum responds, and creates a new key.
 //! 2. The key is signed with the CA key, locally or by another voter.
@@ -94,7 +96,8 @@ impl Certificates {
         let CertifiedKey { mut current, next, certificate } =
             self.certify_key(current, next).await?;
 
-        // The thread finishes even if the client disconnects.
+        // If the client disconnects, this future is dropped but the thread finishes. So the thread
+        // leaves the new key in `renewed_tls`, where `resume_renewal` also finds it.
         let renewed = self.renewed_tls.clone();
         let saved = smol::unblock(move || {
             current.finish_renewal(next, &certificate)?;
@@ -255,9 +258,11 @@ impl Certificates {
         Ok(())
     }
 
-    /// Builds the command that registers `key`. If the member's row already has a key, its hardware
-    /// ID is kept as it is. An ID that was cleared because another board has the same one must not
-    /// be restored.
+    /// Builds the command that registers `key`. The command also sets `board`, the hardware ID by
+    /// which the cluster recognizes a board that returns without its data.
+    ///
+    /// Only the first registration computes that ID. A renewal repeats the stored value, because
+    /// the cluster may have cleared the ID after it found two boards that share it.
     pub(crate) fn identify_command(&self, key: Bytes) -> Command {
         let member = self.engine.id();
         if let Some(row) = self.engine.member_row(member)

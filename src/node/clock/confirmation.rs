@@ -1,8 +1,12 @@
-//! Finds out whether NTP or a real-time clock (RTC) has confirmed the system clock. A confirmed
-//! clock stays confirmed.
+//! Finds out whether the system clock can be trusted. A board starts with the time of its last
+//! shutdown, which may be days old. Its clock is *confirmed* once NTP or a real-time clock (RTC)
+//! vouches for it, and stays confirmed until the process exits.
 //!
 //! Files and the kernel are checked first. If they cannot tell, Solder queries systemd-timedated
 //! over D-Bus.
+//!
+//! A *step* is a jump of the clock when it is set. Steps show in the *boot time*, which is the
+//! clock minus the uptime (`booted_at_s`) and is otherwise constant.
 
 use std::fs;
 use std::path::Path;
@@ -48,8 +52,11 @@ pub fn is_confirmed() -> bool {
     lock(&CONFIRMED_BOOT_S).is_some()
 }
 
-/// The Unix time if the clock is confirmed. It ignores forward steps since the confirmation, which
-/// show that the clock was wrong either before or after the step.
+/// The earliest Unix time that it can be now, or `None` if the clock is not confirmed.
+///
+/// If a confirmed clock steps from 12:00 to 15:00, one of the two times is wrong. This function
+/// continues from 12:00, so that nothing expires early. After a step back to 09:00, it continues
+/// from 09:00.
 pub(crate) fn earliest_now_s() -> Option<u64> {
     let mut confirmed = lock(&CONFIRMED_BOOT_S);
     let earliest_s = confirmed.as_mut()?;
@@ -64,9 +71,11 @@ pub async fn confirm() -> bool {
 
 /// Like [`confirm`], but cheap enough to call regularly on a board that never gets NTP.
 pub(crate) async fn confirm_with_backoff() -> bool {
-    check(start_query).await
+    check(take_query_permit).await
 }
 
+/// Returns whether the clock is confirmed. Calls `may_query` only if the local check cannot tell,
+/// to decide whether to ask systemd-timedated.
 async fn check(may_query: fn() -> bool) -> bool {
     if is_confirmed() {
         return true;
@@ -100,14 +109,16 @@ pub fn confirm_locally() -> Option<bool> {
     Some(is_confirmed)
 }
 
+/// Marks the clock as confirmed, unless it shows a date so early that it cannot have been set.
 fn set_confirmed() {
-    if logging::now_s().is_some() {
+    let is_plausible = logging::now_s().is_some();
+    if is_plausible {
         lock(&CONFIRMED_BOOT_S).get_or_insert_with(booted_at_s);
     }
 }
 
 /// Returns whether a query is due, and schedules the next. A step of the clock resets the backoff.
-fn start_query() -> bool {
+fn take_query_permit() -> bool {
     let mut last_query = lock(&LAST_QUERY);
     let pause = match *last_query {
         Some(last) if is_step(last.booted_at_s, booted_at_s()) => QUERY_PAUSE_MIN,

@@ -6,6 +6,10 @@
 //!   question   name | type | unicast bit, class
 //!   record     name | type | cache-flush bit, class | TTL | length | data
 //! ```
+//!
+//! The *unicast bit* asks for a response to the sender alone (`wants_unicast`). The *cache-flush
+//! bit* says that only one machine has records of this name, so they replace cached records
+//! (`is_unique`). A *probe* is a query that checks whether a name is still free.
 
 use std::net::IpAddr;
 
@@ -13,8 +17,8 @@ use domain::base::iana::{Class, Opcode, Rcode};
 use domain::base::message::RecordSection;
 use domain::base::message_builder::RecordSectionBuilder;
 use domain::base::{
-    Message, MessageBuilder, ParsedRecord, Rtype, StaticCompressor, ToName as _, Ttl,
-    UnknownRecordData,
+    Message, MessageBuilder, ParseRecordData, ParsedRecord, Rtype, StaticCompressor, ToName as _,
+    Ttl, UnknownRecordData,
 };
 use domain::rdata::{A, Aaaa, Ptr, Srv};
 
@@ -178,19 +182,19 @@ impl RecordData {
     fn decode(record: &ParsedRecord<'_, [u8]>) -> Option<RecordData> {
         let data = match record.rtype() {
             Rtype::A => {
-                let ipv4 = record.to_record::<A>().ok()??.into_data();
+                let ipv4 = parse_data::<A>(record)?;
                 RecordData::Address(ipv4.addr().into())
             }
             Rtype::AAAA => {
-                let ipv6 = record.to_record::<Aaaa>().ok()??.into_data();
+                let ipv6 = parse_data::<Aaaa>(record)?;
                 RecordData::Address(ipv6.addr().into())
             }
             Rtype::PTR => {
-                let pointer = record.to_record::<Ptr<_>>().ok()??.into_data();
+                let pointer = parse_data::<Ptr<_>>(record)?;
                 RecordData::Pointer(pointer.ptrdname().to_name())
             }
             Rtype::SRV => {
-                let srv = record.to_record::<Srv<_>>().ok()??.into_data();
+                let srv = parse_data::<Srv<_>>(record)?;
                 RecordData::Service {
                     priority: srv.priority(),
                     weight: srv.weight(),
@@ -199,11 +203,19 @@ impl RecordData {
                 }
             }
             rtype => {
-                let unknown = record.to_record::<UnknownRecordData<_>>().ok()??.into_data();
+                let unknown = parse_data::<UnknownRecordData<_>>(record)?;
                 RecordData::Opaque { rtype, bytes: unknown.data().to_vec() }
             }
         };
         Some(data)
+    }
+}
+
+/// Parses a record's data as `D`. Returns `None` if it is malformed or has another type.
+fn parse_data<'a, D: ParseRecordData<'a, [u8]>>(record: &ParsedRecord<'a, [u8]>) -> Option<D> {
+    match record.to_record::<D>() {
+        Ok(Some(parsed)) => Some(parsed.into_data()),
+        Ok(None) | Err(_) => None,
     }
 }
 

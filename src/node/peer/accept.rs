@@ -162,6 +162,7 @@ async fn serve_member(
     address: SocketAddr,
 ) {
     let refusal = check_member(shared, &stream, &theirs);
+    // If the peer has restarted, close the connections of its previous process.
     if refusal.is_none()
         && let Some(peer) = shared.peer(theirs.from)
     {
@@ -190,7 +191,11 @@ async fn serve_member(
 
 /// Returns the reason for rejecting a member's connection, or `None` to accept it.
 fn check_member(shared: &Shared, stream: &PeerStream, theirs: &Greeting) -> Option<PeerRejection> {
+    // A board with its own keys trusts only its own CA, so any certificate that passed the
+    // handshake is from that CA.
     let has_same_ca = shared.key_dir().is_some() && stream.peer_keys().is_some();
+    // If this board was restored from a backup, members of the old cluster may still call it. Tell
+    // them that, instead of only that the cluster ID differs.
     let former = &shared.local.former_incarnations;
     if greeting_check::is_split_by_restore(theirs, shared.local.cluster, former, has_same_ca) {
         return Some(PeerRejection::Restored);

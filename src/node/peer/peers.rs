@@ -7,6 +7,10 @@
 //! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages
 //! such as heartbeats, and *bulk* for large ones. A *guest* is a caller from this cluster that this
 //! board's member table does not list, such as a new leader that it has not learned of yet.
+//!
+//! The Raft state goes into the `PeerMemory` that this board sends on each new connection. With it,
+//! boards detect and handle storage that was *rolled back*, for example to an old image of an SD
+//! card. The transport only passes that state on.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -181,7 +185,8 @@ impl Peers {
         }
     }
 
-    /// Sets `PeerMemory::last_candidacy`, which peers learn when they connect.
+    /// Sets the highest term in which this board may have been a candidate. Peers learn it when
+    /// they connect.
     pub fn set_last_candidacy(&self, term: Term) {
         self.shared.raft.last_candidacy.set(term);
     }
@@ -385,10 +390,7 @@ async fn tick_loop(shared: Rc<Shared>) {
     }
 }
 
-/// Closes each connection that this board dialled, that has been idle for `IDLE_TICKS`, and that
-/// need not be kept alive. Pings the remaining urgent connections. The ping is skipped if the peer
-/// dialled the connection and has pinged since the last tick, unless this board keeps the
-/// connection alive.
+/// Closes the connections that are no longer needed, and pings the remaining urgent connections.
 fn tick_peer(peer: &Peer) {
     for purpose in Purpose::LANES {
         let lane = peer.lane(purpose);
@@ -396,16 +398,17 @@ fn tick_peer(peer: &Peer) {
             let idle_ticks = connection.tick();
             let keep_alive = peer.keeps_alive(purpose) && lane.sends_on(connection.id);
 
-            // A pong tests the link as well as a ping does. Only voters need to measure round trips
-            // themselves.
+            // The dialling side always pings. The other side's pong tests the link just as well, so
+            // that side pings only if no ping came, or if it keeps the connection alive. Voters do,
+            // and measure their own round trips.
             let was_pinged = connection.pings.was_pinged.take();
-            let skip_ping = was_pinged && !keep_alive && !connection.is_outbound;
+            let needs_ping = connection.is_outbound || keep_alive || !was_pinged;
 
             // Only the dialling side closes an idle connection, because only it knows whether it
             // would redial.
             if idle_ticks >= IDLE_TICKS && connection.is_outbound && !keep_alive {
                 connection.close(CloseReason::Idle);
-            } else if purpose == Purpose::Urgent && !skip_ping {
+            } else if purpose == Purpose::Urgent && needs_ping {
                 peer.ping(&connection);
             }
         }

@@ -1,5 +1,9 @@
-//! Elections: the oldest key in the queue is the leader, and its value is what the leader
-//! announces.
+//! The elections that applications hold through etcd's API. They are unrelated to Raft's elections.
+//!
+//! Each candidate creates the key `NAME/LEASE` (see `queue`). The oldest key under the name is the
+//! leader, and its value is what the leader announces. A candidate is identified by its key and
+//! `created`, the revision that created the key, because the same key may be deleted and queued
+//! again.
 
 use solder_base::types::{
     Bytes, Error, LeaseId, PutRequest, RangeRequest, Revision, SortOrder, TxnOp,

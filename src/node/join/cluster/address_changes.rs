@@ -68,12 +68,14 @@ impl LeaderOutage {
 impl Joining {
     /// Background task that publishes this board's URLs when they change, and searches for members
     /// while there is no leader.
-    pub(super) async fn publish_addresses(&self) {
+    pub(super) async fn track_addresses(&self) {
         let mut outage = None;
-        let mut previous = None;
+        let mut previous_urls = None;
 
         loop {
             Timer::after(CHECK_INTERVAL).await;
+            // Only a board that is identified by its own certified key can prove that it is the
+            // same member at a new address.
             let Some(network) = &self.engine.options().membership.peer_network else { continue };
             if !self.certificates.has_certificate() {
                 continue;
@@ -81,7 +83,7 @@ impl Joining {
 
             if self.engine.has_leader() {
                 outage = None;
-                self.publish_if_moved(network, &mut previous).await;
+                self.publish_if_moved(network, &mut previous_urls).await;
             } else {
                 let outage = outage.get_or_insert_with(LeaderOutage::new);
                 self.search_and_warn(network, outage).await;
@@ -97,12 +99,12 @@ impl Joining {
         if network.has_fixed_urls() {
             return;
         }
-        let Some(known) = self.engine.member_row(me) else {
+        let Some(listed) = self.engine.member_row(me) else {
             return;
         };
 
         let urls = network.urls(address);
-        if !should_publish(previous.as_deref(), &urls, &known.peer_urls) {
+        if !should_publish(previous.as_deref(), &urls, &listed.peer_urls) {
             *previous = Some(urls);
             return;
         }
@@ -111,7 +113,7 @@ impl Joining {
         let update = Command::UpdateMember { member: me, peer_urls: urls.clone() };
         match self.engine.propose(&update).await {
             Ok(_) => {
-                let old_list = known.peer_urls.join(",");
+                let old_list = listed.peer_urls.join(",");
                 log::info!("this board's peer URLs have changed from {old_list} to {url_list}");
                 *previous = Some(urls);
             }
@@ -226,8 +228,8 @@ impl Joining {
 
             match client.fetch(slice::from_ref(&url), QUERY_TIMEOUT).await {
                 Ok(list) if list.member == me => {}
-                // Connect to find out whether that member was recovered into a new cluster. A
-                // learner would not connect otherwise.
+                // An operator may have made a new cluster from that voter's data. A peer connection
+                // detects and reports that, but a learner does not connect to voters by itself.
                 Ok(list) if list.cluster != self.engine.identity().cluster => {
                     if self.engine.is_voter(list.member) {
                         self.engine.test_voters();
@@ -304,14 +306,14 @@ async fn browse_mdns() -> Vec<PeerUrl> {
 /// table differs for another reason, an operator set those URLs. After a restart the previous
 /// address is unknown, so only URLs with a host name are assumed to be an operator's.
 ///
-/// `previous` and `urls` are this board's URLs at the previous check and now. `known` are its URLs
+/// `previous` and `urls` are this board's URLs at the previous check and now. `listed` are its URLs
 /// in the member table.
-fn should_publish(previous: Option<&[String]>, urls: &[String], known: &[String]) -> bool {
+fn should_publish(previous: Option<&[String]>, urls: &[String], listed: &[String]) -> bool {
     let has_moved = match previous {
         Some(previous) => previous != urls,
-        None => !known.iter().any(|url| has_host_name(url)),
+        None => !listed.iter().any(|url| has_host_name(url)),
     };
-    has_moved && known != urls
+    has_moved && listed != urls
 }
 
 /// Whether the URL has a host name other than localhost, rather than an IP address.
@@ -330,14 +332,14 @@ mod tests {
     #[test]
     fn urls_set_by_an_operator_are_kept() {
         let urls = |host: &str| vec![format!("https://{host}:2380")];
-        let publishes = |previous: Option<&str>, now: &str, known: &str| {
-            should_publish(previous.map(urls).as_deref(), &urls(now), &urls(known))
+        let publishes = |previous: Option<&str>, now: &str, listed: &str| {
+            should_publish(previous.map(urls).as_deref(), &urls(now), &urls(listed))
         };
 
         assert!(publishes(Some("10.0.0.1"), "10.0.0.2", "10.0.0.1"), "it has moved");
         assert!(publishes(Some("10.0.0.1"), "10.0.0.2", "kitchen"), "a move overrides any URL");
         assert!(!publishes(Some("10.0.0.1"), "10.0.0.1", "10.0.0.9"), "an operator set the URL");
-        assert!(!publishes(Some("10.0.0.1"), "10.0.0.2", "10.0.0.2"), "it is known");
+        assert!(!publishes(Some("10.0.0.1"), "10.0.0.2", "10.0.0.2"), "it is listed");
 
         assert!(publishes(None, "10.0.0.2", "10.0.0.1"), "it has moved while it was off");
         assert!(!publishes(None, "10.0.0.2", "kitchen.local"), "only an operator sets host names");

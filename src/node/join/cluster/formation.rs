@@ -1,9 +1,16 @@
-//! Founds a cluster of several boards. The founder stores the discovery token, then admits the
-//! boards that prove they know its secret. The cluster accepts no writes until all of them have
-//! joined (`engine/core/formation`).
+//! Founds a cluster of several boards that were given the same discovery URL. The *founder* is the
+//! board that registered first. It starts alone, and stores the URL's *token*: the record against
+//! which it checks that a joining board knows the URL's secret.
 //!
-//! The token's lifetime starts only when all boards have joined, because they may be powered on
-//! weeks apart. Until then the leader periodically logs how many are missing.
+//! The cluster setting `forming` tracks the progress. Clients cannot write until it is `Done`.
+//!
+//! ```text
+//!   NotReady --`start_formation` stores the token--> Boards(3) --3 boards have joined--> Done
+//! ```
+//!
+//! The engine takes the last step (`engine/core/formation`). The token expires with a lease, but
+//! boards may be powered on weeks apart. So `wait_for_boards` renews that lease until all boards
+//! have joined, and logs how many are missing.
 
 use std::time::{Duration, Instant};
 

@@ -156,8 +156,8 @@ impl Joining {
         addresses.into_iter().flat_map(|address| network.urls(address)).collect()
     }
 
-    /// Makes this board joinable if it is not yet. Only one task does this at a time, and it
-    /// finishes even if the client disconnects.
+    /// Makes this board joinable if it is not yet. The key lock keeps two calls from each creating
+    /// a CA.
     ///
     /// Each step is skipped if it is already done, so a later call completes an interrupted one:
     ///
@@ -214,6 +214,7 @@ impl Joining {
         Ok(())
     }
 
+    /// The addresses for a board that uses its own keys. They are unset with `--peer-cert-file`.
     fn peer_network(&self) -> Result<PeerNetwork, InviteError> {
         self.engine.options().membership.peer_network.clone().ok_or(InviteError::KeysNotInUse)
     }
@@ -252,8 +253,8 @@ impl Joining {
     /// Listens as a standalone board again. The error is only logged.
     fn restore_listeners(&self, network: &PeerNetwork) -> Result<(), Box<dyn std::error::Error>> {
         let listeners = bind_all(&network.standalone_listen)?;
-        self.engine.with_peers(|peers| peers.listen(listeners, None))??;
-        Ok(())
+        let listening = self.engine.with_peers(|peers| peers.listen(listeners, None))?;
+        Ok(listening?)
     }
 
     /// Returns the peer URLs that this member will advertise.

@@ -44,10 +44,7 @@ impl Joining {
 
     /// Runs the background tasks. Never returns.
     pub(crate) async fn run(&self) {
-        self.publish_addresses()
-            .or(self.wait_for_boards())
-            .or(self.strip_secrets_as_leader())
-            .await;
+        self.track_addresses().or(self.wait_for_boards()).or(self.strip_secrets_as_leader()).await;
     }
 
     fn membership(&self) -> MembershipHandle<'_> {

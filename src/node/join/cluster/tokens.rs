@@ -1,5 +1,5 @@
-//! Stores join tokens and counts their uses. A board is admitted if it proves that it knows a
-//! token's secret.
+//! Stores join tokens and counts their uses. A *token* is the cluster's record of an invitation or
+//! a discovery URL. A board is admitted if it proves that it knows the secret in that URL.
 //!
 //! ```text
 //!   /_solder/join/ID            {"public":"..","role":"auto","uses":0,"used":2,"cluster":".."}
@@ -230,6 +230,9 @@ impl Joining {
     /// Records that the board with this key uses the token to become member `id`. Repeated calls
     /// for one key count once. Returns the token's role and the recorded ID, which may come from an
     /// earlier call.
+    ///
+    /// Several members may admit boards at once. So each attempt reads the count, and writes it
+    /// back only if the token is unchanged. Two boards therefore cannot both take the last use.
     pub(super) async fn use_token(
         &self,
         token: &str,

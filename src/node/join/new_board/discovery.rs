@@ -1,5 +1,11 @@
-//! Joins through a discovery service. The board registers, then either founds the cluster or sends
-//! join requests to the other registered boards.
+//! Joins through a *discovery service*: an HTTP server at which boards that do not know each other
+//! register their addresses. The first board to register founds the cluster. The others ask the
+//! registered boards to admit them.
+//!
+//! A board's registration ID is derived from its key, so a copy of its SD card has the same ID.
+//! Both boards could then believe that they are first, and found two clusters. To prevent that, a
+//! board records on disk that it is registering, and fails if it finds a registration under its ID
+//! that it did not make.
 //!
 //! The `decision` module decides which board founds the cluster, and `search` sends the join
 //! requests.
@@ -16,7 +22,7 @@ use super::decision::next_step;
 use super::discovery_client::{DiscoveryClient, DiscoveryError};
 use super::error::JoinFailure;
 use super::retry::{AttemptResult, JoinState, NO_ADDRESS, WaitReason};
-use super::search::Candidate;
+use super::search::{Candidate, SearchResult};
 use crate::board::addresses::{primary_address, source_address_for, urls_for_name};
 use crate::board::options::{Bootstrap, Formation};
 use crate::join::{
@@ -77,7 +83,7 @@ impl JoinState<'_> {
             }
         }
 
-        self.verify_own(&registrations, &id).await?;
+        self.check_not_cloned(&registrations, &id).await?;
 
         match next_step(&registrations, &id, has_certificate) {
             JoinStep::FoundCluster(me) => {
@@ -163,17 +169,17 @@ impl JoinState<'_> {
         self.service.as_ref().expect("the URL names a service")
     }
 
-    /// Persists the registration before sending it, because the power may fail in between. If the
-    /// service already has this ID and this is the board's first attempt, another board registered
-    /// it, and the record is rolled back. The outer error comes from the disk, the inner error from
-    /// the service.
+    /// Registers this board. The outer error comes from the disk, and the inner error from the
+    /// service.
     async fn register(
         &mut self,
         registrations: &Registrations,
         id: &str,
         urls: &[String],
     ) -> Result<Result<(), DiscoveryError>, JoinFailure> {
-        let was_registered = self.origin.has_registered(&self.options.url.token);
+        // Write the record first. Otherwise, after a power cut, this board could mistake its own
+        // registration for that of a clone.
+        let has_tried_before = self.origin.has_registered(&self.options.url.token);
         self.save_registration(registrations, id)?;
 
         let is_new = match self.service().register(id, self.options.name, urls).await {
@@ -181,7 +187,10 @@ impl JoinState<'_> {
             Err(error) => return Ok(Err(error)),
         };
 
-        if !is_new && !was_registered {
+        // If the service had this ID before this board ever sent it, a clone has registered. Undo
+        // the record, so that `check_not_cloned` notices.
+        let is_ours = is_new || has_tried_before;
+        if !is_ours {
             self.origin.clear_registration(self.options.key_dir)?;
         }
         Ok(Ok(()))
@@ -197,11 +206,10 @@ impl JoinState<'_> {
         Ok(self.origin.save_registration(self.options.key_dir, &self.options.url.token, &others)?)
     }
 
-    /// Checks that this board itself made the registration under its ID. Otherwise two boards could
-    /// each consider themselves first and found two clusters. If the response to the registration
-    /// was lost, the address identifies it. If the registration is this board's, saves it together
-    /// with the current list of other boards.
-    async fn verify_own(
+    /// Checks that this board itself made the registration under its ID, if there is one. It did if
+    /// its disk says so, or if the registration has its address. Then saves the current list of
+    /// other boards, for use while the service is down.
+    async fn check_not_cloned(
         &mut self,
         registrations: &Registrations,
         id: &str,
@@ -252,8 +260,8 @@ impl JoinState<'_> {
     ) -> Result<AttemptResult, JoinFailure> {
         let others = self.origin.others(&self.options.url.token);
         let errors = match self.search(self.candidates(&others), identity).await? {
-            Ok(outcome) => return Ok(AttemptResult::Done(outcome)),
-            Err(errors) => errors,
+            SearchResult::Admitted(outcome) => return Ok(AttemptResult::Done(outcome)),
+            SearchResult::NotAdmitted(errors) => errors,
         };
 
         let is_fatal = error.is_permanent() && errors.transient.is_empty();

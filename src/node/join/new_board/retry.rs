@@ -18,7 +18,7 @@ use solder_core::autopilot::span;
 use super::callers::CallerListener;
 use super::discovery_client::DiscoveryClient;
 use super::error::JoinFailure;
-use super::search::{Candidate, SearchErrors};
+use super::search::{Candidate, SearchErrors, SearchResult};
 use crate::board::addresses::mdns_source_addresses;
 use crate::board::hardware::Hardware;
 use crate::board::options::{Bootstrap, PeerNetwork};
@@ -99,6 +99,7 @@ pub(super) struct JoinState<'a> {
     /// Set if the URL names a discovery service.
     pub(super) service: Option<DiscoveryClient<'a>>,
     pub(super) client: JoinClient,
+    /// This board's record on disk of its registration with the discovery service.
     pub(super) origin: KeyOrigin,
     callers: CallerListener,
     started_at: Instant,
@@ -112,11 +113,12 @@ pub(super) enum AttemptResult {
     Retry(WaitReason, String),
 }
 
-/// What the board is waiting for.
+/// What the board is waiting for. It is the key by which warnings are rate-limited.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum WaitReason {
     Network,
     Service,
+    /// Other boards have registered with this token but without this board's secret.
     ForeignRegistrations,
     Founder,
     Members,
@@ -182,16 +184,19 @@ impl<'a> JoinState<'a> {
         Ok(AttemptResult::Retry(reason, format!("{message}. {advice}")))
     }
 
-    /// Tries the listed candidates, and then the members that respond to mDNS.
+    /// Tries the listed candidates. If none of them is a member of the URL's cluster, DHCP may have
+    /// moved the members, so tries the *nearby* hosts: those that respond to mDNS.
     async fn join_listed_or_moved(
         &self,
         listed: Vec<Candidate>,
         identity: &mut TlsIdentity,
     ) -> Result<AttemptResult, JoinFailure> {
         let listed_errors = match self.search(listed, identity).await? {
-            Ok(outcome) => return Ok(AttemptResult::Done(outcome)),
-            Err(errors) if errors.has_reached_cluster() => return errors.into_attempt(),
-            Err(errors) => errors,
+            SearchResult::Admitted(outcome) => return Ok(AttemptResult::Done(outcome)),
+            SearchResult::NotAdmitted(errors) if errors.has_reached_cluster() => {
+                return errors.into_attempt();
+            }
+            SearchResult::NotAdmitted(errors) => errors,
         };
 
         let found = mdns::browse(&mdns_source_addresses()).await.unwrap_or_else(|error| {
@@ -200,16 +205,19 @@ impl<'a> JoinState<'a> {
         });
         let nearby = found.into_iter().map(PeerUrl::from_address).map(Candidate::guessed).collect();
         let nearby_errors = match self.search(nearby, identity).await? {
-            Ok(outcome) => return Ok(AttemptResult::Done(outcome)),
-            Err(errors) => errors,
+            SearchResult::Admitted(outcome) => return Ok(AttemptResult::Done(outcome)),
+            SearchResult::NotAdmitted(errors) => errors,
         };
+        // The cluster has moved, and has not admitted this board yet. Report its reason.
         if nearby_errors.has_reached_cluster() {
             let SearchErrors { rejection, transient, .. } = nearby_errors;
             let message = rejection.unwrap_or_else(|| transient.join("; "));
             return Ok(AttemptResult::Retry(WaitReason::Members, message));
         }
 
-        // The errors of other clusters on this network would only confuse the user.
+        // The cluster was not found. Any nearby hosts belong to other clusters, so report only the
+        // errors of the listed hosts. Delay a fatal error while a moved member may still announce
+        // its new address.
         let may_still_appear = self.started_at.elapsed() < scaled_timeout(MOVED_SEARCH_TIME);
         match listed_errors.into_attempt() {
             Err(error) if may_still_appear => {
@@ -249,8 +257,8 @@ impl<'a> JoinState<'a> {
         identity: &mut TlsIdentity,
     ) -> Result<AttemptResult, JoinFailure> {
         match self.search(candidates, identity).await? {
-            Ok(outcome) => Ok(AttemptResult::Done(outcome)),
-            Err(errors) => errors.into_attempt(),
+            SearchResult::Admitted(outcome) => Ok(AttemptResult::Done(outcome)),
+            SearchResult::NotAdmitted(errors) => errors.into_attempt(),
         }
     }
 }

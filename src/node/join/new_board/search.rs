@@ -1,5 +1,6 @@
-//! Sends join requests to candidate members, one at a time. Members may redirect to others, which
-//! are tried too.
+//! Finds a member that admits this board. A *candidate* is a URL at which a member may be
+//! listening. It is *given* if it comes from the join URL, a registration or a redirect. It is
+//! *guessed* if it comes from a source such as mDNS, and may then belong to an unrelated cluster.
 //!
 //! The search connects to one more candidate every `STAGGER`, and whenever a connection fails. The
 //! first candidate that connects gets the join request. The responses `Welcome` and `Refused` end
@@ -8,6 +9,10 @@
 //! - A dead member delays the search by `STAGGER`, not by a whole connect timeout.
 //! - Only one join request is in flight, because two members that admit the same board concurrently
 //!   would conflict.
+//!
+//! A *trust error* means that a candidate was reached, but authentication failed: it has another
+//! certificate authority (CA) than the join URL names, or does not accept the URL's token or
+//! secret.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
@@ -62,22 +67,29 @@ impl Candidate {
     }
 }
 
+/// The result of one pass over the candidates.
+pub(super) enum SearchResult {
+    Admitted(JoinOutcome),
+    NotAdmitted(SearchErrors),
+}
+
 /// The errors collected by a search in which no member admitted this board.
 #[derive(Debug, Default)]
 pub(super) struct SearchErrors {
     /// One line for each member that cannot be reached, or may admit the board later.
     pub(super) transient: Vec<String>,
-    /// Errors of guessed peers that do not trust this board: they may belong to other clusters.
+    /// The trust errors of guessed candidates.
     pub(super) untrusted_guesses: Vec<JoinError>,
     /// The first trust error of a peer whose URL was given. The peer may be an impostor, or a
     /// member that lags behind.
     pub(super) trust_error: Option<JoinError>,
-    /// The first rejection by a peer that has the URL's CA, if the URL names a CA.
+    /// The text of the first trust error, of any candidate, other than a wrong CA. If the join URL
+    /// names a CA, this error therefore comes from the right cluster.
     pub(super) rejection: Option<String>,
     /// A member redirected this board to other members.
     was_redirected: bool,
-    /// A member may admit the board later.
-    can_retry: bool,
+    /// A member responded with `Later`.
+    was_postponed: bool,
 }
 
 type ConnectFuture<'a> = LocalBoxFuture<'a, (Candidate, Result<JoinConnection, JoinError>)>;
@@ -96,15 +108,14 @@ struct Search<'a> {
 }
 
 impl JoinState<'_> {
-    /// Tries the candidates in turn until a member admits this board. The outer error means that an
-    /// authenticated member rejected the board permanently. The inner error means that no candidate
-    /// admitted the board in this pass. On success, the board's new certificates are stored in
-    /// `identity`.
+    /// Tries the candidates in turn until a member admits this board, and stores the board's new
+    /// certificates in `identity`. Fails if an authenticated member rejects the board permanently,
+    /// or if the certificates cannot be installed.
     pub(super) async fn search(
         &self,
         candidates: Vec<Candidate>,
         identity: &mut TlsIdentity,
-    ) -> Result<Result<JoinOutcome, SearchErrors>, JoinFailure> {
+    ) -> Result<SearchResult, JoinFailure> {
         let url = self.options.url;
         let search = Search {
             options: self.options,
@@ -125,7 +136,7 @@ impl JoinState<'_> {
 }
 
 impl Search<'_> {
-    async fn run(mut self) -> Result<Result<JoinOutcome, SearchErrors>, JoinFailure> {
+    async fn run(mut self) -> Result<SearchResult, JoinFailure> {
         self.connect_next();
 
         while !self.connecting.is_empty() {
@@ -137,7 +148,7 @@ impl Search<'_> {
                 }
                 Some((candidate, Ok(connection))) => {
                     if let Some(outcome) = self.send_request(&candidate, connection).await? {
-                        return Ok(Ok(outcome));
+                        return Ok(SearchResult::Admitted(outcome));
                     }
                     if self.connecting.is_empty() {
                         self.connect_next();
@@ -145,7 +156,7 @@ impl Search<'_> {
                 }
             }
         }
-        Ok(Err(self.errors))
+        Ok(SearchResult::NotAdmitted(self.errors))
     }
 
     /// Starts connecting to the next untried candidate, if there is one.
@@ -204,7 +215,7 @@ impl Search<'_> {
                 self.errors.was_redirected = true;
             }
             Ok(JoinResponse::Later { why }) => {
-                self.errors.can_retry = true;
+                self.errors.was_postponed = true;
                 self.errors.transient.push(format!("{url}: {why}"));
             }
             Err(error) => self.errors.record(candidate, error),
@@ -260,7 +271,7 @@ impl SearchErrors {
 
     /// Returns whether a member of the URL's cluster has rejected or postponed the request.
     pub(super) fn has_reached_cluster(&self) -> bool {
-        self.can_retry || self.rejection.is_some()
+        self.was_postponed || self.rejection.is_some()
     }
 
     /// Joins all errors into one line. The line is empty if there were no candidates.
@@ -271,7 +282,9 @@ impl SearchErrors {
             lines.push(error.to_string());
         }
 
-        let is_redirect_loop = self.was_redirected && !self.can_retry;
+        // A member redirects only if it lacks the CA key. Unless some member asked this board to
+        // wait, the redirects led to no member that has the key.
+        let is_redirect_loop = self.was_redirected && !self.was_postponed;
         if is_redirect_loop {
             lines.push(NO_CA_KEY.to_owned());
         }

@@ -27,7 +27,9 @@ const SLOW_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The preferred first label of a unique name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum WantedName {
+    /// The name of a service. After a conflict, `hall` becomes `hall (2)`.
     Instance(String),
+    /// A host name. After a conflict, `hall` becomes `hall-2`.
     Host(String),
 }
 
@@ -109,6 +111,7 @@ impl Claim {
                 self.attempt += 1;
                 self.name = self.wanted.candidate(self.attempt);
             }
+            // Probe the same name again, to find out which machine keeps it.
             ClaimState::Owned => {}
         }
 

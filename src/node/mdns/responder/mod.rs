@@ -9,6 +9,13 @@
 //!
 //! A *claim* makes sure that no other machine uses a name. A *zone* holds the published records. A
 //! *goodbye* is a record with a TTL of 0, which removes the record from caches.
+//!
+//! A *service* advertises this member's peer port. It needs two unique names: an instance such as
+//! `hall._solder._tcp.local`, and a host name. Their claims first send *probes*, which are queries
+//! that list the proposed records in their `authorities` section. If another machine responds, the
+//! claim tries another name. A *shared name* such as `web.local` needs no claim, because several
+//! boards may add their addresses to it. A *negative* record only says which record types a name
+//! lacks.
 
 mod claim;
 #[cfg(test)]
@@ -148,6 +155,8 @@ impl Responder {
         }
 
         self.detect_conflicts(packet, now);
+        // Another machine's goodbye may cover a shared record that this board still has. Send that
+        // record again before caches drop it.
         if let Some(zone) = self.zones.get_mut(&Family::of(from.ip())) {
             let withdrawn = zone.withdrawn_by(packet);
             zone.schedule(&withdrawn, now, MULTICAST_INTERVAL);

@@ -1,6 +1,13 @@
 //! The records that are published on one interface for one address family. Finds the answers to a
 //! query, and schedules multicasts. A record has at most one scheduled multicast, so queries cannot
 //! make the state grow.
+//!
+//! mDNS has three kinds of record:
+//!
+//! - A *unique* record has a name that only this machine uses. It replaces what receivers have
+//!   cached for that name and type.
+//! - A *shared* record adds to the records that other machines publish under the same name.
+//! - A *negative* record lists the types that a name has, so that clients stop asking for others.
 
 use std::time::{Duration, Instant};
 
@@ -91,7 +98,8 @@ impl Zone {
             let found = self.look_up(question);
             let knows_all = found.iter().all(|record| is_known(record));
             for record in found {
-                // A part of a set of unique records would flush the rest from caches.
+                // Unique records are sent all or none. If a host has two addresses and only the
+                // unknown one were sent, it would replace the other in caches.
                 let is_needed = if record.is_unique { !knows_all } else { !is_known(record) };
                 if is_needed && !answers.contains(record) {
                     answers.push(record.clone());
@@ -112,7 +120,8 @@ impl Zone {
         if found.is_empty() { negative } else { found }
     }
 
-    /// The records that a client would ask for next (RFC 6763, 12).
+    /// The records that a client would ask for next (RFC 6763, 12). A pointer to a service leads to
+    /// the service's port and host name, and that name leads to the host's addresses.
     pub(super) fn additionals(&self, answers: &[Record]) -> Vec<Record> {
         let mut additionals = Vec::new();
         let mut names: Vec<_> = answers.iter().filter_map(Record::target).collect();

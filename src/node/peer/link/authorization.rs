@@ -28,7 +28,7 @@ impl Shared {
         let peer = peers.get(&theirs.from);
         let guests = peers.values().filter(|peer| peer.is_guest.get()).count();
         let caller = CallerInfo {
-            is_member: peer.is_some(),
+            is_known: peer.is_some(),
             incarnation: peer.map_or(0, |peer| peer.incarnation.get()),
             key_matches: self.key_matches(theirs.from, stream),
             has_certificate: self.has_certificate(stream),

@@ -1,8 +1,13 @@
-//! The part of a connection that other tasks use while its session runs.
+//! The part of a peer connection that other tasks use while its session runs.
 //!
-//! The *session* is the task that reads and writes the socket. The *greeting* is the first message
-//! that each side of a connection sends. A `Reminder` frame updates two flags of the greeting: that
-//! the receiver is one of only two voters, and that the sender's storage was rolled back.
+//! Only the *session*, one task per connection, reads and writes the socket. Another task that
+//! wants to send a ping or close the connection sets a field here and raises `wake_writer`. All
+//! tasks run on one thread, so the fields are `Cell`s.
+//!
+//! The *greeting* is the first message that each side sends. It includes a `PeerMemory`: the Raft
+//! state with which boards detect and handle storage that was rolled back to an older state. Two of
+//! its flags can change while the connection is open. This file tracks what was last sent, so that
+//! the session can send changes in a `Reminder` frame.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -52,7 +57,9 @@ pub(crate) struct Connection {
 /// The parts of `PeerMemory` whose changes are sent in a `Reminder`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct ReminderFlags {
+    /// The receiver is one of only two voters.
     is_one_of_two: bool,
+    /// The sender's storage was rolled back, so it does not vote.
     is_rolled_back: bool,
 }
 

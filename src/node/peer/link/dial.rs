@@ -12,6 +12,10 @@
 //! side of a connection sends. A *session* then carries messages until the connection ends. An
 //! *incarnation* is the random ID of a board's data directory, so it changes if the disk is wiped.
 //! A member is *recovered* when an operator makes a new cluster from its data.
+//!
+//! A board that fails authentication is never used, but the operator needs to know why it failed.
+//! The `explain_` functions find out whether it is another member, or has left the cluster because
+//! it was recovered or restored from a backup.
 
 use std::io;
 use std::net::SocketAddr;
@@ -82,6 +86,7 @@ async fn reconnect_loop(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
         }
 
         wait_before_redial(&shared, lane, &mut backoff).await;
+        // Queue data again, so that it can trigger the next attempt and be sent if that succeeds.
         lane.queue.borrow_mut().mark_up();
     }
 }
@@ -255,8 +260,9 @@ fn check_response(peer: &Peer, ours: &Greeting, theirs: &Greeting) -> Result<(),
             if has_same_data { Ok(()) } else { Err(DialError::WipedDisk) }
         }
         Some(PeerRejection::Restored) => Err(DialError::Restored),
-        // The peer's `NotMember` is a result of its changed data directory, which it can see from
-        // this board's greeting.
+        // A peer with a wiped disk has forgotten this board, and so responds with `NotMember`. The
+        // greetings are swapped to check from the peer's side: its incarnation is not the one that
+        // this board expects.
         Some(PeerRejection::NotMember) if greeting_check::is_wrong_incarnation(theirs, ours) => {
             Err(DialError::WipedDisk)
         }

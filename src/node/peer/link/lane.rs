@@ -2,6 +2,10 @@
 //!
 //! The urgent lane carries small messages such as heartbeats, so that they never wait behind the
 //! large ones in the bulk lane. Both boards may dial, so a lane can have several connections.
+//!
+//! If both boards dial at the same time, each must choose the same connection without negotiating.
+//! Both prefer the connection that the member with the smaller ID dialled. The other connection
+//! goes idle, and is closed later.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

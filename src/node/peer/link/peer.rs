@@ -1,22 +1,27 @@
-//! The state of one peer, and the choice of lane for each message.
+//! The state of one peer: its queues, its connections and its identity.
+//!
+//! # Lanes
+//!
+//! A heartbeat must not wait behind megabytes of data. So a peer has two *lanes*, each with its own
+//! queue and connections: *urgent* for small messages, and *bulk* for large ones and for
+//! *transfers*, which copy the store.
+//!
+//! Raft's Appends must arrive in order, or the peer rejects them and the leader has to probe for
+//! its position. A small Append must therefore not overtake a large one:
 //!
 //! ```text
-//!   small  ----------------------------------------> urgent
-//!   Append, small  --- unless Appends go by bulk --> urgent
-//!   Append, large  --- Appends go by bulk now -----> bulk, followed by a ping with its number
-//!                       ^--- until the pong for the last bulk Append arrives
-//!   Transfer  -------------------------------------> bulk
+//!   large Append        bulk     gets number 0
+//!   small Append        bulk     gets number 1, because Append 0 may still be on its way
+//!   the queue is empty  bulk     ping 1
+//!   pong 1 arrives               the peer has received both
+//!   small Append        urgent
 //! ```
 //!
-//! Raft rejects Appends that arrive out of order and falls back to probing. So Appends return to
-//! the urgent lane only after the peer has received all Appends in the bulk lane.
+//! # Identity
 //!
-//! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages
-//! such as heartbeats, and *bulk* for large ones. A `Transfer` is part of a copy of the store. The
-//! *greeting* is the first message that each side of a connection sends.
-//!
-//! `Peer` also checks the peer's identity against the member table: its key and its *incarnation*,
-//! the random ID of its data directory. It closes connections that no longer match.
+//! The member table lists the peer's key and its *incarnation*, the random ID of its data
+//! directory. A connection presents the key in the TLS handshake, and the incarnation in its first
+//! message, the *greeting*. `Peer` closes connections that no longer match the table.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -46,7 +51,8 @@ pub(crate) struct Peer {
     /// The random ID of the peer's data directory, or 0 if unknown. It never changes, because a
     /// board with a wiped disk gets a new member ID.
     pub(crate) incarnation: Cell<u64>,
-    /// What this board remembers about the peer. It is sent to the peer in each greeting.
+    /// The latest run of the peer's process, and the votes and acknowledgements that it has sent.
+    /// Each greeting returns this to the peer, which can then tell whether its disk has lost them.
     pub(crate) memory: Cell<PeerMemory>,
     /// SHA-256 of the peer's public key, from the member table. Empty if the peer is authenticated
     /// by certificate files, or not at all.
@@ -145,16 +151,17 @@ impl Peer {
         }
     }
 
-    /// Records the peer's current `ProcessStart` once it has sent a frame, which shows that it has
-    /// read this board's greeting. Later greetings then need not mention its earlier starts.
+    /// Remembers the current run of the peer's process instead of the previous run. Call it only
+    /// after the peer has sent a frame, which shows that it has read this board's greeting. The
+    /// peer needs the previous run from that greeting to check its disk.
     pub(super) fn record_start(&self, connection: &Connection) {
         if connection.peer_start != ProcessStart::NONE && connection.is_open() {
             self.memory.set(PeerMemory { start: connection.peer_start, ..self.memory.get() });
         }
     }
 
-    /// Updates `memory` with the promises in a Raft message from the peer. `term_start` is the
-    /// first entry of the latest term in which this board has led.
+    /// Adds a vote or an acknowledgement from the peer to `memory`. `term_start` is the first entry
+    /// of the latest term in which this board has led.
     pub(super) fn record_message(&self, envelope: &Envelope, term_start: Option<EntryId>) {
         let mut memory = self.memory.get();
         memory.observe(envelope, term_start);

@@ -187,14 +187,11 @@ fn supersedes(new: &PeerMessage, old: &PeerMessage) -> bool {
     }
 }
 
-/// Tells whether `new` makes `old` useless. A message from an older term never does, nor does one
-/// of another kind (see `Message::is_same_kind`).
+/// Tells whether `new` makes `old` useless. A message from an older term never does.
 ///
-/// - A heartbeat or its acknowledgement does if its term is newer. Within a term, its round (which
-///   confirms linearizable reads) must be at least as high, or neither message may have a round.
-/// - `AppendAccepted` does if its term is newer, or if it acknowledges at least as much.
-/// - An `Append` does if it starts at the same entry and is at least as long, and either both are
-///   empty or neither is.
+/// A leader numbers its heartbeats in *rounds*, and a linearizable read waits until a quorum has
+/// acknowledged its round or a later one. `CommitUpdate` is a heartbeat without a round, and
+/// `Alive` is an acknowledgement without a round.
 fn supersedes_raft(new: &Envelope, old: &Envelope) -> bool {
     if new.term < old.term {
         return false;

@@ -149,8 +149,9 @@ impl PeerSession<'_> {
     /// Reports the peer's memory to the engine, and then `Connected` if the urgent lane had no
     /// connection before.
     fn report_start(&self, memory: PeerMemory, was_connected: bool) {
-        // After this board restarts, the first connection in either lane reports what the peer
-        // remembers of earlier runs.
+        // The engine must check the peer's memory before it handles the peer's messages. The urgent
+        // lane normally delivers it. But if the peer has not seen this run of this process yet, a
+        // bulk connection may be the first, so it delivers the memory too.
         let remembers_other_run = memory.start != self.shared.local.start;
         if self.is_urgent() || remembers_other_run {
             self.shared.inbox.push(PeerEvent::MemoryReport { by: self.peer.id, memory });
@@ -438,6 +439,8 @@ impl PeerSession<'_> {
     /// cannot exhaust memory by repeating it.
     fn on_reminder(&self, memory: PeerMemory, bytes: u64) {
         if self.connection.is_open() {
+            // A `Reminder` does not say whether the peer can relay entries, so keep the value from
+            // its greeting.
             let memory = PeerMemory { relays: self.connection.capabilities.relay, ..memory };
             let event = PeerEvent::MemoryReport { by: self.peer.id, memory };
             self.shared.inbox.push_received(event, bytes);

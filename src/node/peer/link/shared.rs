@@ -60,17 +60,19 @@ pub(crate) struct LocalMember {
     pub(crate) cluster: ClusterId,
     pub(crate) id: NodeId,
     pub(crate) incarnation: u64,
-    /// See `Options::former_incarnations`.
+    /// If this board was restored from a backup, the incarnations of the old cluster's members.
     pub(crate) former_incarnations: BTreeSet<u64>,
     /// Identifies the current run of this process.
     pub(crate) start: ProcessStart,
 }
 
-/// The Raft state that this board reports to its peers.
+/// The Raft state that this board reports in its greetings. Peers use it to detect and handle
+/// storage that was *rolled back* to an older state, such as an old image of an SD card.
 #[derive(Default)]
 pub(crate) struct RaftStatus {
     /// The last entry of this board's Raft log.
     pub(crate) last_entry: Cell<EntryId>,
+    /// The highest term in which this board may have been a candidate.
     pub(crate) last_candidacy: Cell<Term>,
     /// The first entry of the latest term in which this board has led.
     pub(crate) term_start: Cell<Option<EntryId>>,
@@ -135,6 +137,7 @@ impl Shared {
             },
             inbox: PeerInbox::new(limits.inbox_bytes_max),
             peers: RefCell::default(),
+            // Until the first member table arrives, every caller is a guest.
             table: TableState { accepts_guests: Cell::new(true), ..TableState::default() },
             is_stopping: Cell::new(false),
             lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
@@ -183,12 +186,14 @@ impl Shared {
             last_candidacy: self.raft.last_candidacy.get(),
             is_one_of_two: self.raft.two_voters.get().is_some_and(|voters| voters.contains(&id)),
             is_rolled_back: self.raft.is_rolled_back.get(),
+            // This version can relay entries to learners.
             relays: true,
             ..remembered
         }
     }
 
-    /// Returns the directory of this board's keys, if it uses `Tls::Board`.
+    /// Returns the directory of the keys that this board has generated. `None` if it uses
+    /// configured certificate files, or no TLS.
     pub(crate) fn key_dir(&self) -> Option<PathBuf> {
         self.tls.borrow().as_ref().and_then(|tls| tls.key_dir.clone())
     }

@@ -1,5 +1,11 @@
-//! The greeting, which each side sends first on a connection. It identifies the sender and the
-//! receiver, and says what the sender supports.
+//! Encodes and decodes the *greeting*, which each side sends first on a peer connection. It
+//! identifies the sender and the receiver, and says what the sender supports.
+//!
+//! The fields from `start` on let a board detect that its storage was *rolled back*, for example to
+//! an older image of its SD card. Such a board has forgotten its votes. Each run of a process has a
+//! sequence number and a random mark. The sender reports the receiver's latest run that it has
+//! seen, the highest term in which the receiver voted or accepted entries, and the last index that
+//! it accepted. The receiver compares these with its disk.
 //!
 //! ```text
 //! offset  field             meaning (all numbers are little endian)
@@ -32,7 +38,8 @@
 //!
 //! In this example, member 1 of cluster 5 (incarnation 9, third start) opens an urgent connection
 //! to member 2, accepting frames of 4 MiB. It knows member 2 with incarnation 7, second start, term
-//! 6 and index 40, as one of two voters. Its own log ends at 41@7, and it is the leader of term 7.
+//! 6 and index 40, as one of two voters. Its own log ends at index 41 of term 7, and it is the
+//! leader of term 7.
 //!
 //! ```text
 //!   53 6f 6c 64 65 72 50 65 8a 00 01 00 01 00 00 00  magic, 138, versions 1 to 1, urgent, accepted

@@ -8,6 +8,10 @@
 //!
 //! The `check_` functions return the reason for a rejection, or `None` to accept. `ours` is this
 //! board's greeting, and `theirs` is the other side's.
+//!
+//! A greeting has the sender's `incarnation`, and in `your_incarnation` the value that the sender
+//! expects of the receiver, or 0 if it knows none. The `is_` functions use these to explain why two
+//! boards no longer belong together.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +21,8 @@ use super::{Greeting, PeerRejection};
 
 /// What this board knows about the sender of a greeting.
 pub(crate) struct CallerInfo<'a> {
-    pub(crate) is_member: bool,
+    /// The caller is in the member table, or is already connected as a guest.
+    pub(crate) is_known: bool,
     /// The incarnation in the member table for the caller's id; 0: unknown.
     pub(crate) incarnation: u64,
     /// The caller presented the key that the table lists for its ID, or the table lists none. For a
@@ -36,9 +41,9 @@ pub(crate) struct CallerInfo<'a> {
 /// 1. Every caller needs a common protocol version and a certificate, if one is required. It must
 ///    be of this cluster, address this board, and have an ID that is neither this board's nor
 ///    removed.
-/// 2. A listed member is accepted if its key and its incarnation match.
-/// 3. Any other caller is a guest. Guests must be allowed, and it needs an ID, a certificate for
-///    that ID, and a free slot.
+/// 2. A known caller is accepted if its key and its incarnation match.
+/// 3. Any other caller is a new guest. Guests must be allowed, and it needs an ID, a certificate
+///    for that ID, and a free slot.
 pub(crate) fn check_incoming(
     ours: &Greeting,
     theirs: &Greeting,
@@ -64,14 +69,14 @@ pub(crate) fn check_incoming(
         return Some(PeerRejection::Removed);
     }
 
-    if caller.is_member && !caller.key_matches {
+    if caller.is_known && !caller.key_matches {
         return Some(PeerRejection::WrongKey);
     }
     if caller.incarnation != 0 && caller.incarnation != theirs.incarnation {
         return Some(PeerRejection::WipedDisk);
     }
 
-    if caller.is_member { None } else { check_guest(theirs, caller) }
+    if caller.is_known { None } else { check_guest(theirs, caller) }
 }
 
 fn check_guest(theirs: &Greeting, caller: &CallerInfo<'_>) -> Option<PeerRejection> {
@@ -102,18 +107,24 @@ pub(crate) fn is_split_by_recovery(caller: &Greeting, callee: &Greeting) -> bool
     caller.cluster != callee.cluster && caller.to == callee.from && same_incarnation
 }
 
-/// Whether the caller belongs to the cluster from whose backup the callee was restored. `former`
-/// has the incarnations of that cluster's members. Either board may have joined after the backup.
-/// If both did, as after an earlier restore, only their common CA shows that they belong together.
+/// Whether the caller still runs the cluster from whose backup the callee was restored. A restore
+/// creates a new cluster ID. `former` has the incarnations of the members in the backup, and is
+/// empty if the callee was never restored.
 pub(crate) fn is_split_by_restore(
     caller: &Greeting,
     callee_cluster: ClusterId,
     former: &BTreeSet<u64>,
     has_same_ca: bool,
 ) -> bool {
-    let is_known =
-        former.contains(&caller.incarnation) || former.contains(&caller.your_incarnation);
-    let is_related = is_known || (has_same_ca && !former.is_empty());
+    // Either board may have joined after the backup was taken, so one match is enough.
+    let is_caller_in_backup = former.contains(&caller.incarnation);
+    let is_dialled_member_in_backup = former.contains(&caller.your_incarnation);
+
+    // If neither is in the backup, as after an earlier restore, only their common certificate
+    // authority (CA) shows that they belong together.
+    let was_restored = !former.is_empty();
+    let is_related =
+        is_caller_in_backup || is_dialled_member_in_backup || (was_restored && has_same_ca);
     is_related && caller.cluster != callee_cluster
 }
 
@@ -182,7 +193,7 @@ mod tests {
     /// A listed member, calling a board that accepts no guests.
     fn member() -> CallerInfo<'static> {
         CallerInfo {
-            is_member: true,
+            is_known: true,
             incarnation: THEIRS.incarnation,
             key_matches: true,
             has_certificate: true,
@@ -195,7 +206,7 @@ mod tests {
     /// An unlisted member, calling a board that has a slot for a guest.
     fn guest() -> CallerInfo<'static> {
         CallerInfo {
-            is_member: false,
+            is_known: false,
             incarnation: 0,
             accepts_guests: true,
             has_guest_slot: true,

@@ -1,4 +1,6 @@
-//! The CA backup file that `snapshot save --with-authority` writes next to a snapshot.
+//! The backup of a cluster's certificate authority (CA), which `snapshot save --with-authority`
+//! writes next to a snapshot. With it, a restored cluster keeps the CA that its clients and
+//! invitations trust.
 //!
 //! ```text
 //!   FILE.authority  0600
@@ -141,6 +143,11 @@ impl CaBackup {
     }
 
     /// Whether this is the CA of the cluster with this ID and identity.
+    ///
+    /// The ID is derived from settings, so unrelated clusters can share it. An *identity* is a set
+    /// of random numbers from the cluster's founder and members. It changes as members come and go,
+    /// so one common number is enough: {a, b} and {b, c} are the same cluster. Older versions
+    /// recorded no identity, and then the ID alone decides.
     pub fn belongs_to(&self, cluster: ClusterId, identity: &BTreeSet<u64>) -> bool {
         let is_unknown = self.cluster_identity.is_empty() || identity.is_empty();
         let shares_a_number = !self.cluster_identity.is_disjoint(identity);

@@ -243,13 +243,14 @@ impl TlsIdentity {
     /// member left that can admit boards. If this board lacks the CA key, it creates a new CA,
     /// which invalidates the old certificates. Call it again to resume after an interruption.
     pub fn refound_cluster(&mut self) -> Result<(), IdentityError> {
-        if self.ca.is_none() || self.ca_key.is_none() {
+        let can_sign_members = self.ca.is_some() && self.ca_key.is_some();
+        if !can_sign_members {
             if let Some(ca) = &self.ca {
                 self.dir.write_certificate(FORMER_CA_CERTIFICATE, ca)?;
             }
             self.remove_ca_files()?;
-        } else if !self.has_ca_key() {
-            // No remaining member has the HTTPS CA key.
+        } else if self.https_signer().is_none() {
+            // The key of the separate HTTPS CA is lost, so the members' CA signs for HTTPS again.
             HttpsAuthority::remove(&self.dir)?;
             self.https = None;
         }
