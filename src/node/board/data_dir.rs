@@ -59,7 +59,9 @@ pub struct DataDir {
 pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
     create_data_dir(path)?;
     swap::settle_interrupted(path)?;
-    if !clean_up_unfinished(path, has_data(path)) {
+
+    let is_usable = clean_up_unfinished(path, has_data(path));
+    if !is_usable {
         return Err(OpenError::no_store(path, UnusableStore::InterruptedRestore));
     }
 
@@ -174,9 +176,9 @@ impl DataDir {
         identity
     }
 
-    /// Resets the list of starts (see `StartHistory::reset`). If the write fails, peers that were
-    /// offline for a long time may again conclude that this member's storage was rolled back, and
-    /// the leader repairs it again.
+    /// Resets the list of starts after the leader has repaired a disk that was replaced by an older
+    /// copy (see `record_start`). If the write fails, peers that were offline for a long time may
+    /// detect the same rollback again, and the leader repeats the repair.
     pub(crate) fn reset_starts(&self, identity: &mut Identity) {
         identity.starts.reset();
         if let Err(error) = self.write(identity) {

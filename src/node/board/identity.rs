@@ -29,8 +29,9 @@ pub(crate) struct Identity {
     /// A random number chosen when the directory is created. A board with the same ids but a
     /// different incarnation has lost its data.
     pub(crate) incarnation: u64,
-    /// All device state saved from this directory carries `incarnation`. That is not so if a
-    /// version before 0.3 has run here. Those versions drop this field when they start.
+    /// Since version 0.3, saved device state is *stamped* with `incarnation`, so that a board can
+    /// tell its own state from state that it has inherited. If this is true, state without a stamp
+    /// is inherited. Older versions write no stamps, and drop this field when they start.
     pub(crate) has_always_stamped: bool,
     /// The id of the new cluster while this data is being converted (see `force_new_cluster`).
     pub(crate) converting_to: Option<ClusterId>,

@@ -15,6 +15,8 @@
 //!
 //! Root runs these steps in a directory that the service's user can write. So the progress is
 //! recorded only in fixed directory names, and no step follows a symbolic link.
+//!
+//! `crash_point` does nothing in a release. Tests use it to abort the process between two steps.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
@@ -52,11 +54,13 @@ pub struct ContentSwap {
 impl ContentSwap {
     /// Locks out servers and other swaps, and completes or reverts an interrupted swap.
     pub fn lock(dir: &Path) -> io::Result<ContentSwap> {
+        // The lock on the directory excludes other swaps, and the lock on `LOCK` excludes a server.
         let mut locks = vec![try_lock(File::open(dir)?)?];
 
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         match rustix::fs::open(dir.join(LOCK), flags, Mode::empty()) {
             Ok(file) => locks.push(try_lock(file.into())?),
+            // The file is missing, or is a symbolic link, which must not be followed.
             Err(Errno::NOENT | Errno::LOOP) => {}
             Err(error) => return Err(error.into()),
         }
@@ -66,7 +70,8 @@ impl ContentSwap {
         Ok(swap)
     }
 
-    /// Creates an empty directory that only the calling user can enter, and returns its path.
+    /// Step 1: creates an empty directory that only the calling user can enter, and returns its
+    /// path.
     pub fn create_scratch(&self) -> io::Result<PathBuf> {
         self.remove_scratch()?;
         let scratch = self.dir.join(SCRATCH);
@@ -82,8 +87,9 @@ impl ContentSwap {
         Ok(())
     }
 
-    /// Makes the synced files in `source` the directory's data, and returns the future path of the
-    /// backup. After an error, the old data still applies. Call `settle` in both cases.
+    /// Steps 2 and 3: makes the synced files in `source` the directory's data, and returns the
+    /// future path of the backup. After an error, the old data still applies. Call `settle` in both
+    /// cases.
     pub fn commit(&self, source: &Path) -> io::Result<PathBuf> {
         if !fs::symlink_metadata(source)?.is_dir() {
             return Err(Errno::NOTDIR.into());
@@ -113,8 +119,8 @@ impl ContentSwap {
         Ok(backup_path(&self.dir.join(BACKUP_STEM)))
     }
 
-    /// Completes a committed swap, or reverts a swap that was not committed. Returns the path of
-    /// the backup if this call created it.
+    /// Completes a committed swap (steps 4 and 5), or reverts a swap that was not committed.
+    /// Returns the path of the backup if this call created it.
     pub fn settle(&self) -> io::Result<Option<PathBuf>> {
         let outgoing = self.dir.join(OUTGOING);
         let incoming = self.dir.join(INCOMING);

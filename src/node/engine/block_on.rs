@@ -1,10 +1,16 @@
-//! Runs the main thread's future, and decides how the thread sleeps between polls.
+//! Runs the main thread's future with as few wake-ups as possible, to save CPU time on small
+//! boards.
 //!
-//! A *busy* thread sleeps in `async_io::block_on`, in which it waits for sockets itself. That call
-//! is costly when little happens: async-io's own thread then wakes about ten times after each
-//! event, to check whether it must take over. So an *idle* main thread leaves the sockets to that
-//! thread, and sleeps until the engine's deadline. No other thread may stay in
-//! `async_io::block_on`, because that has the same cost.
+//! Some thread must wait for the sockets: either the main thread or async-io's background thread.
+//! Which is cheaper depends on the load, so the main thread switches between two modes:
+//!
+//! - *Busy*: it sleeps in `async_io::block_on`, and so waits for the sockets itself. The drawback
+//!   is that the background thread wakes about ten times after each event, to check whether it must
+//!   take over. Frequent events share that cost.
+//! - *Idle*: it sleeps on a `Mailbox` until the engine's next deadline, and leaves the sockets to
+//!   the background thread. An event then costs two wake-ups, one for each thread.
+//!
+//! No other thread may stay in `async_io::block_on`, or the idle mode would save nothing.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -40,7 +46,10 @@ impl Engine {
                 return Poll::Ready(None);
             }
 
-            // The event loop replaces this past time with its deadline.
+            // `park_until` tells the event loop the mode. With `None`, it sets an async-io timer.
+            // With `Some`, it writes its next deadline there, for `block_on_idle`. The initial
+            // value is just a time in the past, so the thread cannot oversleep if it is not
+            // replaced.
             let park_until = if load.is_busy { None } else { Some(load.window_start) };
             self.wakeups.park_until.set(park_until);
             future.as_mut().poll(context).map(Some)
@@ -135,6 +144,8 @@ fn block_on_busy<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> T {
 
         poll_fn(|context| {
             for _ in 0..POLLS_PER_IO_CHECK {
+                // No wake-up is lost: during the poll it sets `is_woken`, which is checked below,
+                // and after the poll it reaches async-io.
                 state.is_polling.store(true, SeqCst);
                 state.is_woken.store(false, SeqCst);
                 let polled = poll(&mut Context::from_waker(&waker));

@@ -12,6 +12,9 @@
 //!
 //! Requests never make the loop wait for the disk. Its future is polled first whenever the main
 //! thread wakes.
+//!
+//! A *tick* is Raft's unit of time: one heartbeat interval. An idle learner sleeps through ticks
+//! that would have no effect, and its next turn delivers them all.
 
 use std::future::poll_fn;
 use std::mem;
@@ -122,10 +125,13 @@ impl Engine {
     fn dispatch_output(&self, core: &mut Core) {
         self.send_to_peers(core);
 
+        // Peers detect a disk that has lost writes by the list of process starts in `member.toml`.
+        // After the repair, reset the list so that they do not detect the same loss again.
         if core.storage.rollback_repaired {
             core.storage.rollback_repaired = false;
             self.dir.reset_starts(&mut self.saved_identity.borrow_mut());
         }
+        // After a compaction, wake the task that hashes the keys for comparison with other members.
         if let Some(revision) = core.alarms.checksum_revision.take() {
             self.checksum_revision.put(revision);
         }
@@ -134,8 +140,8 @@ impl Engine {
         self.workers.threads.store.send_all(&mut core.outbox.to_store);
     }
 
-    /// Moves peer events into the core's inbox, except those that `rpcs` consumes, which bypass the
-    /// core.
+    /// Moves peer events into the core's inbox. Requests and responses outside Raft, such as lease
+    /// renewals, go to `rpcs` instead.
     fn receive_from_peers(&self, core: &mut Core, waker: &Waker) {
         if let Some(peers) = &*self.peers.borrow() {
             peers.take_events(&mut core.inbox.peer_events, waker);
@@ -154,6 +160,7 @@ impl Engine {
             return;
         };
 
+        // Peers exchange this state in their handshakes, to detect a disk that has lost writes.
         let node = core.replica.node();
         peers.set_raft_status(node.last(), node.two_voters(), node.is_rolled_back());
         peers.set_last_candidacy(node.last_candidacy());
@@ -175,8 +182,7 @@ struct EngineTimers {
     clock: TickClock,
     /// The state may have changed since the last tick, so the next tick must not be delayed.
     needs_tick: bool,
-    /// The latest deadline that is independent of ticks: lease expiry or a watch progress
-    /// notification.
+    /// The next lease expiry or watch progress notification, as of the previous turn.
     deadline: Option<Instant>,
     timer: Timer,
     /// When `timer` fires, or `None` if it never does.
@@ -217,9 +223,10 @@ impl EngineTimers {
         let previous_deadline = mem::replace(&mut self.deadline, core.deadline());
         let Some(deadline) = self.deadline else { return next_tick };
 
-        // A deadline that has outlasted its turn must not make the loop spin.
-        let was_handled = previous_deadline == Some(deadline) && deadline <= now;
-        if was_handled { next_tick } else { deadline.min(next_tick) }
+        // If the deadline was already due in this turn and has not moved, its work is blocked.
+        // Waking for it again would make the loop spin, so retry at the next tick.
+        let is_stuck = previous_deadline == Some(deadline) && deadline <= now;
+        if is_stuck { next_tick } else { deadline.min(next_tick) }
     }
 
     fn set_timer(&mut self, at: Option<Instant>, context: &mut Context<'_>) {

@@ -1,8 +1,12 @@
-//! The times at which members got their roles. They are only for display.
+//! The times at which members became voters or learners. They are only for display.
 //!
-//! A member's row has the time by the clock of the board that proposed the role, and no command can
-//! change it. So that board remembers its timestamps, and publishes a correction if its clock is
-//! set later (see `member::role_times`).
+//! The board that proposes a role puts its Unix time into the member's *row*, its record in the
+//! member table. A board without a real-time clock may be days off until NTP sets its clock, and
+//! the row's time cannot be changed afterwards.
+//!
+//! So the board remembers each timestamp together with its uptime at that moment (`RoleStamp`).
+//! Once the clock is set, the boot time plus that uptime gives the true time. `member::role_times`
+//! stores it as a *correction* in a hidden key, and `role_since_s` applies it.
 
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,7 +19,8 @@ use super::Engine;
 use crate::clock::{self, BootInstant};
 use crate::threads::token_feed::TokenRow;
 
-/// The name prefix of corrections to the times of role changes. Older versions skip these rows.
+/// The name prefix of corrections. They are stored among the access tokens, which every member
+/// keeps in memory, and so arrive as `TokenRow`s. Older versions skip them.
 ///
 /// For example, if `/_solder/access/~since.1798300000` has the value 1798559200, then the members
 /// whose rows have the time 1798300000 really got their roles at 1798559200.
@@ -37,6 +42,7 @@ pub(crate) struct RoleStamp {
     pub(crate) issued_s: u64,
     /// The Unix time after the latest correction.
     pub(crate) published_s: u64,
+    /// The boot and the uptime at which the timestamp was issued.
     pub(crate) at: BootInstant,
 }
 

@@ -3,6 +3,9 @@
 //!
 //! There are two sources: the leader's report on each member (`MembershipHandle::contacts`), and
 //! this member's own peer connections.
+//!
+//! For a connection, `disconnected_for` is set while it is down, and `tried_for` is set while this
+//! board is also trying to establish it.
 
 use solder_base::types::NodeId;
 use solder_core::autopilot::Contact;
@@ -11,9 +14,8 @@ use super::Health;
 use crate::membership::MemberRole;
 
 impl Health {
-    /// The members that are offline or unreachable. Includes those that the leader reports in
-    /// `roles`. On the leader, without a report or without autopilot, also includes those that this
-    /// member should be connected to but cannot reach.
+    /// The members that either source finds unreachable. `roles` is the leader's report, and is
+    /// empty if there is none.
     pub fn unreachable_members(&self, roles: &[MemberRole]) -> Vec<NodeId> {
         let mut unreachable = members_with_contact(roles, Contact::Unreachable);
 
@@ -37,7 +39,8 @@ impl Health {
             return self.engine.membership().members().collect();
         }
 
-        // On other members, autopilot's report takes precedence.
+        // With autopilot, the leader tracks all members in order to choose the voters. Other
+        // members then rely on its report alone.
         let has_autopilot = self.engine.cluster_settings().voters_max > 0;
         if has_autopilot && !roles.is_empty() {
             return Vec::new();

@@ -2,9 +2,9 @@
 //! Storage is rolled back if it has lost writes that it had acknowledged, as when an SD card is
 //! replaced by an older copy.
 //!
-//! A member with rolled-back storage normally stops voting until a leader has *refilled* it, which
-//! means sent it the lost entries again. It follows a leader only once a majority of the voters has
-//! *confirmed* that leader without it.
+//! A member with rolled-back storage normally stops voting until a leader has sent it the lost
+//! entries again. It follows a leader only once a majority of the voters has *confirmed* that
+//! leader without it.
 
 use std::time::{Duration, Instant};
 
@@ -47,7 +47,8 @@ impl RollbackLog {
         }
     }
 
-    /// Logs a notice from Raft. `StorageIsWhole` also ends the reminder.
+    /// Logs a notice from Raft. In their names, "old" means rolled back, and "whole" means
+    /// repaired.
     pub(super) fn log_notice(&mut self, engine: &Engine, notice: &Notice) {
         match *notice {
             Notice::StorageIsOld { by, last, votes } => {

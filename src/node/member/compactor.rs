@@ -5,6 +5,10 @@
 //!   This happens once per period, and at least once per hour.
 //! - By revisions: every five minutes, all but the newest N revisions are compacted.
 //!
+//! The store has no timestamps, so periodic mode regularly notes the current revision as a
+//! *sample*. With a period of 60 minutes and samples that are 66, 60 and 54 minutes old, the first
+//! two have *expired*, and the store is compacted at the second.
+//!
 //! The age of a sample counts only the time that this member has run, across restarts. The time of
 //! day is never used, so no clock correction can make history look older than it is.
 //!

@@ -16,18 +16,17 @@
 //! end, or is split in two. If nothing is left, the command fails with `PrivateKeys`. Leases of
 //! hidden keys are hidden too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use solder_base::types::{
     Command, Compare, CompareResult, CompareValue, DeleteOutcome, DeleteRangeRequest, Error,
-    KeyRange, LeaseId, OpOutcome, Outcome, PRIVATE_PREFIX, RangeAt, RangeRequest, TxnOp,
-    TxnOutcome, TxnRequest, VisibleRange, is_private,
+    KeyRange, OpOutcome, Outcome, RangeAt, RangeRequest, TxnOp, TxnOutcome, TxnRequest,
+    VisibleRange, is_private,
 };
-use solder_core::store::RangeCursor;
 
-use super::{Applied, Member, RangeReader};
+use super::hidden_leases::referenced_leases;
+use super::{Applied, Member};
 use crate::engine::internal_keys::expect_txn;
-use crate::threads::store_thread::StoreThread;
 
 /// The maximum number of attempts to propose a transaction. When a compared range is split in two,
 /// the rewritten comparison can depend on which part has keys. If that changes concurrently, the
@@ -79,11 +78,14 @@ impl Member {
 
     /// Proposes a rewritten transaction.
     ///
-    /// A comparison over a split range becomes one comparison per part. But an empty part is
-    /// compared like a missing key, which could fail a comparison that holds for all visible keys.
-    /// So this reads which parts are empty, and leaves such a part out. The result is wrapped in a
-    /// *guard* transaction that checks that the same parts are still empty. If the guard fails,
-    /// nothing has changed, and the attempt is repeated.
+    /// A comparison over a split range becomes one comparison per part, and both must hold. But an
+    /// empty range is compared like a missing key, with version 0. Take "version > 0 for all keys"
+    /// when the only visible key is `a`. It should hold, but would fail for the empty part below
+    /// `/_solder/`. The parts of such a comparison are called *ambiguous*.
+    ///
+    /// So this reads which of them are empty, and leaves an empty part out. Another client may
+    /// write in the meantime, so a *guard* transaction around the result checks that the same parts
+    /// are still empty. If the guard fails, nothing is written, and the attempt is repeated.
     async fn propose_txn(&self, txn: &TxnRequest) -> Result<Applied, Error> {
         let mut ambiguous = Vec::new();
         find_ambiguous_ranges(txn, &mut ambiguous)?;
@@ -122,64 +124,6 @@ impl Member {
         let mut reader = self.engine.range_with_hidden(request).await?;
         let slice = reader.next().await?;
         Ok(slice.rows.iter().next().is_none())
-    }
-
-    /// The leases of the cluster's own keys: see `Store::is_private_lease`.
-    pub(super) async fn hidden_leases(&self) -> Result<BTreeSet<LeaseId>, Error> {
-        let range = KeyRange::prefix(PRIVATE_PREFIX);
-        let request = RangeRequest { range, keys_only: true, ..RangeRequest::default() };
-        // Read from the local store.
-        let serializable = true;
-        let reader =
-            RangeReader::begin(&self.engine, request, serializable, |at| Ok(RangeCursor::new(at)))
-                .await?;
-        let leases: BTreeSet<LeaseId> = reader.filter_map(|row| Some(row.lease)).await?;
-
-        let check = move |store_thread: &mut StoreThread| {
-            let mut private = BTreeSet::new();
-            for id in leases {
-                if store_thread.store().is_private_lease(id)? {
-                    private.insert(id);
-                }
-            }
-            Ok(private)
-        };
-        self.engine.query(check).await
-    }
-
-    /// Returns whether the lease belongs to hidden keys. Clients must see such a lease as
-    /// nonexistent.
-    pub(super) async fn is_hidden_lease(&self, id: LeaseId) -> Result<bool, Error> {
-        self.engine.query(move |store_thread| Ok(store_thread.store().is_private_lease(id)?)).await
-    }
-
-    /// Fails with `LeaseNotFound` if the lease is hidden.
-    pub(super) async fn check_lease(&self, id: LeaseId) -> Result<(), Error> {
-        if self.is_hidden_lease(id).await? { Err(Error::LeaseNotFound) } else { Ok(()) }
-    }
-}
-
-/// The leases that the command's puts refer to.
-fn referenced_leases(command: &Command) -> Vec<LeaseId> {
-    let mut found = Vec::new();
-    match command {
-        Command::Put(put) if !put.lease.is_none() => found.push(put.lease),
-        Command::Txn(txn) => find_txn_leases(txn, &mut found),
-        _ => {}
-    }
-    found
-}
-
-/// Collects the leases of the puts in both branches, without duplicates.
-fn find_txn_leases(txn: &TxnRequest, found: &mut Vec<LeaseId>) {
-    for op in txn.success.iter().chain(&txn.failure) {
-        match op {
-            TxnOp::Put(put) if !put.lease.is_none() && !found.contains(&put.lease) => {
-                found.push(put.lease);
-            }
-            TxnOp::Txn(nested) => find_txn_leases(nested, found),
-            _ => {}
-        }
     }
 }
 
@@ -271,6 +215,7 @@ fn wrap_in_guard(txn: TxnRequest, empty: &EmptyRanges) -> TxnRequest {
 
 /// A comparison that fails if the range's emptiness no longer matches `is_empty`.
 fn emptiness_guard(range: &KeyRange, is_empty: bool) -> Compare {
+    // Every existing key has a version above 0, and an empty range compares as version 0.
     let result = if is_empty { CompareResult::Equal } else { CompareResult::Greater };
     Compare { range: range.clone(), result, value: CompareValue::Version(0) }
 }

@@ -11,6 +11,7 @@ mod client_urls;
 mod cluster;
 mod compactor;
 mod hidden_keys;
+mod hidden_leases;
 mod identity;
 mod kv;
 mod leases;
@@ -54,8 +55,10 @@ pub use crate::threads::liveness::Liveness;
 pub struct Member {
     engine: Rc<Engine>,
     modules: Rc<Modules>,
-    /// The auth revision at which the client's writes through this handle were authorized. `None`
-    /// for the cluster's internal handles.
+    /// The *auth revision* counts the changes to users and roles. This is its value when the
+    /// client's permissions were checked. A write is rejected if the revision has changed by the
+    /// time it is applied, because the client may have lost its permission. `None` for Solder's own
+    /// handles.
     auth_revision: Cell<Option<u64>>,
 }
 

@@ -3,6 +3,10 @@
 //! A *role timestamp* in a member's row says since when it has been a voter or a learner. A
 //! *correction* is a hidden key that maps a wrong timestamp to the true time.
 //!
+//! A board without a real-time clock can be days off until NTP *steps* (sets) its clock. The board
+//! therefore keeps the timestamps that it has issued in `stamps()`, each with its uptime at that
+//! moment. After a step, the boot time plus that uptime gives the true time.
+//!
 //! The timestamps survive a restart as JSON in systemd's `RUNTIME_DIRECTORY`, which is in memory.
 //! After a reboot they are of no use, because the board cannot tell how long it was off.
 
@@ -93,7 +97,9 @@ async fn apply_corrections(member: &Member, issued: &[RoleStamp]) -> Result<(), 
     Ok(())
 }
 
-/// The founding time enters the founder's row at its first invitation, which may be boots later.
+/// Corrects `founded_s` in `member.toml`, if that is the wrong timestamp. It is copied to the
+/// founder's row only at the first invitation. That may be after a reboot, when it is too late to
+/// compute a correction.
 fn correct_founding_time(engine: &Engine, issued_s: u64, corrected_s: u64) {
     let is_founding_time = engine.identity().founded_s == issued_s;
     let saved_s = engine.saved_identity(|identity| identity.founded_s);

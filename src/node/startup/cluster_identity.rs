@@ -1,23 +1,28 @@
-//! Tells whether two copies of a store, such as a backup and a board's data, are of one cluster.
+//! Identifies the cluster that a store or a backup belongs to.
 //!
-//! The cluster ID cannot tell. As in etcd, it is derived from the settings, so every default
-//! installation has the same ID. A cluster's *identity* is a set of random numbers instead:
+//! A restore must know whether the data on the board comes from the same cluster as the backup. The
+//! cluster ID cannot tell. As in etcd, it is derived from the settings, so every default
+//! installation has the same ID.
 //!
-//! - The number of the board that founded or restored the cluster alone. It outlives that board.
-//! - The incarnations of the members. They also identify a cluster that several boards founded
-//!   together, or that an older version founded.
+//! So Solder uses *incarnations*. An incarnation is a random number that a board draws when it
+//! creates its data directory, and then publishes in the store's `members` table. A cluster's
+//! *identity* is the set of the incarnations of its members and its founder. Two stores whose
+//! identities overlap belong to one cluster.
 //!
-//! Copies that share a number are of one cluster. A restore creates a new identity, and records the
-//! old numbers as *ancestors*.
+//! For example, a board with incarnation 7 founds a cluster and a board with 12 joins. A backup now
+//! has the identity {7, 12}. Later, both boards are replaced by a board with 30. The identity is
+//! then {7, 30}, which still overlaps with the backup's.
+//!
+//! The founder is stored in an extra row of the `members` table:
 //!
 //! ```text
 //! | 0    | 1 ..                                                   |
 //! | 0xff | postcard(founder, ancestors, backup, undecided_tokens) |
 //! ```
 //!
-//! This row of the `members` table is written when the store is created, and reaches other boards
-//! with their first copy of the store. No log entry reads or changes it, so it affects no revision
-//! or hash. No member's row starts with `0xff`, so older versions pass the row on and ignore it.
+//! The row is written when the store is created, and reaches other boards with their first copy of
+//! the store. No log entry reads or changes it, so it affects no revision or hash. No member's row
+//! starts with `0xff`, so older versions pass the row on and ignore it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,21 +42,20 @@ const IDENTITY_ROW: NodeId = NodeId(u64::MAX - 1);
 /// The first byte of the identity row.
 const TAG: u8 = 0xff;
 
-/// Enough for ten restores of a cluster of 100 boards, in less than 20 KiB.
-const ANCESTORS_MAX: usize = 1024;
-
 /// The stored part of a cluster's identity.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct IdentityRow {
-    /// The incarnation of the board that founded or restored the cluster alone.
+    /// The incarnation of the board that founded or restored the cluster alone. `None` if several
+    /// boards did so together, because they must start with equal stores.
     pub(super) founder: Option<u64>,
-    /// The numbers of earlier clusters. Each has the log index up to which this cluster has
-    /// inherited that cluster's changes to users and tokens.
+    /// A restore creates a cluster with a new identity. These are the incarnations of the clusters
+    /// before it. Each maps to the log index up to which that cluster's changes to users and tokens
+    /// were inherited. `lineage` computes and compares them.
     pub(super) ancestors: BTreeMap<u64, Index>,
     /// The fingerprint of the backup that this cluster was restored from.
     pub(super) backup: Option<u64>,
-    /// The backup's access tokens that the restore left out, although no operator had revoked or
-    /// rejected them. Another restore of that backup may bring them back.
+    /// The names of the backup's access tokens that the restore left out as a precaution, without
+    /// an operator's decision. A second restore of the same backup may bring them back.
     pub(super) undecided_tokens: Vec<String>,
 }
 
@@ -71,27 +75,20 @@ impl IdentityRow {
     }
 }
 
-/// How a board's data relates to a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BackupRelation {
-    /// The data has all of the backup's changes to users and tokens, and possibly later changes.
-    Newer,
-    /// The data has the same origin as the backup, but may lack some of the backup's changes.
-    Older,
-    /// The data belongs to another cluster, such as the cluster that a new SD card starts with.
-    Unrelated,
-}
-
 /// What a store or a snapshot says about its cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterSummary {
     pub id: ClusterId,
     pub boards: Vec<MemberRow>,
+    /// The users and roles.
     pub auth: AuthState,
-    /// The ID of the cluster whose CA a restore has kept, or 0.
+    /// If a restore has kept the certificate authority (CA) of the backup's cluster, the ID of that
+    /// cluster. Otherwise 0.
     pub restored_from: ClusterId,
-    applied: Index,
-    row: Option<IdentityRow>,
+    /// The index of the last log entry that the data includes.
+    pub(super) applied: Index,
+    /// `None` if several boards founded the cluster, or if an older version founded or restored it.
+    pub(super) identity_row: Option<IdentityRow>,
 }
 
 impl ClusterSummary {
@@ -101,10 +98,11 @@ impl ClusterSummary {
         for (row_id, row) in rows {
             match *row_id {
                 SETTINGS_ROW => {
+                    // Unreadable settings count as the defaults, as on a running member.
                     let settings = ClusterRow::decode(row).unwrap_or_default();
                     summary.restored_from = ClusterId(settings.follows);
                 }
-                IDENTITY_ROW => summary.row = IdentityRow::decode(row),
+                IDENTITY_ROW => summary.identity_row = IdentityRow::decode(row),
                 USERS_ROW => {
                     // A server that cannot read its users rejects all clients.
                     let locked = AuthState { is_enabled: true, ..AuthState::default() };
@@ -124,111 +122,48 @@ impl ClusterSummary {
         ClusterSummary::new(snapshot.head.cluster, snapshot.head.applied.index, &snapshot.members)
     }
 
-    /// The random numbers that identify this cluster.
+    /// The incarnations of the members and the founder.
     pub fn identity(&self) -> BTreeSet<u64> {
-        let mut numbers: BTreeSet<_> = self.boards.iter().map(|board| board.incarnation).collect();
-        if let Some(founder) = self.row.as_ref().and_then(|row| row.founder) {
-            numbers.insert(founder);
+        let mut incarnations: BTreeSet<_> =
+            self.boards.iter().map(|board| board.incarnation).collect();
+        if let Some(founder) = self.identity_row.as_ref().and_then(|row| row.founder) {
+            incarnations.insert(founder);
         }
 
-        // 0 stands for an unknown incarnation.
-        numbers.remove(&0);
-        numbers
+        // A member that has not published its incarnation has 0, which must not count as overlap.
+        incarnations.remove(&0);
+        incarnations
     }
 
-    /// Whether the cluster has its own CA, which identifies the boards by their keys.
+    /// Whether the cluster has its own CA. Its members' rows then have their TLS keys. A board that
+    /// was just restored with a CA has not published its key yet.
     pub fn has_ca(&self) -> bool {
         self.restored_from != ClusterId(0) || self.boards.iter().any(|board| !board.key.is_empty())
     }
 
-    /// The access tokens of `backup` that the last restore left out, although no operator rejected
-    /// them. In any other backup, the same names could belong to revoked tokens.
+    /// Returns `IdentityRow::undecided_tokens` if this cluster was restored from `backup`. Returns
+    /// nothing for any other backup, where the same names could belong to revoked tokens.
     pub fn undecided_tokens(&self, backup: &ClusterSummary) -> &[String] {
-        match &self.row {
+        match &self.identity_row {
             Some(row) if row.backup == Some(backup.fingerprint()) => &row.undecided_tokens,
             _ => &[],
         }
     }
 
-    /// Identifies this state of this cluster.
+    /// A hash of the cluster and its log position, by which a backup is recognized later.
     pub(super) fn fingerprint(&self) -> u64 {
-        let numbers = self.identity().into_iter().chain([self.id.0, self.applied.0]);
-        let bytes: Vec<u8> = numbers.flat_map(u64::to_be_bytes).collect();
+        let inputs = self.identity().into_iter().chain([self.id.0, self.applied.0]);
+        let bytes: Vec<u8> = inputs.flat_map(u64::to_be_bytes).collect();
         derive_id([&bytes[..]])
-    }
-
-    /// Compares this data with a backup. `has_same_ca` means that both are known to use one CA.
-    pub fn relation_to(&self, backup: &ClusterSummary, has_same_ca: bool) -> BackupRelation {
-        let lineage = self.lineage();
-        let known_up_to =
-            backup.identity().iter().filter_map(|number| lineage.get(number).copied()).max();
-        let has_common_origin = backup.lineage().keys().any(|number| lineage.contains_key(number));
-
-        let has_all_changes = if has_common_origin {
-            known_up_to.is_some_and(|index| index >= backup.applied)
-        } else if self.continues_without_identity(backup, has_same_ca) {
-            true
-        } else {
-            return BackupRelation::Unrelated;
-        };
-
-        // An old image of an SD card can overtake the backup's log index with other entries.
-        if has_all_changes && self.auth.revision >= backup.auth.revision {
-            BackupRelation::Newer
-        } else {
-            BackupRelation::Older
-        }
-    }
-
-    /// Recognizes a cluster that an older version has restored, or whose members have all been
-    /// replaced. A CA and the salt of a password hash are random, so they serve as evidence.
-    fn continues_without_identity(&self, backup: &ClusterSummary, has_same_ca: bool) -> bool {
-        let has_same_id = backup.id == self.id || backup.id == self.restored_from;
-        let has_same_hash = self.auth.users.iter().any(|(name, user)| {
-            let saved = backup.auth.users.get(name);
-            user.password.is_some() && saved.is_some_and(|saved| saved.password == user.password)
-        });
-        self.row.is_none() && has_same_id && (has_same_ca || has_same_hash)
-    }
-
-    /// The numbers of this cluster and its ancestors, each with the index up to which it is known.
-    fn lineage(&self) -> BTreeMap<u64, Index> {
-        let mut lineage = self.row.as_ref().map(|row| row.ancestors.clone()).unwrap_or_default();
-        for number in self.identity() {
-            lineage.insert(number, self.applied);
-        }
-        lineage
-    }
-
-    /// The ancestors of a cluster that is restored from this backup, in place of `replaced`.
-    pub(super) fn ancestors_after_restore(
-        &self,
-        replaced: Option<(&ClusterSummary, BackupRelation)>,
-    ) -> BTreeMap<u64, Index> {
-        let mut ancestors = self.lineage();
-        let mut parents = self.identity();
-
-        if let Some((data, relation)) = replaced
-            && relation != BackupRelation::Unrelated
-        {
-            parents.extend(data.identity());
-            for (number, index) in data.lineage() {
-                let known_up_to = ancestors.entry(number).or_default();
-                if relation == BackupRelation::Newer {
-                    *known_up_to = index.max(*known_up_to);
-                }
-            }
-        }
-
-        if ancestors.len() > ANCESTORS_MAX {
-            ancestors.retain(|number, _| parents.contains(number));
-        }
-        ancestors
     }
 }
 
 impl OpenedMember {
-    /// If this board was restored alone, returns the incarnations of the old cluster's members.
+    /// The incarnations of all ancestors, if this board restored the cluster alone. Empty on any
+    /// other board.
+    ///
+    /// Boards of the old cluster may still be running and connecting to this board. It recognizes
+    /// them by these incarnations, and reports that the cluster is split.
     pub fn former_incarnations(&self) -> BTreeSet<u64> {
         // Opening the member has just read these rows, and has reported any error.
         let rows = self.store.members().unwrap_or_default();

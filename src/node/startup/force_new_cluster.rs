@@ -36,9 +36,18 @@ use crate::board::options::Options;
 use crate::engine::member_table::MemberTable;
 use crate::peer::TlsIdentity;
 
-/// Larger than any number of revisions that the lost boards can have been ahead by. etcd's manual
-/// suggests the same number.
+/// Clients may have seen revisions that only the lost boards had. Skipping this many revisions
+/// ensures that those are not reused. etcd's manual suggests the same number.
 const RECOVERY_BUMP: i64 = 1_000_000_000;
+
+/// Which command has requested the conversion.
+#[derive(Clone, Copy)]
+enum Mode<'a> {
+    /// Keeps the revision, and all access tokens that operators have created.
+    ForceNewCluster,
+    /// Raises the revision by `RECOVERY_BUMP`, and keeps only the named access tokens.
+    Recover { kept_tokens: &'a [String] },
+}
 
 /// Converts the data directory of a stopped board. Unlike `--force-new-cluster`, which behaves as
 /// in etcd, this also bumps and compacts the revision. Only the named access tokens stay valid. The
@@ -48,7 +57,7 @@ pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
     let identity = dir.ensure_identity(|| initial_identity(options))?;
 
     let identity = Identity { converting_to: Some(ClusterId(random_id())), ..identity };
-    convert(options, &dir, identity, Some(tokens))?;
+    convert(options, &dir, identity, Mode::Recover { kept_tokens: tokens })?;
     Ok(())
 }
 
@@ -64,7 +73,7 @@ pub(super) fn maybe_convert(
     identity: Identity,
 ) -> Result<Identity, OpenError> {
     if identity.converting_to.is_some() {
-        return convert(options, dir, identity, None);
+        return convert(options, dir, identity, Mode::ForceNewCluster);
     }
 
     // A setting that was left in the config file or the environment acts only once. Otherwise each
@@ -74,7 +83,7 @@ pub(super) fn maybe_convert(
     if options.recovery.force_new_cluster && !already_applied {
         let converting = begin_conversion(options, dir, identity.clone())?;
         if let Some(converting) = converting {
-            return convert(options, dir, converting, None);
+            return convert(options, dir, converting, Mode::ForceNewCluster);
         }
     }
 
@@ -86,26 +95,30 @@ pub(super) fn maybe_convert(
     Ok(dir.save_identity(updated).unwrap_or(identity))
 }
 
-/// Performs the conversion. For `solder recover`, `tokens` names the access tokens to keep.
-/// Otherwise it is `None`.
+/// Performs the steps in the module comment. `identity.converting_to`, which is `becomes` in
+/// `member.toml`, holds the new cluster's ID.
 fn convert(
     options: &Options,
     dir: &DataDir,
     identity: Identity,
-    tokens: Option<&[String]>,
+    mode: Mode<'_>,
 ) -> Result<Identity, OpenError> {
     let cluster = identity.converting_to.expect("the conversion has started");
     let (backend, mut store) = open_store(options, dir)?;
+
+    let (revision_bump, kept_tokens) = match mode {
+        Mode::ForceNewCluster => (0, None),
+        Mode::Recover { kept_tokens } => (RECOVERY_BUMP, Some(kept_tokens)),
+    };
 
     // Skipped if an interrupted run has already converted the database.
     if store.cluster() != cluster {
         let entries = read_wal(options, dir, &identity, &store)?;
         apply(&mut store, &*backend, entries)?;
-        let bump = if tokens.is_some() { RECOVERY_BUMP } else { 0 };
-        store.force_new_cluster(cluster, identity.member, bump)?;
+        store.force_new_cluster(cluster, identity.member, revision_bump)?;
     }
 
-    let commands = cleanup_commands(options, &store, identity.cluster, tokens)?;
+    let commands = cleanup_commands(options, &store, identity.cluster, kept_tokens)?;
     let entries = entries_after(store.applied(), &commands);
     apply(&mut store, &*backend, entries)?;
 
@@ -123,9 +136,9 @@ fn cleanup_commands(
     options: &Options,
     store: &Store,
     old_cluster: ClusterId,
-    tokens: Option<&[String]>,
+    kept_tokens: Option<&[String]>,
 ) -> Result<Vec<Command>, SnapshotError> {
-    let mut commands = carry_over_tokens(store, old_cluster, tokens)?;
+    let mut commands = carry_over_tokens(store, old_cluster, kept_tokens)?;
     let keeps_tokens = commands.iter().any(|command| matches!(command, Command::Put(_)));
     if keeps_tokens {
         log::warn!(
@@ -177,6 +190,7 @@ fn drop_device_commands(
 
     let mut deletes = Vec::new();
     for row in &rows {
+        // A board acknowledges a command by writing a second key, at the same or a later revision.
         let Some(acknowledgement) = devices.acknowledgement_of(&row.key) else { continue };
         let is_acknowledged = rows
             .binary_search_by(|other| other.key.cmp(&acknowledgement))

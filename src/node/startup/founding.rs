@@ -38,6 +38,9 @@ pub(super) fn init_store(
     }
 
     let (membership, mut rows) = initial_membership(options);
+    // A sole founder records the random ID of its data directory (its incarnation), by which
+    // backups of this cluster are recognized. Several founders cannot, because their stores must be
+    // equal.
     let is_only_founder = membership.members().eq([identity.member]);
     if is_only_founder {
         rows.push(IdentityRow::founded_by(identity.incarnation).encode());
@@ -87,6 +90,8 @@ fn discovery_identity(formation: &Formation, name: String) -> Identity {
     new_identity(cluster, member, name)
 }
 
+/// The identity of a founder with a new data directory. `issue_stamp` returns the Unix time.
+/// `has_always_stamped` is unrelated to it, and says that no older version has used the directory.
 pub(super) fn new_identity(cluster: ClusterId, member: NodeId, name: String) -> Identity {
     Identity {
         cluster,
@@ -113,8 +118,8 @@ fn discovery_membership(
         board: formation.hardware_id.clone(),
         ..MemberRow::default()
     };
-    // The token that the other boards must present is stored once this member leads. From then on
-    // they count as missing.
+    // The cluster cannot admit boards until this member leads and has stored the join token. Only
+    // then does it start to wait for the other founding boards.
     let settings = ClusterRow { forming: Forming::NotReady, ..autopilot_row(options) };
 
     let rows = vec![(SETTINGS_ROW, settings.encode()), (id, me.encode())];
@@ -136,7 +141,7 @@ pub(super) fn restored_membership(
     (Membership::from_voters([id]), rows)
 }
 
-/// The settings of a cluster with autopilot enabled.
+/// The settings of a cluster with autopilot, in which the leader chooses the voters.
 fn autopilot_row(options: &Options) -> ClusterRow {
     let AutopilotOptions { voters_max, replace_after_s, learners_max } =
         options.membership.join_autopilot;

@@ -111,6 +111,7 @@ impl InheritedTokens {
         added.keys.rows.retain(|row| token_name(row).is_some());
         added.retain_tokens(&missing);
 
+        // If a key exists on both sides, such as a browser secret, the copied key wins.
         self.keys.rows.retain(|row| added.keys.rows.iter().all(|new| new.key != row.key));
         self.keys.rows.extend(added.keys.rows);
         self.keys.rows.sort_by(|left, right| left.key.cmp(&right.key));
@@ -141,6 +142,7 @@ pub(super) fn carry_over_tokens(
     kept: Option<&[String]>,
 ) -> Result<Vec<Command>, SnapshotError> {
     let all = InternalKeys::from_store(store)?;
+    // The new cluster is included, because an interrupted run may have moved some tokens already.
     let cluster_ids = [old, restored_from(&store.members()?), store.cluster()];
 
     let mut inherited = InheritedTokens::issued_by(all.clone(), &cluster_ids);

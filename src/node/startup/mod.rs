@@ -8,15 +8,17 @@ mod defragment;
 mod force_new_cluster;
 mod founding;
 mod inherited;
+mod lineage;
 pub(crate) mod open;
 mod restore;
 mod unused_store;
 
 pub use self::bootstrap::{BootstrapError, PeerUrlMismatch, check_founding, find_own_member};
-pub use self::cluster_identity::{BackupRelation, ClusterSummary};
+pub use self::cluster_identity::ClusterSummary;
 pub use self::defragment::defragment;
 pub use self::force_new_cluster::recover;
 pub use self::inherited::{InheritedTokens, Predecessor};
+pub use self::lineage::BackupRelation;
 #[cfg(feature = "testing")]
 pub use self::open::open_on;
 pub use self::open::{MemberIds, open};

@@ -1,8 +1,14 @@
 //! Creates a data directory from a snapshot, for a member of a new cluster. The result is what
 //! `open` would create for a new cluster, but with the snapshot's data.
 //!
-//! Either every member is restored from the same snapshot in the same way, or one member is
-//! restored and the others join it.
+//! There are three cases. The *CA* is the cluster's own certificate authority, which it has if
+//! boards join by invite URL.
+//!
+//! - One board is restored with a CA, either the old one or a new one. It gets random IDs, and the
+//!   other boards join it.
+//! - One board is restored without a CA. Its IDs are derived from its settings, as in etcd.
+//! - Every board in `--initial-cluster` is restored from the same snapshot. Each board derives the
+//!   same cluster ID by itself (`static_cluster_id`).
 
 use std::io;
 use std::path::Path;
@@ -10,9 +16,10 @@ use std::path::Path;
 use solder_base::types::{AuthState, Bytes, ClusterId, Membership, NodeId};
 use solder_core::snapshot::{self, RestoreOptions, RestoreReport, SnapshotError};
 
-use super::cluster_identity::{BackupRelation, ClusterSummary, IdentityRow};
+use super::cluster_identity::{ClusterSummary, IdentityRow};
 use super::founding::{initial_identity, initial_membership, new_identity, restored_membership};
 use super::inherited::InheritedTokens;
+use super::lineage::{BackupRelation, ancestors_after_restore};
 use crate::board::data_dir::{lock_data_dir, random_id, tls_dir};
 use crate::board::identity::Identity;
 use crate::board::ids::derive_id;
@@ -33,11 +40,12 @@ pub struct RestoreConfig<'a> {
     pub ca: Option<&'a CaBackup>,
     /// The access tokens and invitations for the new cluster. `None` keeps those in the snapshot.
     pub inherited: Option<&'a InheritedTokens>,
-    /// The snapshot's access tokens that are left out, although they were not revoked or rejected.
+    /// The names of the snapshot's access tokens that are left out as a precaution. They are
+    /// recorded, so that a second restore of this snapshot can bring them back.
     pub undecided_tokens: &'a [String],
     /// The users and roles for the new cluster. `None` keeps those in the snapshot.
     pub auth: Option<&'a AuthState>,
-    /// The data that the restore replaces.
+    /// The data that was on the board before, and how it relates to the snapshot.
     pub replaced: Option<(&'a ClusterSummary, BackupRelation)>,
 }
 
@@ -76,8 +84,9 @@ pub fn restore(
     })
 }
 
-/// A lost CA is replaced immediately. Without a CA, the board would not listen for peers, and
-/// neither side would notice if the old cluster is still running.
+/// Returns whether the old cluster had a CA, and this board is configured to use one. The lost CA
+/// is then replaced immediately. Without a CA, the board would not listen for peers, and neither
+/// side would notice if the old cluster is still running.
 fn needs_new_ca(backup: &ClusterSummary, options: &Options, config: RestoreConfig<'_>) -> bool {
     let related_data_has_ca = config
         .replaced
@@ -100,6 +109,7 @@ struct RestorePlan<'a> {
 }
 
 impl RestorePlan<'_> {
+    /// The contents of the new `member.toml`.
     fn create_identity(&self) -> Identity {
         // IDs derived from the settings could equal the old cluster's IDs, and the old members
         // would then accept this member's certificate.
@@ -119,15 +129,18 @@ impl RestorePlan<'_> {
     /// The new cluster's membership, and the rows of its member table.
     fn membership(&self, identity: &Identity) -> (Membership, Vec<(NodeId, Bytes)>) {
         let (membership, mut rows) = if self.has_ca {
+            // The ID is 0 if the CA is new.
             let ca_cluster = self.config.ca.map(CaBackup::cluster).unwrap_or_default();
             restored_membership(self.options, identity.member, ca_cluster)
         } else {
             initial_membership(self.options)
         };
 
+        // Record where the cluster came from, so that later restores recognize its old backups. The
+        // incarnation is the random ID of the new data directory.
         let identity_row = IdentityRow {
             founder: self.is_alone.then_some(identity.incarnation),
-            ancestors: self.backup.ancestors_after_restore(self.config.replaced),
+            ancestors: ancestors_after_restore(self.backup, self.config.replaced),
             backup: Some(self.backup.fingerprint()),
             undecided_tokens: self.config.undecided_tokens.to_vec(),
         };

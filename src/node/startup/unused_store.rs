@@ -149,8 +149,9 @@ fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>
     loop {
         let slice = store.export_slice(&mut cursor, SLICE_LIMITS)?;
         for record in &slice.records {
-            // When the board itself switches an output, as at a shutdown, it writes the
-            // acknowledgement and then the command in one revision.
+            // A device command normally proves that a client has used the store. The exception is a
+            // board that switches its own output, as at a shutdown. It writes the command's
+            // acknowledgement and then the command in one revision, which a client does not do.
             if own.devices.is_acknowledgement(&record.key) {
                 last_acknowledgement = Some((record.key.clone(), record.rev.main));
             }
@@ -162,6 +163,8 @@ fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>
             if !is_own_switch && let Some(evidence) = use_in_record(record, own) {
                 return Ok(Some(format!("{evidence} (revision {})", store.revision())));
             }
+            // The key's first version may be compacted, but `create` still accounts for its
+            // revision.
             own_revisions.extend([record.rev.main, record.create]);
         }
         if slice.done {
@@ -178,9 +181,11 @@ fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>
     Ok(Some(format!("it may have held client keys before it was compacted (revision {latest})")))
 }
 
-/// Describes the use that this record proves, or returns `None` for Solder's own keys. A key in the
-/// discovery registry counts only if it belongs to the token that this board will join with, or
-/// registers a board.
+/// Describes the use that this record proves, or returns `None` for Solder's own keys.
+///
+/// A board can host a *discovery registry*, where new boards register under a token to find each
+/// other. Discarding the store would destroy the registry. That matters if this board is about to
+/// join through it, or if any board has registered.
 fn use_in_record(record: &RevRecord, own: OwnKeyFilter<'_>) -> Option<String> {
     let key = &record.key[..];
     if is_private(key) || key.starts_with(DISCOVERY_TOKENS) || is_self_description(key, own) {

@@ -4,11 +4,16 @@
 //!
 //! The flush thread also runs defragmentation. No flush happens during that time.
 //!
-//! *Pending changes* are applied in memory but not in the database yet, and are limited to
-//! `pending_bytes_max`. A flush is due when the store asks for one (at half of the limit, for
-//! example), when changes have waited for `interval`, or after `flush_all`. A flush pauses
-//! regularly to leave the disk to the WAL, unless it is urgent. Near the limit, `throttle_delay`
-//! slows down new writes.
+//! *Pending changes* are applied in memory but not in the database yet. Infrequent flushes reduce
+//! SD card wear. A flush also competes with the WAL's syncs, which clients wait for, so it pauses
+//! regularly. The scheduler gives up these savings as the changes approach `pending_bytes_max`:
+//!
+//! | Pending   | Effect                                                              |
+//! |-----------|---------------------------------------------------------------------|
+//! | below 1/2 | a flush is due after `interval`, or on request, as with `flush_all` |
+//! | 1/2       | the store asks for a flush, and there is no pause between flushes   |
+//! | 3/4       | new writes are slowed down (`throttle_delay`)                       |
+//! | 7/8       | the flush is *urgent*, and no longer pauses                         |
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -340,7 +345,9 @@ fn throttle_delay(
     let used_bytes = pending_bytes.checked_sub(max_bytes - last_quarter_bytes)?;
     let fraction = |bytes: u64| bytes.min(last_quarter_bytes) as f64 / last_quarter_bytes as f64;
 
-    // The factor 2 compensates for `fraction(used_bytes)`, which averages one half.
+    // A batch that takes 1% of the last quarter should wait for 1% of a flush on average.
+    // `fraction(used_bytes)` ramps the delay up from zero. It averages one half, hence the
+    // factor 2.
     let share_of_flush = 2.0 * fraction(used_bytes) * fraction(added_bytes);
     Some(flush_duration.mul_f64(share_of_flush).min(THROTTLE_MAX))
 }

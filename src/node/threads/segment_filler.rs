@@ -1,5 +1,8 @@
 //! Prefills the next WAL segment on a short-lived background thread, while the WAL continues to be
 //! written.
+//!
+//! A *segment* is one file of the WAL. It is filled with zeros before its first use, which is slow
+//! on an SD card. Doing that ahead of time, with pauses, keeps appends from waiting for it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,14 +1,17 @@
-//! Reads watch events on the store thread. Each applied batch is reported together with the events
-//! that are being watched. The watch hub can also request a slice of history.
+//! Reads watch events from the store, for the *hub*, which holds all watches on the main thread.
+//! Events reach the hub in two ways:
 //!
-//! A report includes only whole revisions. A revision with too many events is omitted, and the hub
-//! reads it from history in slices, as it does for slow watchers.
+//! - `WatchFeed` collects the events of newly applied entries. They travel with the store thread's
+//!   *report* on those entries.
+//! - `ScanQuery` reads a slice of older history when the hub asks for it, for watchers that are
+//!   behind. A scan also updates the feed's `KeyInterest`: which keys are watched, and for which of
+//!   them previous values are wanted.
 //!
-//! The watchers themselves are tracked in `engine::watches`.
+//! A report is limited in size, and includes only whole revisions. Suppose that revisions 11 to 13
+//! are applied, and 12 deletes a million keys. The report then has only the events of 11, and the
+//! hub scans for the rest.
 //!
-//! The *hub* holds all watches on the main thread. Its `KeyInterest` says which keys are watched,
-//! and for which of them previous values are wanted. A `KeyRev` is a position in history: a
-//! revision (`main`) and a change within it (`sub`).
+//! A `KeyRev` is a position in history: a revision (`main`) and a change within it (`sub`).
 
 use std::mem;
 use std::sync::Arc;
@@ -46,12 +49,15 @@ pub(crate) struct EventBatch {
 /// Tracks what is being watched, and the revision up to which events have been collected.
 pub(super) struct WatchFeed {
     interest: KeyInterest,
-    complete_to: Revision,
+    /// The store's revision at the last `collect_events`. The next call continues after it.
+    seen_to: Revision,
+    /// The events for the next report.
     events: Vec<RawEvent>,
     bytes: u64,
-    /// Set if the collected events stop short of `complete_to`: the last revision whose events are
+    /// Set if the collected events stop short of `seen_to`: the last revision whose events are
     /// all included.
     truncated_at: Option<Revision>,
+    /// Keeps compacted history readable for watchers that are behind. See `watch_pins`.
     pub(crate) pinned: Option<WatchPin>,
 }
 
@@ -59,7 +65,7 @@ impl WatchFeed {
     pub(super) fn new(store: &Store) -> WatchFeed {
         WatchFeed {
             interest: KeyInterest::default(),
-            complete_to: store.revision(),
+            seen_to: store.revision(),
             events: Vec::new(),
             bytes: 0,
             truncated_at: None,
@@ -70,21 +76,22 @@ impl WatchFeed {
     /// Collects the events of what was applied. Also called before a compaction, which would remove
     /// them.
     pub(crate) fn collect_events(&mut self, store: &Store) -> Result<(), StoreError> {
-        let collected_to = mem::replace(&mut self.complete_to, store.revision());
+        let previously_seen_to = mem::replace(&mut self.seen_to, store.revision());
 
         // Once the limit is hit, collect nothing more until the next report. The hub reads the rest
         // from history.
-        if collected_to == self.complete_to || self.truncated_at.is_some() {
+        if previously_seen_to == self.seen_to || self.truncated_at.is_some() {
             return Ok(());
         }
 
         let limits =
             SliceLimits { bytes: REPORT_LIMITS.bytes.saturating_sub(self.bytes), ..REPORT_LIMITS };
         let reader = HistoryReader { store, interest: &self.interest, include_compacted: false };
-        let from = KeyRev { main: collected_to.next(), sub: 0 };
+        let from = KeyRev { main: previously_seen_to.next(), sub: 0 };
         let (mut events, next) = match reader.read(from, limits) {
             Ok(read) => read,
-            // After a transfer from another member the store is ahead of what was sent.
+            // A copy from another member has replaced the store, and lacks this history. Report no
+            // events, so that the hub finds out by scanning.
             Err(ReadError::Refused(_)) => (Vec::new(), from),
             Err(ReadError::Store(error)) => return Err(error),
         };
@@ -94,7 +101,7 @@ impl WatchFeed {
         let last_complete = Revision(next.main.0 - 1);
         let complete_len = events.partition_point(|event| event.record.rev.main <= last_complete);
         events.truncate(complete_len);
-        if last_complete < self.complete_to {
+        if last_complete < self.seen_to {
             self.truncated_at = Some(last_complete);
         }
 
@@ -106,7 +113,7 @@ impl WatchFeed {
     /// The events since the last call.
     pub(crate) fn take(&mut self) -> EventBatch {
         self.bytes = 0;
-        let complete_to = self.truncated_at.take().unwrap_or(self.complete_to);
+        let complete_to = self.truncated_at.take().unwrap_or(self.seen_to);
         EventBatch { events: mem::take(&mut self.events), complete_to }
     }
 }
@@ -160,7 +167,7 @@ impl HistoryReader<'_> {
             events.push(event);
         }
 
-        // A watcher that starts at a future revision gets no events before it.
+        // Never continue beyond the next revision, even if `from` is in the future.
         Ok((events, slice.next.min(end)))
     }
 

@@ -1,12 +1,16 @@
-//! Keeps history that watchers still need readable after a compaction. All readable history is
-//! pinned when the compaction is applied. Once the hub has learned of the compaction, it reports
-//! the oldest revision that it still needs.
+//! Lets watchers that are behind finish reading history that a compaction is about to remove.
 //!
-//! The pin expires like any other (see `pins`), so a watcher that does not read in time loses its
-//! history.
+//! A *pin* keeps compacted history in the database. The store thread applies the compaction, but
+//! only the *hub*, which holds the watches on the main thread, knows what they still need. So the
+//! store thread pins everything first, and narrows the pin when the hub responds. For example:
 //!
-//! The *hub* holds all watches on the main thread. A *pin* keeps history from being removed from
-//! the database.
+//! 1. History starts at revision 10, and a compaction at 100 arrives. `pin_all_history` pins 10.
+//! 2. The hub reports that its slowest watcher needs revision 60. `pin_needed_history` moves the
+//!    pin to 59, because events can include previous values.
+//! 3. The watcher catches up. The hub needs nothing more, and the pin is released.
+//!
+//! A pin expires unless it is *touched* regularly, so a stalled watcher loses its history instead
+//! of filling the disk.
 
 use solder_base::types::Revision;
 
@@ -40,19 +44,18 @@ impl StoreThread {
         self.watch_feed.pinned = Some(WatchPin { from, pin: self.pin(from) });
     }
 
-    /// Narrows the pin to what the hub needs: changes from `needed_from` on must stay readable.
-    /// `reader` is the revision at which a watcher is reading. Does nothing if there has been a
-    /// newer compaction than `known_compaction`, the last one that the hub knows of.
+    /// Narrows the pin. Called each time the hub asks for a slice of history.
     ///
-    /// If `needed_from` is `None`, the pin is released. An unchanged pin is marked as used only if
-    /// the reader is at or before `needed_from`, so that faster watchers do not keep it alive for a
-    /// stalled one.
+    /// - `known_compaction` is the latest compaction that the hub has seen.
+    /// - `needed_from` is the oldest compacted revision that a watcher needs, if any.
+    /// - `scan_from` is the revision at which the requested slice starts.
     pub(super) fn pin_needed_history(
         &mut self,
         known_compaction: Revision,
         needed_from: Option<Revision>,
-        reader: Revision,
+        scan_from: Revision,
     ) {
+        // The hub has not seen the latest compaction, so it may need more than it says.
         if known_compaction < self.store().compacted() {
             return;
         }
@@ -65,7 +68,9 @@ impl StoreThread {
         let from = Revision(needed_from.0 - 1);
         let pinned = match self.watch_feed.pinned.take() {
             Some(current) if current.from == from => {
-                if reader <= needed_from {
+                // Only the slowest watcher renews the pin. Faster watchers must not keep it alive
+                // for a stalled one.
+                if scan_from <= needed_from {
                     // If the pin has expired, the next read gets an error.
                     let _ = self.touch(&current.pin);
                 }

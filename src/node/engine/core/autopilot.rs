@@ -1,17 +1,16 @@
-//! Runs autopilot: once a second, the leader checks the members and proposes at most one membership
-//! change.
+//! Runs *autopilot*, which keeps the right number of healthy voters without an operator.
 //!
-//! `Autopilot::advise` decides which members to promote, demote or remove. This file collects its
-//! input and acts on its advice. Besides the change, the advice lists the learners that must first
-//! get the CA key (which a voter needs to admit boards), the learners that must test their
-//! connections, and the reason for each member's role.
+//! Once a second, the leader describes each member to `Autopilot::advise`, and acts on the advice:
+//!
+//! - It proposes at most one *step*: a promotion, a demotion or a removal.
+//! - It prepares the learners that may be promoted next. They get the key with which voters admit
+//!   boards (`ca_key`), and test their connections to the voters (`link_reports`).
+//! - It saves the reason for each member's role, for display (`role_reasons`).
 //!
 //! A *row* is a member's record in the member table. A member *has served* once it has run and
-//! published its name and the id of its data there. The cluster's row holds two settings that
-//! matter here: `voters_max` is 0 if autopilot is off, and `forming` has the number of founding
-//! boards until the cluster has formed (see `formation`).
+//! published its name there. The cluster's own row has the settings: `voters_max` is 0 if autopilot
+//! is off, and `forming` says whether founding boards are still missing.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use solder_base::types::{
@@ -19,11 +18,11 @@ use solder_base::types::{
     RoleChange, Term, scaled_timeout,
 };
 use solder_core::autopilot::{
-    Autopilot, AutopilotSettings, Contact, MembershipStep, Observation, RoleReason,
-    STABILIZATION_TIME,
+    Autopilot, AutopilotSettings, MembershipStep, Observation, RoleReason, STABILIZATION_TIME,
 };
 use solder_core::replica::{Event, RequestResult};
 
+use super::ca_key::CaKeyQueue;
 use super::{Append, Core, RequestWaiter, is_due};
 use crate::engine::role_times::issue_stamp;
 
@@ -34,12 +33,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The default for the cluster setting `replace_after_s`.
 pub(crate) const REPLACE_AFTER_S: u32 = 600;
 
-/// The feature level that introduced autopilot.
+/// The feature level that introduced autopilot. A cluster reaches a level once the versions of all
+/// its members support it.
 pub(crate) const LEVEL: u32 = 2;
-
-/// If a learner cannot be given the CA key for this long, it is promoted anyway. Its vote matters
-/// more than the key.
-const CA_KEY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// This member's state for autopilot.
 #[derive(Debug, Default)]
@@ -52,15 +48,8 @@ pub(super) struct AutopilotState {
     /// The first voters are being chosen, and no client uses the cluster yet.
     is_founding: bool,
     /// The reason for each member's role, as shown to operators.
-    role_reasons: Vec<RoleReason>,
-    /// This board has the CA key and can send it to others.
-    can_send_key: bool,
-    /// The members that are known to have the CA key.
-    key_holders: BTreeSet<NodeId>,
-    /// The learners that must have the CA key before they become voters.
-    awaiting_key: Vec<NodeId>,
-    /// When each of those learners was first seen without the key in this term.
-    awaiting_key_since: BTreeMap<NodeId, Instant>,
+    pub(super) role_reasons: Vec<RoleReason>,
+    pub(super) ca_key: CaKeyQueue,
     /// Different boards that report the same hardware id. The leader proposes to clear the id in
     /// their rows.
     hardware_clashes: Vec<NodeId>,
@@ -94,8 +83,7 @@ impl AutopilotState {
         self.advisor.reset_leader_view();
         self.checked_at = None;
         self.role_reasons.clear();
-        self.awaiting_key.clear();
-        self.awaiting_key_since.clear();
+        self.ca_key.clear_awaiting();
         self.hardware_clashes.clear();
     }
 }
@@ -120,18 +108,18 @@ impl Core {
     }
 
     /// Returns whether this member is the leader and autopilot is enabled.
-    fn runs_autopilot(&self) -> bool {
+    pub(super) fn runs_autopilot(&self) -> bool {
         self.is_leader() && self.member_table.cluster.voters_max > 0
     }
 
-    /// Returns whether it is time to check which peers are connected. A leader that runs autopilot
-    /// skips this check, because it can tell from the peers' responses.
+    /// Returns whether it is time to call `record_connected`. A leader that runs autopilot never
+    /// needs to, because `check_members` records which members respond.
     pub(crate) fn is_link_check_due(&self) -> bool {
         !self.runs_autopilot() && self.has_others() && self.autopilot.is_due(Instant::now())
     }
 
-    /// Every member remembers how long the others have been connected, because it may be the next
-    /// leader.
+    /// Autopilot acts only on members that have been online or offline for a while. Followers track
+    /// these times too, so that a new leader need not start counting from zero.
     pub(crate) fn record_connected(&mut self, connected: &[NodeId]) {
         let now = Instant::now();
         let node = self.replica.node();
@@ -174,66 +162,12 @@ impl Core {
         }
     }
 
-    fn set_awaiting_key(&mut self, without_key: Vec<NodeId>, now: Instant) {
-        let autopilot = &mut self.autopilot;
-        if without_key == autopilot.awaiting_key {
-            return;
-        }
-
-        for &id in &without_key {
-            autopilot.awaiting_key_since.entry(id).or_insert(now);
-        }
-        autopilot.awaiting_key = without_key;
-
-        // The `peer` module needs to know which members may receive the key.
-        self.peers.table_dirty = true;
-    }
-
-    /// The members to which this leader must send the CA key.
-    pub(crate) fn awaiting_key(&self) -> &[NodeId] {
-        if self.is_leader() { &self.autopilot.awaiting_key } else { &[] }
-    }
-
-    /// Records whether the member now has the CA key. If it does not, it moves to the end of the
-    /// queue.
-    pub(crate) fn record_key_result(&mut self, id: NodeId, has_key: bool) {
-        let queue = &mut self.autopilot.awaiting_key;
-        if !has_key {
-            if let Some(index) = queue.iter().position(|queued| *queued == id) {
-                queue.remove(index);
-                queue.push(id);
-            }
-            return;
-        }
-
-        queue.retain(|queued| *queued != id);
-        self.autopilot.key_holders.insert(id);
-        self.peers.table_dirty = true;
-
-        // Autopilot may have been waiting for the key.
-        self.schedule_member_check();
-    }
-
-    /// Autopilot waits for learners to have the CA key only if this board can send it.
-    pub(crate) fn set_can_send_key(&mut self, can_send_key: bool) {
-        self.autopilot.can_send_key = can_send_key;
-    }
-
-    /// Returns whether the member has the CA key, or there is no point in waiting for it any
-    /// longer.
-    fn has_key(&self, id: NodeId, now: Instant) -> bool {
-        let autopilot = &self.autopilot;
-        let has_timed_out = match autopilot.awaiting_key_since.get(&id) {
-            Some(&since) => now.saturating_duration_since(since) >= CA_KEY_TIMEOUT,
-            None => false,
-        };
-
-        !autopilot.can_send_key || autopilot.key_holders.contains(&id) || has_timed_out
-    }
-
-    fn set_hardware_clashes(&mut self, distinct: Vec<NodeId>) {
-        if !distinct.is_empty() && distinct != self.autopilot.hardware_clashes {
-            let ids: Vec<String> = distinct.iter().map(NodeId::to_string).collect();
+    /// Autopilot normally takes two members with one hardware id for a board that has lost its data
+    /// and joined again, and removes the old member. These members have proved to be distinct
+    /// boards, so `next_autopilot_update` clears their hardware ids.
+    fn set_hardware_clashes(&mut self, clashing: Vec<NodeId>) {
+        if !clashing.is_empty() && clashing != self.autopilot.hardware_clashes {
+            let ids: Vec<String> = clashing.iter().map(NodeId::to_string).collect();
             log::warn!(
                 "members {} are different boards with the same serial number or network address. \
                  If one of these boards loses its data, remove its old member with \
@@ -242,7 +176,7 @@ impl Core {
             );
         }
 
-        self.autopilot.hardware_clashes = distinct;
+        self.autopilot.hardware_clashes = clashing;
     }
 
     /// Makes autopilot check the members at the next tick, because something it was waiting for has
@@ -257,7 +191,7 @@ impl Core {
         let row = self.member_table.row(id);
         let is_me = id == node.id();
 
-        // A member whose storage was rolled back has lost acknowledged writes.
+        // A member whose disk has lost acknowledged writes counts as offline until it is repaired.
         let is_reachable = is_me || (node.is_responsive(id) && !node.is_peer_rolled_back(id));
         let has_served = row.is_some_and(MemberRow::has_served);
         let is_caught_up = is_me || (is_reachable && has_served && node.is_caught_up(id));
@@ -269,7 +203,7 @@ impl Core {
             hardware_id: row.map(|row| row.board.clone()).unwrap_or_default(),
             is_reachable,
             is_caught_up,
-            has_ca_key: self.has_key(id, now),
+            has_ca_key: self.is_key_wait_over(id, now),
             is_tested: self.is_test_done(id, now),
             unreachable_peers: self.disconnected_from(id),
         }
@@ -308,8 +242,8 @@ impl Core {
         let is_applied = matches!(result, RequestResult::Applied(_));
         let is_busy = matches!(result, RequestResult::Refused(Error::MembershipBusy));
         if is_applied || is_busy {
-            // Check again at the next tick, so that an even number of voters does not last. A
-            // learner that received its entries through a relay is ready after one round trip.
+            // Do not wait a whole second. A step may leave an even number of voters, which the next
+            // step corrects, and Raft is usually busy for only one round trip.
             self.schedule_member_check();
         }
 
@@ -367,53 +301,6 @@ impl Core {
         let is_recent =
             self.autopilot.term_since.is_some_and(|at| at.elapsed() < self.contact_timeout());
         self.is_leader() && (!is_noticed || is_recent)
-    }
-
-    /// The reason for each member's role, or `None` if this member is not the leader.
-    ///
-    /// A new leader shows an unreachable member as pending, because it may not have responded yet.
-    /// Notes on broken links are appended to each reason, and the number of missing founding boards
-    /// to the leader's own.
-    pub(crate) fn role_reasons(&self) -> Option<Vec<RoleReason>> {
-        if !self.is_leader() {
-            return None;
-        }
-
-        let mut reasons = if self.runs_autopilot() {
-            self.autopilot.role_reasons.clone()
-        } else {
-            self.membership().members().map(|id| self.describe_contact(id)).collect()
-        };
-
-        let is_new_leader = self.is_new_leader();
-        for reason in &mut reasons {
-            if is_new_leader && reason.contact == Contact::Unreachable {
-                *reason = RoleReason::pending(reason.id, reason.is_voter);
-            }
-
-            for note in self.role_notes(reason.id) {
-                reason.text.push_str("; ");
-                reason.text.push_str(&note);
-            }
-        }
-        Some(reasons)
-    }
-
-    fn role_notes(&self, id: NodeId) -> Vec<String> {
-        let mut notes = Vec::new();
-        if id == self.id()
-            && let Some(note) = self.formation_note()
-        {
-            notes.push(note);
-        }
-
-        notes.extend(self.link_notes(id));
-        notes
-    }
-
-    /// The reason that is shown without autopilot: whether the member responds to this leader.
-    fn describe_contact(&self, id: NodeId) -> RoleReason {
-        RoleReason::without_autopilot(id, self.is_voter(id), self.is_online(id))
     }
 
     /// The autopilot settings of a board that founds a cluster alone. Returns `None` once the

@@ -1,7 +1,9 @@
-//! The core's background work: lease expiry and catching up slow watchers. See also `alarms`.
+//! The engine's work that no client requests. It is driven by the event loop:
 //!
-//! The *lessor* tracks leases, and expires them only while it is *promoted*, which it is on the
-//! leader. This file also records when each revision was created.
+//! - Expiring leases. The *lessor* tracks their deadlines, and issues commands to revoke them. It
+//!   does so only while it is *promoted*, which it is on a confirmed leader.
+//! - Reading history for watchers that have fallen behind.
+//! - Noting when each revision was created, because the store has no timestamps.
 
 use std::time::Instant;
 
@@ -31,6 +33,7 @@ impl Core {
         }
     }
 
+    /// Proposes a command of the lessor. `slot` receives the result, if a task is waiting for it.
     pub(super) fn propose_lease(&mut self, command: Command, slot: Option<ResultSlot<()>>) {
         self.assert_supported(&command);
 
@@ -45,6 +48,9 @@ impl Core {
         slot: Option<ResultSlot<()>>,
         result: RequestResult,
     ) {
+        // The lessor retries a command that Raft has refused, or that the store has rejected when
+        // it applied the entry. It waits longer in the second case, where each attempt costs a log
+        // entry.
         let is_refused = matches!(result, RequestResult::Refused(_));
         let is_rejected_in_log = matches!(result, RequestResult::Applied(Outcome::Rejected(_)));
         if is_refused || is_rejected_in_log {
@@ -63,6 +69,8 @@ impl Core {
         }
     }
 
+    /// Gives new revisions the time `now`. A member that is behind applies revisions long after
+    /// they were created, so they get no time.
     pub(super) fn record_revision_time(&mut self, now: Instant) {
         let progress = &self.storage.progress;
         let is_replaying = progress.applied.next() < progress.replay_until;
@@ -95,6 +103,7 @@ impl Core {
         self.handle_request(EngineRequest::Propose(command.encode(), proposer));
     }
 
+    /// A member with an older version would fail on a command that it does not know.
     fn assert_supported(&self, command: &Command) {
         assert!(
             self.is_supported_by_all(command),

@@ -16,6 +16,7 @@ impl Core {
     /// The number of missing founding boards, and their total number. Returns `None` once the
     /// cluster has formed.
     pub(crate) fn missing_boards(&self) -> Option<(u32, u32)> {
+        // A founder's own settings apply until it has stored them.
         let forming = match self.pending_autopilot() {
             Some(change) => change.forming.unwrap_or(Forming::Done),
             None => self.member_table.cluster.forming,
@@ -52,6 +53,8 @@ impl Core {
             }
         }
 
+        // An offline member may be the same board before it lost its data, so it adds nothing to
+        // the count. Each hardware id still stands for at least one board.
         let with_hardware_id: u32 =
             online_by_hardware_id.into_values().map(|online| online.max(1)).sum();
         without_hardware_id + with_hardware_id

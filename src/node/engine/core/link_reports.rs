@@ -156,10 +156,11 @@ impl Core {
 
     /// Like `broken_links`, but for display to operators. Omits links of members that have just
     /// come back online.
-    fn lasting_broken_links(&self, id: NodeId) -> impl Iterator<Item = &(NodeId, String)> {
+    fn lasting_broken_links(&self, reporter: NodeId) -> impl Iterator<Item = &(NodeId, String)> {
         let reports = &self.peers.link_reports;
-        self.broken_links(id).filter(move |(peer, _)| {
-            reports.had_time_to_reconnect(id, id) && reports.had_time_to_reconnect(*peer, id)
+        self.broken_links(reporter).filter(move |(peer, _)| {
+            let link_ends = [reporter, *peer];
+            link_ends.into_iter().all(|end| reports.had_time_to_reconnect(end, reporter))
         })
     }
 

@@ -6,17 +6,18 @@
 //! handles the threads' reports, and `peers` the events from peers. The other files hold the work
 //! that no request triggers.
 //!
-//! The *replica* is the Raft state machine, and does no I/O. The WAL thread writes the log. The
-//! store thread applies entries in memory, where they are *pending changes* until a *flush* writes
-//! them to the database. The *lessor* tracks lease expiry. A *pin* keeps compaction from removing
-//! history that a response still has to read.
+//! The *replica* is the Raft state machine, and does no I/O. The WAL thread writes its log, and the
+//! store thread applies its committed entries. A *tick* is Raft's unit of time: one heartbeat
+//! interval.
 
 mod admission;
 mod alarms;
 pub(crate) mod autopilot;
 mod background;
+mod ca_key;
 mod connectivity;
 mod corruption;
+mod eviction;
 mod formation;
 mod link_reports;
 pub(super) mod names;
@@ -24,10 +25,12 @@ mod peers;
 mod progress;
 mod publish;
 mod requests;
+mod role_reasons;
 mod stages;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 pub(crate) mod trace;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -65,7 +68,7 @@ pub(super) struct Core {
     /// The options, updated with the current name, client URLs and timeouts.
     pub(super) options: Options,
     pub(super) member_table: MemberTable,
-    /// See `role_times::ROLE_TIME_PREFIX`.
+    /// Maps the Unix time of a role change to the true time, if the clock was wrong back then.
     pub(super) role_time_corrections: BTreeMap<u64, u64>,
     pub(super) watches: Watches,
     pub(super) leases: Leases,
@@ -173,6 +176,7 @@ impl Core {
         self.identity.member
     }
 
+    /// The IDs of this cluster and of the cluster that it was restored from (0 if there is none).
     pub(super) fn own_cluster_ids(&self) -> [ClusterId; 2] {
         [self.identity.cluster, ClusterId(self.member_table.cluster.follows)]
     }
@@ -268,6 +272,8 @@ impl Core {
     fn tick(&mut self) {
         let now = Instant::now();
 
+        // The replica must know whether the data is corrupt, because it then stops relaying
+        // entries.
         self.step(Event::Corrupt(self.alarms.is_corrupt));
         self.step(Event::Tick);
         self.expire_deferred(now);
@@ -293,6 +299,7 @@ impl Core {
 
     /// Feeds one event to the replica, executes its effects, and records a change of leader.
     pub(super) fn step(&mut self, event: Event) {
+        // Slow request warnings and traces attribute waiting time to the event that ends the wait.
         let stage = Stage::ended_by(&event);
         self.requests.timings.ending = stage;
 
@@ -341,6 +348,7 @@ impl Core {
             }
             Effect::Respond { request, answer } => self.complete_request(request, answer),
             Effect::Notify(notice) => {
+                // This disk had lost acknowledged entries, and the leader has now sent them again.
                 if matches!(notice, Notice::StorageIsWhole { .. }) {
                     self.storage.rollback_repaired = true;
                 }

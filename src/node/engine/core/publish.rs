@@ -1,42 +1,32 @@
-//! Keeps this member's row and the cluster settings up to date. They are kept in the store, so all
-//! members agree on them.
+//! Keeps this member's *row* (its record in the member table) and the cluster settings up to date.
+//! They are in the store, so each change is a Raft proposal.
 //!
-//! Each member proposes:
+//! At each tick, the member compares the stored values with what they should be, and proposes a
+//! command for the first difference. A lost proposal needs no special handling, because the
+//! difference is found again. The order is:
 //!
-//! - its name, client URLs and feature level, whenever the member table differs (`Publish`)
-//! - as a founder, the time at which it became a voter, if the table lacks it (`Amend`)
-//! - as a voter, its profile's longer timeouts, if the cluster's are automatic (`UpdateCluster`)
+//! 1. The member's own row: its name, URLs, feature level and the random ID of its data directory
+//!    (its *incarnation*).
+//! 2. On the leader, the cluster settings: the initial timeouts, the feature level, and the
+//!    settings of autopilot, which chooses the voters.
+//! 3. On a slow voter, longer timeouts (see `timeouts`).
 //!
-//! The leader also proposes:
-//!
-//! - its timeouts, if none are set. Later boards adopt them (`UpdateCluster`)
-//! - a higher feature level, once all members have published it (`UpdateCluster`)
-//! - the founder's settings, while it is alone (`Autopilot`)
-//! - the end of cluster formation, once all founding boards have joined (`Autopilot`)
-//!
-//! A *row* is a member's record in the member table. A *feature level* numbers the kinds of log
-//! entries that a version understands. The *incarnation* is a random id of the member's data
-//! directory. This file also applies the cluster's stored level and timeouts to this member
-//! (`member_table_changed`).
+//! A *feature level* numbers the kinds of log entries that a version understands. The leader raises
+//! the cluster's level to the lowest level in the members' rows. During an upgrade, new kinds of
+//! entries are therefore used only once all members can apply them.
 
 use std::time::{Duration, Instant};
 
 use solder_base::logging;
-use solder_base::types::{ClusterChange, Command, MemberRow, Timeouts};
-use solder_client::rpc::Condition;
-use solder_client::rpc::conditions::TIMEOUTS_BELOW_PROFILE;
+use solder_base::types::{ClusterChange, Command, MemberRow};
 
-use super::{Core, LogProgress, is_due};
+use super::{Core, is_due};
 use crate::board::open_error::check_level;
 use crate::board::options::Options;
-use crate::engine::replica_options::replica_options;
 use crate::engine::{EngineEvent, FatalError};
 
 /// The retry delay for a failed proposal.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-
-/// The election timeout of a board without a profile.
-const ELECTION_DEFAULT_MS: u32 = 1000;
 
 /// Tracks the proposals that publish this member's row and the cluster settings.
 #[derive(Default)]
@@ -116,7 +106,8 @@ impl Core {
     }
 
     /// Records the founding time as the time this founder became a voter, unless its row already
-    /// has a time. Only autopilot needs this time.
+    /// has a time. The time is shown only with autopilot (`voters_max > 0`). A time of 0 means
+    /// unknown.
     fn founder_time_update(&self, row: &MemberRow) -> Option<Command> {
         let me = self.id();
         let founded_s = self.identity.founded_s;
@@ -146,61 +137,6 @@ impl Core {
             return Some(Command::UpdateCluster(ClusterChange { timeouts, level }));
         }
         self.next_autopilot_update()
-    }
-
-    /// This leader's timeouts, if the cluster has none, or if it is the only member and its
-    /// timeouts differ.
-    fn timeouts_to_store(&self) -> Option<Timeouts> {
-        let (heartbeat_ms, election_ms) = self.options.timeouts_ms();
-        if let Some(stored) = self.member_table.cluster.timeouts_ms() {
-            let is_alone = self.membership().members().count() == 1;
-            if !is_alone || stored == (heartbeat_ms, election_ms) {
-                return None;
-            }
-        }
-
-        let is_automatic = self.options.timing.profile_timeouts_ms.is_some();
-        Some(Timeouts { heartbeat_ms, election_ms, is_automatic })
-    }
-
-    /// The timeouts of this voter's profile, if the cluster's election timeout is shorter.
-    fn longer_profile_timeouts(&self) -> Option<Timeouts> {
-        let (_, stored_election_ms) = self.member_table.cluster.timeouts_ms()?;
-        let (heartbeat_ms, election_ms) = self.options.timing.profile_timeouts_ms?;
-        if election_ms <= stored_election_ms || !self.is_voter(self.id()) {
-            return None;
-        }
-
-        Some(Timeouts { heartbeat_ms, election_ms, is_automatic: true })
-    }
-
-    /// Raises automatic timeouts to those of this voter's profile. If two voters do so concurrently
-    /// and the shorter timeouts win, the other voter proposes again. A member that is behind waits,
-    /// because an operator may have set the timeouts in an entry that it has not applied yet.
-    fn raise_timeouts(&self) -> Option<Command> {
-        let timeouts = self.longer_profile_timeouts()?;
-
-        let LogProgress { applied, replay_until, .. } = self.storage.progress;
-        let is_replayed = applied.next() >= replay_until;
-        let is_up_to_date = is_replayed && applied >= self.replica.node().leader_commit();
-        if !is_up_to_date || !self.member_table.cluster.timeouts.is_automatic {
-            return None;
-        }
-
-        Some(Command::UpdateCluster(ClusterChange { timeouts: Some(timeouts), level: None }))
-    }
-
-    /// Suggests the timeouts of this voter's profile where it may not raise them. The default
-    /// election timeout is never suggested, because only an operator can have chosen a shorter one.
-    pub(crate) fn profile_timeouts_condition(&self) -> Option<Condition> {
-        let Timeouts { heartbeat_ms, election_ms, .. } = self.longer_profile_timeouts()?;
-        if election_ms <= ELECTION_DEFAULT_MS || self.member_table.cluster.timeouts.is_automatic {
-            return None;
-        }
-
-        let details = "the cluster's timeouts are shorter than this voter's profile recommends";
-        let flags = format!("--heartbeat-interval {heartbeat_ms} --election-timeout {election_ms}");
-        Some(TIMEOUTS_BELOW_PROFILE.with(details, format!("run `solder cluster set {flags}`")))
     }
 
     /// Each leader proposes `Probe` once. Upgrade tests use it to verify that a new kind of entry
@@ -247,26 +183,5 @@ impl Core {
             self.adopt_timeouts(heartbeat_ms, election_ms);
         }
         Ok(())
-    }
-
-    /// Adopts the cluster's timeouts, whatever settings this board was started with.
-    fn adopt_timeouts(&mut self, heartbeat_ms: u32, election_ms: u32) {
-        let heartbeat = Duration::from_millis(heartbeat_ms.into());
-        let election = Duration::from_millis(election_ms.into());
-        let current = &self.options.timing;
-        if current.heartbeat == heartbeat && current.election == election {
-            return;
-        }
-
-        log::info!(
-            "using the cluster's timeouts (heartbeat {heartbeat:?}, election {election:?}) instead \
-             of this board's ({:?}, {:?}). `solder cluster set` changes them for all members",
-            current.heartbeat,
-            current.election
-        );
-
-        self.options.set_timeouts(heartbeat, election);
-        self.replica.set_timeouts(&replica_options(&self.options, self.id()));
-        self.leases.set_election_timeout(election);
     }
 }

@@ -5,6 +5,13 @@
 //! entry, then the entry was waiting for that follower. So the engine only remembers its latest
 //! events, and allocates nothing for a request. The warning is therefore an estimate if many
 //! requests overlap. `trace` follows one request exactly.
+//!
+//! For example, the estimate for a put uses the times of the latest election and commit:
+//!
+//! ```text
+//!   proposed        leader elected      attic's message commits       applied
+//!      |--- Election ---|------- Member(attic) -------|---- Apply ----|
+//! ```
 
 use std::time::{Duration, Instant};
 
@@ -21,8 +28,11 @@ pub(crate) enum Stage {
     #[default]
     Queue,
     Election,
+    /// This member's WAL sync.
     Sync,
+    /// A message from the given peer.
     Member(NodeId),
+    /// Acknowledgements from a majority, which the leader has not received.
     Quorum,
     Apply,
     /// Reading the store, and encoding the response.
@@ -73,9 +83,9 @@ struct ReadWait {
 /// The latest events of the engine.
 #[derive(Default)]
 pub(super) struct RequestTimings {
-    /// The stage that the event in progress ends.
+    /// The stage that ends with the event that Raft is handling right now.
     pub(super) ending: Stage,
-    /// The stage that the latest commit ended.
+    /// What the latest commit had waited for.
     pub(super) commit: Stage,
     /// When all writes last stopped waiting for an election or a flush.
     resumed: Option<StageEnd>,
@@ -89,8 +99,11 @@ pub(super) struct RequestTimings {
 }
 
 impl RequestTimings {
-    /// A request may wait for an earlier sync as well as its own, so a long sync outlasts the short
-    /// ones after it.
+    /// Remembers the sync that best explains a slow request.
+    ///
+    /// A request can queue behind a long sync and then have a short sync of its own, so the latest
+    /// sync would hide the cause. The earlier sync is therefore kept, but its weight falls with its
+    /// age: a sync of 500 ms yields to a sync of 10 ms after 490 ms.
     pub(super) fn record_sync(&mut self, took: Duration) {
         let keeps_earlier =
             self.long_sync.is_some_and(|sync| sync.took > took + sync.ended_at.elapsed());
@@ -195,12 +208,13 @@ impl Core {
             _ => StageEnd { stage: self.blocking_stage(), at: Instant::now() },
         };
 
+        // The blocked time is zero if the last election or flush ended before the proposal.
         let resumed = timings.resumed.unwrap_or(StageEnd { stage: Stage::Queue, at: proposed_at });
         let blocked_time = resumed.at.min(commit.at).saturating_duration_since(proposed_at);
         let commit_time = commit.at.saturating_duration_since(proposed_at) - blocked_time;
 
-        // Only the leader's message commits on a follower, but the leader may have waited for this
-        // disk.
+        // A follower learns of every commit from the leader, so it would always blame the leader.
+        // If its own sync took most of the time, the leader was probably waiting for that sync.
         let sync_time = timings.sync_time_between(proposed_at, commit.at);
         let waited_for_sync = !self.is_leader() && sync_time > commit_time / 2;
         let commit_stage = if waited_for_sync { Stage::Sync } else { commit.stage };

@@ -3,6 +3,14 @@
 //! An entry is *durable* once the WAL has synced it, *applied* once the store has executed it in
 //! memory, and *flushed* once the database has its changes. Between the last two steps, its changes
 //! are *pending*.
+//!
+//! Three resources can run out, and each has its own report:
+//!
+//! - `WalSpace`: disk space for the WAL. A flush may free some.
+//! - `StoreSpace`: memory for pending changes. Writes are deferred until a flush ends.
+//! - `DatabaseSpace`: disk space for the database. Puts are rejected.
+//!
+//! `step` passes an event to the *replica*, the Raft state machine.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -223,8 +231,9 @@ impl Core {
         self.watches.on_applied(report.watch_events, report.revision, report.compacted);
         self.leases.on_applied(&report.leases);
 
-        // The replica is last, because it completes the waiting requests. Their results take the
-        // report's pin from `requests.pin`.
+        // The replica is last, because it completes the waiting requests. Their responses may still
+        // read old values, which the report's *pin* protects from compaction. Each result takes a
+        // reference to the pin from `requests.pin` during this step.
         self.requests.pin = report.pin.map(Rc::new);
         self.step(Event::Applied { index: report.index, outcomes: report.outcomes });
         self.requests.pin = None;
@@ -248,6 +257,8 @@ impl Core {
         self.member_table_changed()
     }
 
+    /// Passes on the keys under `/_solder/access/`. Besides the access tokens, they hold
+    /// corrections to the times of role changes.
     pub(crate) fn update_access_rows(&mut self, rows: Vec<TokenRow>) {
         self.role_time_corrections = rows.iter().filter_map(role_times::parse_correction).collect();
 

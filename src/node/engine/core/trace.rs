@@ -1,13 +1,27 @@
-//! Records the timeline of one client request, as far as this member can see it. Peers know nothing
-//! about a trace.
+//! Records the timeline of one client request, to show where it spent its time. For a put:
 //!
-//! While `Trace::record` polls a request's future, `Engine::submit` tags what that future submits.
-//! The engine then shows the trace each step of the replica. Without a trace, this costs one check
-//! per request and one per step.
+//! ```text
+//!   0.00 ms  received by hall, the leader
+//!   0.05 ms  proposed as entry 42             milestone
+//!   4.10 ms  written to the WAL and synced
+//!   9.30 ms  acknowledged by attic
+//!   9.31 ms  committed                        milestone
+//!   9.50 ms  applied                          milestone
+//!   9.60 ms  answered                         milestone
+//! ```
 //!
 //! A *milestone* is a step that the request had to wait for. The time since the previous milestone
-//! counts towards one `Stage`. Other steps happen in parallel, such as an acknowledgement that does
-//! not complete the quorum.
+//! counts towards one `Stage`, and the slowest stage is named at the end. Other steps happen in
+//! parallel.
+//!
+//! Neither the peers nor the *replica* (the Raft state machine) know about traces, so a trace works
+//! from the outside:
+//!
+//! 1. `Trace::record` polls the request's handler, and the engine tags what the handler submits.
+//! 2. `Timeline::follow` notes how to recognize the tagged write or read.
+//! 3. `Timeline::observe` inspects the replica after each event, and records what has changed.
+//!
+//! Without a trace, this costs one check per request and one per event.
 
 use std::cell::RefCell;
 use std::mem;
@@ -30,6 +44,7 @@ const TRACES_MAX: usize = 16;
 /// elections.
 const STEPS_MAX: usize = 40;
 
+/// The beginnings of the notes below the timeline. Member names follow them.
 const UNACKNOWLEDGED: &str = "Not acknowledged before the response:";
 const ASK_LEADER: &str =
     "The leader has the full timeline. Point --endpoints at it, or run this command on";
@@ -52,17 +67,23 @@ pub(crate) struct Timeline {
     progress: Progress,
 }
 
+/// How far one write or one linearizable read has come. A write sets `command`, and a read sets
+/// `read`.
 #[derive(Default)]
 struct Progress {
     /// A write's command. Its address identifies it, because another client may send the same
     /// bytes.
     command: Option<Bytes>,
+    /// The ID under which a follower has forwarded the write. The entry comes back from the leader
+    /// in a new buffer, so only this ID identifies it.
     forwarded_as: Option<ProposalId>,
     forwarded_to: Option<NodeId>,
     entry: Option<EntryId>,
+    /// This member's WAL has synced the entry.
     is_synced: bool,
     read: Option<RequestId>,
-    /// The last round of heartbeats that began too early to confirm the read.
+    /// A leader confirms a read with a numbered round of heartbeats, which must start after the
+    /// read has arrived. This is the last round that started too early.
     stale_round: u64,
     /// On the leader: the voters that have not acknowledged the entry or the read.
     awaited: Vec<NodeId>,

@@ -1,12 +1,14 @@
-//! Requests to the leader's lessor, and the leader's handlers for them. They accept any lease,
-//! including those that are hidden from clients.
+//! Renews leases and looks up their remaining time. Only the leader knows the deadlines, so other
+//! members forward these requests to it. The `*_as_leader` methods handle them there.
 //!
-//! The leader's lessor is promoted once a linearizable read in its own term succeeds. At that point
-//! all entries from earlier terms are applied, and the member is serving. The lessor's commands go
-//! through the Raft log like those of clients. The lessor is notified of rejected commands, and
-//! sees the other commands when they are applied.
+//! The *lessor* tracks the deadlines in memory. A new leader *promotes* its lessor once it has
+//! applied all entries from earlier terms, and only then renews or expires leases.
 //!
-//! The *lessor* tracks the leases' deadlines, and only a *promoted* lessor renews or expires them.
+//! A renewal normally writes nothing. The exception is a lease with a *checkpoint*: its remaining
+//! time, saved in the store so that the next leader can continue the countdown. The renewal must
+//! reset the checkpoint, or that leader would expire the lease too early.
+//!
+//! These methods accept any lease, including those that are hidden from clients.
 
 use std::time::Duration;
 
@@ -44,7 +46,7 @@ impl Engine {
         let ttl_s = self.granted_ttl_s(ttl_s);
 
         // Propose this internally. Client commands wait while a cluster is being founded, and a
-        // missing board may need this invitation to join.
+        // missing board may need the invitation that this lease is for.
         self.propose(&Command::LeaseGrant { id: lease, ttl_s }).await?;
         Ok((lease, ttl_s))
     }
@@ -123,6 +125,7 @@ impl Engine {
                     let decided = self.wait_until(|| !self.is_lease_expiring(id));
                     self.with_request_timeout(decided).await?;
                 }
+                // The next `confirm_leadership` fails, or waits for the promotion.
                 Renewal::NotLeader => {}
             }
         }

@@ -83,8 +83,9 @@ impl Engine {
     ) -> Result<Applied, Error> {
         self.check_serving()?;
 
-        // Members of every version apply nested puts despite a NOSPACE alarm, so they all agree on
-        // the result. See `TxnRequest::has_top_level_put`.
+        // During a NOSPACE alarm, the store rejects a transaction only if it has a put at its top
+        // level. Nesting the puts gets them past that check. All versions behave this way, so a
+        // cluster with mixed versions agrees on the result.
         let command = Command::Txn(nest(txn));
         let data = self.encode(&command, auth_revision);
         let bytes = data.len() as u64;
@@ -166,8 +167,8 @@ impl Engine {
     /// alarm.
     fn check_quota(&self, command: &Command, bytes: u64) -> Result<(), Error> {
         self.with_core(|core| {
-            // The store rejects the other commands when it applies them
-            // (`TxnRequest::has_top_level_put`).
+            // The store enforces the alarm when it applies a command, but overlooks nested puts. So
+            // transactions must be rejected here.
             if matches!(command, Command::Txn(_)) && core.has_alarm(AlarmKind::NoSpace) {
                 return Err(Error::NoSpace);
             }

@@ -1,14 +1,19 @@
-//! Reads key ranges and hashes from the store in bounded slices.
+//! Reads key ranges from the store with bounded memory.
 //!
-//! The initial query returns the first slice. If more slices follow, the reader pins the revision.
+//! A range can be larger than the board's memory, so it is read in *slices*, with one query to the
+//! store thread for each. Between slices, a *pin* keeps compaction from removing the revision that
+//! is being read.
 //!
-//! A slice of more than a few KiB needs a share (a reservation) of the memory budget for responses.
-//! A slice with a large value is discarded and read again once the share is granted, so large
-//! values never sit in memory while they wait.
+//! Many clients can read at once, so a large slice also needs a *share*: a reservation in the
+//! memory budget for responses. The size of a slice is known only after reading it. Every read in
+//! this file therefore has three steps:
 //!
-//! A *pin* keeps compaction from removing the history that a reader still needs. An *outcome* is
-//! the result of an applied command. It refers to previous values by revision, and its `Applied`
-//! holds the pin for them.
+//! 1. Read the slice. If it exceeds `unreserved_limit`, keep only its size.
+//! 2. Wait for a share of that size.
+//! 3. If the slice was discarded, read it again without a limit.
+//!
+//! For example, 2 KiB needs no share. 50 KiB is kept during the wait (an *eager* read), unless the
+//! member is busy. A value of 1 MiB is always read twice, so it uses no memory while it waits.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -16,9 +21,7 @@ use std::time::{Duration, Instant};
 use solder_base::budget::{Budget, BudgetPermit};
 use solder_base::signal::within;
 use solder_base::types::{Error, KeyRange, KeyRev, RangeAt, RangeRequest, Revision};
-use solder_core::store::{
-    RangeCursor, RangeSlice, ReadError, RecordRef, RevRecord, RevisionHash, SliceLimits,
-};
+use solder_core::store::{RangeCursor, RangeSlice, ReadError, RecordRef, RevRecord, SliceLimits};
 
 use crate::engine::Engine;
 use crate::threads::pins::HistoryPin;
@@ -26,7 +29,7 @@ use crate::threads::store_thread::StoreThread;
 
 /// The size of a slice: small enough that applying never waits long for it, and that a thousand of
 /// them fit in memory.
-const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
+pub(super) const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
 /// A slice up to this size needs no share, so typical responses never wait behind large ones.
 const UNRESERVED_BYTES: u64 = 8 << 10;
@@ -122,7 +125,7 @@ impl RangeReader {
         RangeReader::new(engine, initial?, reread).await
     }
 
-    /// `reread` reads the first slice once more, however large it is.
+    /// Performs steps 2 and 3 for the first slice. `reread` reads it again, however large it is.
     async fn new(
         engine: &Rc<Engine>,
         mut initial: SliceRead<Box<FirstSlice>>,
@@ -320,8 +323,9 @@ fn read_next(
     Ok((SliceRead { bytes, data: Some(slice) }, remaining))
 }
 
-/// The revision to pin for a read at `at`. A read in the middle of a revision sees values that
-/// later changes in that revision replace, so the previous revision must stay readable.
+/// The revision to pin for a read at `at`, which is a revision (`main`) and a position among its
+/// changes. A read in the middle of a transaction sees values that the rest of the transaction
+/// replaces, so the previous revision must stay readable.
 fn revision_to_pin(at: KeyRev) -> Revision {
     if at == KeyRev::end_of(at.main) { at.main } else { Revision(at.main.0 - 1) }
 }
@@ -341,7 +345,8 @@ fn log_if_slow(engine: &Engine, started_at: Instant, range: &KeyRange) {
 }
 
 impl Engine {
-    /// Reads a range that an outcome refers to. Call it while the `Applied` exists.
+    /// Reads a range for the response to a write, such as the keys that a delete has removed. The
+    /// caller must still hold the write's `Applied`, which pins that history.
     pub(crate) async fn range_at(self: &Rc<Self>, at: RangeAt) -> Result<RangeReader, Error> {
         let first_slice_query = |bytes_max: u64| {
             let at = at.clone();
@@ -355,8 +360,8 @@ impl Engine {
         RangeReader::new(self, initial, reread).await
     }
 
-    /// Reads the record at exactly `at`, which an outcome refers to. A large record is returned
-    /// with its memory share. Call it while the `Applied` exists.
+    /// Like `range_at`, but reads one record, such as the previous value of a put. A large record
+    /// is returned with its memory share.
     pub(crate) async fn record(
         self: &Rc<Self>,
         at: KeyRev,
@@ -379,34 +384,5 @@ impl Engine {
         // If it is missing, the caller has dropped its `Applied`, or waited too long.
         let record = result.data.flatten().ok_or(Error::Timeout)?;
         Ok((record, share))
-    }
-
-    /// The hash of all keys at `revision`, or at the current revision if it is 0. The revision is
-    /// pinned and read in slices.
-    pub(crate) async fn hash_kv(
-        self: &Rc<Self>,
-        revision: Revision,
-    ) -> Result<RevisionHash, Error> {
-        let begin = self.query_linearizable(move |store_thread| {
-            let cursor = store_thread.store().hash_at(revision)?;
-            let pin = store_thread.pin(cursor.pinned());
-            Ok((cursor, pin))
-        });
-        let (mut cursor, mut pin) = begin.await?;
-
-        // The cursor and the pin move to the store thread and back for each slice.
-        loop {
-            let read_next = self.query(move |store_thread| {
-                store_thread.touch(&pin)?;
-                let hash = store_thread.store().hash(&mut cursor, SLICE_LIMITS)?;
-                Ok((cursor, pin, hash))
-            });
-
-            let hash;
-            (cursor, pin, hash) = read_next.await?;
-            if let Some(hash) = hash {
-                return Ok(hash);
-            }
-        }
     }
 }

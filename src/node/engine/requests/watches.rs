@@ -1,9 +1,16 @@
 //! `WatchStream`, through which a client's task creates watches and receives messages from the
 //! watch hub.
 //!
-//! The *hub* holds all watches of this member and queues their events. A *share* is a reservation
-//! in the memory budget for events. To respect that budget, a caller repeats `ready`,
-//! `reserve_next` and `take_with`. `next` and `take` reserve nothing.
+//! The *hub* holds all watches of this member and queues their events. The simple way to receive
+//! them is `next`.
+//!
+//! Messages to slow clients stay in memory until they are sent. A task that serves a client must
+//! therefore first get a *share*, a reservation in the memory budget for events:
+//!
+//! 1. `ready` waits for a message.
+//! 2. `reserve_next` gets a share for it. If it returns false, start again.
+//! 3. `take_with` takes the message, and attaches the share to its events. All watchers of an event
+//!    use one copy, so the share is released when the last of them drops the event.
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -113,7 +120,7 @@ impl WatchStream {
             return true;
         }
 
-        // A task that holds a share must not wait for another one.
+        // Release the old share first. Tasks that wait while holding shares could deadlock.
         *share = None;
         *share = Some(self.engine.budgets.events.acquire(needed).await);
         false
@@ -127,8 +134,10 @@ impl WatchStream {
         bytes > LARGE_MESSAGE_BYTES
     }
 
-    /// Adds up `size` for the events of a watch that follow `last` in the same revision. Only one
-    /// slice is in memory at a time.
+    /// Adds up `size` for the events of a watch that follow `last` in the same revision (`main`).
+    ///
+    /// A gRPC message starts with its length, but a revision can have more events than fit in
+    /// memory. So the events are read once, in slices, just to measure them.
     #[cfg(feature = "grpc")]
     pub async fn measure_remaining(
         &self,

@@ -98,15 +98,16 @@ impl StoreThread {
         self.work.not_before = delay.map(|delay| now + delay);
     }
 
-    /// Entries wait while pending changes are at their limit, except during replay: see
-    /// `Options::replay_until`.
+    /// Entries wait while pending changes are at their limit. Entries that are replayed from the
+    /// WAL at startup are exempt, because reads wait for them, and would wait forever on a full
+    /// disk. A command that is applied in parts is never exempt, because its changes are unbounded.
     fn may_apply(&self, index: Index) -> bool {
-        let is_replayed =
-            index <= self.options.replay_until && self.store.partly_applied().is_none();
-        is_replayed || !self.store.pending_full()
+        let is_exempt = index <= self.options.replay_until && self.store.partly_applied().is_none();
+        is_exempt || !self.store.pending_full()
     }
 
-    /// Returns false if the entry is only partly applied.
+    /// Returns false if the entry is only partly applied. The store pauses in a command that
+    /// changes very many keys, and continues when it is given the same entry again.
     fn apply_one(&mut self, entry: &Entry, batch: &mut AppliedBatch) -> Result<bool, StoreError> {
         if is_compaction(entry) {
             // Watchers may still need what the compaction removes.

@@ -39,18 +39,21 @@ impl StoreThread {
     }
 
     /// Returns whether defragmentation should wait until compacted history is removed, because the
-    /// copy would otherwise keep it. It does not wait if a pin or a full disk blocks the removal,
-    /// as these can last a long time.
+    /// copy would otherwise keep it. It does not wait if a slow reader or a full disk blocks the
+    /// removal, as these can last a long time.
     fn waits_for_removal(&self) -> bool {
         // The removal needs a flush, and a flush needs the WAL to have synced the applied entries.
-        let wal_is_full =
-            self.space_check_at.is_some() && self.durable < self.store.applied().index;
-        let is_progressing =
-            self.store.is_gc_pending() && !self.flush.is_disk_full() && !wal_is_full;
-        is_progressing && !self.store.is_gc_done(self.defragment.compacted)
+        let is_low_on_space = self.space_check_at.is_some();
+        let wal_is_full = is_low_on_space && self.durable < self.store.applied().index;
+        let can_flush = !self.flush.is_disk_full() && !wal_is_full;
+
+        // Garbage collection (GC) is the removal. It is not pending while a reader blocks it.
+        let can_progress = self.store.is_gc_pending() && can_flush;
+        can_progress && !self.store.is_gc_done(self.defragment.compacted)
     }
 
     fn start_defragment(&mut self) {
+        // The store is incomplete while it receives a copy from another member.
         if self.store.receive_mark().is_some() {
             self.defragment.complete(&Err(Error::NotReady.into()), &mut self.queries.results);
             return;
