@@ -11,6 +11,16 @@
 //!   candidates.
 //! - A learner needs the *CA key* before it is promoted, because voters use it to admit new boards.
 //!
+//! Raft changes one voter at a time, and the planner keeps no state between changes. So each goal
+//! takes two steps, and the even number of voters in between triggers the second:
+//!
+//! ```text
+//!   grow:      3 voters --promote--> 4 --promote--> 5
+//!   replace:   3 voters --demote---> 2 --promote--> 3
+//! ```
+//!
+//! The first step waits until the learners for both steps are ready.
+//!
 //! `step` is the entry point: `next_step` picks a change, and `is_safe` may veto it.
 
 use std::cmp::Reverse;

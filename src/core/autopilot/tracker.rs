@@ -197,8 +197,9 @@ impl Autopilot {
         let unreachable_for = timers.unreachable.elapsed(now)?;
 
         for other in same_hardware(observed, members) {
-            // Two boards may have the same hardware ID. A member that joined after this one went
-            // offline is the same board. A member that was already there may be a different board.
+            // If `other` joined only after this member went offline, it is very likely the same
+            // board, so a short wait is enough. Otherwise it may be a second board with the same
+            // hardware ID, and this member gets the full `replace_after` to return.
             let joined_after = self.joined_after(other.id, observed.id, overlap_max(settings));
             let timeout = if joined_after { STABILIZATION_TIME } else { settings.replace_after };
             let has_timed_out = unreachable_for >= timeout.max(settings.stabilization);

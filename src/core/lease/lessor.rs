@@ -199,6 +199,9 @@ impl Lessor {
     /// An expired lease cannot be renewed. If a checkpoint is applied or pending, the next leader
     /// could count from less than the full TTL. The renewal then needs a separate checkpoint to
     /// reset that.
+    ///
+    /// For example, a lease of 3600 s was checkpointed with 600 s left, and is then renewed.
+    /// Without the reset, a new leader would revoke it after 600 s.
     pub fn keep_alive(&mut self, id: LeaseId, now: Duration) -> Renewal {
         let Some(term) = self.leader_term else { return Renewal::NotLeader };
         let Some(lease) = self.leases.get_mut(&id) else { return Renewal::NotFound };
@@ -309,6 +312,8 @@ impl Lessor {
         let Some(lease) = self.leases.get_mut(&checkpoint.id) else { return };
         lease.pending_checkpoints = lease.pending_checkpoints.saturating_sub(1);
 
+        // A renewal has scheduled the next checkpoint itself. A checkpoint of the full TTL is the
+        // reset that `keep_alive` proposes for a renewal.
         let renewed_since = lease.checkpoint_at.is_some() || checkpoint.remaining_s >= lease.ttl_s;
         let is_being_revoked = lease.revoke_at.is_none();
         if !renewed_since && !is_being_revoked {

@@ -137,7 +137,8 @@ impl<'a> WireMessage<'a> {
 }
 
 impl Message {
-    /// Returns whether both messages are sent as the same variant.
+    /// Returns whether both messages are sent as the same variant. A peer's send queue replaces a
+    /// waiting message only with a newer one of the same kind.
     pub fn is_same_kind(&self, other: &Message) -> bool {
         discriminant(&WireMessage::new(self)) == discriminant(&WireMessage::new(other))
     }

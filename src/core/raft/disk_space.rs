@@ -29,12 +29,15 @@ use super::progress::{Progress, ProgressState};
 use super::{Message, Node, quorum};
 
 /// The state of this member while its disk is nearly full.
+///
+/// The leader does not tell a follower whether it is paused. The follower infers it from these
+/// timers: if entries still arrive long after it reported the full disk, it is not paused.
 #[derive(Debug, Default)]
 pub(super) struct DiskFull {
     /// Ticks since the first report to the current leader.
-    reported_ticks: Option<u32>,
+    ticks_since_report: Option<u32>,
     /// Ticks since entries last arrived long after that report.
-    appended_ticks: Option<u32>,
+    ticks_since_append: Option<u32>,
 }
 
 impl Node {
@@ -84,7 +87,7 @@ impl Node {
     /// Follower: entries have arrived within the last election timeout, despite a full disk.
     fn is_appending_while_full(&self) -> bool {
         let Some(full) = &self.space.disk_full else { return false };
-        full.appended_ticks.is_some_and(|ticks| ticks < self.options.election_ticks)
+        full.ticks_since_append.is_some_and(|ticks| ticks < self.options.election_ticks)
     }
 
     /// Leader: nothing can be committed until a voter with a full disk has received the store.
@@ -149,7 +152,7 @@ impl Node {
     /// Follower: after each heartbeat, tells the leader if the disk is nearly full.
     pub(super) fn report_if_disk_full(&mut self, leader: NodeId) {
         let Some(full) = &mut self.space.disk_full else { return };
-        full.reported_ticks.get_or_insert(0);
+        full.ticks_since_report.get_or_insert(0);
         self.send(leader, Message::DiskFull);
     }
 
@@ -158,19 +161,19 @@ impl Node {
     pub(super) fn record_append_while_full(&mut self) {
         let grace_ticks = self.options.election_ticks.saturating_mul(2);
         if let Some(full) = &mut self.space.disk_full
-            && full.reported_ticks.is_some_and(|ticks| ticks > grace_ticks)
+            && full.ticks_since_report.is_some_and(|ticks| ticks > grace_ticks)
         {
-            full.appended_ticks = Some(0);
+            full.ticks_since_append = Some(0);
         }
     }
 
     pub(super) fn tick_disk_space(&mut self) {
         let Some(full) = &mut self.space.disk_full else { return };
 
-        if let Some(ticks) = &mut full.reported_ticks {
+        if let Some(ticks) = &mut full.ticks_since_report {
             *ticks = ticks.saturating_add(1);
         }
-        if let Some(ticks) = &mut full.appended_ticks {
+        if let Some(ticks) = &mut full.ticks_since_append {
             *ticks = ticks.saturating_add(1);
         }
     }

@@ -19,10 +19,7 @@
 //! - A node judges a candidate only by comparing logs. It votes even while it is catching up, or if
 //!   it believes that it is a learner or removed, since its membership may be older than the
 //!   candidate's.
-//! - A learner does not campaign, with one exception. A candidate may count it as a voter because
-//!   of a promotion that a later leader has replaced. If the learner has the later leader's
-//!   entries, it must reject that candidate, and the candidate's log may in turn block all other
-//!   voters. The learner then campaigns, commits one entry, and hands leadership to a voter.
+//! - A learner does not campaign, except to end a deadlock (see `is_blocking_election`).
 //!
 //! A node is *catching up* while it receives a copy of the store (Raft's snapshot). After a restart
 //! its storage is *unchecked*, and then *trusted* once the peers' handshakes show no loss of synced
@@ -118,10 +115,14 @@ impl Node {
         self.election.timeout_ticks = self.election.timeout_ticks.min(timeout_ticks);
     }
 
-    /// Returns whether this node may campaign. A node that is catching up could not lead, and a
-    /// learner normally does not campaign. But a node must campaign while its removal or demotion
-    /// is not known to be committed, because it may have the only log that can win (thesis 4.2.2,
-    /// figure 4.6). Its own vote does not count then.
+    /// Returns whether this node may campaign. It must:
+    ///
+    /// - have a complete store and trusted storage,
+    /// - know of no newer log or commit index that would make it deny its own vote, and
+    /// - be a voter, or be blocking the election.
+    ///
+    /// A voter qualifies until its removal or demotion is known to be committed, because it may
+    /// have the only log that can win (thesis 4.2.2, figure 4.6). Its own vote does not count then.
     fn may_campaign(&self) -> bool {
         !self.follower.catching_up
             && self.is_storage_trusted()
@@ -129,7 +130,12 @@ impl Node {
             && (self.members.may_be_voter(self.options.id) || self.is_blocking_election())
     }
 
-    /// Returns whether this member's longer log keeps candidates from being elected.
+    /// Returns whether this member's newer log keeps candidates from being elected.
+    ///
+    /// For example, voter A has an uncommitted entry that promotes learner L, so A needs L's vote.
+    /// A later leader, now offline, replaced that entry on L. L rejects A, whose log is older, and
+    /// A rejects the other voters, whose logs are older still. Only L can win. It campaigns,
+    /// commits one entry, and hands leadership to a voter.
     fn is_blocking_election(&self) -> bool {
         self.election.rejected_candidates >= REJECTIONS_BEFORE_CAMPAIGN
             && self.members.latest().contains(self.options.id)
@@ -154,7 +160,7 @@ impl Node {
         self.state = RoleState::Candidate(Candidacy { pre, votes });
 
         if !pre {
-            self.election.connected_voters = None;
+            self.end_early_campaigns();
             self.hard_state = HardState { term, vote: Some(own_id) };
             self.relay.begin_term();
         }
@@ -190,6 +196,7 @@ impl Node {
         last: EntryId,
         transfer: bool,
     ) {
+        // A restarted member waits for the voter with the longest log while that voter campaigns.
         self.extend_restart_wait(last);
 
         if term > self.hard_state.term {
@@ -271,7 +278,7 @@ impl Node {
         }
 
         self.hard_state.vote = Some(to);
-        self.election.connected_voters = None;
+        self.end_early_campaigns();
         self.reset_election_timer();
 
         if self.options.bugs.has(Bug::VoteNotSynced) {
@@ -347,7 +354,7 @@ impl Node {
         self.leader = leader;
         self.reset_disk_full_timers();
         if leader.is_some() {
-            self.election.connected_voters = None;
+            self.end_early_campaigns();
         }
         self.reset_election_timer();
 

@@ -40,6 +40,11 @@ impl Node {
         }
     }
 
+    /// Ends the startup phase, because a member has led or campaigned.
+    pub(super) fn end_early_campaigns(&mut self) {
+        self.election.connected_voters = None;
+    }
+
     pub(super) fn peer_disconnected(&mut self, id: NodeId) {
         if let Some(connected) = &mut self.election.connected_voters {
             connected.remove(&id);

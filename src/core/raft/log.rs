@@ -178,6 +178,9 @@ impl RaftLog {
     /// The last entry up to `index` with a term that is not above `term`. If another log has an
     /// entry of `term` at `index`, all later entries here are certain to differ from it. `None` if
     /// that entry is no longer in memory.
+    ///
+    /// For example, if entries 1 to 5 have the terms 1, 1, 2, 4, 4, the result for index 5 and term
+    /// 3 is entry 3.
     pub(super) fn find_conflict(&self, index: Index, term: Term) -> Option<EntryId> {
         let slots_up_to_index =
             index.0.saturating_sub(self.before.index.0).min(self.slots.len() as u64);
@@ -242,6 +245,8 @@ impl RaftLog {
     }
 
     /// Shortens the pending writes to end at `kept`, and forgets those that have no entry left.
+    ///
+    /// For example, with writes of 1..=4, 5..=8 and 9..=12, keeping entry 6 leaves 1..=4 and 5..=6.
     fn truncate_writes(&mut self, kept: Index) {
         while let Some(&LogWrite { ticket, last }) = self.writes.back()
             && last > kept
@@ -272,8 +277,10 @@ impl RaftLog {
         (self.new_start.take(), entries)
     }
 
-    /// Marks all writes up to `ticket` as durable. `max_index` is the greatest index in those
-    /// writes, even if its entry has since been replaced.
+    /// Marks all writes up to `ticket` as durable.
+    ///
+    /// `max_index` only serves a deliberate fault that tests must detect: trusting the greatest
+    /// index that was written, although its entry may have been replaced since.
     pub(super) fn persisted(&mut self, ticket: WriteTicket, max_index: Index, bugs: Bugs) {
         while let Some(write) = pop_front_if(&mut self.writes, |write| write.ticket <= ticket) {
             self.durable = write.last;

@@ -5,8 +5,13 @@
 //!
 //! `Options::tail_bytes_max` of them always stay. Two indexes can keep more:
 //!
-//! - `pinned_index` allows another `tail_bytes_max`.
-//! - `lagging_index` allows another `lag_bytes_max`.
+//! - `pinned_index` is where a peer will continue once its copy of the store is complete, or where
+//!   a learner that this member relays to will continue. The tail may grow by another
+//!   `tail_bytes_max` to keep the entries after it.
+//! - `lagging_index` is the position of the slowest voter, whose clients would fail during a copy.
+//!   The tail may grow by `lag_bytes_max` to keep the entries after it.
+//!
+//! If both apply, the larger allowance counts.
 
 use solder_base::types::Index;
 
@@ -14,7 +19,8 @@ use super::log::TailPin;
 use super::node::RoleState;
 use super::{Node, Options};
 
-/// Two samples of the applied index, taken one election timeout apart.
+/// Two samples of the applied index, taken one election timeout apart. A follower does not know how
+/// far the other voters are, so it uses its own recent position as an estimate.
 #[derive(Debug, Default)]
 pub(super) struct AppliedSamples {
     /// Between one and two timeouts old.

@@ -18,7 +18,7 @@ use super::progress::Progress;
 use super::relay::RelayState;
 use super::replication::LogMatch;
 use super::requests::{LeaderRequest, is_term_independent};
-use super::rollback::{self, RepeatedProbe, StartupState, StorageState};
+use super::rollback::{self, RepeatedProbe, RollbackEvidence, StorageState};
 use super::writes::PendingWrites;
 use super::{Envelope, InitialState, Message, Options, Ready, RejectReason, WriteTicket};
 
@@ -42,9 +42,11 @@ pub struct Node {
     pub(super) election: ElectionTimer,
     /// Tells whether the disk still holds everything that this board has promised. See `rollback`.
     pub(super) storage: StorageState,
-    pub(super) startup: StartupState,
+    /// What the disk held at startup and what peers have reported, from which `storage` is decided.
+    pub(super) evidence: RollbackEvidence,
     pub(super) follower: FollowerState,
     pub(super) space: LocalSpace,
+    /// Passes committed entries to learners in place of the leader, or receives them that way.
     pub(super) relay: RelayState,
     pub(super) writes: PendingWrites,
     /// The output so far for the next `Ready`.
@@ -65,6 +67,9 @@ pub(super) struct ElectionTimer {
     /// Pre-votes rejected because the candidate's log was shorter, since a leader was last heard
     /// from.
     pub(super) rejected_candidates: u32,
+    /// How long a restarted member has waited for the voter with the longest log to campaign (see
+    /// `rollback::restart`).
+    pub(super) restart_wait_ticks: u32,
 }
 
 /// What a node tracks in order to follow a leader. It is kept when the role changes.
@@ -156,9 +161,14 @@ impl Node {
         let log = RaftLog::new(restored.applied, restored.entries);
 
         let starts = restored.starts;
-        let has_others = rollback::awaited_peers(members.latest(), options.id).next().is_some();
-        let storage =
-            StorageState::new(restored.hard_state, &starts, has_others, options.election_ticks);
+        let has_awaited_peers =
+            rollback::awaited_peers(members.latest(), options.id).next().is_some();
+        let storage = StorageState::new(
+            restored.hard_state,
+            &starts,
+            has_awaited_peers,
+            options.election_ticks,
+        );
 
         // A store that was filled by a transfer may have a later term than the log on disk.
         let hard_state = if log.last().term > restored.hard_state.term {
@@ -177,7 +187,7 @@ impl Node {
                 connected_voters: Some(BTreeSet::new()),
                 ..ElectionTimer::default()
             },
-            startup: StartupState::new(starts, hard_state.term, log.last()),
+            evidence: RollbackEvidence::new(starts, hard_state.term, log.last()),
             storage,
             leader: None,
             state: RoleState::Follower,
@@ -227,6 +237,7 @@ impl Node {
             return;
         }
 
+        // A member that may have lost synced data must not vote (see `rollback`).
         let is_admitted = self.admit_message(&envelope);
         if !is_admitted {
             return;

@@ -17,6 +17,17 @@
 //!
 //! This is the state machine of etcd's `tracker.Progress`, where CatchUp is called Snapshot.
 //!
+//! Unlike in etcd, `matched` can decrease, because a peer's storage may be *rolled back* (lose
+//! synced data). The leader notices that in two ways:
+//!
+//! - When the peer reconnects, the leader forgets `matched` and probes. If the logs then match only
+//!   below the old value, the peer has lost entries.
+//! - While probing, the peer reports less than `matched`. A delayed message looks the same, so the
+//!   leader believes it only the second time in a row.
+//!
+//! In both cases the leader resends the entries. `on_accepted` and `on_rejected` return the old
+//! value, so that the user can be warned.
+//!
 //! A *paused* peer has a nearly full disk and gets no entries. `log.before()` is the entry before
 //! the first one in memory, so a peer whose `next` is at or below it needs a copy of the store.
 
@@ -67,7 +78,7 @@ pub(super) struct Progress {
     suspect_rollback: bool,
     /// The index that the peer had acknowledged before it reconnected. Cleared when it acknowledges
     /// that index again.
-    matched_before: Index,
+    matched_before_reconnect: Index,
     /// The peer's storage was rolled back, so it neither votes nor acknowledges entries (see
     /// `rollback`).
     pub(super) is_rolled_back: bool,
@@ -82,7 +93,7 @@ struct FlowControl {
     /// Probe: an Append is in flight.
     probe_in_flight: bool,
     /// Probe: an acknowledgement up to here or further answers the last Append.
-    probed: Index,
+    probe_ack_min: Index,
     /// Send an Append even if there are no new entries or the window is full.
     append_due: bool,
 }
@@ -128,7 +139,7 @@ impl Progress {
         Progress {
             stage: ProgressState::Probe,
             next,
-            flow: FlowControl { probed: next, ..FlowControl::default() },
+            flow: FlowControl { probe_ack_min: next, ..FlowControl::default() },
             is_active: true,
             ..Progress::default()
         }
@@ -156,7 +167,7 @@ impl Progress {
         self.flow.in_flight.clear();
         self.flow.in_flight_bytes = 0;
         self.flow.probe_in_flight = false;
-        self.flow.probed = next;
+        self.flow.probe_ack_min = next;
         self.flow.append_due = false;
     }
 
@@ -171,7 +182,7 @@ impl Progress {
     /// back.
     pub(super) fn on_connected(&mut self, log: &RaftLog) {
         let old_matched = self.reset_matched();
-        self.matched_before = self.matched_before.max(old_matched);
+        self.matched_before_reconnect = self.matched_before_reconnect.max(old_matched);
 
         if self.stage != ProgressState::CatchUp {
             self.enter(ProgressState::Probe, log.last().index.next());
@@ -262,7 +273,8 @@ impl Progress {
         let last = entries.last().map_or(prev.index, |entry| entry.id.index);
         if self.stage == ProgressState::Probe {
             self.flow.probe_in_flight = true;
-            self.flow.probed = if entries.is_empty() { prev.index } else { self.next };
+            // The peer may accept only some of the entries, so the first is enough.
+            self.flow.probe_ack_min = if entries.is_empty() { prev.index } else { self.next };
         } else if last > prev.index {
             self.flow.add_in_flight(last, log.bytes_between(prev.index, last));
             self.next = last.next();
@@ -313,8 +325,8 @@ impl Progress {
         }
 
         self.suspect_rollback = false;
-        if self.matched_before <= matched {
-            self.matched_before = Index(0);
+        if self.matched_before_reconnect <= matched {
+            self.matched_before_reconnect = Index(0);
         }
         if matched > self.matched {
             self.has_advanced = true;
@@ -324,7 +336,7 @@ impl Progress {
         match self.stage {
             ProgressState::CatchUp => return lost,
             // This may be the response to an earlier Append.
-            ProgressState::Probe if matched < self.flow.probed => {}
+            ProgressState::Probe if matched < self.flow.probe_ack_min => {}
             ProgressState::Probe => self.enter(ProgressState::Replicate, matched.next()),
             ProgressState::Replicate => {
                 self.next = self.next.max(matched.next());
@@ -382,6 +394,8 @@ impl Progress {
 
     /// Chooses where to probe next. The arguments and the result are those of `on_rejected`.
     fn on_probe_rejected(&mut self, prev: Index, hint: EntryId, log: &RaftLog) -> Option<Index> {
+        // For example, the probe after entry 20 is rejected with the hint 12. If this log's entry
+        // 12 may match, the next probe starts at 13. `min` ensures that it always moves back.
         let may_match = log.find_conflict(hint.index, hint.term).map_or(Index(0), |id| id.index);
         let next = may_match.next().min(prev);
 
@@ -389,8 +403,8 @@ impl Progress {
         // peer had acknowledged before it reconnected, it has lost entries.
         if next > self.matched {
             self.enter(ProgressState::Probe, next);
-            if next <= self.matched_before {
-                return Some(mem::take(&mut self.matched_before));
+            if next <= self.matched_before_reconnect {
+                return Some(mem::take(&mut self.matched_before_reconnect));
             }
             return None;
         }
@@ -410,8 +424,8 @@ impl Progress {
         Some(self.reset_matched())
     }
 
-    /// Called when the peer rejects an Append because it is catching up. Returns true if the leader
-    /// did not know that yet and the rejection is not stale.
+    /// Called when the peer rejects the Append after `prev` and asks for a copy of the store.
+    /// Returns false if a copy is already under way, or the rejection is for an outdated Append.
     pub(super) fn is_current_rejection(&self, prev: Index) -> bool {
         match self.stage {
             ProgressState::CatchUp => false,

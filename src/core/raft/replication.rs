@@ -83,6 +83,7 @@ impl Node {
         let Some(round) = round else { return };
         self.send(from, Message::HeartbeatAck { round, has_room: self.space.is_available() });
         self.report_if_disk_full(from);
+        // A member with rolled-back storage asks for the entries that it has lost.
         self.request_appends(from);
 
         // An idle leader sends no Append to a member that it believes is up to date.
@@ -151,6 +152,8 @@ impl Node {
             return;
         }
 
+        // `prev` may now be this member's last committed entry. If the remaining entries cannot
+        // follow it, the leader's log contradicts what is committed here.
         let (prev, entries) = self.skip_committed(prev, entries);
         if !is_valid_append(prev, &entries, self.hard_state.term) {
             self.out.notices.push(Notice::Contradiction { leader: from, commit: prev });

@@ -24,7 +24,9 @@ pub(super) struct PendingWrites {
     issued: HardState,
     /// The term and vote that the disk holds.
     durable: HardState,
-    /// The greatest index that the reported tickets contained.
+    /// The greatest index in any completed write, even if its entry was replaced since. Only the
+    /// deliberate fault `Bug::PersistedByIndexAlone` uses it, to show that tests detect the
+    /// mistake.
     max_index: Index,
 }
 

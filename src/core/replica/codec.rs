@@ -1,8 +1,12 @@
 //! The wire format of `PeerMessage`, which is `postcard(WireMessage)`.
 //!
-//! The *link messages*, with which members test and report which peers they can reach, have no
-//! variant of their own. They are sent as a list of `RoleReason`s, in a response that nobody
-//! requested.
+//! Most variants are sent unchanged. The exceptions are the two *link messages*: the leader's
+//! request to try some peers (`LinkTest`), and a member's list of the peers that it cannot reach
+//! (`LinkReport`). For compatibility, both are disguised as a `Roles` response to request number 0,
+//! which no request has.
+//!
+//! `Roles` normally explains each member's role, as a list of `RoleReason`s. On the wire each is
+//! only an ID and a text, such as `(7, "voter: one of 3")`, so the list can carry other text too.
 //!
 //! ```text
 //! RoleReason   | id | text |     the beginning of the text gives the role and the contact

@@ -1,10 +1,11 @@
 //! Commit marks: WAL records of the commit index. They let a member apply committed entries at
 //! startup, without a leader.
 //!
-//! Each batch includes a mark. The mark is created together with the batch's entries, so at best it
-//! names the entry before them. The latest mark gets a separate batch at shutdown, or after
-//! `Options::mark_idle_ticks` without a write. So a single put costs one write to the SD card, and
-//! a power cut loses at most the marks of that period.
+//! A *batch* is the group of WAL records that one sync makes durable. Each batch includes a mark.
+//! The mark is created together with the batch's entries, so at best it names the entry before
+//! them. The latest mark gets a separate batch at shutdown, or after `Options::mark_idle_ticks`
+//! without a write. So a single put costs one write to the SD card, and a power cut loses at most
+//! the marks of that period.
 //!
 //! A single voter needs no marks. It elects itself, which commits its whole log.
 

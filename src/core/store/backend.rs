@@ -51,8 +51,9 @@ pub type Rows<'a> = Box<dyn Iterator<Item = Result<Row<'a>, StoreError>> + 'a>;
 /// A consistent view of the database. Drop it quickly: while a snapshot is open, the database can
 /// neither reuse space nor grow.
 pub trait Snapshot {
-    /// The last change that this snapshot includes. Rows of `Table::Keys` may also contain later
-    /// versions.
+    /// The last change that readers may use. By default there is no limit. After an interrupted
+    /// flush, rows of `Table::Keys` may also hold later versions, which readers must ignore (see
+    /// `orphans`).
     fn state(&self) -> KeyRev {
         KeyRev::end_of(Revision(i64::MAX))
     }

@@ -113,7 +113,7 @@ impl CountCache {
 
     /// Sets the number of keys of the segment that begins at the boundary `from`.
     pub(super) fn set_count(&mut self, from: &[u8], count: u32) {
-        let segment = self.segments.get_mut(from).expect("only stretches are learned");
+        let segment = self.segments.get_mut(from).expect("a segment starts at `from`");
         *segment = Some(count);
     }
 
@@ -147,7 +147,7 @@ impl CountCache {
     /// Subtracts a deleted key from the count of its segment.
     pub(super) fn deleted(&mut self, prefix: &[u8]) {
         if let Some((start, Some(count))) = self.segment_at(prefix) {
-            assert!(*count > 0, "no key is in the stretch from {start:x?}");
+            assert!(*count > 0, "no key is in the segment from {start:x?}");
             *count -= 1;
         }
     }

@@ -107,6 +107,7 @@ impl FlushJob {
             let mut progress = None;
             backend.write(&mut |txn| {
                 rest = rows.clone();
+                // The rows may use an encoding that is newer than the format recorded in the file.
                 state::raise_format(txn)?;
                 writer.write_next(txn, &mut rest)?;
 
@@ -165,6 +166,7 @@ impl<'a> LayerWriter<'a> {
     /// grouped by key and oldest first.
     fn rows(&self) -> Peekable<impl Iterator<Item = (Table, LayerRow<'a>)> + Clone + use<'a>> {
         let records = self.layer.rows(Table::Revs).map(|row| (Table::Revs, row));
+        // The table sorts a key's newest version first, but `VersionWriter` needs the oldest first.
         let versions = self.layer.rows(Table::Keys).rev().map(|row| (Table::Keys, row));
         records.chain(versions).peekable()
     }

@@ -6,6 +6,13 @@
 //! older versions of the same key, which no read can return any more. If the record is a tombstone,
 //! it deletes the record too.
 //!
+//! For example, after a compaction at revision 8:
+//!
+//! ```text
+//!   key a:   put 2, put 5, put 9     removes 2; a read at revision 8 still returns 5
+//!   key b:   put 3, tombstone 6      removes both
+//! ```
+//!
 //! The changes of revision C itself are kept, including tombstones, because the history from C on
 //! must show all of C. The next compaction's walk starts at C again and handles them.
 //!
@@ -35,6 +42,9 @@ const RECORDS_PER_SLICE: u32 = 4096;
 const PAGES_PER_DELETE: u32 = 3;
 
 /// The progress of GC. Kept in `meta`.
+///
+/// `cursor` and `target` drive the walk. `done` and `reach` are sent at the start of a transfer, so
+/// that the receiver can tell whether it would miss a tombstone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct GcProgress {
     /// GC is complete for all earlier records. This board has removed no tombstone at or after this
@@ -174,8 +184,9 @@ impl GcPlan {
     }
 
     /// Returns up to `max` versions that `record` makes obsolete, and whether that is all of them.
-    /// A tombstone is deleted together with the last version that it hides, and never before the
-    /// walk has passed it (see `GcProgress::reach`).
+    ///
+    /// A tombstone is only included in a complete result. If it were deleted before the older puts,
+    /// reads would find the key again.
     fn obsolete_versions(
         &self,
         txn: &dyn Transaction,

@@ -157,7 +157,7 @@ impl Layer {
 
     /// The state after this layer. Only sealed layers have one.
     pub(super) fn as_of(&self) -> &AppliedState {
-        self.as_of.as_ref().expect("a sealed layer leads somewhere")
+        self.as_of.as_ref().expect("the layer is sealed")
     }
 }
 

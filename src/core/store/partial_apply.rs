@@ -19,6 +19,11 @@
 //! - Only later commands change leases and alarms.
 //! - Rows of `lease_keys` are deleted along the way, but are not read again.
 //!
+//! For example, a transaction with two range deletes pauses after 1024 changes. It saves that its
+//! compares succeeded, that the first delete removed 1000 keys, and that the second has removed 24,
+//! up to key `k`. The next execution takes the same branch, adds 1000 to its count without reading
+//! any keys, and continues the second delete after `k`.
+//!
 //! The outcome and the state hash therefore do not depend on when a board paused, flushed or lost
 //! power. Splitting adds no work either, because the results of finished deletes and compares are
 //! remembered.
@@ -174,8 +179,9 @@ pub(super) struct ApplyLimits {
 }
 
 impl ApplyLimits {
-    /// Returns whether to seal the active layer. Its changes to the small tables must fit into one
-    /// transaction.
+    /// Returns whether to seal the active layer, which closes it for flushing and starts a new one.
+    /// A flush writes a layer's changes to the small tables (leases, their keys, and members) in a
+    /// single transaction, so they must stay within that transaction's page limit.
     pub(super) fn should_seal(&self, pending: &PendingLayers) -> bool {
         pending.active.small_pages(self.page_bytes.into()) >= self.flush_pages_max.into()
     }

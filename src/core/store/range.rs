@@ -144,7 +144,7 @@ impl ScanMode {
                 *bounds = Bounds::from_range(range);
             }
             ScanMode::Single | ScanMode::Sorted(_) => {
-                unreachable!("one key has one part, and what is sorted is sorted as a whole")
+                unreachable!("the cursor of a single key or a sorted range has no second part")
             }
         }
     }

@@ -1,28 +1,25 @@
-//! The receiving side of a store transfer. The `transfer` module describes the protocol.
+//! Receives a copy of another board's store, for a board that is too far behind for the Raft log.
+//! `transfer` is the sending side.
 //!
-//! Between `receive_begin` and `receive_finish`, the database holds a `ReceiveMark`. The store is
-//! then incomplete, so it serves no reads and applies no entries. Each step is one synced
-//! transaction that also updates the mark. After a crash, the store can resume from its cursor,
-//! with the same sender or a different one.
+//! 1. `receive_begin` stores a `ReceiveMark`. While it exists, the store is incomplete, so it
+//!    serves no reads and applies no entries.
+//! 2. `receive_slice` adds a batch of *records* (puts and tombstones), in order of revision. The
+//!    *cursor* is the position in history up to which the store has them all.
+//! 3. `receive_finish` stores the *tail*, which has everything else: the applied entry, members,
+//!    leases and alarms. It removes the mark.
 //!
-//! The receiver keeps and extends its existing records if that is safe. It has everything up to its
-//! cursor, c. The danger is a tombstone that the sender has already removed and therefore does not
-//! send:
+//! Each step is one synced transaction. After a crash, the store can resume from its cursor, with
+//! the same sender or a different one.
 //!
-//! - A tombstone at or before c is harmless, because the receiver's own records up to c are
-//!   complete.
-//! - A missing tombstone after c would bring a deleted put from before c back to life. The
-//!   exception is when the records up to c came from boards that had already removed everything up
-//!   to that tombstone, including the put.
+//! The receiver prefers to keep its records and fetch only later ones. The danger is garbage
+//! collection (GC) on the sender. Suppose that a key was put at revision 5 and deleted at 12, and
+//! the cursor is at 10. If the sender has removed both records, the receiver never gets the
+//! tombstone, and the key stays alive. The receiver must then start from scratch.
 //!
-//! So the sender's `reach` must be at or before the position that follows c. When a transfer
-//! resumes, it may instead be at or before the lowest `done` of the boards that the records came
-//! from. Otherwise the receiver starts from scratch.
+//! To decide, it uses the sender's *base*, which describes its GC with two positions:
 //!
-//! `done` and `reach` are positions in history that describe a board's garbage collection. It is
-//! complete before `done`, and no tombstone at or after `reach` has been removed. A *slice* is a
-//! batch of records. The *tail* is the last message, with everything else: the applied entry, the
-//! members, leases and alarms.
+//! - `done`: all garbage before this position is certainly removed.
+//! - `reach`: tombstones before this position may be removed. All later ones still exist.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{EntryId, KeyRev, LeaseId};
@@ -83,6 +80,7 @@ impl Store {
         let committed = later_entry(before.committed, sender.applied);
         let keeps_records = self.can_keep_records(&before, &sender);
         let mark = if keeps_records {
+            // The store will mix records from several boards, so keep the weakest guarantees.
             let base = TransferBase {
                 done: before.base.done.min(sender.done),
                 reach: before.base.reach.max(sender.reach),
@@ -118,10 +116,15 @@ impl Store {
         }
     }
 
-    /// Returns whether this sender can extend the existing records. The module header explains the
-    /// two cases.
+    /// Returns whether this sender can extend the existing records without leaving a deleted key
+    /// alive.
     fn can_keep_records(&self, mark: &ReceiveMark, sender: &TransferBase) -> bool {
+        // The sender still has every tombstone after the cursor.
         let has_later_tombstones = sender.reach <= mark.cursor.next();
+
+        // Or the records of an interrupted transfer all came from boards whose GC had got at least
+        // as far. If this sender lacks a tombstone, those boards had already removed the put that
+        // it deletes, so the put is not here either.
         let can_resume = self.receive_mark.is_some() && sender.reach <= mark.base.done;
         has_later_tombstones || can_resume
     }

@@ -115,7 +115,7 @@ impl RowCache {
     fn evict(&mut self) {
         let start = match self.next_start(&self.clock_hand) {
             Some(start) => Box::from(start),
-            None => self.blocks.keys().next().expect("what has bytes has a block").clone(),
+            None => self.blocks.keys().next().expect("a full cache has a block").clone(),
         };
 
         self.remove(&start);

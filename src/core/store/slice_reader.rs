@@ -9,6 +9,16 @@
 //! holds the number of keys in each segment. It matters because a response reports the number of
 //! all keys in the range, whatever the limit.
 //!
+//! For example, an ascending read of 1000 keys with a limit of 10 has two phases:
+//!
+//! 1. `ascending` returns 10 rows, from cached blocks (`read_cached`) or the store
+//!    (`read_uncached`). The 11th key sets `totals.more`.
+//! 2. `count` counts the other 989 keys. It adds up the cached segments (`cached_count`), and walks
+//!    the others (`count_segment`), which caches their counts for the next read.
+//!
+//! Either phase stops when the slice's budget (`limits`) is used up. The next slice resumes from
+//! `bounds`, the unread part of the range, and `returned`, the number of rows so far.
+//!
 //! A key's *prefix* is its encoded form, with which all its rows in the `keys` table start (see
 //! `format`). Bounds and cache positions use this encoding.
 
@@ -94,8 +104,9 @@ impl<'a> SliceReader<'a> {
     /// Returns rows, from the row cache where possible, until the limit is exceeded. Then counts
     /// the remaining keys.
     fn ascending(&mut self, bounds: &mut Bounds, returned: &mut u64) -> Result<bool, StoreError> {
-        // Only the start of a range is worth caching. A client that reads further reads everything,
-        // and only once.
+        // Only the start of a range is cached: a read that needs several slices is usually a
+        // one-off scan. A block must hold every row with its value, which rules out filters and
+        // `keys_only`.
         let fills_cache = *returned == 0 && !self.request.keys_only && !self.request.has_filters();
 
         while !self.totals.more {
@@ -241,6 +252,7 @@ impl<'a> SliceReader<'a> {
             return Some((end.to_vec(), count));
         }
 
+        // Leave an uncounted segment to `count_segment`, so that its count gets cached.
         if !counts.is_counted(from) {
             return None;
         }
@@ -257,6 +269,8 @@ impl<'a> SliceReader<'a> {
 
         let mut count = 0;
         while self.has_budget() {
+            // The walk stops at the end of the range or of the segment. A key at `stop` belongs to
+            // the next segment, so it is not counted here.
             let stop = match walk.next()? {
                 None => Some(bounds.until().to_vec()),
                 Some(_) => segment.as_ref().and_then(|segment| segment.stop(walk.prefix(), count)),

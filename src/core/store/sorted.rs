@@ -54,7 +54,7 @@ pub(super) struct SortState {
     buffer: BTreeSet<SortRow>,
     buffer_bytes: u64,
     /// The last row returned. The next pass selects the rows after it.
-    last: Option<SortRow>,
+    last_returned: Option<SortRow>,
 }
 
 /// A buffered row with its sort key.
@@ -161,7 +161,7 @@ impl SliceReader<'_> {
             sorted.buffer_bytes -= row.bytes();
             self.emit(&row.prefix, &row.found)?;
             sorted.returned += 1;
-            sorted.last = Some(row);
+            sorted.last_returned = Some(row);
 
             // At the request's limit, discard the remaining rows so that no further pass follows.
             if self.request.rows_max() == Some(sorted.returned) {
@@ -203,7 +203,7 @@ impl SliceReader<'_> {
             }
 
             let row = self.sort_row(walk.prefix(), found)?;
-            let was_returned = sorted.last.as_ref().is_some_and(|last| row <= *last);
+            let was_returned = sorted.last_returned.as_ref().is_some_and(|last| row <= *last);
             if !was_returned {
                 sorted.push(row, self.limits.bytes);
             }

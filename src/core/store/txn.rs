@@ -122,11 +122,13 @@ impl Applier<'_> {
         Ok(compare.result.accepts(order))
     }
 
-    /// Checks the preconditions of a put.
+    /// Checks that a put's lease exists, and that its key exists if the put keeps the previous
+    /// value or lease. Call it for every operation in order, because it also tracks deletes.
     ///
-    /// `deleted_from` is the lowest start key of the open-ended deletes so far. All keys from there
-    /// on will be gone, and etcd panics if a put then needs the previous value or lease.
-    /// `check_txn` handles conflicts with other deletes.
+    /// Validation has already rejected a put of a key that the transaction deletes, except, as in
+    /// etcd, for open-ended deletes. So "delete all keys from `a` on, then put `b` with
+    /// `ignore_value`" gets here, although `b` will have no value to keep. etcd panics on it. To
+    /// reject it, `deleted_from` holds the lowest start key of the open-ended deletes so far.
     fn check_put<'r>(
         &self,
         op: &'r TxnOp,

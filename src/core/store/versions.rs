@@ -1,5 +1,8 @@
 //! Packs several consecutive versions of a key into one row of the `keys` table.
 //!
+//! `keys` is the index from a key to its changes. A *version* is the metadata of one change,
+//! without the value.
+//!
 //! ```text
 //!   a key's versions   90 .. 75 | 74 .. 31 | 30 .. 12
 //!   its rows           key, 75    key, 31    key, 12      each begins with the newest version
@@ -26,6 +29,13 @@
 //! numbers the changes within a revision. The short form of `older` is used if the version differs
 //! from the next newer one only by a version number that is one lower.
 //!
+//! For example, a key that was put at revisions 12, 15 and 20 has one row, under `key, 12`:
+//!
+//! ```text
+//!   | Version { create: 12, version: 3, .. } | 8       | 0   | 10            | 6             |
+//!                                              20 - 12   sub   2 * (20 - 15)   2 * (15 - 12)
+//! ```
+//!
 //! `Versions` decodes a row, `VersionWriter` adds versions, and `remove` deletes them. A key's
 //! *prefix* is its encoded form, with which all its row keys start.
 
@@ -44,37 +54,38 @@ const ROW_BYTES_MAX: usize = 384;
 /// An iterator over the versions in a row, newest first.
 pub(super) struct Versions<'a> {
     /// The revision in the row's key.
-    first: KeyRev,
+    row_rev: KeyRev,
     /// The version that was decoded last. At first, this is the newest version.
-    last: KeyVersion,
-    /// `last` is the newest version, and the iterator has not returned it yet.
+    current: KeyVersion,
+    /// `current` is the newest version, and the iterator has not returned it yet.
     is_newest: bool,
-    /// The versions before `last`.
+    /// The versions before `current`.
     older: &'a [u8],
 }
 
 impl<'a> Versions<'a> {
-    /// Decodes the newest version of a row. `first` is the revision in the row's key.
-    pub(super) fn parse(first: KeyRev, row: &'a [u8]) -> Result<Versions<'a>, StoreError> {
+    /// Decodes the newest version of a row. `row_rev` is the revision in the row's key.
+    pub(super) fn parse(row_rev: KeyRev, row: &'a [u8]) -> Result<Versions<'a>, StoreError> {
         let mut rest = row;
         let version = take(&mut rest)?;
 
         let rev = if rest.is_empty() {
-            first
+            row_rev
         } else {
             let (ahead, sub) = take::<(u64, u32)>(&mut rest)?;
-            let main = first.main.0.checked_add_unsigned(ahead).ok_or_else(bad_row)?;
+            let main = row_rev.main.0.checked_add_unsigned(ahead).ok_or_else(bad_row)?;
             KeyRev { main: Revision(main), sub }
         };
-        if rev < first {
+        if rev < row_rev {
             return Err(bad_row());
         }
 
-        Ok(Versions { first, last: KeyVersion { rev, version }, is_newest: true, older: rest })
+        Ok(Versions { row_rev, current: KeyVersion { rev, version }, is_newest: true, older: rest })
     }
 
+    /// The newest version of the row. Call this before iterating.
     pub(super) fn newest(&self) -> KeyVersion {
-        self.last
+        self.current
     }
 
     /// The newest version that is not newer than `at`.
@@ -88,21 +99,21 @@ impl<'a> Versions<'a> {
         Ok(None)
     }
 
-    /// Decodes the version before `last`. An odd code means that its fields follow, and an even
+    /// Decodes the version before `current`. An odd code means that its fields follow, and an even
     /// code that they are as predicted.
     fn take_older(&mut self) -> Result<KeyVersion, StoreError> {
         let code: u64 = take(&mut self.older)?;
         let back = code / 2;
         let is_long_form = code % 2 == 1;
 
-        let main = self.last.rev.main.0.checked_sub_unsigned(back).ok_or_else(bad_row)?;
-        let mut found = predict_older(&self.last, Revision(main));
+        let main = self.current.rev.main.0.checked_sub_unsigned(back).ok_or_else(bad_row)?;
+        let mut found = predict_older(&self.current, Revision(main));
         if is_long_form {
             found.rev.sub = take(&mut self.older)?;
             found.version = take(&mut self.older)?;
         }
 
-        let is_in_order = self.first <= found.rev && found.rev < self.last.rev;
+        let is_in_order = self.row_rev <= found.rev && found.rev < self.current.rev;
         if is_in_order { Ok(found) } else { Err(bad_row()) }
     }
 }
@@ -113,7 +124,7 @@ impl Iterator for Versions<'_> {
     fn next(&mut self) -> Option<Result<KeyVersion, StoreError>> {
         if self.is_newest {
             self.is_newest = false;
-            return Some(Ok(self.last));
+            return Some(Ok(self.current));
         }
         if self.older.is_empty() {
             return None;
@@ -121,7 +132,7 @@ impl Iterator for Versions<'_> {
 
         let result = self.take_older();
         match &result {
-            Ok(found) => self.last = *found,
+            Ok(found) => self.current = *found,
             // Nothing after a damaged version can be decoded.
             Err(_) => self.older = &[],
         }
@@ -148,10 +159,10 @@ fn bad_row() -> StoreError {
 }
 
 /// Begins a row with its newest version.
-fn encode_newest(first: KeyRev, found: &KeyVersion) -> Vec<u8> {
+fn encode_newest(row_rev: KeyRev, found: &KeyVersion) -> Vec<u8> {
     let mut bytes = format::encode_version(&found.version);
-    if found.rev != first {
-        let ahead = (found.rev.main.0 - first.main.0) as u64;
+    if found.rev != row_rev {
+        let ahead = (found.rev.main.0 - row_rev.main.0) as u64;
         push(&mut bytes, &(ahead, found.rev.sub));
     }
     bytes
@@ -182,7 +193,7 @@ pub(super) struct VersionWriter {
 struct PackedRow {
     key: Vec<u8>,
     /// The revision in `key`.
-    first: KeyRev,
+    row_rev: KeyRev,
     versions: Vec<u8>,
     is_changed: bool,
 }
@@ -213,7 +224,7 @@ impl VersionWriter {
             self.finish(txn)?;
             self.row = Some(PackedRow {
                 key: key.to_vec(),
-                first: rev,
+                row_rev: rev,
                 versions: version.to_vec(),
                 is_changed: true,
             });
@@ -237,7 +248,7 @@ impl PackedRow {
 
         Ok(Some(PackedRow {
             key: key.to_vec(),
-            first: format::decode_version_rev(key, prefix.len())?,
+            row_rev: format::decode_version_rev(key, prefix.len())?,
             versions: versions.to_vec(),
             is_changed: false,
         }))
@@ -246,13 +257,14 @@ impl PackedRow {
     /// Adds a version to the row, unless the row's newest version is at least as new. Returns false
     /// if it does not fit.
     fn add(&mut self, new: &KeyVersion) -> Result<bool, StoreError> {
-        let Versions { last, older, .. } = Versions::parse(self.first, &self.versions)?;
-        if last.rev >= new.rev {
+        let Versions { current: newest, older, .. } =
+            Versions::parse(self.row_rev, &self.versions)?;
+        if newest.rev >= new.rev {
             return Ok(true);
         }
 
-        let mut versions = encode_newest(self.first, new);
-        encode_older(&mut versions, new, &last);
+        let mut versions = encode_newest(self.row_rev, new);
+        encode_older(&mut versions, new, &newest);
         versions.extend_from_slice(older);
         if versions.len() > ROW_BYTES_MAX {
             return Ok(false);
@@ -275,9 +287,9 @@ pub(super) fn remove(
         let row = txn.seek(Table::Keys, &from)?.filter(|(key, _)| key.starts_with(prefix));
         let Some((key, versions)) = row else { return Ok(()) };
 
-        let first = format::decode_version_rev(key, prefix.len())?;
-        let revs_in_row = revs.iter().take_while(|&&rev| rev >= first).count();
-        let remaining = without(first, versions, &revs[..revs_in_row])?;
+        let row_rev = format::decode_version_rev(key, prefix.len())?;
+        let revs_in_row = revs.iter().take_while(|&&rev| rev >= row_rev).count();
+        let remaining = without(row_rev, versions, &revs[..revs_in_row])?;
 
         let key = key.to_vec();
         match remaining {
@@ -290,17 +302,21 @@ pub(super) fn remove(
 }
 
 /// Re-encodes a row without the versions in `revs`. Returns `None` if no versions are left.
-fn without(first: KeyRev, versions: &[u8], revs: &[KeyRev]) -> Result<Option<Vec<u8>>, StoreError> {
+fn without(
+    row_rev: KeyRev,
+    versions: &[u8],
+    revs: &[KeyRev],
+) -> Result<Option<Vec<u8>>, StoreError> {
     let mut bytes = Vec::new();
     let mut last_kept = None;
-    for found in Versions::parse(first, versions)? {
+    for found in Versions::parse(row_rev, versions)? {
         let found = found?;
         if revs.contains(&found.rev) {
             continue;
         }
 
         match &last_kept {
-            None => bytes = encode_newest(first, &found),
+            None => bytes = encode_newest(row_rev, &found),
             Some(newer) => encode_older(&mut bytes, newer, &found),
         }
         last_kept = Some(found);
@@ -477,7 +493,7 @@ mod tests {
         let first = KeyRev::new(1000, 0);
         let mut row = PackedRow {
             key: Vec::new(),
-            first,
+            row_rev: first,
             versions: format::encode_version(&version(1)),
             is_changed: false,
         };

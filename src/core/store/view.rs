@@ -163,13 +163,12 @@ impl<'a> View<'a> {
         versions: &[u8],
         at: KeyRev,
     ) -> Result<Option<KeyVersion>, StoreError> {
-        // `state` is the last change that readers may see in the database. An interrupted flush can
-        // leave newer versions there. Pending versions are newer than `state`, so a row that starts
-        // at or before it comes from the database, and any versions in it after `state` must be
-        // ignored.
-        let state = self.base.state();
-        let is_from_database = first <= state;
-        let at = if is_from_database { at.min(state) } else { at };
+        // An interrupted flush may have added versions after `last_visible` to a database row. They
+        // must be ignored. The limit must not apply to the rows of pending layers, which all start
+        // after `last_visible`.
+        let last_visible = self.base.state();
+        let is_from_database = first <= last_visible;
+        let at = if is_from_database { at.min(last_visible) } else { at };
 
         Versions::parse(first, versions)?.at(at)
     }

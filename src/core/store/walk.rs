@@ -5,6 +5,15 @@
 //! key, a walk skips the rows that are newer than the position, takes the version from the next
 //! row, and skips the older rows. Keys whose version is a tombstone are left out.
 //!
+//! ```text
+//!   rows:            a,9       a,4     a,2       b,8       c,5
+//!   at revision 6:   too new   taken   too old   too new   taken
+//! ```
+//!
+//! There are two ways to reach the next row. A *step* advances an open scan, which is cheap but
+//! visits every row. A *seek* searches the table again, which costs more but skips any number of
+//! rows. The choice affects only the speed.
+//!
 //! A walk also measures the distance between keys. Deletes use it to estimate how many pages a
 //! flush will write.
 
@@ -81,7 +90,7 @@ pub(super) struct KeyWalk<'a> {
     /// The number of keys handled since the walk last began to step.
     keys: u32,
     /// The number of rows that were stepped over without a result.
-    wasted: u32,
+    skipped_rows: u32,
     /// The distance between the last two keys found. The method `gap_bytes` returns it.
     gap_bytes: u64,
 }
@@ -122,7 +131,7 @@ impl<'a> KeyWalk<'a> {
             at,
             last_prefix: Vec::new(),
             keys: 0,
-            wasted: 0,
+            skipped_rows: 0,
             gap_bytes: 0,
         })
     }
@@ -150,7 +159,7 @@ impl<'a> KeyWalk<'a> {
 
             self.last_prefix.clear();
             self.last_prefix.extend_from_slice(prefix);
-            self.count_key()?;
+            self.move_past_key()?;
 
             if let Some(found) = self.view.newest_in(first, value, self.at)?
                 && !found.version.tombstone
@@ -182,9 +191,9 @@ impl<'a> KeyWalk<'a> {
     /// Skips a row that is too new or too old. If stepping wastes too much, seeks past all such
     /// rows of this key.
     fn skip_row(&mut self, prefix: &[u8], reason: Skip) {
-        self.wasted += 1;
-        let wasted_max = STEPS_PER_SEEK * (self.keys + ALLOWANCE_KEYS);
-        if self.stepping.is_some() && self.wasted <= wasted_max {
+        self.skipped_rows += 1;
+        let skipped_max = STEPS_PER_SEEK * (self.keys + ALLOWANCE_KEYS);
+        if self.stepping.is_some() && self.skipped_rows <= skipped_max {
             return;
         }
 
@@ -195,8 +204,9 @@ impl<'a> KeyWalk<'a> {
         };
     }
 
-    /// Counts a key, and switches from seeking back to stepping after `KEYS_PER_TRIAL` keys.
-    fn count_key(&mut self) -> Result<(), StoreError> {
+    /// Counts the key in `last_prefix` as handled. A seeking walk continues after its rows, and
+    /// tries stepping again once `KEYS_PER_TRIAL` keys are counted.
+    fn move_past_key(&mut self) -> Result<(), StoreError> {
         self.keys += 1;
         if self.stepping.is_some() {
             return Ok(());
@@ -208,7 +218,7 @@ impl<'a> KeyWalk<'a> {
 
         if self.keys >= KEYS_PER_TRIAL {
             self.keys = 0;
-            self.wasted = 0;
+            self.skipped_rows = 0;
             self.stepping = Some(self.view.scan(Table::Keys, &self.from)?);
         }
         Ok(())

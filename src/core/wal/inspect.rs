@@ -228,13 +228,16 @@ impl Inspector<'_> {
         next: Option<&Segment>,
     ) -> Result<NextBatch, WalError> {
         let first = cursor.next(disk)?;
-        let suspicious = match first {
+        // `check_end` fails if a later batch exists, so that this one appears to be lost. But the
+        // writer may have written both since the first read. Likewise, a torn batch in the last
+        // segment may be a write in progress.
+        let needs_second_read = match first {
             NextBatch::Batch(_) => return Ok(first),
             NextBatch::Torn(_) => next.is_none() || cursor.check_end(disk, next).is_err(),
             NextBatch::Absent => cursor.check_end(disk, next).is_err(),
         };
 
-        if !suspicious {
+        if !needs_second_read {
             return Ok(first);
         }
 

@@ -134,7 +134,8 @@ pub(super) fn recover<D: Disk>(
         erase_torn_tail(&mut disk, newest.slot, &mut tail)?;
     }
     if !disk.is_overwritten_in_place(newest.slot) {
-        // The next batch goes into a new segment.
+        // A copy-on-write file cannot be overwritten on a full disk. Treat the segment as full, so
+        // that the next batch starts a new one.
         tail.end = tail.header.segment_bytes.into();
     }
 

@@ -100,6 +100,9 @@ impl SegmentRing {
 
     /// Releases all segments before the newest one whose preceding entry is applied. They are not
     /// needed, because every later entry that is still in the log was written after them.
+    ///
+    /// For example, three segments begin after entries 0, 100 and 200. With `applied` at 150, only
+    /// the first is released.
     pub(super) fn release(&mut self, applied: Index) {
         let released = self.live.iter().rposition(|live| live.preceding <= applied).unwrap_or(0);
         if released == 0 {

@@ -53,6 +53,11 @@ struct ZeroRange {
 impl SalvagePlan {
     /// Checks the WAL, and returns `None` if it is undamaged. Passes everything readable that would
     /// be discarded to `on_discard`.
+    ///
+    /// 1. Sort the slots into the `chain`, the `rest` after a gap, and those that are `headerless`.
+    ///    `PaddedDisk` makes truncated files readable, with zeros for their missing ends.
+    /// 2. Read the chain up to its end or its first damaged batch. That part is kept.
+    /// 3. Plan to zero the remainder of that segment, and to delete all later and headerless ones.
     pub fn build<D: Disk>(
         disk: &mut D,
         on_discard: &mut dyn FnMut(WalItem<'_>),
@@ -186,7 +191,8 @@ fn find_readable_end<D: Disk>(
     Ok(ReadableEnd { file: file.clone(), offset: *offset, damage: Some(error) })
 }
 
-/// Reports every readable batch from `offset` on, and applies its membership changes to `summary`.
+/// Reports every readable batch from `offset` on. Its membership changes are still applied to
+/// `summary`, so that the caller can tell whether this board really was the only voter.
 fn report_discarded<D: Disk>(
     disk: &mut D,
     segment: &Segment,

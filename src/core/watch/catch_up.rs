@@ -1,4 +1,5 @@
-//! Catching up: one scan of history for all watchers that are behind.
+//! Serves the watchers that are *behind*: those that need past events from the store's history.
+//! They share one scan, so that a thousand reconnecting clients do not cause a thousand reads.
 //!
 //! ```text
 //!   cursors:     a     b  b b        c                 revision
@@ -10,6 +11,13 @@
 //! serves every watcher whose cursor is inside it. The next slice is read once all of them have
 //! taken their events. A watcher that is too slow loses its share of the slice and waits for
 //! another scan.
+//!
+//! The *hub*, which tracks all watchers, does no I/O. One round has these steps:
+//!
+//! 1. `scan` returns a request, which the caller passes to the store.
+//! 2. `on_scan_result` takes the slice, and queues the watchers that have events in it (`InSlice`).
+//! 3. `slice_message` builds a watcher's message when its stream is ready to send.
+//! 4. `leave_slice` drops the slice after the last watcher. `expire_slice` removes slow watchers.
 //!
 //! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the
 //! watches of one connection. A stream *waits* while its client is ready for a message. The
@@ -37,11 +45,11 @@ pub struct Scan {
     pub from: KeyRev,
     pub read: KeyInterest,
     pub interest: KeyInterest,
-    /// The newest compaction that the hub knows of. After a compaction, the store keeps the old
-    /// history readable until a scan acknowledges that compaction here. `pinned_from` starts the
-    /// pinned history: from that revision on, changes and their previous values stay readable
-    /// although they are compacted.
+    /// The newest compaction that the hub knows of. Watchers may still need the compacted history,
+    /// so the store keeps it until a scan acknowledges the compaction here.
     pub compacted: Revision,
+    /// From this revision on, history is *pinned*: the store must keep changes and their previous
+    /// values readable although they are compacted.
     pub pinned_from: Option<Revision>,
 }
 
@@ -204,6 +212,8 @@ impl<E: HubEvent> Hub<E> {
 
                 let was_pinned = scan.reads_pinned();
                 self.catch_up.interest = scan.interest;
+                // If even pinned history is gone, the watchers that pinned it must be cancelled
+                // too.
                 if was_pinned {
                     self.on_history_lost(compacted);
                 } else {
@@ -318,6 +328,11 @@ impl<E: HubEvent> Hub<E> {
 
     /// Builds a watcher's next message from the slice. Returns `None` if the rest of the slice has
     /// no events for it and it has no message to finish.
+    ///
+    /// For example, a slice has revision 7 and the first half of revision 8. The watcher sends both
+    /// as a `Fragment`, and reserves its stream. From the next slice it sends only the rest of
+    /// revision 8, as `Events`, which completes the message and releases the stream. That part is
+    /// sent even if it is empty. Revision 9 waits for the watcher's next turn.
     pub(super) fn slice_message(&mut self, slot: WatcherSlot) -> Option<HubMessage<E>> {
         let Watcher { id: watch, cursor, stream: stream_id, .. } = self.watchers[slot];
         let was_partial = self.streams[stream_id].partial_sender == Some(slot);

@@ -309,6 +309,8 @@ impl<E: HubEvent> Hub<E> {
             self.wake(stream_id);
         }
 
+        // The watcher stays `Live`, as `leave_state` left it, if the store already passes on its
+        // events.
         if is_published {
             self.unpin_history(slot);
         } else {

@@ -15,9 +15,12 @@ use super::watcher::WatcherState;
 use super::{Hub, HubEvent};
 
 impl<E: HubEvent> Hub<E> {
-    /// Reports that the store has applied everything up to `revision`. `events` are the changes up
-    /// to `published` that the interest covers. `published` is below `revision` if the events were
-    /// too large. Calls to `publish` and `on_scan_result` must be made in the store's order.
+    /// Reports that the store has applied everything up to `revision`. Calls to `publish` and
+    /// `on_scan_result` must be made in the store's order.
+    ///
+    /// `events` are the changes up to `published` that the interest covers. Normally `published`
+    /// equals `revision`. If the changes were too large to pass on, it is lower, and watchers must
+    /// read the remaining revisions from history.
     pub fn publish(&mut self, events: Vec<E>, published: Revision, revision: Revision) {
         assert!(
             self.revision <= revision && published <= revision,

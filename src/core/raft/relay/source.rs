@@ -17,7 +17,7 @@ use super::{Node, RelayMessage, RelayRequest};
 pub(super) struct Subscriber {
     request: RelayRequest,
     /// The index after which the learner wants entries. `None` once the request has been answered.
-    after: Option<Index>,
+    wants_after: Option<Index>,
     /// The last entry that the learner has or was sent.
     sent: Index,
     /// Ticks since the last answer.
@@ -46,12 +46,18 @@ const DELAYED_TAIL_DIVISOR: u64 = 8;
 impl Subscriber {
     /// A new subscriber gets its first response immediately, which shows that this source works.
     fn new(request: RelayRequest, after: Index) -> Subscriber {
-        Subscriber { request, after: Some(after), sent: after, quiet_ticks: 0, heartbeat_due: true }
+        Subscriber {
+            request,
+            wants_after: Some(after),
+            sent: after,
+            quiet_ticks: 0,
+            heartbeat_due: true,
+        }
     }
 
     /// Returns whether a response is due, given that the entries up to `last` may be relayed.
     fn needs_response(&self, last: Index) -> bool {
-        self.after.is_some_and(|after| self.heartbeat_due || after < last)
+        self.wants_after.is_some_and(|after| self.heartbeat_due || after < last)
     }
 }
 
@@ -68,7 +74,7 @@ impl Node {
             // The next request of the same assignment continues the subscription.
             if request.assignment == subscriber.request.assignment {
                 subscriber.request = request;
-                subscriber.after = Some(after);
+                subscriber.wants_after = Some(after);
                 return;
             }
         }
@@ -129,7 +135,8 @@ impl Node {
         let mut ended = Vec::new();
         for (&learner, subscriber) in &mut self.relay.subscribers {
             subscriber.quiet_ticks = subscriber.quiet_ticks.saturating_add(1);
-            let is_silent = subscriber.after.is_none() && subscriber.quiet_ticks > timeout_ticks;
+            let is_silent =
+                subscriber.wants_after.is_none() && subscriber.quiet_ticks > timeout_ticks;
             if is_silent || !may_feed {
                 ended.push((learner, is_silent));
             }
@@ -153,8 +160,11 @@ impl Node {
         }
     }
 
-    /// The longest time since a subscriber was answered. After a commit, the result is the maximum
-    /// until the next tick, because the rate limit may hold the new entries until then.
+    /// The longest time since a subscriber was answered. `idle_ticks` subtracts it from the time
+    /// for which this member may sleep.
+    ///
+    /// After a commit it is `u32::MAX`, which prevents sleeping, because the throttle may be
+    /// holding the new entries for the next tick.
     pub(super) fn subscribers_quiet_ticks(&self) -> u32 {
         if self.relay.throttle.commit < self.log.commit() {
             return u32::MAX;
@@ -179,8 +189,11 @@ impl Node {
         self.relay.throttle = RelayThrottle { commit, busy_ticks };
     }
 
-    /// The last entry that may be relayed now.
+    /// The last entry that may be relayed now. Normally that is the commit index. Under sustained
+    /// load it is the commit index of the last tick, so that a tick's entries share one message.
+    /// The delay is skipped if the entries could leave the in-memory log meanwhile.
     fn last_to_relay(&self) -> Index {
+        // Tests turn on this deliberate fault to show that they detect it.
         if self.options.bugs.has(Bug::RelayUncommitted) {
             return self.log.last().index;
         }
@@ -231,11 +244,11 @@ impl Node {
         let subscriber = self.relay.subscribers.get_mut(&id)?;
 
         // The learner may be ahead, since the leader has fed it until now.
-        let after = subscriber.after?.min(last);
+        let after = subscriber.wants_after?.min(last);
         let prev = EntryId { term: self.log.term_at(after)?, index: after };
         let entries = self.log.slice_to(after.next(), last, self.options.append_bytes_max);
 
-        subscriber.after = None;
+        subscriber.wants_after = None;
         subscriber.sent = entries.last().map_or(after, |entry| entry.id.index);
         subscriber.quiet_ticks = 0;
         subscriber.heartbeat_due = false;

@@ -4,6 +4,13 @@
 //! The *source* is the member that the leader has assigned to send committed entries to this
 //! learner. The learner has one request (`Want`) outstanding at a time, and reports to the leader
 //! (`Position`) whether the source delivers.
+//!
+//! ```text
+//!   Direct --Assign(source)--> Subscribed --any problem--> Returning --Assign(none)--> Direct
+//! ```
+//!
+//! Relaying spares the leader from sending every entry to every learner. The leader numbers its
+//! assignments, and repeats the current `Assign` every `relay_check_ticks` to ask for a report.
 
 use std::iter::once;
 
@@ -219,11 +226,14 @@ impl Node {
         ids.take_while(|id| id.index <= self.log.commit()).find(differs)
     }
 
-    /// How many of the next ticks only advance counters, provided that no other input arrives.
+    /// How many of the next ticks only advance counters, provided that no other input arrives. The
+    /// caller may sleep through them, which saves wake-ups on an idle board.
     ///
-    /// Only a healthy learner has such ticks. They end before any of its timeouts can expire: the
-    /// shortest is the one for its source. A voter has none, so that its elections never depend on
-    /// this calculation.
+    /// A learner has timers for its source, the leader's next `Assign`, the election and its own
+    /// subscribers. To stay on the safe side, this compares the timer that has run the longest with
+    /// the shortest timeout, that of the source, and stops one tick early.
+    ///
+    /// A voter has no idle ticks, so that its elections never depend on this calculation.
     pub fn idle_ticks(&self) -> u32 {
         let is_healthy_learner = !self.members.may_be_voter(self.options.id) && self.may_relay();
         if !is_healthy_learner || self.log.has_unwritten() {
@@ -240,7 +250,6 @@ impl Node {
             Subscribed { .. } | Returning => return 0,
         };
 
-        // The timer that has run the longest expires first.
         let silent_ticks =
             subscription_ticks.max(self.election.elapsed_ticks).max(self.subscribers_quiet_ticks());
         (self.source_timeout_ticks() - 1).saturating_sub(silent_ticks)

@@ -1,6 +1,9 @@
 //! The leader's side of relaying: tracks the source of each learner, and checks that it works.
 //! `planning` chooses the sources.
 //!
+//! A leader cannot afford to send every entry to a hundred learners, so other members relay
+//! committed entries to them. Each learner is in one of these states:
+//!
 //! ```text
 //!   Direct --up to date--> Offered --the source delivers--> Relayed
 //!      ^                      |                                |
@@ -76,9 +79,11 @@ struct Learner {
     /// The number of the assignment that set `feed`. `sent_tick` is when the leader last sent it.
     number: u64,
     sent_tick: u64,
-    /// The leader's commit index at `sent_tick`. `earlier_commit` is its previous value.
+    /// The leader's commit index at `sent_tick`.
     sent_commit: Index,
-    earlier_commit: Index,
+    /// The `sent_commit` of the check before, or 0 for a new assignment. Relayed entries arrive
+    /// later than a check does, so a learner only counts as lagging if it is below this index.
+    required_commit: Index,
     report: Option<PositionReport>,
     /// The learner is not offered a source before this tick.
     held_until_tick: u64,
@@ -254,7 +259,7 @@ impl Node {
         let RoleState::Leader(leader) = &mut self.state else { return };
         let Some(learner) = leader.tree.learners.get_mut(&id) else { return };
 
-        learner.earlier_commit = learner.sent_commit;
+        learner.required_commit = learner.sent_commit;
         learner.sent_commit = self.log.commit();
         learner.sent_tick = leader.tree.now_tick;
 
@@ -304,6 +309,8 @@ impl Node {
     fn resume_replication(&mut self, id: NodeId, cause: RecallCause) {
         let RoleState::Leader(leader) = &mut self.state else { return };
 
+        // A learner that may be offline starts out as silent, so that the next planning round does
+        // not consider it healthy unless it has responded.
         let silent_ticks =
             if cause == RecallCause::Silent { self.options.election_ticks } else { 0 };
         let mut progress = Progress::new(self.log.last().index.next());
@@ -383,14 +390,14 @@ impl Node {
         // The leader also keeps a learner whose store transfer began after the offer.
         let is_in_transfer =
             leader.peers.get(&id).is_some_and(|peer| peer.stage == ProgressState::CatchUp);
-        let is_lagging = commit < learner.earlier_commit;
+        let is_lagging = commit < learner.required_commit;
         if !is_fed || is_in_transfer || is_lagging {
             self.recall(id, RecallCause::Failed);
             return;
         }
 
         // The first report of an assignment does not show yet that the source keeps working.
-        if learner.earlier_commit > Index(0) {
+        if learner.required_commit > Index(0) {
             learner.failures = 0;
         }
         learner.feed = Feed::Relayed(source);
@@ -450,6 +457,8 @@ impl Node {
 
     /// Recalls the learners whose source may no longer be receiving entries itself.
     fn recall_from_unusable_sources(&mut self, healthy: &BTreeSet<NodeId>) {
+        // A source that was just recalled is still being probed, and keeps its subscribers. A
+        // relayed source has its own checks.
         let is_usable =
             |id| healthy.contains(&id) || self.was_just_recalled(id) || self.is_relayed(id);
         let has_unusable_source =
@@ -470,6 +479,8 @@ impl Node {
         };
 
         for id in self.find_learners(is_overdue) {
+            // An unanswered offer counts against the source. If the source has delivered before,
+            // the learner is more likely to be offline.
             let cause = if self.is_relayed(id) { RecallCause::Silent } else { RecallCause::Failed };
             self.recall(id, cause);
         }

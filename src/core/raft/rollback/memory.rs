@@ -1,7 +1,16 @@
-//! What a member remembers about a peer, so that the peer can detect rolled-back storage.
+//! What a member remembers about a peer, so that the peer can detect that its storage was *rolled
+//! back* (has lost synced data).
 //!
-//! A *promise* is a message that is sent only after a sync: a vote, a vote request or an Append
-//! acknowledgement. A *start* is one run of a member's process.
+//! The *sender* of a `PeerMemory` keeps it in RAM, and updates it with each *promise* of the *other
+//! member*. A promise is a message that is sent only after a sync: a vote, a vote request or an
+//! Append acknowledgement. The memory is sent in the *handshake* that begins each connection, and
+//! the other member compares it with its disk.
+//!
+//! For example, A remembers that B acknowledged entry 80 in term 5. If B returns in term 5 with a
+//! log that ends at entry 70, it has lost data.
+//!
+//! A *start* is one run of a member's process. The fields marked `serde(skip)` are left out of
+//! later updates. The handshake has its own encoding, which includes them.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Bug, Bugs, EntryId, Index, ProcessStart, Term};
@@ -31,7 +40,7 @@ pub struct PeerMemory {
     /// Version 0.1 and the first 0.2.0 (commit 968a6e39) never set it.
     #[serde(skip)]
     pub is_entry_of_term: bool,
-    /// The sender's `Node::last_candidacy`. Only handshakes carry it.
+    /// The highest term in which the sender may have been a candidate. Only handshakes carry it.
     /// Version 0.1 and the first 0.2.0 (commit 968a6e39) never set it.
     #[serde(skip)]
     pub last_candidacy: Term,
@@ -51,8 +60,8 @@ impl PeerMemory {
         last_candidacy: Term(0),
     };
 
-    /// Updates the memory with a message from the other member. `term_start` is this member's
-    /// `Node::term_start`.
+    /// On the sender: records a message from the other member, if it is a promise. `term_start` is
+    /// the first entry of the sender's term, if the sender is the leader.
     pub fn observe(&mut self, envelope: &Envelope, term_start: Option<EntryId>) {
         let index = match envelope.message {
             Message::VoteRequest { pre: false, .. }
@@ -76,21 +85,24 @@ impl PeerMemory {
         }
     }
 
-    /// Returns whether a log that ends at `last` lacks the entry that was accepted in the term of
-    /// the promise.
+    /// On the other member: returns whether its log, which ends at `own_last`, lacks the
+    /// acknowledged entry.
     ///
-    /// It does if it is too short, or if the accepted entry is from that term and the log ends in
-    /// an earlier term.
-    pub(super) fn exceeds(&self, last: EntryId, bugs: Bugs) -> bool {
-        if self.index > last.index {
+    /// A log can be long enough and still lack the entry, because it ends with uncommitted entries
+    /// of an earlier term. That is certain if the acknowledged entry is from `self.term`. If the
+    /// entry is older, such a log may result from an ordinary restart. Nothing is at risk then,
+    /// because a leader commits only by counting entries of its own term (Raft thesis 3.6.2).
+    pub(super) fn is_entry_missing_from(&self, own_last: EntryId, bugs: Bugs) -> bool {
+        if self.index > own_last.index {
             return true;
         }
 
         // Version 0.1 and the first 0.2.0 do not send `is_entry_of_term`. The end of their log
         // shows the entry's term if the member had accepted all of that log.
         let has_accepted_all = self.last.term == self.term && self.last.index <= self.index;
+        // `Bug` switches turn on deliberate faults, which show that the tests detect them.
         let is_of_term =
             (self.is_entry_of_term || has_accepted_all) && !bugs.has(Bug::CommitUnmatched);
-        is_of_term && last.term < self.term
+        is_of_term && own_last.term < self.term
     }
 }

@@ -1,12 +1,23 @@
-//! Recovers a member whose storage was rolled back.
+//! Recovers a member whose storage was *rolled back*, which means that it has lost synced data.
 //!
-//! The member first *confirms* its leader by requesting a read index. It then asks for the entries
-//! that it has lost, and votes again once they are durable. The parent module explains why this is
-//! safe.
+//! The member cannot simply follow the first leader that it hears from. It may have forgotten that
+//! it helped elect a newer leader, and would then help the deposed one commit. So it takes three
+//! steps:
+//!
+//! 1. It *confirms* the leader by requesting a read index, and acknowledges nothing meanwhile.
+//! 2. It follows that leader as a new member would, and its acknowledgements count.
+//! 3. It votes again once its log is durable up to the read index, and also has every entry that it
+//!    had acknowledged to that same leader.
+//!
+//! Step 1 works because a leader returns a read index only after a quorum has answered new
+//! heartbeats, and this member answers none. Take voters A, B and C, where B is rolled back and A
+//! claims to lead. A needs a response from C. But a newer leader would have needed the vote of A or
+//! C, and that voter would no longer accept A's term. In general, the two quorums share a voter
+//! other than this member. So a confirmed leader is current, and has every committed entry.
 
-use solder_base::types::{Index, NodeId, ProposalId, Term};
+use solder_base::types::{HardState, Index, NodeId, ProposalId, Term};
 
-use super::StorageState;
+use super::{ROLLED_BACK, StorageState};
 use crate::raft::{Message, Node, Notice};
 
 /// A leader of the first 0.1.0 (commit 952b495) keeps probing the same index if an acknowledged
@@ -14,12 +25,34 @@ use crate::raft::{Message, Node, Notice};
 /// asks for the store.
 const REPEATED_PROBES_MAX: u32 = 4;
 
+/// The progress of a recovery.
+#[derive(Debug, Default)]
+pub(in crate::raft) struct RollbackRecovery {
+    /// The latest term in which a peer remembers a vote or acknowledgement of this member.
+    promised_term: Term,
+    /// The highest index that this member acknowledged in `promised_term`.
+    promised_index: Index,
+    read_request: Option<ConfirmationRequest>,
+    /// Set once the leader is confirmed. The member has recovered when its log reaches this index.
+    goal: Option<Index>,
+    /// An Append has arrived since the last heartbeat.
+    has_new_append: bool,
+}
+
+impl RollbackRecovery {
+    pub(super) fn tick(&mut self) {
+        if let Some(request) = &mut self.read_request {
+            request.age_ticks = request.age_ticks.saturating_add(1);
+        }
+    }
+}
+
 /// The read index request that confirms the leader of `term`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ConfirmationRequest {
+struct ConfirmationRequest {
     id: ProposalId,
     term: Term,
-    pub(super) age_ticks: u32,
+    age_ticks: u32,
 }
 
 /// The last Append that did not match, and how many times in a row it has arrived.
@@ -32,6 +65,51 @@ pub(in crate::raft) struct RepeatedProbe {
 }
 
 impl Node {
+    /// Enters the rolled-back state, because a peer remembers that this member reached `index` in
+    /// `term`. If another peer then remembers more, the recovery starts over with that goal.
+    pub(super) fn begin_recovery(&mut self, term: Term, index: Index) {
+        if let StorageState::RolledBack(recovery) = &mut self.storage {
+            let is_later_promise =
+                (term, index) > (recovery.promised_term, recovery.promised_index);
+            if !is_later_promise {
+                return;
+            }
+            recovery.promised_term = term;
+            recovery.promised_index = index;
+        } else {
+            let recovery = RollbackRecovery {
+                promised_term: term,
+                promised_index: index,
+                ..RollbackRecovery::default()
+            };
+            self.storage = StorageState::RolledBack(recovery);
+        }
+
+        // The reserved vote `ROLLED_BACK` makes this state survive a restart.
+        let term = term.max(self.hard_state.term);
+        self.become_follower(term, None);
+        self.hard_state = HardState { term, vote: Some(ROLLED_BACK) };
+        self.unconfirm_leader();
+    }
+
+    /// Marks the leader as unconfirmed, for example because a new term has begun.
+    pub(in crate::raft) fn unconfirm_leader(&mut self) {
+        if let StorageState::RolledBack(recovery) = &mut self.storage {
+            recovery.read_request = None;
+            recovery.goal = None;
+        }
+    }
+
+    /// Returns whether this member may follow its leader. With rolled-back storage, the leader must
+    /// be confirmed first.
+    pub fn is_leader_confirmed(&self) -> bool {
+        match &self.storage {
+            StorageState::Unchecked(_) => false,
+            StorageState::Trusted => true,
+            StorageState::RolledBack(recovery) => recovery.goal.is_some(),
+        }
+    }
+
     /// Requests a read index from the unconfirmed leader of a rolled-back member. The request is
     /// repeated in each new term, and after an election timeout.
     pub(in crate::raft) fn request_confirmation(&mut self, leader: NodeId) {
@@ -62,13 +140,14 @@ impl Node {
 
         let term = self.hard_state.term;
         let is_current = recovery.read_request.is_some_and(|request| request.term == term);
-        if !is_current || recovery.recovered_at.is_some() {
+        if !is_current || recovery.goal.is_some() {
             return;
         }
 
         // This leader may still rely on what the member had acknowledged to it.
-        let acknowledged = if recovery.term == term { recovery.index } else { Index(0) };
-        recovery.recovered_at = Some(read_index.max(acknowledged));
+        let acknowledged =
+            if recovery.promised_term == term { recovery.promised_index } else { Index(0) };
+        recovery.goal = Some(read_index.max(acknowledged));
     }
 
     /// Called after a heartbeat. A leader that overestimates this member's log sends no entries, so
@@ -95,22 +174,18 @@ impl Node {
     /// Leaves the rolled-back state once all lost entries are durable again.
     pub(in crate::raft) fn maybe_finish_recovery(&mut self) {
         let StorageState::RolledBack(recovery) = &self.storage else { return };
-        let Some(recovered_at) = recovery.recovered_at else { return };
+        let Some(goal) = recovery.goal else { return };
 
-        let has_entries =
-            self.matched_index() >= recovered_at && self.log.durable() >= recovered_at;
+        let has_entries = self.matched_index() >= goal && self.log.durable() >= goal;
         if self.follower.catching_up || !has_entries {
             return;
         }
 
         self.storage = StorageState::Trusted;
+        // The member may have lost a vote of this term, so it must not vote for a new candidate.
         self.hard_state.vote = Some(self.leader.unwrap_or(self.options.id));
 
-        // Peers that were offline for long still remember the lost state, so reset the list of
-        // starts.
-        self.startup.starts.reset();
-        self.startup.term = self.hard_state.term;
-        self.startup.last = self.log.last();
+        self.evidence.disk.reset(self.hard_state.term, self.log.last());
 
         self.out.notices.push(Notice::StorageIsWhole { last: self.log.last() });
     }

@@ -5,9 +5,9 @@
 //! A leader counts its own disk towards a quorum without sending a message, so no peer remembers
 //! those writes. Suppose that it restarts in the term in which it led, without some of its last
 //! entries. The cause may be an ordinary power cut before a sync, or a rollback that lost committed
-//! entries. In both cases a running voter has those entries. So for [`RESTART_TIMEOUTS`] election
-//! timeouts after a start, a member votes only for the longest log among the voters that have sent
-//! a handshake.
+//! entries. The member cannot tell which, but if the entries were committed, another voter has
+//! them. So for [`RESTART_TIMEOUTS`] election timeouts after a start, a member votes only for the
+//! longest log among the voters that have sent a handshake.
 //!
 //! ```text
 //!   the restarted member           a voter with a longer log
@@ -33,9 +33,14 @@ use crate::raft::Node;
 const RESTART_TIMEOUTS: u32 = 5;
 
 impl Node {
+    pub(super) fn tick_restart_wait(&mut self) {
+        self.election.restart_wait_ticks = self.election.restart_wait_ticks.saturating_add(1);
+        self.prompt_longest_logs();
+    }
+
     fn has_just_restarted(&self) -> bool {
         let period_ticks = self.options.election_ticks.saturating_mul(RESTART_TIMEOUTS);
-        is_restart(&self.startup.starts) && self.startup.ticks < period_ticks
+        is_restart(&self.evidence.disk.starts) && self.election.restart_wait_ticks < period_ticks
     }
 
     /// The ends of the voters' logs in their handshakes.
@@ -62,27 +67,27 @@ impl Node {
     pub(in crate::raft) fn extend_restart_wait(&mut self, candidate_last: EntryId) {
         let longest = self.longest_log();
         if longest > self.log.last() && candidate_last >= longest {
-            self.startup.ticks = 0;
+            self.election.restart_wait_ticks = 0;
         }
     }
 
-    /// Returns whether a candidate whose log ends at `last` is up to date enough to be elected, as
-    /// far as is known.
+    /// Returns whether a candidate whose log ends at `last` may be elected. Besides
+    /// `required_log_end`, it must reach the highest commit index that a leader has reported.
     pub(in crate::raft) fn is_log_up_to_date(&self, last: EntryId) -> bool {
         last >= self.required_log_end() && last.index >= self.follower.leader_commit
     }
 
     /// Tells whether this voter's log is too short to be elected, as far as is known.
     pub(in crate::raft) fn has_stale_log(&self, voter: NodeId) -> bool {
-        let Some(&last) = self.startup.log_ends.get(&voter) else { return false };
+        let Some(&last) = self.evidence.peers.log_ends.get(&voter) else { return false };
         self.has_just_restarted() && last < self.required_log_end()
     }
 
     /// Prompts the voters with the longest log to campaign, twice per election timeout, while this
     /// member waits for them.
-    pub(super) fn prompt_longest_logs(&mut self) {
+    fn prompt_longest_logs(&mut self) {
         let interval_ticks = (self.options.election_ticks / 2).max(1);
-        let is_due = self.startup.ticks.is_multiple_of(interval_ticks);
+        let is_due = self.election.restart_wait_ticks.is_multiple_of(interval_ticks);
         if !is_due || self.leader.is_some() || !self.is_storage_trusted() {
             return;
         }

@@ -1,4 +1,8 @@
 //! LMDB's read and write transactions, as the store's `Snapshot` and `Transaction`.
+//!
+//! The *map* is the memory map of the database file, and limits its size. A full map and a full
+//! disk both become `StoreError::Full`, so `map_is_full` tells the caller when a larger map would
+//! help.
 
 use std::ops::Bound;
 use std::path::Path;
@@ -55,7 +59,8 @@ impl From<StoreError> for TxnError {
     }
 }
 
-/// Implements `Snapshot` for a read or write transaction.
+/// Implements `Snapshot` for the type `$txn`. `ReadTxn` and `WriteTxn` read in the same way,
+/// through their fields `txn`, `tables` and `dir`, but the types of those fields differ.
 macro_rules! impl_snapshot {
     ($txn:ident) => {
         impl Snapshot for $txn<'_> {

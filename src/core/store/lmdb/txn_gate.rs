@@ -13,6 +13,15 @@
 //! Each read transaction is registered under the current commit count, and its snapshot is at least
 //! that new. A reader can stay open across one commit without delaying any write. The write that
 //! starts after a second commit waits for it.
+//!
+//! LMDB never changes a page in place. A commit writes new pages and frees the old ones, which
+//! earlier snapshots still read. For a reader that starts after commit 5:
+//!
+//! ```text
+//!   write 6   frees pages that the reader uses
+//!   write 7   reuses pages freed up to commit 5     safe
+//!   write 8   reuses pages freed up to commit 6     must wait for the reader
+//! ```
 
 use std::sync::{Condvar, Mutex, MutexGuard};
 

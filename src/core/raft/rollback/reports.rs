@@ -1,0 +1,53 @@
+//! Stores what each peer said about its own state in its latest *handshake*, the first message of a
+//! connection.
+//!
+//! A member whose storage may be *rolled back* (may have lost synced data) cannot rely on its own
+//! log to describe the cluster. It uses these reports to decide how to vote, and to tell the user
+//! which members have the newest data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use solder_base::types::{EntryId, NodeId};
+
+use super::PeerMemory;
+use crate::raft::Node;
+
+#[derive(Debug, Default)]
+pub(super) struct PeerReports {
+    /// The end of each peer's log. A restarted member votes only for the longest (see `restart`).
+    pub(super) log_ends: BTreeMap<NodeId, EntryId>,
+    /// The peers that count this member as one of exactly two voters (see `two_voters`).
+    pub(super) two_voter_reports: BTreeSet<NodeId>,
+    /// The peers whose own storage is rolled back.
+    rolled_back: BTreeSet<NodeId>,
+}
+
+impl PeerReports {
+    /// Replaces the peer's previous report.
+    pub(super) fn record(&mut self, peer_id: NodeId, memory: &PeerMemory) {
+        self.log_ends.insert(peer_id, memory.last);
+        set_member(&mut self.two_voter_reports, peer_id, memory.is_one_of_two);
+        set_member(&mut self.rolled_back, peer_id, memory.is_rolled_back);
+    }
+}
+
+impl Node {
+    /// The members that reported that their storage was rolled back. They do not vote.
+    pub fn rolled_back_peers(&self) -> &BTreeSet<NodeId> {
+        &self.evidence.peers.rolled_back
+    }
+
+    /// The ends of other members' logs in their handshakes.
+    pub fn peer_log_ends(&self) -> impl Iterator<Item = (NodeId, EntryId)> {
+        self.evidence.peers.log_ends.iter().map(|(id, last)| (*id, *last))
+    }
+}
+
+/// Adds `id` to the set or removes it, according to `belongs`.
+pub(in crate::raft) fn set_member(members: &mut BTreeSet<NodeId>, id: NodeId, belongs: bool) {
+    if belongs {
+        members.insert(id);
+    } else {
+        members.remove(&id);
+    }
+}
