@@ -76,6 +76,22 @@ pub enum Bug {
     SensorNeverExpires,
     /// device: every report writes the state key.
     StateWrittenTwice,
+    /// device: a command switches an output on against its limit.
+    OverrideBeatsLimit,
+    /// device: a limit whose sensor has failed lets the output run.
+    UnknownLimitHolds,
+    /// device: after a restart, a limit applies only once the board has reached the cluster.
+    LimitForgottenAtStart,
+    /// device: a change of the rules ends `off for` early.
+    RuleEndsTimedOff,
+    /// device: with `combine any`, the rule that changed last wins.
+    AnyActsAsLatest,
+    /// device: an output stays on after its last rule was paused or removed.
+    WithdrawnRuleStaysOn,
+    /// device: an output runs again without its `rest`.
+    RestSkipped,
+    /// device: the report does not say that safety settings keep a needed output off.
+    BlockedSilently,
 }
 
 /// The bugs that are switched on: none, except in tests.

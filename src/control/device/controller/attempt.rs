@@ -1,8 +1,8 @@
 //! Follows a command for one output from its start to its outcome.
 //!
-//! A command is an *attempt* until the hardware confirms it. It then becomes the output's *intent*,
-//! the level that is saved and retried. An attempt that fails is discarded, so it cannot take
-//! effect later. The exception is a command for the safe level, which becomes the intent
+//! A command is an *attempt* until the hardware confirms it. Only then does the output *adopt* it,
+//! so that it is saved and retried. An attempt that fails is discarded, so it cannot take effect
+//! later. The exceptions are `auto` and a command for the safe level, which are adopted
 //! immediately.
 //!
 //! A *waiter* is a client that waits for the outcome. `bugs` enables deliberate faults for tests.
@@ -12,7 +12,9 @@ use std::time::Duration;
 use solder_base::types::{Bug, Revision};
 
 use super::cause::Cause;
-use super::output::{FailsafeState, Intent, Output};
+use super::output::Output;
+use super::readings::AutomationInputs;
+use super::safety::FailsafeState;
 use super::timer::Deadlines;
 use crate::device::remote::EXECUTION_TIMEOUT;
 use crate::device::{Action, EffectError, Failure, InvalidCommand, Level, Outcome};
@@ -37,6 +39,7 @@ pub(super) enum Waiter {
 pub(super) struct Attempt {
     pub(super) action: Action,
     pub(super) cause: Cause,
+    started_at: Duration,
     waiters: Vec<Waiter>,
 }
 
@@ -56,29 +59,64 @@ impl Replies {
         }
     }
 
-    fn answer_pulse_waiters(&mut self, outcome: Outcome) {
+    pub(super) fn answer_pulse_waiters(&mut self, outcome: Outcome) {
         let waiters = std::mem::take(&mut self.pulse_waiters);
         self.answer(waiters, outcome);
     }
 }
 
 impl Output {
+    pub(super) fn has_attempt(&self) -> bool {
+        self.attempt.is_some()
+    }
+
+    /// The level and cause of the attempt. `auto` asks for no level.
+    pub(super) fn attempted(&self) -> Option<(Level, &Cause)> {
+        let attempt = self.attempt.as_ref().filter(|attempt| attempt.action != Action::Auto)?;
+        Some((attempt.action.level(), &attempt.cause))
+    }
+
+    pub(super) fn is_attempting_on(&self) -> bool {
+        self.attempted().is_some_and(|(level, _)| level.is_on())
+    }
+
+    /// Checks that neither a rest nor a limit forbids a level above off.
+    pub(super) fn check_may_be_on(
+        &mut self,
+        now: Duration,
+        inputs: &AutomationInputs,
+    ) -> Result<(), Failure> {
+        if let Some(rest) = self.rules.rest.filter(|_| self.safety.is_resting) {
+            let remaining = self.rest_ends_at().map_or(rest, |at| at.saturating_sub(now));
+            return Err(Failure::Resting { remaining });
+        }
+
+        self.limit.gates.evaluate(inputs, &mut Deadlines::new(now));
+        if self.is_limit_tripped() && !self.bugs.has(Bug::OverrideBeatsLimit) {
+            return Err(self.limit.failure(inputs));
+        }
+        Ok(())
+    }
+
     /// Ends the attempt without success. Its outcome is unknown if it may still take effect: the
-    /// driver is running, or the command is for the safe level and has already become the intent.
+    /// driver is running, or the command has already been adopted.
     pub(super) fn abort_attempt(&mut self, reason: Failure) {
         let Some(attempt) = self.attempt.take() else { return };
 
-        let may_act = self.driver.running.is_some() || self.is_safe(attempt.action);
+        self.driver.must_repeat &= self.is_adopted_at_once(attempt.action);
+
+        let may_act = self.driver.running.is_some() || self.is_adopted_at_once(attempt.action);
         let outcome = if may_act { Outcome::Unknown(reason) } else { Outcome::Failed(reason) };
         self.replies.answer(attempt.waiters, outcome);
 
         if self.bugs.has(Bug::FailedCommandStays) {
-            self.intent = Intent::level(attempt.action.level(), attempt.cause);
+            let action = Action::Level(attempt.action.level());
+            self.adopt_command(self.safety.commanded_at, action, attempt.cause);
         }
     }
 
-    fn is_safe(&self, action: Action) -> bool {
-        action.is_safe(self.rules.safe_level())
+    fn is_adopted_at_once(&self, action: Action) -> bool {
+        action == Action::Auto || action.is_safe(self.rules.safe_level())
     }
 
     /// Checks a command against the rules, and returns what it means for this output.
@@ -118,18 +156,23 @@ impl Output {
             return;
         }
 
-        if self.is_safe(action) {
-            self.decide(Action::Level(action.level()), cause.clone());
+        if self.is_adopted_at_once(action) {
+            self.abort_attempt(Failure::Overridden { by: cause.name() });
+            self.adopt_command(now, action, cause.clone());
         }
         self.abort_attempt(Failure::Replaced);
-        self.attempt = Some(Attempt { action, cause, waiters: waiter.into_iter().collect() });
+        self.attempt =
+            Some(Attempt { action, cause, started_at: now, waiters: waiter.into_iter().collect() });
 
-        self.activity.commanded_at = now;
-        self.activity.switched_at = now;
-        self.is_idle = false;
-        for runner in self.wires.values_mut() {
-            runner.is_overridden = true;
+        self.safety.requested_at = Some(now);
+        if action != Action::Auto {
+            self.safety.commanded_at = now;
+            self.automations.override_unread_wires();
         }
+
+        // Someone may have switched the device by hand, so the driver runs even at the same level.
+        self.is_idle = false;
+        self.driver.must_repeat = self.driver.running.is_none();
         self.driver.retry_now();
     }
 
@@ -145,20 +188,21 @@ impl Output {
             self.replies.answer_pulse_waiters(Outcome::Done);
         }
 
-        let is_blocked = self.is_overdue && self.requested().is_on();
-        if !is_blocked && self.driver.is_settled_at(self.requested()) {
+        let level = self.wanted();
+        let is_outranked = self.attempted().is_some_and(|(attempted, _)| attempted != level);
+        if !is_outranked && !self.driver.must_repeat && self.driver.is_settled_at(level) {
             self.confirm_attempt(timer.now);
         }
 
         if let Some(attempt) = &mut self.attempt
-            && timer.is_due(self.activity.commanded_at + EXECUTION_TIMEOUT)
+            && timer.is_due(attempt.started_at + EXECUTION_TIMEOUT)
         {
             let waiters = attempt.waiters.drain(..);
             self.replies.answer(waiters, Outcome::Unknown(Failure::StillWaiting));
         }
     }
 
-    /// Turns the attempt into the intent. The time of a timed level starts now.
+    /// Adopts the attempt. The time of a timed level starts now.
     fn confirm_attempt(&mut self, now: Duration) {
         let Some(attempt) = self.attempt.take() else { return };
         let action = match (attempt.action, self.rules.pulse) {
@@ -166,10 +210,9 @@ impl Output {
             (action, _) => action,
         };
 
-        self.decide(action, attempt.cause);
-        self.failsafe = FailsafeState::Inactive;
-        if let Action::Timed(_, time) = action {
-            self.intent.deadline = Some(now + time);
+        if action != Action::Auto {
+            self.adopt_command(now, action, attempt.cause);
+            self.safety.failsafe = FailsafeState::Inactive;
         }
 
         let is_long_pulse = self.rules.pulse.is_some_and(|length| length > AWAITED_PULSE_MAX);
@@ -187,10 +230,13 @@ impl Output {
         self.replies.answer_pulse_waiters(Outcome::Unknown(retrying.clone()));
 
         let Some(action) = self.attempt.as_ref().map(|attempt| attempt.action) else { return };
-        let is_attempted_level = action.level() == level;
-        if is_attempted_level && self.is_safe(action) {
+        let is_attempted_level = action != Action::Auto && action.level() == level;
+        if is_attempted_level && self.is_adopted_at_once(action) {
             self.abort_attempt(retrying);
-        } else if is_attempted_level || action == Action::Pulse || self.is_overdue {
+        } else if is_attempted_level
+            || matches!(action, Action::Pulse | Action::Auto)
+            || self.safety.is_overdue
+        {
             self.abort_attempt(Failure::Driver(error.clone()));
         }
     }

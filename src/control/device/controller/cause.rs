@@ -26,7 +26,11 @@ pub(super) enum Cause {
     /// The automation that had switched the output on was paused or removed.
     AutomationEnded,
     Deadline,
+    Limit,
     LongestOn,
+    Rest,
+    /// The rules want "on" since an unknown time, and the output must not act on that.
+    NoCatchUp,
     Interlock(String),
     Failsafe,
     Shutdown,
@@ -43,6 +47,9 @@ impl Cause {
             Cause::Automation(_) => "schedule".to_owned(),
             Cause::AutomationEnded => "the end of an automation".to_owned(),
             Cause::Deadline => "timer".to_owned(),
+            Cause::Limit => "a limit".to_owned(),
+            Cause::Rest => "rule rest".to_owned(),
+            Cause::NoCatchUp => "its safety settings".to_owned(),
             Cause::LongestOn => "rule longest-on".to_owned(),
             Cause::Interlock(other) => format!("interlock with {other}"),
             Cause::Failsafe => "rule failsafe".to_owned(),
@@ -57,6 +64,8 @@ impl Cause {
             Cause::Command(_, Some(revision)) => format!("command of revision {revision}"),
             Cause::Command(_, None) => "command on the board itself".to_owned(),
             Cause::LongestOn => "it was on for the longest time that its board allows".to_owned(),
+            Cause::Rest => "it is resting".to_owned(),
+            Cause::NoCatchUp => "its safety settings do not let it resume automatically".to_owned(),
             Cause::Failsafe => Delay::Failsafe.to_string(),
             other => other.name(),
         }

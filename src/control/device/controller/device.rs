@@ -12,10 +12,11 @@ use solder_base::types::{Backoff, Bugs, Revision};
 
 use super::cause::Cause;
 use super::driver::LINE_RETRY;
+use super::guards::OffRecord;
 use super::input::{Counter, CounterSpec, GestureDetector};
 use super::outbox::{Outbox, UtcClock};
 use super::output::Output;
-use super::runner::Reading;
+use super::readings::Reading;
 use super::saved::SavedState;
 use super::sensor::{SensorSpec, SensorState};
 use super::status::{DeviceStatus, Fault};
@@ -104,11 +105,12 @@ pub(super) struct Device {
     pub(super) saved: SavedState,
     /// `Output::decisions` when `saved` was last updated.
     pub(super) saved_decisions: u64,
+    pub(super) off_record: OffRecord,
     /// The report has changed since `Controller::take_changed`.
     pub(super) is_changed: bool,
 }
 
-/// The state that only inputs and counters use.
+/// The state of a device as an input. Outputs that wires follow use it too.
 #[derive(Default)]
 pub(super) struct InputState {
     /// When to try to open the line.
@@ -165,6 +167,7 @@ impl Device {
             outbox: Outbox { due: Some(Urgency::Immediate), quiet_until: now, ..Outbox::default() },
             saved: SavedState::default(),
             saved_decisions: 0,
+            off_record: OffRecord::default(),
             is_changed: true,
         };
 
@@ -219,7 +222,7 @@ impl Device {
         if let Some(measurement) = &self.status.measurement {
             Some(Reading::parse(measurement))
         } else if let Some(level) = self.status.level {
-            Some(Reading::Level(level.is_on()))
+            Some(Reading::Level(level))
         } else if self.status.fault.is_some() || !self.exists() {
             Some(Reading::Unknown)
         } else {
@@ -241,6 +244,17 @@ impl Device {
             if status.level.is_some() {
                 status.changes += 1;
             }
+
+            // A device that starts as "on" has come on once. Wires derive the number of releases
+            // from this count.
+            let is_first = status.presses == 0;
+            if level.is_on() && (is_first || status.level == Some(Level::OFF)) {
+                status.presses += 1;
+            }
+            if self.output.is_some() && status.level.is_some() {
+                self.input.unpublished_since.get_or_insert(now);
+            }
+
             status.level = Some(level);
             status.since = now;
             status.by = by.to_owned();
@@ -276,7 +290,10 @@ impl Device {
         self.status.error = match outcome {
             Outcome::Done | Outcome::Late => None,
             Outcome::Failed(failure) | Outcome::Unknown(failure) => match failure {
-                Failure::Replaced | Failure::Pulsing => None,
+                Failure::Replaced
+                | Failure::Pulsing
+                | Failure::Limited { .. }
+                | Failure::Resting { .. } => None,
                 failure => Some(failure.clone()),
             },
         };
@@ -317,6 +334,7 @@ impl Device {
 
         if let Some(output) = &self.output {
             listed.momentary = output.rules.pulse.is_some();
+            listed.is_virtual = self.spec.line == "virtual";
             let safe_level = output.rules.safe_level();
             if safe_level.is_on() {
                 listed.safe = safe_level.to_string();
@@ -338,6 +356,7 @@ impl Device {
             late: self.input.late_reports,
             gestures: status.gestures,
             progress: status.progress.clone(),
+            control: status.control.clone(),
             changes: status.changes,
             set: self.mailbox.completed.0.unsigned_abs(),
             answers: self.mailbox.outcomes.clone(),

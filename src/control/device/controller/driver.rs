@@ -31,6 +31,8 @@ pub(super) struct DriverState {
     pub(super) is_certain: bool,
     /// The level that is being set.
     pub(super) running: Option<Level>,
+    /// A command needs an operation, even if the hardware seems to have its level.
+    pub(super) must_repeat: bool,
     /// Since when the output may have been on without interruption.
     pub(super) on_since: Option<Duration>,
     pub(super) off_since: Duration,
@@ -45,6 +47,7 @@ impl DriverState {
             confirmed: None,
             is_certain: false,
             running: None,
+            must_repeat: false,
             on_since: None,
             off_since: Duration::ZERO,
             retry: None,
@@ -57,6 +60,11 @@ impl DriverState {
         self.confirmed == Some(level) && self.is_certain && self.running.is_none()
     }
 
+    /// Tells whether the hardware is certainly off. An operation may be repeating that level.
+    pub(super) fn is_off(&self) -> bool {
+        self.confirmed == Some(Level::OFF) && self.is_certain && !self.may_be_on()
+    }
+
     /// Tells whether the hardware may be on. A running operation counts as done.
     pub(super) fn may_be_on(&self) -> bool {
         match self.running {
@@ -65,9 +73,11 @@ impl DriverState {
         }
     }
 
-    /// Returns when the hardware last went on or off. A running operation counts as just done.
+    /// Returns when the hardware last went on or off. A running change counts as just done.
     pub(super) fn switched_at(&self, now: Duration) -> Duration {
-        if self.running.is_some() { now } else { self.on_since.unwrap_or(self.off_since) }
+        let is_changing =
+            self.running.is_some_and(|level| level.is_on() != self.on_since.is_some());
+        if is_changing { now } else { self.on_since.unwrap_or(self.off_since) }
     }
 
     pub(super) fn has_failed(&self, level: Level) -> bool {
@@ -87,6 +97,11 @@ impl DriverState {
         }
     }
 
+    pub(super) fn start(&mut self, level: Level) {
+        self.running = Some(level);
+        self.must_repeat = false;
+    }
+
     pub(super) fn retry_now(&mut self) {
         self.retry = None;
     }
@@ -98,7 +113,7 @@ impl DriverState {
         let level = self.running.take()?;
         if level.is_on() {
             self.on_since.get_or_insert(now);
-        } else if is_ok {
+        } else if is_ok && !self.is_off() {
             self.on_since = None;
             self.off_since = now;
         }

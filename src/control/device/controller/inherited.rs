@@ -23,7 +23,7 @@ impl Controller {
     /// Returns the safe level of an output that has safety settings and inherited keys.
     pub(super) fn safe_level_if_inherited(&self, name: &str) -> Option<Level> {
         let rules = &self.output(name)?.rules;
-        if !rules.needs_supervision() && rules.interlock.is_none() {
+        if !rules.has_safety_settings() {
             return None;
         }
 

@@ -11,29 +11,50 @@ use super::Controller;
 use super::cause::Cause;
 use super::output::Output;
 use super::timer::Deadlines;
-use crate::device::{Action, EffectError, Failure, Level};
+use crate::device::{EffectError, Failure};
 
 impl Controller {
-    /// Returns the names of the interlocked outputs that may be on now. In each group, the output
-    /// that was switched last wins.
+    /// Returns the names of the interlocked outputs that may be on now. In each group, the newest
+    /// request wins. An output that only catches up has no request, so it displaces no other.
     pub(super) fn resolve_interlocks(&mut self, timer: &mut Deadlines) -> Vec<String> {
-        let mut contenders = Vec::new();
-        for (name, device) in &self.devices {
-            let Some(output) = &device.output else { continue };
-            if output.rules.interlock.is_some() && output.wanted().is_on() {
-                contenders.push((output.activity.switched_at, name.clone()));
+        let mut members = Vec::new();
+        for (name, device) in &mut self.devices {
+            let Some(output) = &mut device.output else { continue };
+            if output.rules.interlock.is_none() {
+                continue;
             }
+
+            if !output.wanted().is_on() {
+                output.safety.requested_at = None;
+            }
+            members.push((output.safety.requested_at, output.driver.may_be_on(), name.clone()));
         }
-        contenders.sort();
+        members.sort();
+
+        for (_, _, name) in &members {
+            self.resume_if_interlock_is_free(name);
+        }
 
         let mut cleared = Vec::new();
-        for (_, name) in contenders.into_iter().rev() {
+        for (_, _, name) in members.into_iter().rev() {
             let is_clear = self.acquire_interlock(timer, &name);
             if is_clear {
                 cleared.push(name);
             }
         }
         cleared
+    }
+
+    /// An output that has lost its interlock returns to its rules once the group is free, if its
+    /// config allows that.
+    fn resume_if_interlock_is_free(&mut self, name: &str) {
+        let is_taken = self.interlocked_with(name).any(|other| other.wanted().is_on());
+        let Some(output) = self.output_mut(name) else { return };
+
+        output.safety.is_interlock_taken = is_taken;
+        if !is_taken && output.rules.catches_up() && !output.safety.is_stopping {
+            output.safety.block.take_if(|cause| matches!(cause, Cause::Interlock(_)));
+        }
     }
 
     /// Switches off the other outputs of the group. Returns whether all are confirmed off, and the
@@ -50,13 +71,13 @@ impl Controller {
 
         let mut is_clear = true;
         for other in self.interlocked_with(name) {
-            if other.requested().is_on() {
-                other.decide(Action::Level(Level::OFF), Cause::Interlock(name.to_owned()));
+            if other.requested().level.is_on() {
+                other.lose_interlock(name);
             }
             // The level of an idle output is only assumed, so it must be driven now.
             other.is_idle = false;
 
-            let is_off = other.driver.is_settled_at(Level::OFF);
+            let is_off = other.driver.is_off();
             if !is_off || !timer.is_due(other.driver.off_since + pause) {
                 is_clear = false;
             }
@@ -69,9 +90,9 @@ impl Controller {
     pub(super) fn drop_blocked_requests(&mut self, name: &str, error: EffectError) {
         let reason = Failure::Interlocked { other: name.to_owned(), error };
         for other in self.interlocked_with(name) {
-            if other.requested().is_on() && other.driver.on_since.is_none() {
+            if other.requested().level.is_on() && other.driver.on_since.is_none() {
                 other.abort_attempt(reason.clone());
-                other.decide(Action::Level(Level::OFF), Cause::Interlock(name.to_owned()));
+                other.lose_interlock(name);
             }
         }
     }
@@ -84,6 +105,15 @@ impl Controller {
             .filter(move |device| device.name.name != name)
             .filter_map(|device| device.output.as_mut())
             .filter(move |other| group.is_some() && group_of(other) == group.as_deref())
+    }
+}
+
+impl Output {
+    fn lose_interlock(&mut self, winner: &str) {
+        let cause = Cause::Interlock(winner.to_owned());
+        self.abort_attempt(Failure::Overridden { by: cause.name() });
+        self.cancel_manual_on(cause.clone());
+        self.block(cause);
     }
 }
 

@@ -7,7 +7,8 @@
 //! - `press`: a simulated press of an input.
 //! - `info`: the board's report. `saved`: the state that survives a restart.
 //! - `wire/<input>` and `schedule`: automations. A wire key lets that input or sensor switch this
-//!   output.
+//!   output. `combine` says how several automations are merged.
+//! - `limit`: the conditions without which the output stays off.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,8 @@ use super::cause::{ANONYMOUS_CLIENT, StoredCause};
 use super::device::Urgency;
 use super::saved::SavedState;
 use crate::device::{
-    Action, ActionError, Automation, BoardList, DeviceName, KeyPart, KeyRow, StoredCommand, Wire,
+    Action, ActionError, Automation, BoardList, DeviceName, KeyPart, KeyRow, Rule, StoredCommand,
+    inputs_of,
 };
 
 /// The maximum number of unknown device names whose keys are tracked.
@@ -30,14 +32,16 @@ pub(super) struct KeyCache {
     pub(super) devices: BTreeMap<String, DeviceKeys>,
     /// The value of `devices/<board>`.
     pub(super) list: Option<Bytes>,
-    /// The wires from this board's inputs, by the input's name and the output.
-    consumers: BTreeMap<(String, DeviceName), InputConsumer>,
+    /// The automations and limits that read this board's devices, by their output and key.
+    consumers: BTreeMap<(DeviceName, KeyPart), InputConsumer>,
 }
 
-/// A wire that reads an input of this board.
+/// An automation or a limit that reads devices of this board.
 struct InputConsumer {
+    inputs: Vec<String>,
     is_remote: bool,
-    needs_gestures: bool,
+    /// The input whose long and double presses it needs.
+    gesture_input: Option<String>,
 }
 
 /// The keys of one device.
@@ -65,37 +69,43 @@ impl KeyCache {
     }
 
     /// How urgent a change of an input or a sensor is. It is urgent if an output of another board
-    /// is wired to it.
+    /// depends on it.
     pub(super) fn urgency_of(&self, input: &str) -> Urgency {
         let is_awaited = self.consumers_of(input).any(|consumer| consumer.is_remote);
         if is_awaited { Urgency::Control } else { Urgency::Telemetry }
     }
 
     pub(super) fn needs_gestures(&self, input: &str) -> bool {
-        self.consumers_of(input).any(|consumer| consumer.needs_gestures)
+        self.consumers.values().any(|consumer| consumer.gesture_input.as_deref() == Some(input))
     }
 
     fn consumers_of(&self, input: &str) -> impl Iterator<Item = &InputConsumer> {
         self.consumers
-            .iter()
-            .filter(move |((name, _), _)| name == input)
-            .map(|(_, consumer)| consumer)
+            .values()
+            .filter(move |consumer| consumer.inputs.iter().any(|name| name == input))
     }
 
-    /// Stores or deletes the wire in `row`, whose input is on this board.
-    fn apply_consumer(&mut self, input: &DeviceName, output: &DeviceName, row: &KeyRow) {
-        let ends = (input.name.clone(), output.clone());
-        if row.tombstone {
-            self.consumers.remove(&ends);
+    /// Records which devices of `board` the automation or limit in `row` reads.
+    fn apply_consumer(&mut self, board: &str, output: &DeviceName, part: &KeyPart, row: &KeyRow) {
+        let key = (output.clone(), part.clone());
+        let value = String::from_utf8_lossy(&row.value);
+        let local_name = |input: &DeviceName| (input.board == board).then(|| input.name.clone());
+
+        let inputs: Vec<String> = inputs_of(part, &value).iter().filter_map(local_name).collect();
+        if row.tombstone || inputs.is_empty() {
+            self.consumers.remove(&key);
             return;
         }
 
-        let wire = Wire::parse(&String::from_utf8_lossy(&row.value));
-        let consumer = InputConsumer {
-            is_remote: output.board != input.board,
-            needs_gestures: wire.is_ok_and(|wire| wire.gesture.counter_index().is_some()),
+        let needs_gestures = match Automation::parse(part, &value) {
+            Ok(Automation { rule: Rule::Wire(wire), is_paused: false, .. }) => {
+                wire.gesture.counter_index().is_some()
+            }
+            _ => false,
         };
-        self.consumers.insert(ends, consumer);
+        let gesture_input = part.input().filter(|_| needs_gestures).and_then(local_name);
+        let is_remote = output.board != board;
+        self.consumers.insert(key, InputConsumer { inputs, is_remote, gesture_input });
     }
 
     /// Stores or deletes a key of one of this board's devices.
@@ -172,11 +182,17 @@ impl DeviceKeys {
     }
 }
 
+/// Tells whether this key holds an automation or a limit.
+pub(super) fn reads_devices(part: &KeyPart) -> bool {
+    part.is_automation() || *part == KeyPart::Limit
+}
+
 /// Tells whether the controller of `board` needs this key. It also needs the `info` keys of
 /// [`remote_inputs_of`].
 pub fn is_relevant(board: &str, key: &[u8]) -> bool {
     match DeviceName::from_key(key) {
-        Some((_, KeyPart::Wire(input))) if input.board == board => true,
+        // Only the value shows whether a condition reads a device of this board.
+        Some((_, part)) if reads_devices(&part) => true,
         Some((device, part)) => device.board == board && part != KeyPart::Label,
         None => BoardList::board_from_key(key) == Some(board),
     }
@@ -187,20 +203,19 @@ pub fn remote_inputs_of(board: &str, rows: &[KeyRow]) -> BTreeSet<DeviceName> {
     let mut inputs = BTreeSet::new();
     for row in rows {
         let Some((output, part)) = DeviceName::from_key(&row.key) else { continue };
-        if output.board != board || !part.is_automation() {
+        if output.board != board || !reads_devices(&part) {
             continue;
         }
 
-        if let Ok(automation) = Automation::parse(&part, &String::from_utf8_lossy(&row.value)) {
-            inputs.extend(automation.inputs(&part).filter(|input| input.board != board).cloned());
-        }
+        let devices = inputs_of(&part, &String::from_utf8_lossy(&row.value));
+        inputs.extend(devices.into_iter().filter(|input| input.board != board));
     }
     inputs
 }
 
 impl Controller {
     /// Updates `keys`. Returns the device and part, unless the row needs no further attention. Of
-    /// other boards, only reports are returned, and only the wires that read this board's inputs
+    /// other boards, only reports are returned, and only the keys that read this board's inputs
     /// are remembered.
     pub(super) fn cache_row(&mut self, row: &KeyRow) -> Option<(DeviceName, KeyPart)> {
         let board = &self.config.board;
@@ -211,10 +226,8 @@ impl Controller {
             return None;
         };
 
-        if let Some(input) = part.input()
-            && input.board == *board
-        {
-            self.keys.apply_consumer(input, &device, row);
+        if reads_devices(&part) {
+            self.keys.apply_consumer(board, &device, &part, row);
         }
 
         if device.board != *board {

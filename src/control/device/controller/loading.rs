@@ -5,99 +5,102 @@
 //! runs. The output's key `set` holds its latest command. The board also writes that key to show
 //! the level.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use solder_base::types::Revision;
+use solder_base::types::{Bug, Revision};
 
 use super::Controller;
-use super::cause::{Cause, StoredCause};
-use super::device::Urgency;
+use super::cause::StoredCause;
+use super::device::{Device, Dimming, Urgency};
 use super::keys::DeviceKeys;
 use super::link::SyncState;
 use super::output::Output;
-use super::runner::AutomationRunner;
+use super::rule::{Runner, RunningAutomation};
 use super::saved::SavedState;
 use super::status::{IgnoreReason, IgnoredAutomation};
-use super::wire::WireRunner;
-use crate::device::{Automation, DeviceName, KeyPart, Rule, Wire};
+use crate::device::{Automation, Combine, DeviceName, KeyPart, Level, Rule, Trigger};
 
-/// The automations in the keys of one device, except the paused ones.
-#[derive(Default)]
-struct StoredAutomations<'a> {
-    /// By input.
-    wires: BTreeMap<&'a DeviceName, StoredWire>,
-    /// The thresholds and the schedule.
-    others: BTreeMap<KeyPart, Automation>,
-    ignored: Vec<IgnoredAutomation>,
-}
+type Definitions = BTreeMap<KeyPart, Automation>;
 
-struct StoredWire {
-    wire: Wire,
-    revision: Revision,
-}
+/// Returns the automations that should run, and those that cannot.
+fn parse_automations(keys: &DeviceKeys, device: &Device) -> (Definitions, Vec<IgnoredAutomation>) {
+    let mut definitions = Definitions::new();
+    let mut ignored = Vec::new();
 
-impl<'a> StoredAutomations<'a> {
-    fn parse(keys: &'a DeviceKeys, is_output: bool) -> Self {
-        let mut stored = StoredAutomations::default();
-        for (part, row) in keys.rows.iter().filter(|(part, _)| part.is_automation()) {
-            match Automation::parse(part, &String::from_utf8_lossy(&row.value)) {
-                Err(error) => stored.ignore(part, IgnoreReason::Invalid(error)),
-                Ok(_) if !is_output => stored.ignore(part, IgnoreReason::NotAnOutput),
-                Ok(automation) if automation.is_paused => {}
-                Ok(automation) => stored.insert(part, automation, row.rev.main),
+    for (part, row) in keys.rows.iter().filter(|(part, _)| part.is_automation()) {
+        let mut ignore = |reason| ignored.push(IgnoredAutomation { part: part.clone(), reason });
+        match Automation::parse(part, &String::from_utf8_lossy(&row.value)) {
+            Err(error) => ignore(IgnoreReason::Invalid(error)),
+            Ok(_) if device.output.is_none() => ignore(IgnoreReason::NotAnOutput),
+            Ok(automation) if automation.is_paused => {}
+            Ok(automation) if dims(&automation) && device.spec.dimming == Dimming::Unsupported => {
+                ignore(IgnoreReason::NotDimmable);
+            }
+            Ok(automation) => {
+                definitions.insert(part.clone(), automation);
             }
         }
-        stored
     }
+    (definitions, ignored)
+}
 
-    fn ignore(&mut self, part: &KeyPart, reason: IgnoreReason) {
-        self.ignored.push(IgnoredAutomation { part: part.clone(), reason });
-    }
-
-    fn insert(&mut self, part: &'a KeyPart, automation: Automation, revision: Revision) {
-        if let Rule::Wire(wire) = automation.rule
-            && let Some(input) = part.input()
-        {
-            self.wires.insert(input, StoredWire { wire, revision });
-        } else {
-            self.others.insert(part.clone(), automation);
-        }
-    }
+fn dims(automation: &Automation) -> bool {
+    let Rule::Wire(wire) = &automation.rule else { return false };
+    matches!(wire.trigger, Trigger::Set(level) if level.is_on() && level != Level::ON)
 }
 
 impl Controller {
-    /// Loads a device's wires, thresholds and schedule from its keys. Unchanged automations keep
-    /// their running state. An invalid automation becomes a note in the device's report.
+    /// Loads a device's limit, its automations and how they combine from its keys. An invalid
+    /// automation becomes a note in the device's report.
     pub(super) fn load_automations(&mut self, now: Duration, name: &str) {
         if self.is_stopping {
             return;
         }
-        let Some(device) = self.devices.get_mut(name) else { return };
 
+        let known_inputs = self.remote_inputs();
+        self.load_limit(name);
+        let mut unread: BTreeSet<DeviceName> = self.load_rules(name).into_iter().collect();
+        unread.extend(self.remote_inputs().difference(&known_inputs).cloned());
+
+        for input in &unread {
+            self.read_new_input(now, input);
+        }
+    }
+
+    /// Returns the inputs of the wires that are new or edited.
+    fn load_rules(&mut self, name: &str) -> Vec<DeviceName> {
+        let Some(device) = self.devices.get_mut(name) else { return Vec::new() };
         let keys = self.keys.device(name);
-        let stored = StoredAutomations::parse(keys, device.output.is_some());
-        if device.status.ignored != stored.ignored {
-            device.status.ignored = stored.ignored;
+        let (definitions, ignored) = parse_automations(keys, device);
+        if device.status.ignored != ignored {
+            device.status.ignored = ignored;
             device.mark_changed(Urgency::Control);
         }
-        let Some(output) = &mut device.output else { return };
+        let Some(output) = &mut device.output else { return Vec::new() };
+
+        // Of all modes, `all` switches on least, so it stands in for an invalid mode.
+        let combine =
+            keys.text(KeyPart::Combine).map(|text| Combine::parse(&text).unwrap_or(Combine::All));
+        output.automations.combine = match combine {
+            Some(Combine::Any) if self.config.bugs.has(Bug::AnyActsAsLatest) => Combine::Latest,
+            combine => combine.unwrap_or_default(),
+        };
+        output.automations.has_invalid = !device.status.ignored.is_empty();
 
         // Just after a start, this board's own store may have lacked an automation. So one that
         // seems new may have a saved state.
         let saved = if self.link.has_synced { None } else { Some(&device.saved) };
         let is_requested = self.link.sync == SyncState::Done;
-        let mut inputs = output.set_wires(stored.wires, keys, saved);
-        let other_inputs = output.set_automations(stored.others, saved, is_requested);
+        output.automations.is_edited |= is_requested;
 
-        // Thresholds and schedules read this board's devices in every poll anyway.
-        inputs.extend(other_inputs.into_iter().filter(|input| input.board != self.config.board));
-        for input in &inputs {
-            self.read_new_input(now, input);
-        }
+        let mut unread = output.move_renamed(&definitions);
+        output.withdraw_missing(&definitions);
+        unread.extend(output.start_automations(definitions, keys, saved, is_requested));
+        unread
     }
 
-    /// Arranges for a new automation to get the current state of its input.
+    /// Arranges for the current state of a device to be passed on.
     fn read_new_input(&mut self, now: Duration, input: &DeviceName) {
         if input.board != self.config.board {
             // The report of the input has to be read first.
@@ -117,86 +120,98 @@ impl Controller {
 }
 
 impl Output {
-    /// Replaces the wires, and returns the inputs of those that are new or edited.
-    fn set_wires(
-        &mut self,
-        wires: BTreeMap<&DeviceName, StoredWire>,
-        keys: &DeviceKeys,
-        saved: Option<&SavedState>,
-    ) -> Vec<DeviceName> {
-        self.wires.retain(|input, runner| {
-            wires.get(input).is_some_and(|stored| stored.wire == runner.wire)
-        });
+    /// If a key was replaced by another with the same rule, its input was renamed, so the
+    /// automation keeps running. Returns the new names.
+    fn move_renamed(&mut self, definitions: &Definitions) -> Vec<DeviceName> {
+        let rules = &mut self.automations;
+        let mut renamed = Vec::new();
 
-        let mut new_inputs = Vec::new();
-        for (input, StoredWire { wire, revision }) in wires {
-            if self.wires.contains_key(input) {
+        for (part, definition) in definitions {
+            if rules.members.contains_key(part) {
                 continue;
             }
+            let old = rules.members.iter().find(|(old_part, member)| {
+                !definitions.contains_key(old_part) && member.definition.rule == definition.rule
+            });
+            let Some(old_part) = old.map(|(old_part, _)| old_part.clone()) else { continue };
+            let mut member = rules.members.remove(&old_part).expect("it was just found");
 
-            let last_level = saved.and_then(|saved| saved.wire_level(input));
-            let is_overridden = has_newer_command(keys, input, revision);
-            self.wires.insert(input.clone(), WireRunner::new(wire, last_level, is_overridden));
-            new_inputs.push(input.clone());
+            if let Runner::Wire(runner) = &mut member.runner {
+                runner.forget_presses();
+                renamed.extend(part.input().cloned());
+            }
+            if rules.source == Some(old_part)
+                && let Some(result) = &mut rules.result
+            {
+                result.cause = member.cause(part);
+                rules.source = Some(part.clone());
+            }
+            rules.members.insert(part.clone(), member);
         }
-        new_inputs
+        renamed
     }
 
-    /// Replaces the thresholds and the schedule. Returns the devices that must be read for them. An
-    /// unchanged automation keeps its runner.
-    ///
-    /// `saved` supplies the hysteresis just after a restart. `is_requested`: a client has just made
-    /// this change.
-    fn set_automations(
+    /// Tells whether the level stays if the rule that has set it is withdrawn. That suits only a
+    /// wall switch on an ordinary lamp.
+    pub(super) fn level_outlasts_source(&self) -> bool {
+        let wire = self.automations.source_rule().and_then(RunningAutomation::plain_follow_wire);
+        wire.is_some_and(|runner| runner.wire.if_unknown.is_none())
+            && self.automations.is_latest()
+            && !self.rules.has_safety_settings()
+            && !self.limit.exists()
+            && self.safety.block.is_none()
+    }
+
+    /// Stops the automations that were removed or paused. The next poll updates the rules' result.
+    fn withdraw_missing(&mut self, definitions: &Definitions) {
+        let keeps_level = self.level_outlasts_source();
+        let rules = &mut self.automations;
+        rules.members.retain(|part, _| definitions.contains_key(part));
+        if !keeps_level || rules.source_rule().is_some() {
+            return;
+        }
+
+        rules.source = None;
+        if !rules.has_rules()
+            && let Some(result) = rules.result.take()
+            && self.manual.current.is_none()
+        {
+            self.manual.base = result;
+        }
+    }
+
+    /// Starts new automations and applies edits. Returns the inputs of the wires among them.
+    /// `is_requested`: a client has just made this change.
+    fn start_automations(
         &mut self,
-        automations: BTreeMap<KeyPart, Automation>,
+        definitions: Definitions,
+        keys: &DeviceKeys,
         saved: Option<&SavedState>,
         is_requested: bool,
     ) -> Vec<DeviceName> {
-        let mut previous = std::mem::take(&mut self.runners);
-        let mut new_inputs = Vec::new();
+        let mut unread = Vec::new();
+        for (part, definition) in definitions {
+            let wire_input = part.input().filter(|_| matches!(definition.rule, Rule::Wire(_)));
+            if let Some(member) = self.automations.members.get_mut(&part) {
+                if member.definition != definition {
+                    member.edit(definition, is_requested);
+                    unread.extend(wire_input.cloned());
+                }
+                continue;
+            }
 
-        for (part, automation) in &automations {
-            let unchanged = take_unchanged_runner(&mut previous, part, &automations);
-            let runner = match unchanged {
-                Some((old_part, runner)) if old_part == *part => runner,
-                // The sensor was renamed.
-                Some((old_part, runner)) => {
-                    new_inputs.extend(automation.inputs(part).cloned());
-                    if self.intent.cause == Cause::Automation(old_part) {
-                        self.intent.cause = Cause::Automation(part.clone());
-                    }
-                    runner
-                }
-                None => {
-                    new_inputs.extend(automation.inputs(part).cloned());
-                    let stays_on =
-                        previous.get(part).is_some_and(|old| old.stays_on_after_edit(automation));
-                    let was_on =
-                        saved.is_some_and(|saved| saved.automation_level(part) == Some(true));
-                    AutomationRunner::new(automation.clone(), stays_on || was_on, is_requested)
-                }
-            };
-            self.runners.insert(part.clone(), runner);
+            let mut member = RunningAutomation::new(definition, is_requested);
+            if let Some(input) = wire_input {
+                member.set_overridden(has_newer_command(keys, input, keys.revision(part.clone())));
+                unread.push(input.clone());
+            }
+            if let Some(saved) = saved {
+                member.restore(&part, saved, self.rules.resumes_level());
+            }
+            self.automations.members.insert(part, member);
         }
-        new_inputs
+        unread
     }
-}
-
-/// Removes the runner that already runs `automations[part]`, and returns it with its old key. If an
-/// equal automation's key was deleted, its sensor was renamed, so its runner counts too.
-fn take_unchanged_runner(
-    runners: &mut BTreeMap<KeyPart, AutomationRunner>,
-    part: &KeyPart,
-    automations: &BTreeMap<KeyPart, Automation>,
-) -> Option<(KeyPart, AutomationRunner)> {
-    let (old_part, _) = runners.iter().find(|&(old_part, runner)| {
-        let was_deleted = !automations.contains_key(old_part);
-        runner.automation == automations[part] && (old_part == part || was_deleted)
-    })?;
-
-    let old_part = old_part.clone();
-    runners.remove_entry(&old_part)
 }
 
 /// Tells whether a command is newer than the wire from `input`, which must then not undo it.

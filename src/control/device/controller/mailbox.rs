@@ -100,7 +100,7 @@ impl Controller {
         for revision in revisions {
             let started = if !is_claimed {
                 Err(Outcome::Failed(Failure::Replaced))
-            } else if is_too_old && action.level().is_on() {
+            } else if is_too_old && (action.level().is_on() || action == Action::Auto) {
                 Err(Outcome::Late)
             } else {
                 let waiter = Some(Waiter::Remote(revision));
@@ -172,6 +172,8 @@ impl Controller {
         action: Action,
         duplicates: &[Revision],
     ) -> Result<(), Failure> {
+        self.check_allowed(now, name, action)?;
+
         let keys = self.keys.device(name);
         let revision = keys.revision(KeyPart::Set);
         let cause = Cause::Command(keys.client(), Some(revision));
@@ -179,7 +181,7 @@ impl Controller {
         // Only a level that would be restored anyway can safely be executed twice.
         let is_repeatable = match action {
             Action::Level(level) => !level.is_on() || self.resumes_level(name),
-            Action::Timed(..) | Action::Pulse => false,
+            Action::Timed(..) | Action::Pulse | Action::Keep(_) | Action::Auto => false,
         };
         let needs_claim = !is_repeatable || keys.is_leased();
 

@@ -2,10 +2,11 @@
 //! randomness.
 //!
 //! ```text
-//!   commands ---.
-//!   wires ------+--> latest change --> safety limits --> driver --> confirmed level --> report
-//!   thresholds -+    wins                    ^----------------------------'
-//!   schedules --'
+//!   1 safety settings -.
+//!   2 limit -----------+
+//!   3 override --------+--> the first opinion --> driver --> confirmed level --> report
+//!   4 rules -----------+
+//!   5 last command ----'
 //! ```
 //!
 //! The caller reports what has happened through the methods of [`Controller`]. Then it calls
@@ -15,22 +16,24 @@
 //!
 //! | module | decides |
 //! |---|---|
-//! | `wire` | what a wire wants |
-//! | `runner` | what a threshold or a schedule wants |
-//! | `automation` | when an output follows those, and when an override ends |
+//! | `decision` | which of these five sources sets the level |
+//! | `safety`, `limit`, `manual` | what safety settings, a limit and commands ask for |
+//! | `rule`, `wire`, `runner` | what one wire, threshold or schedule wants |
+//! | `rule_set`, `rule_changes` | what the rules want together, and what their changes end |
+//! | `gates` | whether the conditions of a rule or a limit hold |
 //! | `loading` | which wires, thresholds and schedules run |
-//! | `observe` | what they see of their inputs |
+//! | `observe`, `readings` | what they see of their inputs |
 //! | `input` | long and double presses, and counters |
-//! | `output`, `driver` | the level of one output, and when to retry |
+//! | `output`, `driver` | when one output is driven, and when to retry |
 //! | `attempt` | whether a command succeeds |
-//! | `cause`, `status` | how reports explain a level or a problem |
+//! | `cause`, `status`, `explain` | how reports explain a level or a problem |
 //! | `switching`, `interlock` | which outputs are driven |
 //! | `replies` | when a command is answered |
 //! | `link` | when the keys are read from the cluster |
 //! | `keys`, `sync`, `mailbox` | what changed keys mean, and when a remote command starts |
 //! | `publish`, `outbox`, `report_txn`, `budget` | what is written to the cluster, and when |
 //! | `freshness` | when the reports of other boards cannot be trusted |
-//! | `saved`, `startup` | what survives a restart |
+//! | `saved`, `guards`, `resume`, `startup` | what survives a restart |
 //! | `inherited` | what does not survive a restore |
 //! | `sensor` | when sensors are read, and when their values expire |
 //!
@@ -42,26 +45,37 @@
 //! - A *report* is the state of a device, as its board publishes it in the key `info`.
 
 mod attempt;
-mod automation;
 mod budget;
 mod cause;
+mod decision;
 mod device;
 mod driver;
+mod explain;
 mod freshness;
+mod gates;
+mod guards;
 mod inherited;
 mod input;
 mod interlock;
 mod keys;
+mod limit;
 mod link;
 mod loading;
 mod mailbox;
+mod manual;
 mod observe;
 mod outbox;
 mod output;
 mod publish;
+mod readings;
 mod replies;
 mod report_txn;
+mod resume;
+mod rule;
+mod rule_changes;
+mod rule_set;
 mod runner;
+mod safety;
 mod saved;
 mod sensor;
 mod startup;
@@ -81,20 +95,24 @@ pub use self::cause::{ANONYMOUS_CLIENT, STARTUP_CAUSE};
 use self::device::{Device, Urgency};
 pub use self::device::{DeviceSpec, Dimming, Role};
 use self::freshness::Freshness;
+use self::guards::GuardFile;
+pub use self::guards::{Guard, Guards, OffOverride};
 pub use self::input::CounterSpec;
 use self::keys::KeyCache;
 pub use self::keys::{is_relevant, remote_inputs_of};
 use self::link::ClusterLink;
 use self::output::Output;
 use self::publish::ReportPublisher;
+use self::readings::AutomationInputs;
+pub use self::readings::WallClock;
 use self::replies::PendingReply;
-use self::runner::AutomationInputs;
-pub use self::runner::WallClock;
 use self::saved::Persistence;
-pub use self::saved::{SavedOutputs, SavedState};
+pub use self::saved::{SavedOutputs, SavedRules, SavedState};
 pub use self::sensor::SensorSpec;
 use self::timer::Deadlines;
-use super::{BoardList, DeviceName, KeyPart, KeyRow, Level, LineMode, ListedLine, Outcome, Report};
+use super::{
+    BoardList, Control, DeviceName, KeyPart, KeyRow, Level, LineMode, ListedLine, Outcome, Report,
+};
 
 /// A press or a command that is older than this is dropped, because acting on it would surprise
 /// people.
@@ -114,6 +132,8 @@ pub struct Config {
     pub allows_free_lines: bool,
     pub report_bytes_per_day: u64,
     pub lease_ttl: Duration,
+    /// The content of the guard file. `None`: the file is damaged.
+    pub guards: Option<Guards>,
     pub bugs: Bugs,
 }
 
@@ -143,8 +163,16 @@ pub enum Effect {
     /// Write `all` where it survives a crash. Then write `durable`, if given, where it survives a
     /// power cut: `saved`.
     Save { all: SavedOutputs, durable: Option<SavedOutputs> },
+    /// Replace the guard file, so that it survives a power cut: `guards_saved`.
+    SaveGuards(Guards),
     /// Answer the local command with this ID.
-    Reply { id: u64, outcome: Outcome, state: String, is_replicated: bool },
+    Reply {
+        id: u64,
+        outcome: Outcome,
+        state: String,
+        control: Option<Control>,
+        is_replicated: bool,
+    },
 }
 
 /// The state machine of all devices of one board. Its times count from its creation.
@@ -157,6 +185,7 @@ pub struct Controller {
     freshness: Freshness,
     publisher: ReportPublisher,
     persistence: Persistence,
+    guards: GuardFile,
     /// Local commands that have succeeded, but would not survive a power cut yet.
     pending_replies: Vec<PendingReply>,
     is_stopping: bool,
@@ -184,6 +213,7 @@ impl Controller {
             freshness: Freshness::default(),
             publisher: ReportPublisher::new(config.report_bytes_per_day),
             persistence: Persistence::new(&config, durable),
+            guards: GuardFile::new(&config),
             pending_replies: Vec::new(),
             is_stopping: false,
             is_changed: true,
@@ -218,7 +248,9 @@ impl Controller {
         }
         if self.effects.is_empty() {
             self.poll_sensors(&mut timer);
+            self.prune_guards();
             self.poll_replies(&mut timer);
+            self.poll_guards(&mut timer);
             self.poll_persistence(&mut timer);
             self.poll_publisher(&mut timer);
         }
@@ -287,10 +319,6 @@ impl Controller {
 
     fn outputs(&self) -> impl Iterator<Item = &Output> {
         self.devices.values().filter_map(|device| device.output.as_ref())
-    }
-
-    fn outputs_mut(&mut self) -> impl Iterator<Item = &mut Output> {
-        self.devices.values_mut().filter_map(|device| device.output.as_mut())
     }
 
     /// Tells whether this is an output that resumes its level after a restart.

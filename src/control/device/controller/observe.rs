@@ -6,14 +6,15 @@
 
 use std::time::Duration;
 
-use super::device::{Device, Urgency};
+use super::device::{Device, Dimming, Urgency};
 use super::input::GestureDetector;
-use super::runner::Reading;
+use super::output::Output;
+use super::readings::Reading;
 use super::status::Fault;
 use super::timer::Deadlines;
 use super::wire::{CounterEpoch, Observation, Timing};
 use super::{Controller, Effect};
-use crate::device::{DeviceName, EffectError, KeyRow, Report};
+use crate::device::{DeviceName, EffectError, KeyPart, KeyRow, Level, Report};
 
 impl Controller {
     pub(super) fn open_due_inputs(&mut self, timer: &mut Deadlines) {
@@ -35,12 +36,6 @@ impl Controller {
         };
         let Some(device) = self.devices.get_mut(name) else { return };
         device.backoff.reset();
-
-        // An input that starts as "on" has come on once. Wires derive the number of releases from
-        // this count.
-        if is_on && device.status.presses == 0 {
-            device.status.presses = 1;
-        }
 
         device.set_level(now, is_on.into(), "");
         device.mark_changed(Urgency::Control);
@@ -91,27 +86,47 @@ impl Controller {
     /// Lets wires act on the current state of a local input. If the input does not exist, its state
     /// is unknown. Before the keys have been read from the cluster, it may still be restored.
     pub(super) fn catch_up_with_local_input(&mut self, now: Duration, input: &DeviceName) {
-        if self.devices.get(&input.name).is_some_and(Device::is_input) {
+        if self.devices.get(&input.name).is_some_and(has_level) {
             self.observe_local(now, &input.name, Timing::Late);
         } else if self.link.has_synced {
             self.notify_wires(now, input, None, Timing::Late);
         }
     }
 
-    /// Passes the state of a local input to its wires.
+    /// Passes the state of a local input or output to the wires that read it.
     pub(super) fn observe_local(&mut self, now: Duration, name: &str, timing: Timing) {
-        let Some(device) = self.devices.get(name).filter(|device| device.is_input()) else {
+        let Some(device) = self.devices.get(name).filter(|device| has_level(device)) else {
             return;
         };
+        let is_output = device.output.is_some();
+        if is_output && device.reading().is_none() {
+            return;
+        }
 
         let observation = device.status.level.map(|level| Observation {
-            is_on: level.is_on(),
+            level,
+            is_output,
             presses: device.status.presses,
             gestures: device.status.gestures,
             epoch: CounterEpoch::LOCAL,
         });
         let input = device.name.clone();
         self.notify_wires(now, &input, observation, timing);
+    }
+
+    /// Stores the reading of a remote input, and returns its report if that can be trusted.
+    pub(super) fn record_remote(
+        &mut self,
+        input: &DeviceName,
+        row: Option<&KeyRow>,
+        timing: Timing,
+    ) -> Option<Report> {
+        let trusted = row.filter(|row| self.admit_report(input, row.lease));
+        let report = trusted.and_then(KeyRow::live_value).and_then(Report::parse);
+
+        let reading = report.as_ref().map_or(Reading::Unknown, |it| Reading::parse(&it.state));
+        self.inputs.record(input, reading, timing);
+        report
     }
 
     /// Passes the report in `row` to the automations that read a remote input.
@@ -122,25 +137,35 @@ impl Controller {
         row: &KeyRow,
         timing: Timing,
     ) {
-        let is_trusted = self.admit_report(input, row.lease);
-        let report = if is_trusted { row.live_value().and_then(Report::parse) } else { None };
-
-        let reading = match &report {
-            Some(report) => Reading::parse(&report.state),
-            None => Reading::Unknown,
-        };
-        self.inputs.record(input, reading, timing);
-
-        let observation = match (report, reading) {
-            (Some(report), Reading::Level(is_on)) => Some(Observation {
-                is_on,
+        let observation = self.record_remote(input, Some(row), timing).and_then(|report| {
+            Some(Observation {
+                level: Level::parse(&report.state)?,
+                is_output: report.device.is_output(),
                 presses: report.presses,
                 gestures: report.gestures,
                 epoch: CounterEpoch { lease: row.lease, late_reports: report.late },
-            }),
-            _ => None,
-        };
+            })
+        });
         self.notify_wires(now, input, observation, timing);
+    }
+
+    /// Tells wires what is known at startup: the levels of outputs that are not driven, and that
+    /// remote inputs are unknown to outputs that do not wait for the cluster.
+    pub(super) fn observe_at_startup(&mut self) {
+        for name in self.device_names() {
+            let Some(output) = self.devices.get_mut(&name).and_then(|it| it.output.as_mut()) else {
+                continue;
+            };
+
+            if output.runs_without_quorum() {
+                let remote = output.inputs().filter(|input| input.board != self.config.board);
+                let wires: Vec<KeyPart> = remote.cloned().map(KeyPart::Wire).collect();
+                for part in &wires {
+                    output.observe(Duration::ZERO, part, None, Timing::Late, &self.inputs);
+                }
+            }
+            self.observe_local(Duration::ZERO, &name, Timing::Late);
+        }
     }
 
     /// Tells the automations that read a remote input that its state is unknown.
@@ -157,11 +182,32 @@ impl Controller {
         observation: Option<Observation>,
         timing: Timing,
     ) {
-        for output in self.outputs_mut() {
-            let Some(runner) = output.wires.get_mut(input) else { continue };
-            if let Some(request) = runner.observe(now, observation, timing) {
-                output.apply_wire_change(now, input, request);
+        let part = KeyPart::Wire(input.clone());
+        let is_wired = |output: &Output| output.automations.members.contains_key(&part);
+        if self.is_stopping || !self.outputs().any(is_wired) {
+            return;
+        }
+        self.read_inputs();
+
+        for device in self.devices.values_mut() {
+            let Some(output) = device.output.as_mut().filter(|output| is_wired(output)) else {
+                continue;
+            };
+
+            let mut observation = observation;
+            if let Some(seen) = &mut observation
+                && device.spec.dimming != Dimming::Supported
+            {
+                seen.level = seen.level.is_on().into();
             }
+
+            let inputs = self.inputs.seen_by(output, &self.config.board, self.link.has_synced);
+            output.observe(now, &part, observation, timing, &inputs);
         }
     }
+}
+
+/// Tells whether a wire can read this device.
+fn has_level(device: &Device) -> bool {
+    device.is_input() || device.output.is_some()
 }

@@ -88,14 +88,19 @@ impl Device {
     pub(super) fn next_set(&self, keys: &DeviceKeys) -> Option<Action> {
         let output = self.output.as_ref()?;
         if let Some(claim) = &self.mailbox.claim {
-            return Some(claim.action);
+            // Older versions read this key too, and know neither `keep` nor `auto`.
+            return Some(match claim.action {
+                Action::Keep(level) => Action::Level(level),
+                Action::Auto => output.intent_as_action(),
+                action => action,
+            });
         }
 
-        let action = output.intent.action;
+        let action = output.intent_as_action();
         let is_outdated = if keys.rows.contains_key(&KeyPart::Set) {
             keys.is_leased() || keys.action() != Some(action)
         } else {
-            output.is_decided || action != Action::Level(output.rules.initial)
+            output.decisions > 0 || action != Action::Level(output.rules.initial)
         };
 
         // A command that is still running stays in `set`.
@@ -167,8 +172,9 @@ impl Device {
 
         // Watchers must see a short press, even if it ended while the previous report was in
         // transit.
-        let is_missed =
-            self.status.presses > self.outbox.published_presses && published == Some(b"off");
+        let is_missed = self.is_input()
+            && self.status.presses > self.outbox.published_presses
+            && published == Some(b"off");
         let is_timely = !is_late && !report.throttled;
         if is_missed && report.state == "off" && is_timely && self.outbox.last_sent.is_some() {
             report.state = "on".to_owned();

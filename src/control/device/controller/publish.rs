@@ -353,14 +353,17 @@ impl Controller {
     }
 
     /// Deletes the keys of devices that were removed from the config. Their wires stay, because
-    /// people may connect them elsewhere.
+    /// people may connect them elsewhere. So does a counter's count, in case the counter returns.
     pub(super) fn delete_removed_devices(&mut self) {
         use KeyPart::{Asked, Info, Press, Reason, Saved, Set, State};
 
         let Some(listed) = self.keys.board_list().and_then(|list| list.devices) else { return };
-        for name in listed.into_keys() {
+        for (name, device) in listed {
             if !self.devices.contains_key(&name) {
-                self.delete_keys(&name, &[State, Info, Set, Asked, Reason, Press, Saved]);
+                self.delete_keys(&name, &[State, Info, Set, Asked, Reason, Press]);
+                if !device.counter {
+                    self.delete_keys(&name, &[Saved]);
+                }
             }
         }
     }

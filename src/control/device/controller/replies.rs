@@ -11,10 +11,11 @@ use std::time::Duration;
 use super::attempt::Waiter;
 use super::device::{Device, Urgency};
 use super::output::Output;
+use super::readings::WallClock;
 use super::status::{Delay, Pending};
 use super::timer::Deadlines;
 use super::{Controller, Effect};
-use crate::device::{Failure, Outcome};
+use crate::device::{Control, Failure, Outcome};
 
 /// How long a local command waits for the cluster before it is saved in a file instead.
 const REPLICATION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -28,6 +29,7 @@ pub(super) struct PendingReply {
     id: u64,
     name: String,
     state: String,
+    control: Option<Control>,
     /// The version of the output's saved state that includes the command.
     version: u64,
     since: Duration,
@@ -52,14 +54,20 @@ impl PendingReply {
             }
         };
         let is_replicated = durability == Durability::Replicated;
-        Effect::Reply { id: self.id, outcome, state: self.state, is_replicated }
+        Effect::Reply {
+            id: self.id,
+            outcome,
+            state: self.state,
+            control: self.control,
+            is_replicated,
+        }
     }
 }
 
 impl Controller {
     /// Brings the reports of outputs up to date, and delivers the results of commands.
     pub(super) fn poll_replies(&mut self, timer: &mut Deadlines) {
-        self.collect_results(timer.now);
+        self.collect_results(timer);
 
         let replies = mem::take(&mut self.pending_replies);
         for reply in replies {
@@ -72,11 +80,18 @@ impl Controller {
 
     /// Takes the results of all outputs. A local command that has not succeeded is answered
     /// immediately.
-    fn collect_results(&mut self, now: Duration) {
+    fn collect_results(&mut self, timer: &mut Deadlines) {
+        let now = timer.now;
         for (name, device) in &mut self.devices {
-            let Some(output) = &mut device.output else { continue };
-            let results = mem::take(&mut output.replies.results);
             device.update_output_status(now);
+            device.update_control(&self.inputs.clock, self.guards.durable_limit(name));
+            self.persistence.update(now, device, self.link.has_synced);
+            self.guards.record_off(device, timer);
+
+            let results = device.take_results(self.guards.has_failed(), timer);
+            if results.is_empty() {
+                continue;
+            }
 
             // The saved state includes the remote results, and the local results need its version.
             let mut local_results = Vec::new();
@@ -93,12 +108,26 @@ impl Controller {
                 device.mark_changed(Urgency::Immediate);
 
                 let state = device.status.level.map(|level| level.to_string()).unwrap_or_default();
+                let control = device.status.control.clone();
                 if outcome == Outcome::Done {
                     let version = device.saved.version;
-                    let reply = PendingReply { id, name: name.clone(), state, version, since: now };
+                    let reply = PendingReply {
+                        id,
+                        name: name.clone(),
+                        state,
+                        control,
+                        version,
+                        since: now,
+                    };
                     self.pending_replies.push(reply);
                 } else {
-                    self.effects.push(Effect::Reply { id, outcome, state, is_replicated: false });
+                    self.effects.push(Effect::Reply {
+                        id,
+                        outcome,
+                        state,
+                        control,
+                        is_replicated: false,
+                    });
                 }
             }
         }
@@ -137,6 +166,44 @@ impl Controller {
 }
 
 impl Device {
+    /// Takes the results of commands. They wait until the guard file has the start or the end of
+    /// `off for` and `off keep`. If that write fails, a success becomes an unknown outcome.
+    fn take_results(
+        &mut self,
+        has_write_failed: bool,
+        timer: &mut Deadlines,
+    ) -> Vec<(Waiter, Outcome)> {
+        let Some(output) = &mut self.output else { return Vec::new() };
+        let results = &mut output.replies.results;
+        let Some(since) = self.off_record.unsaved_since else { return mem::take(results) };
+
+        if !has_write_failed && !timer.is_due(since + SAVE_TIMEOUT) {
+            return Vec::new();
+        }
+
+        let state = self.status.level.map(|level| level.to_string()).unwrap_or_default();
+        for (_, outcome) in results.iter_mut().filter(|(_, outcome)| *outcome == Outcome::Done) {
+            *outcome = Outcome::Unknown(Failure::NotSaved { state: state.clone() });
+        }
+        mem::take(results)
+    }
+
+    /// Records the priority table for the next report.
+    fn update_control(&mut self, clock: &WallClock, durable_limit: Option<&str>) {
+        let control = self.output.as_ref().and_then(|output| output.control(clock, durable_limit));
+        if control == self.status.control {
+            return;
+        }
+
+        // A client that has changed the limit waits for its confirmation.
+        let limit_of = |control: &Option<Control>| {
+            control.as_ref().map(|control| control.limit.clone()).unwrap_or_default()
+        };
+        let is_awaited = limit_of(&control) != limit_of(&self.status.control);
+        self.status.control = control;
+        self.mark_changed(if is_awaited { Urgency::Immediate } else { Urgency::Control });
+    }
+
     /// Records for the next report what the output and its automations are doing.
     fn update_output_status(&mut self, now: Duration) {
         let Some(output) = &self.output else { return };
@@ -168,7 +235,7 @@ impl Device {
 
 /// The level that an output does not have yet, and why.
 fn pending(output: &Output, is_throttled: bool) -> Option<Pending> {
-    let level = output.requested();
+    let level = output.requested().level;
     let is_confirmed = output.driver.confirmed == Some(level) && !output.driver.has_failed(level);
     if output.is_idle || is_confirmed {
         return None;

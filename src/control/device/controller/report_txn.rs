@@ -94,7 +94,7 @@ impl Device {
 
         let reason = match (&self.mailbox.claim, &self.output) {
             (Some(claim), _) => claim.cause.name(),
-            (None, Some(output)) => output.intent.cause.name(),
+            (None, Some(output)) => output.intent().cause.name(),
             (None, None) => keys.client(),
         };
         ops.push(self.put(KeyPart::Reason, reason.into_bytes(), LeaseId::NONE));

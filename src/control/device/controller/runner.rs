@@ -1,67 +1,48 @@
-//! Runs one threshold or schedule. Its *runner* computes the level that it wants now, and asks the
-//! output to switch when that level changes.
+//! Runs one threshold or schedule. Its *runner* computes the level that it wants now, and reports
+//! when that level changes.
 //!
 //! - A *threshold* switches an output by a sensor's value, and a *schedule* by windows of time.
-//!   Either may have a *gate* (the option `while`): another device that must have a given level for
-//!   the output to be on.
-//! - An *override* is a command or an input that has switched the output since. It lasts until the
-//!   runner's level changes, unless `automation` ends it earlier.
-//! - To *catch up* is to act on a change of unknown age. Outputs with safety settings never switch
-//!   on that way.
+//!   Either may have *gates* (the option `while`): conditions that must hold for it to want "on".
+//! - To *catch up* is to act on a change of unknown age. Some outputs never switch on that way.
 //! - A schedule's *plan* is its current level and the time of its next change.
 //!
 //! `timer.is_due` also schedules a wakeup if its time is still ahead.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::MAX_EVENT_AGE;
-use super::cause::Cause;
 use super::driver::DriverState;
+use super::gates::{Gates, Truth};
+use super::readings::{AutomationInputs, Reading, WallClock};
 use super::saved::SavedState;
+use super::status::Note;
 use super::timer::Deadlines;
-use super::wire::{Origin, Timing};
+use super::wire::Origin;
 use crate::device::{
-    Automation, Calendar, DeviceName, IfUnknown, KeyPart, Level, Rule, Threshold, Window,
+    Calendar, Days, DeviceName, IfUnknown, KeyPart, Level, Rule, Threshold, TimeOfDay, Window,
 };
 
-/// Why an automation cannot work, or why its output has another level.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
-pub(super) enum Note {
-    #[display("{_0} is unknown")]
-    UnknownInput(DeviceName),
-    #[display("{device} is {level}")]
-    GateClosed { device: DeviceName, level: Level },
-    #[display("waiting for min-on")]
-    MinOn,
-    #[display("waiting for min-off")]
-    MinOff,
-    #[display("the board's clock is not synchronized")]
-    NoClock,
-    #[display("the board has no `location` for sunrise and sunset")]
-    NoLocation,
-    #[display("no window opens within a year, because each would end before it starts")]
-    NeverOpens,
-    #[display("the output's safety settings keep it off until a command or the next change")]
-    NoCatchUp,
-    #[display("overridden by {}", _0.name())]
-    Overridden(Cause),
-}
+/// Windows repeat weekly, so a pulse for a window that ends later than this had a wrong clock.
+const PULSE_MEMORY_S: i64 = 8 * 86_400;
 
-/// The result of a runner's last poll, for the report.
+/// A schedule that never closes pulses once in this window.
+const ONE_DAY: Window =
+    Window { from: TimeOfDay::Clock(0), to: TimeOfDay::Clock(86_399), days: Days::ALL };
+
+/// The result of a rule's last poll, for the report.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Progress {
     /// `None`: the inputs have not been read yet.
-    pub(super) wants_on: Option<bool>,
+    pub(super) wants: Option<Level>,
     /// See `AutomationStatus::until`.
     pub(super) until: String,
     pub(super) note: Option<Note>,
 }
 
-/// Whether a rule or a gate lets the output be on, or the reason why that is unknown.
+/// Whether a rule wants the output on, or the reason why that is unknown.
 type Evaluation = Result<bool, Note>;
 
-/// What the rule and the gate want together.
+/// What the rule and its gates want together.
 struct Verdict {
     wants_on: bool,
     /// False if the level is only the fallback for an unknown input.
@@ -69,74 +50,25 @@ struct Verdict {
     note: Option<Note>,
 }
 
-/// The time of day.
-#[derive(Clone, Debug, Default)]
-pub enum WallClock {
-    /// It has not been checked yet, so schedules wait.
-    #[default]
-    Unchecked,
-    /// It may be wrong, so schedules want "off".
-    Untrusted,
-    /// The Unix time of the controller's time zero, in milliseconds.
-    Trusted(i64, Calendar),
-}
-
-/// The state of a device, as an automation reads it.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Reading {
-    Unknown,
-    Level(bool),
-    Number(f64),
-}
-
-impl Reading {
-    pub(super) fn parse(state: &str) -> Reading {
-        if let Some(level) = Level::parse(state) {
-            return Reading::Level(level.is_on());
-        }
-
-        match state.parse::<f64>() {
-            Ok(number) if number.is_finite() => Reading::Number(number),
-            _ => Reading::Unknown,
-        }
-    }
-}
-
-/// What automations read. Devices that have not been read since the start are missing.
-#[derive(Default)]
-pub(super) struct AutomationInputs {
-    pub(super) readings: BTreeMap<DeviceName, Reading>,
-    /// A reading has changed at an unknown time.
-    pub(super) is_late: bool,
-    pub(super) clock: WallClock,
-}
-
-impl AutomationInputs {
-    /// Stores the reading of another board's device.
-    pub(super) fn record(&mut self, device: &DeviceName, reading: Reading, timing: Timing) {
-        let previous = self.readings.insert(device.clone(), reading);
-        if timing == Timing::Late && previous != Some(reading) {
-            self.is_late = true;
-        }
-    }
-}
-
 /// The running state of one threshold or schedule of an output.
 #[derive(Clone, Debug)]
 pub(super) struct AutomationRunner {
-    pub(super) automation: Automation,
+    rule: Rule,
     /// The result of the rule alone, before `while` and the minimum times apply. A threshold keeps
     /// its hysteresis here.
     rule_result: bool,
     /// The Unix time of a schedule's next change.
     next_change_s: Option<i64>,
-    /// `rule_result` and `next_change_s` were computed with the current clock.
-    pub(super) is_planned: bool,
-    /// The level that the runner last acted on. With `None`, it acts on its next level even if that
-    /// is not a change.
+    /// The version of the clock from which the plan was computed.
+    clock_version: Option<u64>,
+    /// The Unix time at which the window of the schedule's last pulse ends.
+    pulsed_until_s: Option<i64>,
+    /// The level that the runner last reported.
     pub(super) last_level: Option<bool>,
+    /// The next level counts as a change, even if it equals `last_level`.
+    must_report: bool,
     /// The inputs were known at the last poll.
-    was_known: bool,
+    pub(super) was_known: bool,
     /// A client has just requested this automation, so its next change does not count as catching
     /// up.
     is_requested: bool,
@@ -147,17 +79,15 @@ pub(super) struct AutomationRunner {
 }
 
 impl AutomationRunner {
-    pub(super) fn new(
-        automation: Automation,
-        rule_result: bool,
-        is_requested: bool,
-    ) -> AutomationRunner {
+    pub(super) fn new(rule: Rule, is_requested: bool) -> AutomationRunner {
         AutomationRunner {
-            automation,
-            rule_result,
+            rule,
+            rule_result: false,
             next_change_s: None,
-            is_planned: false,
+            clock_version: None,
+            pulsed_until_s: None,
             last_level: None,
+            must_report: false,
             was_known: false,
             is_requested,
             is_overridden: false,
@@ -165,75 +95,92 @@ impl AutomationRunner {
         }
     }
 
-    pub(super) fn is_threshold(&self) -> bool {
-        matches!(self.automation.rule, Rule::Threshold(_))
+    fn is_threshold(&self) -> bool {
+        matches!(self.rule, Rule::Threshold(_))
     }
 
-    /// Tells whether the edited automation starts as "on". An edit keeps the hysteresis, unless it
-    /// reverses the threshold.
-    pub(super) fn stays_on_after_edit(&self, edited: &Automation) -> bool {
-        self.rule_result && is_below(&self.automation) == is_below(edited)
+    /// Applies an edit of the rule or its gates. A threshold keeps its hysteresis, unless the edit
+    /// reverses it.
+    pub(super) fn edit(&mut self, rule: &Rule, is_requested: bool) {
+        self.is_requested = is_requested;
+        self.was_known = false;
+
+        if self.rule != *rule {
+            *self = AutomationRunner {
+                rule_result: self.rule_result && is_below(&self.rule) == is_below(rule),
+                last_level: self.last_level,
+                must_report: true,
+                ..AutomationRunner::new(rule.clone(), is_requested)
+            };
+        }
     }
 
-    /// Continues from the state before a restart. `restores`: the output resumes its level.
+    /// Continues from the state before a restart. `resumes`: the output resumes its level.
     ///
-    /// A threshold always takes over after a restart, because the board cannot tell how old an
+    /// A threshold's first level is always a change, because the board cannot tell how old an
     /// override is.
-    pub(super) fn restore(&mut self, part: &KeyPart, saved: &SavedState, restores: bool) {
-        let saved_level = saved.automation_level(part);
-        *self = AutomationRunner::new(self.automation.clone(), saved_level == Some(true), false);
+    pub(super) fn restore(&mut self, id: &str, saved: &SavedState, resumes: bool) {
+        let was_on = saved.rule_level(id).map(Level::is_on);
+        *self = AutomationRunner::new(self.rule.clone(), false);
+        self.rule_result = was_on == Some(true);
+        self.pulsed_until_s = saved.pulsed_until;
 
-        if restores && !self.is_threshold() {
-            self.last_level = saved_level.map(|is_on| is_on && !saved.timed);
+        if resumes && !self.is_threshold() {
+            self.last_level = was_on.map(|is_on| is_on && !saved.timed);
             self.next_change_s = saved.until;
         }
     }
 
-    pub(super) fn save(&self, part: &KeyPart, saved: &mut SavedState) {
-        let level = if self.is_threshold() { Some(self.rule_result) } else { self.last_level };
-        if let Some(is_on) = level {
-            saved.wires.insert(part.automation_id(), is_on);
+    /// Saves a schedule's times, or a threshold's hysteresis in place of its level.
+    pub(super) fn save(&self, id: &str, saved: &mut SavedState) {
+        if self.is_threshold() {
+            saved.set_rule_level(id, self.rule_result.into());
+        } else {
+            saved.until = self.next_change_s;
+            saved.pulsed_until = self.pulsed_until_s;
         }
-        saved.until = saved.until.or(self.next_change_s);
     }
 
-    /// The output goes off because Solder stops, so "on" is a change after the restart.
-    pub(super) fn interrupt(&mut self) {
-        self.last_level = Some(false);
+    /// Records a pulse of a momentary output. Returns false if the schedule's open window has had
+    /// its pulse already.
+    pub(super) fn claim_pulse(&mut self, now: Duration, clock: &WallClock) -> bool {
+        let Rule::Schedule(windows) = &self.rule else { return true };
+        let Some((calendar, now_s)) = clock.calendar().zip(clock.unix_s(now)) else { return false };
+        let window_end = |windows| calendar.window_end(windows, now_s);
+        let Some(end_s) = window_end(windows).or_else(|| window_end(&[ONE_DAY])) else {
+            return false;
+        };
+
+        let covered = end_s..=now_s + PULSE_MEMORY_S;
+        if self.pulsed_until_s.is_some_and(|until_s| covered.contains(&until_s)) {
+            return false;
+        }
+        self.pulsed_until_s = Some(end_s);
+        true
     }
 
-    /// Makes the runner act on its next level, even if that is not a change. This counts as
-    /// catching up unless `is_requested`.
-    pub(super) fn rearm(&mut self, is_requested: bool) {
-        self.last_level = None;
-        self.was_known = false;
-        self.is_requested = is_requested;
-    }
-
-    /// Returns the level to act on, if it has changed. Does nothing until its inputs have been
-    /// read.
+    /// Returns the level, if it has changed. Does nothing until its inputs have been read.
     pub(super) fn poll(
         &mut self,
         part: &KeyPart,
+        gates: &Gates,
         inputs: &AutomationInputs,
         driver: &DriverState,
         timer: &mut Deadlines,
-    ) -> Option<(bool, Origin)> {
-        let gate = self.evaluate_gate(inputs)?;
+    ) -> Option<(Level, Origin)> {
+        if gates.truth() == Truth::Unread {
+            return None;
+        }
         let rule = self.evaluate_rule(part, inputs, timer)?;
-        let Verdict { wants_on, is_known, note } = self.combine(&rule, &gate);
-        self.progress.wants_on = Some(wants_on);
+        let Verdict { wants_on, is_known, note } = self.apply_gates(&rule, gates);
+        self.progress.wants = Some(wants_on.into());
         self.progress.note = note;
 
-        if self.is_overridden {
-            self.is_overridden = false;
-            self.last_level = Some(wants_on);
-        }
-        let has_changed = self.last_level != Some(wants_on);
-
-        // A failed sensor and `while` are limits, so they do not wait for `min-on`.
-        let is_limit = !wants_on && (rule.is_err() || gate != Ok(true));
-        if has_changed && !is_limit && self.awaits_minimum_time(wants_on, driver, timer) {
+        // A failed sensor and `while` do not wait for `min-on`.
+        let is_forced_off = !wants_on && (rule.is_err() || gates.truth() != Truth::True);
+        let has_changed = self.must_report || self.last_level != Some(wants_on);
+        let may_wait = has_changed && !is_forced_off && !self.is_overridden;
+        if may_wait && self.awaits_minimum_time(wants_on, driver, timer) {
             self.progress.note = Some(if wants_on { Note::MinOff } else { Note::MinOn });
             return None;
         }
@@ -241,34 +188,30 @@ impl AutomationRunner {
         let origin = self.origin(is_known, inputs);
         self.was_known = is_known;
         self.is_requested = false;
+        self.is_overridden = false;
+        self.must_report = false;
         self.last_level = Some(wants_on);
 
-        if has_changed { Some((wants_on, origin)) } else { None }
+        has_changed.then_some((wants_on.into(), origin))
     }
 
-    /// A rule that says "off" or a closed gate decides alone. Otherwise both must be known.
-    fn combine(&self, rule: &Evaluation, gate: &Evaluation) -> Verdict {
-        match (rule, gate) {
-            (Ok(true), Ok(true)) => Verdict { wants_on: true, is_known: true, note: None },
+    /// A rule that says "off" or a false gate decides alone. Otherwise all must be known.
+    fn apply_gates(&self, rule: &Evaluation, gates: &Gates) -> Verdict {
+        match (rule, gates.truth()) {
+            (Ok(true), Truth::True) => Verdict { wants_on: true, is_known: true, note: None },
             (Ok(false), _) => Verdict { wants_on: false, is_known: true, note: None },
-            (_, Ok(false)) => {
-                let note = self.automation.gate.as_ref().map(|gate| Note::GateClosed {
-                    device: gate.device.clone(),
-                    level: Level::from(!gate.is_on),
-                });
-                Verdict { wants_on: false, is_known: true, note }
-            }
-            (Err(note), _) | (_, Err(note)) => Verdict {
+            (_, Truth::False) => Verdict { wants_on: false, is_known: true, note: gates.note() },
+            _ => Verdict {
                 wants_on: self.is_on_if_unknown(),
                 is_known: false,
-                note: Some(note.clone()),
+                note: rule.clone().err().or_else(|| gates.note()),
             },
         }
     }
 
     /// With an unknown input, a threshold follows its `if_unknown`, and a schedule wants "off".
     fn is_on_if_unknown(&self) -> bool {
-        let Rule::Threshold(threshold) = &self.automation.rule else { return false };
+        let Rule::Threshold(threshold) = &self.rule else { return false };
         match threshold.if_unknown {
             IfUnknown::Off => false,
             IfUnknown::On => true,
@@ -277,13 +220,13 @@ impl AutomationRunner {
     }
 
     /// A threshold delays a change until the output has had its level for `min-on` or `min-off`.
-    fn awaits_minimum_time(
+    pub(super) fn awaits_minimum_time(
         &self,
         wants_on: bool,
         driver: &DriverState,
         timer: &mut Deadlines,
     ) -> bool {
-        let Rule::Threshold(threshold) = &self.automation.rule else { return false };
+        let Rule::Threshold(threshold) = &self.rule else { return false };
         if driver.may_be_on() == wants_on {
             return false;
         }
@@ -295,21 +238,14 @@ impl AutomationRunner {
     /// A new automation and an unknown input give a fallback. Any other change is timely if the
     /// previous poll knew the inputs too, and no reading was late.
     fn origin(&self, is_known: bool, inputs: &AutomationInputs) -> Origin {
-        if self.is_requested || !is_known {
+        if self.is_overridden {
+            Origin::Superseded
+        } else if self.is_requested || !is_known {
             Origin::Fallback
         } else if self.was_known && !inputs.is_late {
             Origin::Timely
         } else {
             Origin::CatchUp
-        }
-    }
-
-    /// Returns whether the gate is open, or `None` until its device has been read.
-    fn evaluate_gate(&self, inputs: &AutomationInputs) -> Option<Evaluation> {
-        let Some(gate) = &self.automation.gate else { return Some(Ok(true)) };
-        match inputs.readings.get(&gate.device)? {
-            Reading::Level(is_on) => Some(Ok(*is_on == gate.is_on)),
-            _ => Some(Err(Note::UnknownInput(gate.device.clone()))),
         }
     }
 
@@ -320,13 +256,13 @@ impl AutomationRunner {
         inputs: &AutomationInputs,
         timer: &mut Deadlines,
     ) -> Option<Evaluation> {
-        match self.automation.rule.clone() {
+        match self.rule.clone() {
             Rule::Threshold(threshold) => {
                 let sensor = part.input()?;
                 let reading = *inputs.readings.get(sensor)?;
                 Some(self.evaluate_threshold(&threshold, sensor, reading))
             }
-            Rule::Schedule(windows) => self.evaluate_schedule(&windows, &inputs.clock, timer),
+            Rule::Schedule(windows) => self.evaluate_schedule(&windows, inputs, timer),
             Rule::Wire(_) => None,
         }
     }
@@ -353,41 +289,43 @@ impl AutomationRunner {
     fn evaluate_schedule(
         &mut self,
         windows: &[Window],
-        clock: &WallClock,
+        inputs: &AutomationInputs,
         timer: &mut Deadlines,
     ) -> Option<Evaluation> {
-        let (zero_ms, calendar) = match clock {
+        let clock = &inputs.clock;
+        let calendar = match clock {
             WallClock::Unchecked => return None,
             WallClock::Untrusted => return Some(self.drop_plan(Note::NoClock)),
-            WallClock::Trusted(zero_ms, calendar) => (*zero_ms, calendar),
+            WallClock::Trusted(_, calendar) => calendar,
         };
         if calendar.location.is_none() && windows.iter().any(Window::needs_location) {
             return Some(self.drop_plan(Note::NoLocation));
         }
 
-        let now_s = (zero_ms + timer.now.as_millis() as i64) / 1000;
-        self.update_plan(windows, calendar, now_s);
-        if let Some(change_s) = self.next_change_s
-            && let Ok(wakeup_ms) = u64::try_from(change_s * 1000 - zero_ms)
-        {
-            timer.wake_at(Duration::from_millis(wakeup_ms));
-        }
+        self.update_plan(windows, calendar, clock.unix_s(timer.now)?, inputs.clock_version);
+        clock.wake_at(self.next_change_s, timer);
 
         let ever_opens = self.rule_result || self.next_change_s.is_some();
         Some(if ever_opens { Ok(self.rule_result) } else { Err(Note::NeverOpens) })
     }
 
     /// Makes a new plan if the next change is due, or if there is no plan for the current clock.
-    fn update_plan(&mut self, windows: &[Window], calendar: &Calendar, now_s: i64) {
+    fn update_plan(
+        &mut self,
+        windows: &[Window],
+        calendar: &Calendar,
+        now_s: i64,
+        clock_version: u64,
+    ) {
         match self.next_change_s {
             Some(change_s) if change_s <= now_s => {
                 // The change ends an override, even if an outage has hidden a whole window.
-                self.last_level = None;
+                self.must_report = true;
                 if now_s - change_s > MAX_EVENT_AGE.as_secs() as i64 {
                     self.was_known = false;
                 }
             }
-            _ if self.is_planned => return,
+            _ if self.clock_version == Some(clock_version) => return,
             _ => self.was_known = false,
         }
 
@@ -395,23 +333,23 @@ impl AutomationRunner {
         self.rule_result = is_open;
         self.next_change_s = next_change_s;
         self.progress.until = next_change_s.map(|at_s| calendar.format(at_s)).unwrap_or_default();
-        self.is_planned = true;
+        self.clock_version = Some(clock_version);
     }
 
     /// Discards the plan when the schedule cannot be evaluated. Its next change counts as passed,
     /// which ends an override.
     fn drop_plan(&mut self, reason: Note) -> Evaluation {
         if self.next_change_s.is_some() {
-            self.last_level = None;
+            self.must_report = true;
         }
 
         self.next_change_s = None;
-        self.is_planned = false;
+        self.clock_version = None;
         self.progress.until.clear();
         Err(reason)
     }
 }
 
-fn is_below(automation: &Automation) -> bool {
-    matches!(automation.rule, Rule::Threshold(Threshold { is_below: true, .. }))
+fn is_below(rule: &Rule) -> bool {
+    matches!(rule, Rule::Threshold(Threshold { is_below: true, .. }))
 }

@@ -14,16 +14,17 @@
 //! should do, such as a command. State is *unreplicated* while the key `saved` has a lower version.
 //! `timer.is_due` also schedules a wakeup if its time is still ahead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::device::{Device, Urgency};
+use super::guards::OffOverride;
 use super::timer::Deadlines;
 use super::{Config, Controller, Effect};
 use crate::device::report::is_zero;
-use crate::device::{DeviceName, EffectError, KeyPart, Level};
+use crate::device::{EffectError, Level};
 
 /// The upper half of a version is an epoch. See [`Persistence::next_epoch`].
 const EPOCH_BITS: u32 = 32;
@@ -45,7 +46,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct SavedState {
-    /// The level to restore. It is "off" while a deadline is running.
+    /// The level to restore. It is "off" with `timed`, `limited` and `off`.
     pub millionths: u32,
     /// A deadline is running, or the output is on until an automation switches it off.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -67,9 +68,42 @@ pub struct SavedState {
     /// The pulses of a counter.
     #[serde(skip_serializing_if = "is_zero")]
     pub count: u64,
+    /// The output has a limit, so it must be off while Solder does not run.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub limited: bool,
+    /// The Unix time at which the window of a momentary output's last pulse ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pulsed_until: Option<i64>,
+    /// The hysteresis of the rules' conditions on sensors: those that were true.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub gates: BTreeSet<String>,
     /// What each automation wanted last, by `KeyPart::automation_id`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub wires: BTreeMap<String, bool>,
+    /// The levels of the entries of `wires` that are between off and on, in millionths.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub dimmed: BTreeMap<String, u32>,
+    /// Missing if no rule had an opinion, or before version 0.3.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rules: Option<SavedRules>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub off: Option<OffOverride>,
+}
+
+/// What the rules of an output wanted together.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct SavedRules {
+    pub millionths: u32,
+    /// The `KeyPart::automation_id` of the rule that this level came from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+    /// The level stays if that rule is withdrawn.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub outlasts_source: bool,
+    /// The output's saved level comes from a command, and lasts until the rules change.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub overridden: bool,
 }
 
 /// By device name.
@@ -80,14 +114,42 @@ impl SavedState {
         Level::from_millionths(self.millionths)
     }
 
-    /// What the wire from this input wanted last.
-    pub(super) fn wire_level(&self, input: &DeviceName) -> Option<bool> {
-        self.wires.get(&input.to_string()).copied()
+    /// What the rule with this `KeyPart::automation_id` wanted last.
+    pub(super) fn rule_level(&self, id: &str) -> Option<Level> {
+        let dimmed = self.dimmed.get(id).copied().map(Level::from_millionths);
+        dimmed.or(self.wires.get(id).copied().map(Level::from))
     }
 
-    /// What the automation in this key wanted last.
-    pub(super) fn automation_level(&self, part: &KeyPart) -> Option<bool> {
-        self.wires.get(&part.automation_id()).copied()
+    pub(super) fn set_rule_level(&mut self, id: &str, level: Level) {
+        self.wires.insert(id.to_owned(), level.is_on());
+        if level.is_on() && level != Level::ON {
+            self.dimmed.insert(id.to_owned(), level.as_millionths());
+        }
+    }
+
+    /// Keeps the state of rules that this board's own store lacks, until the cluster has been read.
+    fn keep_unloaded_rules(&mut self, previous: &SavedState, is_untouched: bool) {
+        if self.wires.is_empty() {
+            self.gates.extend(previous.gates.iter().cloned());
+        }
+        for (id, &is_on) in &previous.wires {
+            self.wires.entry(id.clone()).or_insert(is_on);
+        }
+        if self.rules.is_none() && is_untouched {
+            self.rules.clone_from(&previous.rules);
+            self.until = self.until.or(previous.until);
+        }
+        self.pulsed_until = self.pulsed_until.or(previous.pulsed_until);
+    }
+
+    /// Compares two states. The countdown of `off for` is no reason to write.
+    fn is_same_as(&self, other: &SavedState) -> bool {
+        match (&self.off, &other.off) {
+            (Some(off), Some(other_off)) if off.until_s == other_off.until_s => {
+                SavedState { off: other.off.clone(), ..self.clone() } == *other
+            }
+            _ => self == other,
+        }
     }
 }
 
@@ -108,6 +170,8 @@ pub(super) struct Persistence {
     incarnation: String,
     /// What the durable file holds.
     durable: Versions,
+    /// The counts of counters that are not in the config at present.
+    pub(super) absent_counters: SavedOutputs,
     running: Option<RunningSave>,
     /// The file that is never synced is out of date.
     pub(super) is_dirty: bool,
@@ -158,15 +222,12 @@ impl Persistence {
             seen: device.mailbox.completed.0,
             version: device.saved.version,
             incarnation: self.incarnation.clone(),
-            ..output.to_saved()
+            ..output.to_saved(now)
         };
         if !has_synced {
-            // This board's own store may lack a wire.
-            for (id, &is_on) in &device.saved.wires {
-                saved.wires.entry(id.clone()).or_insert(is_on);
-            }
+            saved.keep_unloaded_rules(&device.saved, output.decisions == 0);
         }
-        if !is_decision && saved == device.saved {
+        if !is_decision && saved.is_same_as(&device.saved) {
             return;
         }
 
@@ -179,8 +240,9 @@ impl Persistence {
             saved.version = self.next_epoch(saved.version);
         }
 
-        // `solder fail-safe` must know of a new deadline, even if the process dies right now.
-        if saved.timed && !device.saved.timed {
+        // `solder fail-safe` must know of a new deadline or limit, even if the process dies right
+        // now.
+        if (saved.timed && !device.saved.timed) || (saved.limited && !device.saved.limited) {
             self.not_before = now;
         }
 
@@ -245,7 +307,7 @@ impl Controller {
 
     /// The state of all outputs and counters, including pulses that have not been published.
     fn current_states(&self) -> SavedOutputs {
-        let mut states = SavedOutputs::new();
+        let mut states = self.persistence.absent_counters.clone();
         for (name, device) in self.devices.iter().filter(|(_, device)| device.is_persistent()) {
             let state = match &device.counter {
                 Some(counter) => counter.to_saved(),
@@ -258,7 +320,9 @@ impl Controller {
 
     /// The unreplicated state of counters and of outputs that resume their level.
     fn unreplicated_states(&self) -> SavedOutputs {
-        let mut states = SavedOutputs::new();
+        let mut states = self.persistence.absent_counters.clone();
+        states.retain(|name, saved| saved.version > self.keys.device(name).saved_version());
+
         for (name, device) in &self.devices {
             let is_restored = self.resumes_level(name) || device.counter.is_some();
             let is_unreplicated = device.saved.version > self.keys.device(name).saved_version();
@@ -288,8 +352,9 @@ impl Controller {
         let unreplicated = self.unreplicated_states();
         // All of these devices are holding back their reports, as an output does while a pigpio
         // client blinks it.
-        let is_blinking =
-            unreplicated.keys().all(|name| !timer.is_due(self.devices[name].outbox.quiet_until));
+        let is_blinking = unreplicated.keys().all(|name| {
+            self.devices.get(name).is_some_and(|it| !timer.is_due(it.outbox.quiet_until))
+        });
 
         let persistence = &mut self.persistence;
         let is_required = std::mem::take(&mut persistence.is_required);

@@ -48,6 +48,11 @@ impl Controller {
         self.restore_free_lines(Duration::ZERO);
         self.delete_removed_devices();
         self.restore_counters(&files);
+        for (name, file) in &files {
+            if file.count > 0 && !self.devices.contains_key(name) {
+                self.persistence.absent_counters.insert(name.clone(), file.clone());
+            }
+        }
 
         // The file in /run outlives the data directory.
         files.retain(|_, file| self.is_own_stamp(&file.incarnation));
@@ -55,20 +60,24 @@ impl Controller {
             let file = files.remove(&name);
             self.restore_output(&name, file);
         }
+        self.observe_at_startup();
     }
 
     /// Restores one output from its keys and its entry in the state files.
     fn restore_output(&mut self, name: &str, file: Option<SavedState>) {
         let mut stored = self.stored_state(name);
         if let Some(safe) = self.safe_level_if_inherited(name) {
-            if let Some(file) = file {
-                stored.state.version = stored.state.version.max(file.version);
+            if let Some(file) = file.filter(|file| file.version > stored.state.version) {
+                stored.state.off = file.off;
+                stored.state.version = file.version;
             }
+            self.restore_guard(name, &stored.state);
             self.restore_safe_level(name, safe, &stored.state);
             return;
         }
 
         let newest = self.newest_state(name, stored, file);
+        self.restore_guard(name, &newest.state);
         let saved = self.with_pending_command(name, newest);
         self.restore(name, saved);
         self.skip_startup_run(name);
@@ -106,11 +115,18 @@ impl Controller {
         let set_revision = keys.revision(KeyPart::Set).0;
         let valid_action =
             keys.action().filter(|action| self.devices[name].interpret(*action).is_ok());
+        let is_guarded = self
+            .output(name)
+            .is_some_and(|output| output.limit.exists() || output.manual.lasting_off().is_some());
         if let Some(Action::Level(level)) = valid_action
+            && !is_guarded
             && self.resumes_level(name)
         {
             state.millionths = level.as_millionths();
             state.timed = false;
+            if let Some(rules) = &mut state.rules {
+                rules.overridden = true;
+            }
             state.seen = set_revision;
         } else if is_inferred {
             // Nothing records whether early 0.2.0 or older has executed the command, so mark it as
@@ -176,13 +192,14 @@ impl Controller {
     }
 
     /// Applies `run-at-startup = false`: the hardware is assumed to have its level still, so it is
-    /// not driven. That does not hold if a deadline was running, or if the output must have another
-    /// level than before the restart.
+    /// not driven. That does not hold with a limit, if a deadline was running, or if the output
+    /// must have another level than before the restart.
     pub(super) fn skip_startup_run(&mut self, name: &str) {
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(output) = &mut device.output else { return };
         let level = output.wanted();
-        if output.rules.runs_at_startup || device.saved.timed || device.saved.level() != level {
+        let may_be_on = device.saved.timed || device.saved.limited || output.limit.exists();
+        if output.rules.runs_at_startup || may_be_on || device.saved.level() != level {
             return;
         }
 
@@ -240,18 +257,24 @@ impl Controller {
     fn finish_output_startup(&mut self, now: Duration, name: &str, is_new: bool) {
         let device = &self.devices[name];
         let Some(output) = &device.output else { return };
-        let is_untouched = !output.is_decided && !output.has_attempt();
+        let is_untouched = output.is_untouched();
+        let has_new_rules = output.automations.has_rules() && output.automations.result.is_none();
         let local_inputs: Vec<_> =
-            output.wires.keys().filter(|input| input.board == self.config.board).cloned().collect();
+            output.inputs().filter(|input| input.board == self.config.board).cloned().collect();
 
         let stored = self.stored_state(name);
         let is_newer = stored.is_newer_than(&device.saved, self.keys.device(name));
-        let highest_version = device.saved.version.max(stored.state.version);
+        let highest_version =
+            device.saved.version.max(stored.state.version).max(self.guards.version(name));
+        let own_state = device.saved.clone();
+        self.sync_guard(name, &stored.state);
 
         if is_untouched && let Some(safe) = self.safe_level_if_inherited(name) {
             self.restore_safe_level(name, safe, &stored.state);
         } else if is_new || (is_newer && is_untouched) {
             self.restore(name, stored.state);
+        } else if is_untouched && has_new_rules {
+            self.restore(name, own_state);
         }
 
         for input in &local_inputs {
@@ -284,7 +307,7 @@ fn has_unseen_command(keys: &DeviceKeys, state: &SavedState) -> bool {
     keys.has_new_command() && keys.revision(KeyPart::Set).0 > state.seen
 }
 
-/// Infers an output's level from the command in `set`, where a timed command or a pulse counts as
+/// Infers an output's level from the command in `set`, where all but a plain level count as
 /// "off". If that command is on a lease or invalid, the last report decides.
 fn infer_level(keys: &DeviceKeys) -> Option<Level> {
     if !keys.rows.contains_key(&KeyPart::Set) {
@@ -296,7 +319,7 @@ fn infer_level(keys: &DeviceKeys) -> Option<Level> {
     {
         return match action {
             Action::Level(level) => Some(level),
-            Action::Timed(..) | Action::Pulse => Some(Level::OFF),
+            Action::Timed(..) | Action::Pulse | Action::Keep(_) | Action::Auto => Some(Level::OFF),
         };
     }
 

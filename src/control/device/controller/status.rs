@@ -5,7 +5,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::device::{AutomationError, AutomationStatus, EffectError, Failure, KeyPart, Level};
+use super::cause::Cause;
+use crate::device::{
+    AutomationError, AutomationStatus, Control, DeviceName, EffectError, Failure, KeyPart, Level,
+    Window,
+};
 
 /// What the report says.
 #[derive(Default)]
@@ -17,6 +21,7 @@ pub(super) struct DeviceStatus {
     pub(super) presses: u64,
     pub(super) gestures: [u64; 3],
     pub(super) progress: BTreeMap<String, AutomationStatus>,
+    pub(super) control: Option<Control>,
     pub(super) changes: u64,
     /// Why the hardware cannot be used.
     pub(super) fault: Option<Fault>,
@@ -85,6 +90,35 @@ pub(super) enum Delay {
     Interlock,
 }
 
+/// Why a rule or a condition does not want "on", or why its output has another level.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+pub(super) enum Note {
+    #[display("{_0} is unknown")]
+    UnknownInput(DeviceName),
+    #[display("{device} is {level}")]
+    GateClosed { device: DeviceName, level: Level },
+    #[display("{_0} is too high")]
+    TooHigh(DeviceName),
+    #[display("{_0} is too low")]
+    TooLow(DeviceName),
+    #[display("the time is outside {_0}")]
+    OutsideWindow(Window),
+    #[display("waiting for min-on")]
+    MinOn,
+    #[display("waiting for min-off")]
+    MinOff,
+    #[display("the board's clock is not synchronized")]
+    NoClock,
+    #[display("the board has no `location` for sunrise and sunset")]
+    NoLocation,
+    #[display("no window opens within a year, because each would end before it starts")]
+    NeverOpens,
+    #[display("the output's safety settings keep it off until a command or the next change")]
+    NoCatchUp,
+    #[display("overridden by {}", _0.name())]
+    Overridden(Cause),
+}
+
 /// A wire, threshold or schedule that does not run.
 #[derive(Debug, PartialEq)]
 pub(super) struct IgnoredAutomation {
@@ -97,6 +131,8 @@ pub(super) enum IgnoreReason {
     Invalid(AutomationError),
     #[display("this is not an output")]
     NotAnOutput,
+    #[display("this output can only be on or off")]
+    NotDimmable,
 }
 
 impl fmt::Display for IgnoredAutomation {

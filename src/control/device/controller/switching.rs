@@ -17,6 +17,7 @@ use super::device::{Device, Dimming, Urgency};
 use super::output::Output;
 use super::status::{Delay, Fault};
 use super::timer::Deadlines;
+use super::wire::Timing;
 use super::{Controller, Effect};
 use crate::device::{Action, DeviceName, EffectError, Failure, InvalidCommand, Level};
 
@@ -92,6 +93,24 @@ impl Controller {
         Ok(action)
     }
 
+    /// Rejects a command that would switch an output on against its limit or during its rest.
+    pub(super) fn check_allowed(
+        &mut self,
+        now: Duration,
+        name: &str,
+        action: Action,
+    ) -> Result<(), Failure> {
+        if !action.level().is_on() {
+            return Ok(());
+        }
+
+        self.read_inputs();
+        match self.devices.get_mut(name).and_then(|device| device.output.as_mut()) {
+            Some(output) => output.check_may_be_on(now, &self.inputs),
+            None => Ok(()),
+        }
+    }
+
     /// Starts a command that `interpret` has accepted.
     pub(super) fn start_command(
         &mut self,
@@ -104,6 +123,7 @@ impl Controller {
         if self.is_stopping {
             return Err(Failure::ShuttingDown);
         }
+        self.check_allowed(now, name, action)?;
 
         // The command should not have to wait for the next retry of an output that blocks it.
         for other in self.interlocked_with(name) {
@@ -137,14 +157,10 @@ impl Controller {
     fn apply_rules(&mut self, timer: &mut Deadlines) {
         self.read_inputs();
 
-        // The failsafe that `stop` activates must not end because the quorum is still there.
-        let has_quorum = self.link.has_quorum && !self.is_stopping;
         for device in self.devices.values_mut() {
             let Some(output) = &mut device.output else { continue };
-            output.poll(timer, has_quorum, self.link.since);
-            if !self.is_stopping {
-                output.poll_automations(&self.inputs, timer);
-            }
+            let inputs = self.inputs.seen_by(output, &self.config.board, self.link.has_synced);
+            output.poll(&inputs, &self.link, timer);
         }
 
         self.inputs.is_late = false;
@@ -161,7 +177,7 @@ impl Controller {
             let is_unopened =
                 device.status.level.is_none() && !self.config.devices.contains_key(name);
             let awaits_claim = is_unopened && device.mailbox.claim.is_some();
-            if awaits_claim || output.awaits_clock(&self.inputs) {
+            if awaits_claim || output.awaits_clock(&self.inputs.clock) {
                 continue;
             }
 
@@ -200,6 +216,7 @@ impl Controller {
                 }
             }
         }
+        self.observe_local(now, name, Timing::Live);
     }
 
     /// Prepares for the end of the process. Call `poll` as usual until [`Controller::has_stopped`].
@@ -224,6 +241,7 @@ impl Controller {
         self.is_stopping
             && self.outputs().all(Output::is_ready_to_exit)
             && !self.persistence.is_busy()
+            && !self.guards.is_busy()
     }
 }
 
@@ -233,9 +251,11 @@ fn log_safety_switch(name: &DeviceName, output: &Output, level: Level, is_stoppi
     let reason = match cause {
         Cause::Failsafe if is_stopping => Cause::Shutdown.description(),
         Cause::Failsafe if output.is_starting() => Delay::StartupFailsafe.to_string(),
-        Cause::LongestOn | Cause::Interlock(_) | Cause::Failsafe | Cause::Shutdown => {
-            cause.description()
-        }
+        Cause::Limit
+        | Cause::LongestOn
+        | Cause::Interlock(_)
+        | Cause::Failsafe
+        | Cause::Shutdown => cause.description(),
         _ => return,
     };
     log::info!("device {name}: switching {level}: {reason}");

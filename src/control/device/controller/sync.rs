@@ -6,7 +6,7 @@
 //! - `set`: the latest command.
 //! - `press`: a simulated press of an input.
 //! - `info`: its board's report. For a device of another board, that is an input of automations.
-//! - `wire/<input>` and `schedule`: the automations that switch an output.
+//! - `wire/<input>`, `schedule`, `combine` and `limit`: what switches an output automatically.
 
 use std::mem;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use std::time::Duration;
 use solder_base::types::Revision;
 
 use super::Controller;
-use super::keys::KeyCache;
+use super::keys::{KeyCache, reads_devices};
 use super::link::SyncState;
 use super::output::Output;
 use super::wire::Timing;
@@ -73,7 +73,13 @@ impl Controller {
         let mut changes: Vec<&KeyRow> = rows.iter().collect();
         changes.sort_by_key(|row| row.rev);
 
+        // Commands and presses are checked against conditions, so those must be current first.
         let mut unreported_inputs = self.remote_inputs();
+        for input in &unreported_inputs {
+            let key = input.key(&KeyPart::Info);
+            self.record_remote(input, rows.iter().find(|row| row.key == key), timing);
+        }
+
         for row in changes {
             let Some((device, part)) = DeviceName::from_key(&row.key) else { continue };
             let is_local = device.board == self.config.board;
@@ -147,7 +153,7 @@ impl Controller {
                     self.handle_press_key(now, name);
                 }
             }
-            KeyPart::Wire(_) | KeyPart::Schedule => {
+            KeyPart::Wire(_) | KeyPart::Schedule | KeyPart::Limit | KeyPart::Combine => {
                 // A rename deletes a key and puts another, and both must apply together.
                 let is_last_change = !changes_automation(later_rows, &device, row.rev.main);
                 if is_last_change {
@@ -161,10 +167,12 @@ impl Controller {
     }
 }
 
-/// Tells whether one of the rows changes an automation of `output` in this revision.
+/// Tells whether one of the rows changes the automations or the limit of `output` in this revision.
 fn changes_automation(rows: &[KeyRow], output: &DeviceName, revision: Revision) -> bool {
     rows.iter()
         .filter(|row| row.rev.main == revision)
         .filter_map(|row| DeviceName::from_key(&row.key))
-        .any(|(device, part)| device == *output && part.is_automation())
+        .any(|(device, part)| {
+            device == *output && (reads_devices(&part) || part == KeyPart::Combine)
+        })
 }

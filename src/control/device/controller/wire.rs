@@ -4,19 +4,24 @@
 //! A wire links an input to an output. Its trigger is one of:
 //!
 //! - `Toggle`: each press inverts the output.
+//! - `Set`: each press sets a fixed level.
 //! - `Follow`: the output has the level of the input.
 //! - `Hold`: the output is on while the input is pressed, and for a time after its release.
 //!
-//! The input may be on another board, whose reports can merge several edges. So presses are
-//! detected by comparing counters, not levels. `timer.is_due` also schedules a wakeup if its time
-//! is still ahead.
+//! A wire's *gate* is the result of its conditions. Presses count only while the gate is true.
+//!
+//! The input may itself be an output. It may be on another board, whose reports can merge several
+//! edges. So presses are detected by comparing counters, not levels. `timer.is_due` also schedules
+//! a wakeup if its time is still ahead.
 
 use std::time::Duration;
 
 use solder_base::types::LeaseId;
 
+use super::gates::Truth;
+use super::saved::SavedState;
 use super::timer::Deadlines;
-use crate::device::{Gesture, IfUnknown, Trigger, Wire};
+use crate::device::{Gesture, IfUnknown, Level, Trigger, Wire};
 
 /// The argument of `update` and `request_level` for a change that no new press has caused.
 const NO_NEW_PRESS: bool = false;
@@ -34,7 +39,8 @@ pub(super) enum Timing {
 /// The state of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Observation {
-    pub(super) is_on: bool,
+    pub(super) level: Level,
+    pub(super) is_output: bool,
     /// How often the input has come on.
     pub(super) presses: u64,
     /// See `Report::gestures`.
@@ -45,7 +51,7 @@ pub(super) struct Observation {
 impl Observation {
     /// The input has been released as often as pressed, unless it is on now.
     fn releases(self) -> u64 {
-        if self.is_on { self.presses.saturating_sub(1) } else { self.presses }
+        if self.level.is_on() { self.presses.saturating_sub(1) } else { self.presses }
     }
 
     /// Tells whether the counters can be compared with those of an earlier observation.
@@ -70,8 +76,10 @@ impl CounterEpoch {
 /// What a wire asks its output to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WireRequest {
-    Level(bool, Origin),
-    Toggle,
+    /// The level of a follow or hold wire has changed.
+    Level(Level, Origin),
+    Set(Level, Origin),
+    Toggle(Origin),
 }
 
 /// Why a wire or an automation has changed its level. This decides which safety rules apply to the
@@ -80,46 +88,117 @@ pub(super) enum WireRequest {
 pub(super) enum Origin {
     /// The input has just changed.
     Live,
-    /// A threshold was just crossed, or a window has just opened or closed. Unlike a press, this
-    /// does not end a failsafe.
+    /// A threshold was just crossed, or a window, a gate or a followed output has just changed.
+    /// Unlike a press, this does not end a failsafe.
     Timely,
     /// The input changed at an unknown time, or a hold time has ended.
     CatchUp,
     /// The state of the input is unknown, and `if_unknown` applies. Also an automation that a
     /// client has just created.
     Fallback,
+    /// A command is newer than the change, so its override continues.
+    Superseded,
 }
+
+/// A new level of a follow or hold wire.
+type Change = (Level, Origin);
 
 /// The running state of one wire.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct WireRunner {
     pub(super) wire: Wire,
     /// What the wire wanted last. This is saved, so that a change during an outage is noticed.
-    /// Toggle wires have no value.
-    pub(super) last_level: Option<bool>,
+    /// Toggle and set wires have no value.
+    pub(super) last_level: Option<Level>,
+    /// What a follow wire would want without its gate.
+    ungated_level: Option<Level>,
+    gate: Truth,
     /// A command is newer than the wire, and no value was saved. The first value is therefore not a
     /// change.
     pub(super) is_overridden: bool,
-    /// The process is stopping.
-    pub(super) is_frozen: bool,
+    /// The wire was edited, so its next level counts as a change.
+    must_report: bool,
+    /// `last_level` is from before the restart, and must not switch the output on.
+    pub(super) awaits_input: bool,
+    pub(super) follows_output: bool,
+    pub(super) is_input_unknown: bool,
     last_observation: Option<Observation>,
-    is_pressed: bool,
+    /// The level of the input, after inverting and debouncing. Above "off", it is pressed.
+    input: Level,
     debounce_until: Option<Duration>,
     /// When the hold time ends.
     release_at: Option<Duration>,
 }
 
 impl WireRunner {
-    pub(super) fn new(wire: Wire, last_level: Option<bool>, is_overridden: bool) -> WireRunner {
-        WireRunner { wire, last_level, is_overridden, ..WireRunner::default() }
+    pub(super) fn new(wire: Wire, gate: Truth) -> WireRunner {
+        WireRunner { wire, gate, ..WireRunner::default() }
     }
 
-    pub(super) fn is_hold_wire(&self) -> bool {
-        matches!(self.wire.trigger, Trigger::Hold(_))
+    /// Tells whether the wire wants a level, instead of giving commands.
+    pub(super) fn is_rule(&self) -> bool {
+        matches!(self.wire.trigger, Trigger::Follow | Trigger::Hold(_))
     }
 
-    pub(super) fn is_holding(&self) -> bool {
-        self.is_hold_wire() && self.last_level == Some(true)
+    /// Applies an edit of the wire or its conditions. An edit is no press, so the wire catches up.
+    pub(super) fn edit(&mut self, wire: Wire) {
+        self.gate = Truth::Unread;
+        if self.wire == wire {
+            return;
+        }
+
+        let previous = std::mem::replace(self, WireRunner::new(wire, Truth::Unread));
+        if self.is_rule() {
+            self.last_level = previous.last_level;
+        }
+        self.follows_output = previous.follows_output;
+        if let Some(observation) = previous.last_observation {
+            self.last_observation = Some(observation);
+            self.input = self.level_of(observation);
+        } else {
+            self.ungated_level = previous.ungated_level;
+        }
+
+        match wire.trigger {
+            Trigger::Hold(_) => self.release_at = previous.release_at,
+            _ => self.must_report = true,
+        }
+    }
+
+    /// The input has another name, so its counters cannot be compared with earlier values.
+    pub(super) fn forget_presses(&mut self) {
+        self.last_observation = None;
+    }
+
+    /// Continues from the state before a restart. `resumes`: the output resumes its level.
+    pub(super) fn restore(&mut self, id: &str, saved: &SavedState, resumes: bool) {
+        self.last_level = match self.wire.trigger {
+            // The hold time did not survive the restart.
+            Trigger::Hold(_) if !resumes || saved.timed => Some(Level::OFF),
+            _ if resumes && self.is_rule() => saved.rule_level(id),
+            _ => None,
+        };
+
+        self.ungated_level = self.last_level;
+        self.is_overridden &= resumes;
+        self.awaits_input = !saved.level().is_on();
+    }
+
+    /// Takes the current result of the conditions. `is_late`: it has changed at an unknown time.
+    pub(super) fn set_gate(&mut self, now: Duration, gate: Truth, is_late: bool) -> Option<Change> {
+        let previous = std::mem::replace(&mut self.gate, gate);
+        let origin = match (previous, gate) {
+            _ if previous == gate => return None,
+            (Truth::False, Truth::True) if !is_late => Origin::Timely,
+            (Truth::False, Truth::Unknown) => Origin::Fallback,
+            _ => Origin::CatchUp,
+        };
+
+        if self.last_observation.is_none() && self.wire.trigger == Trigger::Follow {
+            self.follow(NO_NEW_PRESS, Origin::CatchUp)
+        } else {
+            self.update(now, self.input, NO_NEW_PRESS, origin)
+        }
     }
 
     /// Takes the new state of the input, or `None` if it is unknown.
@@ -133,21 +212,32 @@ impl WireRunner {
         current: Option<Observation>,
         timing: Timing,
     ) -> Option<WireRequest> {
-        if self.is_frozen {
-            return None;
-        }
-
         let previous = std::mem::replace(&mut self.last_observation, current);
-        let Some(current) = current else { return self.fall_back(now) };
-        let is_pressed = current.is_on != self.wire.inverts;
+        self.awaits_input = false;
+        self.is_input_unknown = current.is_none();
 
-        match previous {
-            Some(previous) if timing == Timing::Live && current.continues(previous) => {
+        let (level, origin) = match (previous, current) {
+            (Some(previous), Some(current))
+                if timing == Timing::Live && current.continues(previous) =>
+            {
                 let presses = self.press_count(current).saturating_sub(self.press_count(previous));
-                self.apply_live_change(now, is_pressed, presses)
+                return self.apply_live_change(now, self.level_of(current), presses);
             }
-            _ => self.update(now, is_pressed, NO_NEW_PRESS, Origin::CatchUp),
-        }
+            (_, Some(current)) => {
+                self.follows_output = current.is_output;
+                self.update(now, self.level_of(current), NO_NEW_PRESS, Origin::CatchUp)?
+            }
+            (_, None) => self.fall_back(now)?,
+        };
+        Some(WireRequest::Level(level, origin))
+    }
+
+    fn level_of(&self, input: Observation) -> Level {
+        if self.wire.inverts { Level::from(!input.level.is_on()) } else { input.level }
+    }
+
+    fn live_origin(&self) -> Origin {
+        if self.follows_output { Origin::Timely } else { Origin::Live }
     }
 
     /// Returns how often the input has done what this wire counts as a press.
@@ -167,11 +257,11 @@ impl WireRunner {
     fn apply_live_change(
         &mut self,
         now: Duration,
-        is_pressed: bool,
+        input: Level,
         presses: u64,
     ) -> Option<WireRequest> {
         let is_bouncing = self.debounce_until.is_some_and(|until| now < until);
-        let has_changed = presses > 0 || is_pressed != self.is_pressed;
+        let has_changed = presses > 0 || input != self.input;
         if is_bouncing || !has_changed {
             return None;
         }
@@ -182,115 +272,136 @@ impl WireRunner {
         let must_debounce = is_counted && !self.wire.debounce.is_zero();
         self.debounce_until = if must_debounce { Some(now + self.wire.debounce) } else { None };
 
-        let request = self.update(now, is_pressed, presses > 0, Origin::Live);
-        // Two presses in one report toggle the output and toggle it back.
-        if self.wire.trigger == Trigger::Toggle && presses % 2 == 1 {
-            return Some(WireRequest::Toggle);
+        let origin = self.live_origin();
+        let change = self.update(now, input, presses > 0, origin);
+        let is_open = self.gate == Truth::True;
+        match self.wire.trigger {
+            // Two presses in one report toggle the output and toggle it back.
+            Trigger::Toggle if is_open && presses % 2 == 1 => Some(WireRequest::Toggle(origin)),
+            Trigger::Set(level) if is_open && presses > 0 => Some(WireRequest::Set(level, origin)),
+            _ => change.map(|(level, origin)| WireRequest::Level(level, origin)),
         }
-        request
     }
 
-    /// Acts on a change that the debounce time has hidden, and ends a hold time.
-    pub(super) fn poll(&mut self, timer: &mut Deadlines) -> Option<WireRequest> {
-        if self.is_frozen {
-            return None;
-        }
-
-        if let Some(request) = self.poll_debounce(timer) {
-            return Some(request);
+    /// Acts on a change that the debounce time has hidden, and ends a hold time. Call this until it
+    /// returns `None`.
+    pub(super) fn poll(&mut self, timer: &mut Deadlines) -> Option<Change> {
+        if let Some(change) = self.poll_debounce(timer) {
+            return Some(change);
         }
 
         if timer.take_due(&mut self.release_at) {
-            return self.request_level(false, NO_NEW_PRESS, Origin::CatchUp);
+            return self.request_level(Level::OFF, NO_NEW_PRESS, Origin::CatchUp);
         }
         None
     }
 
     /// When the debounce time ends, follows a change of the input during that time.
-    fn poll_debounce(&mut self, timer: &mut Deadlines) -> Option<WireRequest> {
+    fn poll_debounce(&mut self, timer: &mut Deadlines) -> Option<Change> {
         if !timer.take_due(&mut self.debounce_until) {
             return None;
         }
 
-        let is_pressed = self.last_observation?.is_on != self.wire.inverts;
-        if is_pressed == self.is_pressed {
+        let input = self.level_of(self.last_observation?);
+        if input == self.input {
             return None;
         }
 
-        if self.wire.trigger != Trigger::Toggle {
-            self.debounce_until = Some(timer.now + self.wire.debounce);
-        }
-        let is_new_press = is_pressed;
-        let request = self.update(timer.now, is_pressed, is_new_press, Origin::Live);
-
-        // After a request, the output polls this wire again, which schedules the wakeup.
-        if request.is_none()
-            && let Some(until) = self.debounce_until
-        {
+        if self.is_rule() {
+            let until = timer.now + self.wire.debounce;
+            self.debounce_until = Some(until);
             timer.wake_at(until);
         }
-        request
+        let is_new_press = input.is_on();
+        self.update(timer.now, input, is_new_press, self.live_origin())
     }
 
     /// Applies `if_unknown`, because the state of the input is unknown.
-    fn fall_back(&mut self, now: Duration) -> Option<WireRequest> {
-        match (self.wire.if_unknown, self.wire.trigger) {
-            (Some(IfUnknown::On), _) => self.update(now, true, NO_NEW_PRESS, Origin::Fallback),
+    fn fall_back(&mut self, now: Duration) -> Option<Change> {
+        let assumed = match (self.wire.if_unknown, self.wire.trigger) {
+            (Some(IfUnknown::On), _) => Level::ON,
             (Some(IfUnknown::Off), _) => {
-                self.is_pressed = false;
+                // No hold time follows.
+                self.input = Level::OFF;
                 self.release_at = None;
-                self.request_level(false, NO_NEW_PRESS, Origin::Fallback)
+                Level::OFF
             }
-            (None, Trigger::Hold(_)) => self.update(now, false, NO_NEW_PRESS, Origin::Fallback),
-            _ => None,
-        }
+            (None, Trigger::Hold(_)) => Level::OFF,
+            _ => return None,
+        };
+        self.update(now, assumed, NO_NEW_PRESS, Origin::Fallback)
     }
 
-    /// Applies the trigger to the state of the input. `is_new`: there was a new press, which may
+    /// Applies the trigger to the level of the input. `is_new`: there was a new press, which may
     /// already have ended.
     fn update(
         &mut self,
         now: Duration,
-        is_pressed: bool,
+        input: Level,
         is_new: bool,
         origin: Origin,
-    ) -> Option<WireRequest> {
-        let was_pressed = std::mem::replace(&mut self.is_pressed, is_pressed);
+    ) -> Option<Change> {
+        let was_pressed = std::mem::replace(&mut self.input, input).is_on();
+        let is_new = is_new && self.gate == Truth::True;
+
         match self.wire.trigger {
-            Trigger::Toggle => None,
-            Trigger::Follow => self.request_level(is_pressed, is_pressed && is_new, origin),
+            Trigger::Toggle | Trigger::Set(_) => None,
+            Trigger::Follow => {
+                self.ungated_level = Some(input);
+                self.follow(input.is_on() && is_new, origin)
+            }
             Trigger::Hold(time) => {
-                if is_pressed {
+                // A new hold wire must not switch off a light that it has not switched on.
+                let is_holding = self.last_level.get_or_insert(Level::OFF).is_on();
+                let may_hold = self.gate == Truth::True || (is_holding && self.gate_spares_hold());
+
+                if input.is_on() || !may_hold {
                     self.release_at = None;
                 } else if was_pressed || is_new {
                     self.release_at = Some(now + time);
                 }
 
-                // A new hold wire must not switch off a light that it has not switched on.
-                self.last_level.get_or_insert(false);
-                let wants_on = is_pressed || self.release_at.is_some();
-                self.request_level(wants_on, is_new, origin)
+                let wants_on = may_hold && (input.is_on() || self.release_at.is_some());
+                self.request_level(wants_on.into(), is_new, origin)
             }
         }
     }
 
-    /// Records the level that the wire wants, and returns a request if the output must act on it:
-    /// after a new press, or if the level has changed. The first level of a wire does not undo a
-    /// newer command.
+    /// Tells whether a running hold continues with the current gate.
+    fn gate_spares_hold(&self) -> bool {
+        match self.gate {
+            Truth::True | Truth::Unread => true,
+            Truth::Unknown => matches!(self.wire.if_unknown, Some(IfUnknown::On | IfUnknown::Hold)),
+            Truth::False => false,
+        }
+    }
+
+    /// Applies the gate to the level of a follow wire.
+    fn follow(&mut self, is_new_press: bool, origin: Origin) -> Option<Change> {
+        let level = match (self.gate, self.wire.if_unknown) {
+            (Truth::True, _) | (Truth::Unknown, Some(IfUnknown::On)) => self.ungated_level?,
+            (Truth::Unknown, Some(IfUnknown::Hold)) => {
+                self.ungated_level?.min(self.last_level.unwrap_or(Level::OFF))
+            }
+            (Truth::Unknown | Truth::False, _) => Level::OFF,
+            (Truth::Unread, _) => self.ungated_level.filter(|level| !level.is_on())?,
+        };
+        self.request_level(level, is_new_press, origin)
+    }
+
+    /// Records the level that the wire wants, and returns it if the output must act on it: after a
+    /// new press, or if the level has changed. The first level of a wire does not undo a newer
+    /// command.
     fn request_level(
         &mut self,
-        wants_on: bool,
+        level: Level,
         is_new_press: bool,
         origin: Origin,
-    ) -> Option<WireRequest> {
-        let previous = self.last_level.replace(wants_on);
-        let has_changed = previous != Some(wants_on);
+    ) -> Option<Change> {
+        let previous = self.last_level.replace(level);
+        let has_changed = std::mem::take(&mut self.must_report) || previous != Some(level);
         let is_overridden = self.is_overridden && previous.is_none() && origin == Origin::CatchUp;
 
-        if is_new_press || (has_changed && !is_overridden) {
-            Some(WireRequest::Level(wants_on, origin))
-        } else {
-            None
-        }
+        (is_new_press || (has_changed && !is_overridden)).then_some((level, origin))
     }
 }

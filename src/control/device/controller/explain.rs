@@ -1,0 +1,230 @@
+//! Describes an output's priority table and its rules for its report, which `solder gpio why` and
+//! the web UI display. The text has no countdowns or sensor values, because each change of a report
+//! is a write to the cluster. `bugs` enables deliberate faults for tests.
+
+use std::collections::BTreeMap;
+
+use solder_base::input::write_duration;
+use solder_base::types::Bug;
+
+use super::cause::Cause;
+use super::decision::{Sources, decide};
+use super::output::Output;
+use super::readings::WallClock;
+use super::status::{Delay, Note};
+use crate::device::{
+    Action, AutomationStatus, Blocked, Control, KeyPart, Level, Opinion, Priority,
+};
+
+fn opinion(priority: Priority, level: Level, reason: String) -> Opinion {
+    Opinion { priority, level: level.to_string(), reason, ..Opinion::default() }
+}
+
+impl Output {
+    /// Returns `None` if only plain commands and pulses control the output. `durable_limit` is the
+    /// limit that would survive a power cut.
+    pub(super) fn control(
+        &self,
+        clock: &WallClock,
+        durable_limit: Option<&str>,
+    ) -> Option<Control> {
+        let sources = self.sources();
+        let safety = self.safety_row(&sources, clock);
+        let is_pulse = self.is_momentary() && self.manual.is_timed_on();
+        let has_override = self.manual.current.is_some() && !is_pulse;
+        if safety.is_none()
+            && !has_override
+            && !self.limit.exists()
+            && !self.automations.has_rules()
+        {
+            return None;
+        }
+
+        let base = sources.last_command;
+        let is_base_used = sources.rules.is_none() && sources.manual.is_none();
+        let rows = [
+            safety,
+            sources.tripped_limit.map(|cause| self.limit_row(cause)),
+            self.override_row(clock),
+            self.rules_row(),
+            is_base_used.then(|| opinion(Priority::Command, base.level, base.cause.name())),
+        ];
+
+        let decision = decide(&sources);
+        let limit = self.limit.text.as_deref().filter(|&text| durable_limit == Some(text));
+        Some(Control {
+            level: decision.level.to_string(),
+            decided_by: decision.priority,
+            rows: rows.into_iter().flatten().collect(),
+            limit: limit.unwrap_or_default().to_owned(),
+            limits: self.limit.gates.statuses(),
+            blocked: self.blocked(&sources),
+            needs_clock: self.has_window() && matches!(clock, WallClock::Untrusted),
+        })
+    }
+
+    /// Why the output will stay off until a person acts.
+    fn blocked(&self, sources: &Sources) -> Option<Blocked> {
+        if self.is_momentary() || self.safety.is_stopping || self.bugs.has(Bug::BlockedSilently) {
+            return None;
+        }
+        if self.limit.is_unreadable() && self.automations.wants_on() {
+            return Some(Blocked::UnreadableLimit);
+        }
+
+        let cause = sources.block?;
+        if decide(&Sources { block: None, ..*sources }).priority != Priority::Rules {
+            return None;
+        }
+        match cause {
+            Cause::Interlock(_) if self.safety.is_interlock_taken => None,
+            Cause::Interlock(_) => Some(Blocked::Interlock),
+            Cause::LongestOn => Some(Blocked::LongestOn),
+            _ => Some(Blocked::CatchUp),
+        }
+    }
+
+    fn safety_row(&self, sources: &Sources, clock: &WallClock) -> Option<Opinion> {
+        if let Some(cause) = sources.cutoff {
+            let mut row = opinion(Priority::Safety, Level::OFF, cause.description());
+            if let Some(time) = self.rest_ends_at().and_then(|at| clock.format(at)) {
+                row.until_time = time;
+            } else if let Some(rest) = self.rules.rest {
+                row.until = format!("it has been off for {}", write_duration(rest));
+            }
+            return Some(row);
+        }
+
+        if let Some(level) = sources.failsafe {
+            let reason = if self.safety.is_stopping {
+                Cause::Shutdown.description()
+            } else if self.is_starting() {
+                Delay::StartupFailsafe.to_string()
+            } else {
+                Delay::Failsafe.to_string()
+            };
+            return Some(opinion(Priority::Safety, level, reason));
+        }
+
+        let cause = sources.block.filter(|_| sources.manual.is_none())?;
+        let reason = match cause {
+            Cause::LongestOn | Cause::Interlock(_) => cause.description(),
+            _ => Cause::NoCatchUp.description(),
+        };
+        let until = match cause {
+            Cause::Interlock(_) if self.rules.catches_up() => "the interlock is free",
+            _ => "a command or the rules' next change",
+        };
+        Some(Opinion { until: until.to_owned(), ..opinion(Priority::Safety, Level::OFF, reason) })
+    }
+
+    fn limit_row(&self, cause: &Cause) -> Opinion {
+        let reason = match self.limit.gates.obstacle() {
+            Some((gate, _)) => format!("a limit needs {gate}"),
+            None if self.limit.is_unreadable() => "its limit cannot be read".to_owned(),
+            None => cause.description(),
+        };
+        opinion(Priority::Limit, Level::OFF, reason)
+    }
+
+    fn override_row(&self, clock: &WallClock) -> Option<Opinion> {
+        let row = |level, cause: &Cause| {
+            opinion(Priority::Override, level, format!("set by {}", cause.name()))
+        };
+        if let Some((level, cause)) = self.attempted() {
+            return Some(row(level, cause));
+        }
+
+        let current = self.manual.current.as_ref()?;
+        let deadline = current.deadline(self.automations.has_threshold());
+        let until_time = deadline.and_then(|at| clock.format(at));
+
+        let mut ends = Vec::new();
+        match current.action {
+            Action::Timed(level, time) => {
+                if level.is_on() && self.automations.has_rules() && !self.is_momentary() {
+                    ends.push("the rules change to off".to_owned());
+                }
+                if until_time.is_none() {
+                    ends.push(format!("{} of running time have passed", write_duration(time)));
+                }
+            }
+            Action::Level(_) => {
+                ends.push("the rules change".to_owned());
+                if deadline.is_some() && until_time.is_none() {
+                    ends.push("an hour has passed".to_owned());
+                }
+            }
+            _ => ends.push("the next command".to_owned()),
+        }
+
+        Some(Opinion {
+            until: ends.join(" or "),
+            until_time: until_time.unwrap_or_default(),
+            ..row(current.action.level(), &current.cause)
+        })
+    }
+
+    fn rules_row(&self) -> Option<Opinion> {
+        let rules = &self.automations;
+        let Some((level, cause)) = self.sources().rules else {
+            let reason = if self.is_momentary() {
+                "it pulses when its rules change to on".to_owned()
+            } else if let Some(note) = rules.rules().find_map(|(part, it)| it.progress(part).note) {
+                note.to_string()
+            } else {
+                "no rule knows its input yet".to_owned()
+            };
+            let row = Opinion { priority: Priority::Rules, reason, ..Opinion::default() };
+            return rules.has_rules().then_some(row);
+        };
+
+        let mut row = opinion(Priority::Rules, level, cause.name());
+        if let Some((part, rule)) = rules.source.as_ref().zip(rules.source_rule()) {
+            let progress = rule.progress(part);
+            let awaits_min_off =
+                rules.is_waiting && rule.is_threshold() && progress.wants.is_some();
+            if let Some(note) = progress.note.or(awaits_min_off.then_some(Note::MinOff)) {
+                row.reason = format!("{}: {note}", row.reason);
+            } else if *part == KeyPart::Schedule && rules.rules().count() == 1 {
+                row.until_time = progress.until;
+            }
+        }
+        Some(row)
+    }
+
+    /// The status of each rule. If the output differs from what a rule wants, a note says why.
+    pub(super) fn progress(&self) -> BTreeMap<String, AutomationStatus> {
+        let is_on = self.wanted().is_on();
+        let mut statuses = BTreeMap::new();
+
+        for (part, rule) in self.automations.rules() {
+            let progress = rule.progress(part);
+            let Some(wants) = progress.wants else { continue };
+
+            let differs = rule.level() == Some(wants) && wants.is_on() != is_on;
+            let note = if !differs || self.is_momentary() {
+                progress.note
+            } else if *self.cause() == rule.cause(part) {
+                rule.is_threshold().then_some(Note::MinOff)
+            } else {
+                Some(self.explain_difference())
+            };
+
+            let status = AutomationStatus {
+                wants: wants.to_string(),
+                until: progress.until,
+                note: note.map(|note| note.to_string()).unwrap_or_default(),
+            };
+            statuses.insert(part.automation_id(), status);
+        }
+        statuses
+    }
+
+    fn explain_difference(&self) -> Note {
+        match self.cause() {
+            Cause::NoCatchUp | Cause::Deadline if self.safety.block.is_some() => Note::NoCatchUp,
+            cause => Note::Overridden(cause.clone()),
+        }
+    }
+}

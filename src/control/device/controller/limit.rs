@@ -1,0 +1,102 @@
+//! Enforces the limit of an output. A limit is *tripped* unless all its conditions (`gates`) are
+//! known to be true, and then it keeps the output off. `bugs` enables deliberate faults for tests.
+
+use std::time::Duration;
+
+use solder_base::types::Bug;
+
+use super::cause::Cause;
+use super::gates::{Gates, Truth};
+use super::output::Output;
+use super::readings::AutomationInputs;
+use super::timer::Deadlines;
+use crate::device::{Failure, Limit, Outcome};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct LimitState {
+    /// The value of the key `limit`. `None`: the output has no limit.
+    pub(super) text: Option<String>,
+    pub(super) gates: Gates,
+    /// The result when the output last acted on it.
+    applied: Truth,
+}
+
+impl LimitState {
+    pub(super) fn set(&mut self, text: Option<String>) {
+        let limit = text.as_deref().and_then(|text| Limit::parse(text).ok());
+        self.gates.replace(&limit.map(|limit| limit.gates).unwrap_or_default());
+        self.text = text;
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.text.is_some()
+    }
+
+    pub(super) fn is_unreadable(&self) -> bool {
+        self.exists() && self.gates.is_empty()
+    }
+
+    fn truth(&self) -> Truth {
+        if self.is_unreadable() { Truth::Unknown } else { self.gates.truth() }
+    }
+
+    /// Why a command fails while the limit is tripped.
+    pub(super) fn failure(&self, inputs: &AutomationInputs) -> Failure {
+        let Some((gate, note)) = self.gates.obstacle() else {
+            return Failure::Limited {
+                condition: "valid conditions".to_owned(),
+                state: "the limit cannot be read. Set it again with `solder gpio limit`".to_owned(),
+            };
+        };
+
+        let reading = gate.device().and_then(|device| inputs.readings.get_key_value(device));
+        let state = match reading {
+            Some((device, reading)) => format!("{device} is {reading}"),
+            None => note.to_string(),
+        };
+        Failure::Limited { condition: gate.to_string(), state }
+    }
+}
+
+impl Output {
+    pub(super) fn is_limit_tripped(&self) -> bool {
+        let is_manual = self.has_attempt() || self.manual.current.is_some();
+        if is_manual && self.bugs.has(Bug::OverrideBeatsLimit) {
+            return false;
+        }
+
+        match self.limit.truth() {
+            // Nothing watches the conditions once the process has stopped.
+            Truth::True => self.safety.is_stopping && self.limit.exists(),
+            Truth::Unknown => !self.bugs.has(Bug::UnknownLimitHolds),
+            Truth::False | Truth::Unread => true,
+        }
+    }
+
+    /// Evaluates the limit. While it is tripped, no manual "on" is left to return to later.
+    pub(super) fn enforce_limit(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
+        self.limit.gates.evaluate(inputs, timer);
+        if !self.is_limit_tripped() || self.safety.is_stopping {
+            return;
+        }
+
+        if self.is_attempting_on() {
+            self.abort_attempt(self.limit.failure(inputs));
+        }
+        if self.manual.is_timed_on() {
+            self.replies.answer_pulse_waiters(Outcome::Unknown(self.limit.failure(inputs)));
+        }
+        self.cancel_manual_on(Cause::Limit);
+    }
+
+    /// Returns control to the rules if the limit has cleared since the last call.
+    pub(super) fn resume_after_limit(&mut self, now: Duration) {
+        let truth = self.limit.truth();
+        let previous = std::mem::replace(&mut self.limit.applied, truth);
+
+        if truth == Truth::True && previous != Truth::True {
+            let is_late = self.limit.exists() && self.limit.gates.is_late;
+            self.resume_rules(now, previous == Truth::False && !is_late);
+        }
+    }
+}

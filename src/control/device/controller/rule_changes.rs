@@ -1,0 +1,257 @@
+//! What happens to an output when its rules change: an override ends, a block starts or ends, or a
+//! momentary output pulses. The level itself follows from the priority table in `decision`.
+//!
+//! A change is *fresh* if it is known to have happened just now. Acting on any other change is
+//! *catching up*, and outputs that must not do so are *blocked* instead (see `safety`). `bugs`
+//! enables deliberate faults for tests.
+
+use std::time::Duration;
+
+use solder_base::types::Bug;
+
+use super::cause::Cause;
+use super::decision::{Demand, Sources, decide};
+use super::manual::Override;
+use super::output::Output;
+use super::readings::{AutomationInputs, WallClock};
+use super::rule::{RuleChange, Runner};
+use super::timer::Deadlines;
+use super::wire::{Observation, Origin, Timing, WireRequest};
+use crate::device::{Action, Failure, KeyPart, Level};
+
+impl Output {
+    /// Passes the state of an input to the wire in this key. `None`: the state is unknown.
+    pub(super) fn observe(
+        &mut self,
+        now: Duration,
+        part: &KeyPart,
+        observation: Option<Observation>,
+        timing: Timing,
+        inputs: &AutomationInputs,
+    ) {
+        // A condition may have changed since the last poll. The next poll schedules the wakeups.
+        let mut timer = Deadlines::new(now);
+        self.limit.gates.evaluate(inputs, &mut timer);
+
+        let Some(member) = self.automations.members.get_mut(part) else { return };
+        let cause = member.cause(part);
+        let Runner::Wire(runner) = &mut member.runner else { return };
+        let gate = member.gates.evaluate(inputs, &mut timer);
+
+        let mut levels = Vec::from_iter(runner.set_gate(now, gate, member.gates.is_late));
+        match runner.observe(now, observation, timing) {
+            Some(WireRequest::Level(level, origin)) => levels.push((level, origin)),
+            Some(WireRequest::Set(level, origin)) => self.press(now, level, cause, origin),
+            Some(WireRequest::Toggle(origin)) => {
+                self.press(now, Level::from(!self.wanted().is_on()), cause, origin);
+            }
+            None => {}
+        }
+
+        if let Some((level, origin)) = levels.pop() {
+            let change = RuleChange { part: part.clone(), level, origin };
+            self.apply_changes(now, vec![change], &inputs.clock);
+        }
+    }
+
+    /// Executes the command of a toggle or set wire. Nobody waits for it, so it needs no attempt.
+    fn press(&mut self, now: Duration, level: Level, cause: Cause, origin: Origin) {
+        let is_by_person = origin == Origin::Live;
+        if self.manual.lasting_off().is_some() && !(level.is_on() && is_by_person) {
+            return;
+        }
+
+        let is_too_late = !self.is_fresh(origin) && !self.rules.resumes_level();
+        if level.is_on() && (self.is_limit_tripped() || self.safety.is_resting || is_too_late) {
+            return;
+        }
+
+        if self.is_momentary() {
+            if level.is_on() && self.may_switch_at() <= now {
+                self.start_command(now, Action::Pulse, cause, None);
+            }
+            return;
+        }
+
+        self.abort_attempt(Failure::Overridden { by: cause.name() });
+        self.adopt_command(now, Action::Level(level), cause);
+        self.safety.requested_at = Some(now);
+        if is_by_person {
+            self.record_press(now);
+        }
+    }
+
+    pub(super) fn poll_rules(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
+        let members = &mut self.automations.members;
+        let mut changes = Vec::new();
+        for (part, member) in members.iter_mut() {
+            member.poll(part, inputs, &self.driver, timer, &mut changes);
+        }
+
+        // Among simultaneous changes, the schedule beats wires, and thresholds beat both.
+        changes.sort_by_key(|change| members[&change.part].wire().is_none());
+        self.apply_changes(timer.now, changes, &inputs.clock);
+        self.drop_redundant_override();
+    }
+
+    fn is_fresh(&self, origin: Origin) -> bool {
+        match origin {
+            Origin::Live => true,
+            Origin::CatchUp | Origin::Superseded => false,
+            Origin::Timely | Origin::Fallback => !self.is_in_failsafe(),
+        }
+    }
+
+    /// Merges changes that have happened together, and acts on the result.
+    fn apply_changes(&mut self, now: Duration, mut changes: Vec<RuleChange>, clock: &WallClock) {
+        let was_on = self.is_meant_to_be_on();
+        let rules = &mut self.automations;
+        changes.retain(|change| !rules.ends_hold(change) || rules.active_hold().is_none());
+
+        let previous = rules.level();
+        let is_edited = std::mem::take(&mut rules.is_edited);
+        rules.merge(now, &changes, self.manual.base.level);
+
+        let has_new_level = rules.level() != previous;
+        if changes.is_empty() && !has_new_level {
+            return;
+        }
+
+        // With `latest`, each rule's change counts. Otherwise only a new result does.
+        let has_news = changes.iter().any(|change| change.origin != Origin::Superseded);
+        let is_change =
+            if rules.is_latest() { has_news } else { has_new_level && (has_news || is_edited) };
+
+        if self.is_momentary() {
+            if is_change {
+                self.pulse_for(now, &changes, clock);
+            }
+            return;
+        }
+
+        if previous.is_none() && !is_change && self.automations.is_latest() {
+            // The last command is newer than the rules' first opinion.
+            self.manual.hold_base(now);
+        } else {
+            self.decisions += 1;
+        }
+
+        let is_request = is_edited && has_new_level && changes.is_empty();
+        let may_act = self.update_block(now, &changes, is_request, was_on);
+        match self.automations.result.clone() {
+            Some(result) if is_change && may_act => self.yield_to_rules(&result),
+            Some(_) => {}
+            None => self.release(previous),
+        }
+
+        if changes.iter().any(|change| change.origin == Origin::Live) {
+            self.record_press(now);
+        }
+    }
+
+    /// Tells whether the output would be on without limits and temporary safety measures.
+    fn is_meant_to_be_on(&self) -> bool {
+        let rules = self.automations.result.as_ref().map(|result| (result.level, &result.cause));
+        let sources = Sources {
+            cutoff: None,
+            tripped_limit: None,
+            attempt: None,
+            failsafe: None,
+            rules,
+            ..self.sources()
+        };
+        decide(&sources).level.is_on()
+    }
+
+    /// Starts or ends the block. Returns false if the output must ignore the changes, because it
+    /// would catch up. `is_request`: a client has caused the result by editing the rules.
+    fn update_block(
+        &mut self,
+        now: Duration,
+        changes: &[RuleChange],
+        is_request: bool,
+        was_on: bool,
+    ) -> bool {
+        if !self.automations.wants_on() {
+            self.safety.block = None;
+            return true;
+        }
+
+        let is_fresh = (is_request && !self.is_in_failsafe())
+            || changes.iter().any(|change| change.level.is_on() && self.is_fresh(change.origin));
+        if is_fresh {
+            self.safety.block = None;
+            self.safety.requested_at = Some(now);
+            return true;
+        }
+
+        if changes.iter().any(|change| self.automations.ends_hold(change)) {
+            // A hold ends in "off" as promised. If the output was off already, the rules take over.
+            if was_on {
+                self.block_catching_up(Cause::Deadline);
+            } else {
+                self.resume_rules(now, true);
+            }
+            return true;
+        }
+
+        if !was_on {
+            self.block_catching_up(Cause::NoCatchUp);
+        }
+        self.rules.catches_up()
+    }
+
+    /// The rules wanted `previous`, and have been withdrawn. Only an override keeps the output on.
+    fn release(&mut self, previous: Option<Level>) {
+        if self.manual.current.is_none() {
+            self.manual.base = Demand::off(Cause::AutomationEnded);
+            if self.bugs.has(Bug::WithdrawnRuleStaysOn) {
+                self.manual.base.level = previous.unwrap_or_default();
+            }
+        }
+    }
+
+    /// Pulses for a fresh change to "on". A pulse that cannot start now is dropped.
+    fn pulse_for(&mut self, now: Duration, changes: &[RuleChange], clock: &WallClock) {
+        let is_held_off = self.is_limit_tripped() || self.manual.lasting_off().is_some();
+        if is_held_off || self.may_switch_at() > now {
+            return;
+        }
+
+        for RuleChange { part, level, origin } in changes {
+            if !level.is_on() || *origin == Origin::Fallback || !self.is_fresh(*origin) {
+                continue;
+            }
+            let Some(rule) = self.automations.members.get_mut(part) else { continue };
+            if let Runner::Polled(runner) = &mut rule.runner
+                && !runner.claim_pulse(now, clock)
+            {
+                continue;
+            }
+
+            let cause = rule.cause(part);
+            self.start_command(now, Action::Pulse, cause, None);
+        }
+    }
+
+    /// Applies the timers of the rules' result, once all other sources are up to date.
+    pub(super) fn settle_rules(&mut self, timer: &mut Deadlines) {
+        if self.is_momentary() {
+            return;
+        }
+
+        // These overrides hand over to the thresholds when they end, and a block needs a change.
+        let is_plain = self.manual.current.as_ref().is_some_and(Override::is_plain);
+        let is_suspended = is_plain || self.manual.is_timed_on() || self.safety.block.is_some();
+        if !is_suspended && timer.take_due(&mut self.automations.takeover_at) {
+            self.automations.return_to_thresholds(timer.now, self.automations.wants_on());
+            self.resume_rules(timer.now, true);
+            self.decisions += 1;
+        }
+
+        if !self.automations.wants_on() {
+            self.safety.block = None;
+        }
+        self.automations.update_waiting(&self.driver, timer);
+    }
+}
