@@ -16,6 +16,9 @@ const PAGES: &str = concat!(
     include_str!("../../docs/operate/monitoring.md")
 );
 
+/// The thermometers in the recipes. A file with the same name stands in for each.
+const THERMOMETERS: [&str; 3] = ["28-0316a2790dd1", "28-0316a2790dd2", "28-0316a2790dd3"];
+
 fn blocks<'a>(heading: &str, kind: &str) -> Vec<&'a str> {
     let (_, rest) = PAGES.split_once(&format!("# {heading}\n")).expect("the heading");
     let section = rest.split("\n##").next().unwrap_or_default();
@@ -26,7 +29,7 @@ fn blocks<'a>(heading: &str, kind: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// One board whose thermometer is a file.
+/// One board whose thermometers are files.
 pub(super) struct Board {
     pub(super) server: Server,
     folder: TempDir,
@@ -48,13 +51,15 @@ impl Board {
             ahead.abs() % 60
         );
         let path = |name| folder.path().join(name).display().to_string();
-        let config = config
+        let mut config = config
             .replace("52.52, 13.40", &format!("0, {}", (ahead / 4 + 540) % 360 - 180))
-            .replace(
-                "\"28-0316a2790dd1\"",
-                &format!("{:?}\ninterval = \"1s\"\nretries = 0", path("degrees")),
-            )
             .replace("/usr/local/bin/freezer-alarm", &path("alarm"));
+        for id in THERMOMETERS {
+            let settings = format!("{:?}\ninterval = \"1s\"\nretries = 0", path(id));
+            config = config.replace(&format!("{id:?}"), &settings);
+            fs::write(path(id), "22").expect("free space");
+        }
+
         fs::write(path("solder.toml"), config).expect("free space");
         write_script(
             Path::new(&path("alarm")),
@@ -69,7 +74,6 @@ impl Board {
             &path("solder.toml"),
         ];
         let mut board = Board { server: Server::stopped(folder.path(), &flags), folder };
-        board.set_degrees("22");
         board.server.set_environment("TZ", &zone);
         board.server.start();
         until("the board lists its lines", || {
@@ -87,7 +91,11 @@ impl Board {
     }
 
     pub(super) fn set_degrees(&self, text: &str) {
-        let [new, file] = ["new", "degrees"].map(|name| self.folder.path().join(name));
+        self.set_thermometer(THERMOMETERS[0], text);
+    }
+
+    fn set_thermometer(&self, id: &str, text: &str) {
+        let [new, file] = ["new", id].map(|name| self.folder.path().join(name));
         fs::write(&new, text).and_then(|()| fs::rename(new, file)).expect("free space");
     }
 
@@ -116,6 +124,11 @@ impl Board {
 
     pub(super) fn is(&self, device: &str, state: &str) {
         self.shows(&format!("echo \"<$(solder gpio get {device})>\""), &format!("<{state}>"));
+    }
+
+    fn assert_limit_rejects_on(&self, output: &str, condition: &str) {
+        let error = self.try_run(&format!("solder gpio set {output} on")).expect_err("a limit");
+        assert!(error.contains(&format!("a limit keeps it off: it needs {condition}")), "{error}");
     }
 
     pub(super) fn set_input(&self, device: &str, state: &str) {
@@ -154,7 +167,138 @@ fn thermostat() {
     }
     board.set_input("office/window", "on");
     board.is("office/heater", "off");
-    board.shows("solder gpio automations", "wants off: office/window is on");
+    board.assert_limit_rejects_on("office/heater", "office/window off");
+}
+
+#[test]
+fn motion_light_after_dark() {
+    if skip_on_etcd() {
+        return;
+    }
+    for (hour, state) in [(22, "on"), (12, "off")] {
+        let board = Board::of_recipe("Motion light after dark", "yard", hour * 60);
+        board.run_recipe("Motion light after dark");
+        board.shows("solder gpio get yard/lamp -w json", r#""wants":"off""#);
+
+        board.set_input("yard/motion", "on");
+        board.is("yard/lamp", state);
+
+        board.run("solder gpio set yard/lamp on");
+        board.is("yard/lamp", "on");
+    }
+}
+
+#[test]
+fn holiday_mode() {
+    if skip_on_etcd() {
+        return;
+    }
+    let board = Board::of_recipe("Holiday mode", "hall", 20 * 60);
+    board.run_recipe("Holiday mode");
+    board.is("hall/lamp", "on");
+
+    board.set_input("hall/button", "on");
+    board.is("hall/holiday", "off");
+    board.is("hall/lamp", "off");
+}
+
+#[test]
+fn day_and_night_temperatures() {
+    if skip_on_etcd() {
+        return;
+    }
+    for (hour, state_at_18_degrees) in [(12, "on"), (2, "off")] {
+        let board = Board::of_recipe("Thermostat", "office", hour * 60);
+        board.run_recipe("Thermostat");
+        board.run_recipe("Day and night temperatures");
+
+        for (degrees, state) in [("15", "on"), ("18", state_at_18_degrees), ("21", "off")] {
+            board.set_degrees(degrees);
+            board.is("office/temp", degrees);
+            board.is("office/heater", state);
+        }
+    }
+}
+
+#[test]
+fn shared_boiler() {
+    if skip_on_etcd() {
+        return;
+    }
+    let board = Board::of_recipe("Shared boiler", "house", 0);
+    board.run_recipe("Shared boiler");
+
+    let [bath, hall, floor] = THERMOMETERS;
+    for (id, sensor, degrees, state) in [
+        (bath, "house/bath", "15", "on"),
+        (hall, "house/hall", "15", "on"),
+        (bath, "house/bath", "25", "on"),
+        (floor, "house/floor", "30", "off"),
+        (floor, "house/floor", "29", "off"),
+        (floor, "house/floor", "27", "on"),
+        (hall, "house/hall", "25", "off"),
+    ] {
+        board.set_thermometer(id, degrees);
+        board.is(sensor, degrees);
+        board.is("house/boiler", state);
+    }
+}
+
+#[test]
+fn sump_pump() {
+    if skip_on_etcd() {
+        return;
+    }
+    let board = Board::of_recipe("Sump pump", "cellar", 0);
+    board.run_recipe("Sump pump");
+
+    board.set_input("cellar/wet", "on");
+    board.set_input("cellar/high", "on");
+    board.is("cellar/pump", "on");
+
+    board.set_input("cellar/wet", "off");
+    board.is("cellar/pump", "off");
+    board.assert_limit_rejects_on("cellar/pump", "cellar/wet on");
+}
+
+#[test]
+fn sump_pump_runs_again_after_its_rest() {
+    if skip_on_etcd() {
+        return;
+    }
+    let config = blocks("Sump pump", "toml")[0].replace("10m", "3s").replace("5m", "3s");
+    let board = Board::start("cellar", &config, 0);
+    board.run_recipe("Sump pump");
+
+    board.set_input("cellar/wet", "on");
+    board.set_input("cellar/high", "on");
+    for state in ["on", "off", "on"] {
+        board.is("cellar/pump", state);
+    }
+}
+
+#[test]
+fn irrigation_zones_with_a_master_valve() {
+    const HEADING: &str = "Irrigation zones with a master valve";
+    if skip_on_etcd() {
+        return;
+    }
+    let mut board = Board::of_recipe(HEADING, "garden", 6 * 60 + 1);
+    board.run_recipe(HEADING);
+    board.is("garden/master", "on");
+
+    board.server.terminate();
+    board.server.start();
+    board.is("garden/lawn", "on");
+    board.is("garden/master", "on");
+
+    board.run("solder gpio set garden/beds on");
+    board.is("garden/lawn", "off");
+    board.is("garden/master", "on");
+
+    board.set_input("garden/rain", "on");
+    board.is("garden/beds", "off");
+    board.is("garden/master", "off");
 }
 
 #[test]
@@ -167,10 +311,15 @@ fn irrigation() {
     board.is("garden/valve", "on");
     board.set_input("garden/rain", "on");
     board.is("garden/valve", "off");
-    assert_eq!(
-        board.run("solder gpio set garden/valve on --for 10min"),
-        "garden/valve is on for 10m\n"
-    );
+    board.assert_limit_rejects_on("garden/valve", "garden/rain off");
+
+    board.run("solder gpio set garden/valve off --for 48h");
+    board.set_input("garden/rain", "off");
+    board.is("garden/valve", "off");
+
+    let response = board.run("solder gpio set garden/valve on --for 10min");
+    assert!(response.starts_with("garden/valve is on "), "{response}");
+    board.is("garden/valve", "on");
 }
 
 #[test]

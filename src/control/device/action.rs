@@ -26,6 +26,8 @@ pub enum ActionError {
     DurationWithoutLevel,
     #[error("the duration is zero: write for example on for 10min")]
     ZeroDuration,
+    #[error("only a level without a duration can be kept: write for example off keep")]
+    KeepWithoutLevel,
 }
 
 impl From<DurationError> for ActionError {
@@ -38,45 +40,61 @@ impl From<DurationError> for ActionError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Action {
     Level(Level),
-    /// Keep the level for this time. Then the output goes off, unless a threshold or a schedule
-    /// wants it on.
+    /// Hold the level for this time. Then the output goes off, unless its rules want it on.
     #[display("{_0} for {}", input::write_duration(*_1))]
     Timed(Level, Duration),
     /// Trigger a momentary output.
     #[display("pulse")]
     Pulse,
+    /// Hold the level until the next command, whatever the rules want.
+    #[display("{_0} keep")]
+    Keep(Level),
+    /// End any override, so that the rules decide.
+    #[display("auto")]
+    Auto,
 }
 
 impl Action {
-    /// Parses `on`, `40%`, `on for 10min` or `pulse`.
+    /// Parses `on`, `40%`, `on for 10min`, `off keep`, `auto` or `pulse`.
     pub fn parse(raw: &str) -> Result<Action, ActionError> {
         let text = input::unquote(raw).to_ascii_lowercase();
         if text == "pulse" {
             return Ok(Action::Pulse);
         }
+        if text == "auto" {
+            return Ok(Action::Auto);
+        }
+        if let Some((level, "keep" | "--keep")) = text.rsplit_once(' ') {
+            return parse_level(level).map(Action::Keep).map_err(|_| ActionError::KeepWithoutLevel);
+        }
+
         let Some((level, duration)) = text.split_once(" for") else {
             return parse_level(raw).map(Action::Level);
         };
 
         let duration = input::parse_duration(duration, input::SECOND)?;
         match level {
-            "pulse" | "toggle" => Err(ActionError::DurationWithoutLevel),
+            "pulse" | "toggle" | "auto" => Err(ActionError::DurationWithoutLevel),
             _ if duration.is_zero() => Err(ActionError::ZeroDuration),
             level => Ok(Action::Timed(parse_level(level)?, duration)),
         }
     }
 
-    /// Tells whether this leaves an output at its safe level. A timed "on" never does, because it
-    /// ends in "off".
+    /// Tells whether this is certain to leave an output at its safe level.
     pub fn is_safe(self, safe_level: Level) -> bool {
-        let is_permanent = matches!(self, Action::Level(_));
-        self.level() == safe_level && (is_permanent || !safe_level.is_on())
+        match self {
+            Action::Level(level) => level == safe_level,
+            Action::Timed(level, _) | Action::Keep(level) => level == safe_level && !level.is_on(),
+            Action::Pulse | Action::Auto => false,
+        }
     }
 
+    /// Returns the requested level. `Auto` requests no level, and returns "off".
     pub fn level(self) -> Level {
         match self {
-            Action::Level(level) | Action::Timed(level, _) => level,
+            Action::Level(level) | Action::Timed(level, _) | Action::Keep(level) => level,
             Action::Pulse => Level::ON,
+            Action::Auto => Level::OFF,
         }
     }
 }
@@ -138,6 +156,13 @@ mod tests {
     }
 
     #[test]
+    fn off_keep_is_safe_and_auto_is_not() {
+        assert!(Action::Keep(Level::OFF).is_safe(Level::OFF));
+        assert!(!Action::Keep(Level::OFF).is_safe(Level::ON));
+        assert!(!Action::Auto.is_safe(Level::OFF));
+    }
+
+    #[test]
     fn errors_do_not_keep_long_inputs() {
         let error = Action::parse(&format!("on for {}", "x".repeat(10_000))).unwrap_err();
         assert!(format!("{error:?}").len() < 2 * DURATION_ERROR_CHARS_MAX, "{error:?}");
@@ -145,13 +170,31 @@ mod tests {
 
     #[test]
     fn parses_actions_and_explains_invalid_ones() {
-        for text in ["on", "40%", "on for 10m", "off for 2h", "40% for 1s500ms", "pulse"] {
+        for text in [
+            "on",
+            "40%",
+            "on for 10m",
+            "off for 2h",
+            "40% for 1s500ms",
+            "pulse",
+            "40% keep",
+            "auto",
+        ] {
             assert_eq!(Action::parse(text).map(|action| action.to_string()).as_deref(), Ok(text));
         }
 
         assert_eq!(Action::parse(" ON For 10 min\n"), Action::parse("on for 600"));
+        assert_eq!(Action::parse("OFF  --keep"), Ok(Action::Keep(Level::OFF)));
 
-        for text in ["on for 0", "on for ever", "on for", "toggle for 5s"] {
+        for text in [
+            "on for 0",
+            "on for ever",
+            "on for",
+            "toggle for 5s",
+            "auto for 1h",
+            "auto keep",
+            "off for 1h keep",
+        ] {
             assert!(
                 Action::parse(text).is_err_and(|error| error.to_string().contains("write")),
                 "{text}"

@@ -10,32 +10,26 @@
 //! `paused` comes before all of these. `while` comes last, because a device's name may contain
 //! spaces.
 //!
-//! A *wire* switches the output by an on/off input, a *threshold* by a sensor's value, and a
-//! *schedule* by the time of day. A *gate* is the condition after `while`.
+//! A *wire* switches the output by an input or another output, a *threshold* by a sensor's value,
+//! and a *schedule* by the time of day. A *gate* is a condition, and each follows its own `while`.
 
 use std::fmt;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use solder_base::input;
 
-use super::action::excerpt;
-use super::{AutomationError, DeviceName, IfUnknown, KeyPart, Level, Window, Wire, parse_level};
+use super::gate::{parse_gates, parse_level_gate, split_at_while};
+use super::{AutomationError, DeviceName, Gate, KeyPart, Threshold, Window, Wire};
 
 /// Limits the work of finding the next change.
 pub(super) const WINDOWS_MAX: usize = 24;
 
-/// Up to this magnitude, an `f64` holds every whole number exactly.
-const LIMIT_MAX: f64 = 1e15;
-
-const GATE_SEPARATOR: &str = " while ";
-const THRESHOLD_OPTIONS: [&str; 6] = ["below", "above", "until", "min-on", "min-off", "if-unknown"];
-
-/// A rule that switches an output, with its optional condition.
+/// A rule that switches an output, with its conditions.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Automation {
     pub rule: Rule,
-    pub gate: Option<Gate>,
+    /// The rule wants "off" unless all of these are true.
+    pub gates: Vec<Gate>,
     pub is_paused: bool,
 }
 
@@ -46,26 +40,7 @@ pub enum Rule {
     Schedule(Vec<Window>),
 }
 
-/// Switches the output on when a sensor's value passes `start`, and off again when the value
-/// returns to `end`.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Threshold {
-    pub is_below: bool,
-    pub start: f64,
-    pub end: f64,
-    pub min_on: Duration,
-    pub min_off: Duration,
-    pub if_unknown: IfUnknown,
-}
-
-/// The condition of `--while`. The automation wants "off" unless the device has this state.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Gate {
-    pub device: DeviceName,
-    pub is_on: bool,
-}
-
-/// What a threshold or a schedule is doing.
+/// What a rule is doing. Toggle and set wires have no status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct AutomationStatus {
@@ -81,16 +56,13 @@ impl Automation {
     /// Parses the value of a key `wire/...` or `schedule`.
     pub fn parse(part: &KeyPart, raw: &str) -> Result<Automation, AutomationError> {
         let text = input::unquote(raw);
-        let lowercase = text.to_ascii_lowercase();
+        let (rule_text, gates) = match split_at_while(text) {
+            Some((rule_text, conditions)) => (rule_text, parse_conditions(conditions)?),
+            None => (text, Vec::new()),
+        };
+
+        let lowercase = rule_text.to_ascii_lowercase();
         let mut rule_text = lowercase.as_str();
-
-        let mut gate = None;
-        if let Some(index) = lowercase.find(GATE_SEPARATOR) {
-            // The gate comes from the original text, because device names are case-sensitive.
-            gate = Some(Gate::parse(&text[index + GATE_SEPARATOR.len()..])?);
-            rule_text = &lowercase[..index];
-        }
-
         let mut is_paused = false;
         if let Some(rest) = rule_text.strip_prefix("paused") {
             is_paused = true;
@@ -98,18 +70,16 @@ impl Automation {
         }
 
         match Rule::parse(part, rule_text)? {
-            Rule::Wire(_) if gate.is_some() => Err(AutomationError::WireWithGate),
             Rule::Schedule(windows) if windows.len() > WINDOWS_MAX => {
                 Err(AutomationError::TooManyWindows)
             }
-            rule => Ok(Automation { rule, gate, is_paused }),
+            rule => Ok(Automation { rule, gates, is_paused }),
         }
     }
 
     /// The devices that the automation in this key reads.
     pub fn inputs<'a>(&'a self, part: &'a KeyPart) -> impl Iterator<Item = &'a DeviceName> {
-        let gate_device = self.gate.as_ref().map(|gate| &gate.device);
-        [part.input(), gate_device].into_iter().flatten()
+        part.input().into_iter().chain(self.gates.iter().filter_map(Gate::device))
     }
 }
 
@@ -128,11 +98,39 @@ impl fmt::Display for Automation {
             }
         }
 
-        if let Some(Gate { device, is_on }) = &self.gate {
-            write!(f, "{GATE_SEPARATOR}{device} {}", Level::from(*is_on))?;
-        }
-        Ok(())
+        write_conditions(f, &self.gates)
     }
+}
+
+/// Parses the text after a rule's first `while`.
+fn parse_conditions(text: &str) -> Result<Vec<Gate>, AutomationError> {
+    parse_gates(text).or_else(|error| {
+        // Version 0.2 has only one condition, so it allows the word "while" in the device's name.
+        let is_v0_2_form = text.ends_with(" on") || text.ends_with(" off");
+        match parse_level_gate(text) {
+            Some(gate) if is_v0_2_form => Ok(vec![gate]),
+            _ => Err(error),
+        }
+    })
+}
+
+/// Writes conditions so that version 0.2 either understands them or rejects the rule.
+///
+/// That version takes any text with one `/` and a level at its end for a device and its state. Such
+/// a device would be unknown, and `if-unknown on` would then switch the output on.
+fn write_conditions(f: &mut fmt::Formatter<'_>, gates: &[Gate]) -> fmt::Result {
+    // A window never ends in a level, so windows come last.
+    let mut ordered: Vec<&Gate> = gates.iter().collect();
+    ordered.sort_by_key(|gate| gate.device().is_none());
+    for gate in ordered {
+        write!(f, " while {gate}")?;
+    }
+
+    // `0` and `1` are levels, but `0.0` and `1.0` are not.
+    if let [Gate::Value { end: 0.0 | 1.0, .. }] = gates {
+        f.write_str(".0")?;
+    }
+    Ok(())
 }
 
 impl Rule {
@@ -146,107 +144,5 @@ impl Rule {
         } else {
             Ok(Rule::Wire(Wire::parse(text)?))
         }
-    }
-}
-
-impl Gate {
-    /// Parses `attic/window off`.
-    pub fn parse(raw: &str) -> Result<Gate, AutomationError> {
-        let invalid = || AutomationError::InvalidGate { excerpt: excerpt(raw) };
-        let (name, level) = input::unquote(raw).rsplit_once([' ', '=']).ok_or_else(invalid)?;
-
-        let is_on = match parse_level(level) {
-            Ok(Level::ON) => true,
-            Ok(Level::OFF) => false,
-            _ => return Err(invalid()),
-        };
-        let device = DeviceName::parse(name.trim_end_matches([' ', '='])).ok_or_else(invalid)?;
-        Ok(Gate { device, is_on })
-    }
-}
-
-impl Threshold {
-    /// Parses a limit such as `20`, `-18.5` or `20,5`.
-    pub fn parse_limit(raw: &str) -> Result<f64, AutomationError> {
-        let digits = input::unquote(raw).replace('−', "-");
-        // "1,000" may mean a thousand.
-        let is_ambiguous = digits.split_once(',').is_some_and(|(_, fraction)| fraction.len() == 3);
-
-        match digits.replace(',', ".").parse::<f64>() {
-            Ok(limit) if limit.abs() < LIMIT_MAX && !is_ambiguous => Ok(limit),
-            _ => Err(AutomationError::InvalidLimit { excerpt: excerpt(raw) }),
-        }
-    }
-
-    /// Checks that there is a hysteresis, and that it points the right way.
-    pub fn new(is_below: bool, start: f64, end: Option<f64>) -> Result<Threshold, AutomationError> {
-        let end = end.ok_or(AutomationError::MissingHysteresis { is_below, start })?;
-        let is_ordered = if is_below { end > start } else { end < start };
-        if !is_ordered {
-            return Err(AutomationError::ReversedHysteresis { is_below, start, end });
-        }
-
-        Ok(Threshold {
-            is_below,
-            start,
-            end,
-            min_on: Duration::ZERO,
-            min_off: Duration::ZERO,
-            if_unknown: IfUnknown::Off,
-        })
-    }
-
-    /// Parses pairs of an option and its value. The text must start with `below` or `above`.
-    fn parse(text: &str) -> Result<Threshold, AutomationError> {
-        let words: Vec<&str> = text.split_whitespace().collect();
-        for pair in words.chunks(2) {
-            if pair.len() < 2 || !THRESHOLD_OPTIONS.contains(&pair[0]) {
-                return Err(AutomationError::InvalidThresholdOption { excerpt: excerpt(pair[0]) });
-            }
-        }
-
-        let value_of =
-            |name| words.chunks(2).find(|pair| pair[0] == name).map(|pair| excerpt(pair[1]));
-        let duration_of = |name| match value_of(name) {
-            Some(text) => input::parse_duration(&text, input::SECOND),
-            None => Ok(Duration::ZERO),
-        };
-
-        let end = value_of("until").map(|text| Threshold::parse_limit(&text)).transpose()?;
-        let min_on = duration_of("min-on")?;
-        let min_off = duration_of("min-off")?;
-        let if_unknown = match value_of("if-unknown") {
-            Some(text) => IfUnknown::parse(&text)?,
-            None => IfUnknown::Off,
-        };
-
-        let is_below = words[0] == "below";
-        let start = Threshold::parse_limit(words[1])?;
-        let threshold = Threshold::new(is_below, start, end)?;
-        Ok(Threshold { min_on, min_off, if_unknown, ..threshold })
-    }
-
-    /// Applies the hysteresis.
-    pub(super) fn wants_on(&self, value: f64, was_on: bool) -> bool {
-        let limit = if was_on { self.end } else { self.start };
-        if self.is_below { value < limit } else { value > limit }
-    }
-}
-
-impl fmt::Display for Threshold {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let side = if self.is_below { "below" } else { "above" };
-        write!(f, "{side} {} until {}", self.start, self.end)?;
-
-        for (name, time) in [("min-on", self.min_on), ("min-off", self.min_off)] {
-            if !time.is_zero() {
-                write!(f, " {name} {}", input::write_duration(time))?;
-            }
-        }
-
-        if self.if_unknown != IfUnknown::Off {
-            write!(f, " if-unknown {}", self.if_unknown)?;
-        }
-        Ok(())
     }
 }

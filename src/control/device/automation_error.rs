@@ -1,8 +1,9 @@
-//! Errors in the text of a wire, a threshold or a schedule. Each message gives a valid example.
+//! Errors in the text of a rule, a limit or a `combine` key. Each message says what is valid.
 
 use solder_base::input::DurationError;
 
 use super::automation::WINDOWS_MAX;
+use super::gate::GATES_MAX;
 use super::{Gesture, TimeOfDay};
 
 /// An invalid automation. An `excerpt` is the start of the offending text.
@@ -10,15 +11,28 @@ use super::{Gesture, TimeOfDay};
 pub enum AutomationError {
     #[error(transparent)]
     InvalidDuration(#[from] DurationError),
-    #[error("{excerpt:?} is not a condition: write for example 'attic/window off'")]
-    InvalidGate { excerpt: String },
     #[error("{excerpt:?} is not valid for if-unknown: write off, on or hold")]
     InvalidIfUnknown { excerpt: String },
+    #[error("{option} appears twice: write it only once")]
+    RepeatedOption { option: String },
+    #[error("{excerpt:?} is not a way to combine rules: write any, all or latest")]
+    InvalidCombine { excerpt: String },
+
+    // Conditions.
+    #[error(
+        "{excerpt:?} is not a condition: write for example 'attic/window off', 'bath/floor below \
+         28 until 30' or 'sunset to 23:00'"
+    )]
+    InvalidGate { excerpt: String },
+    #[error("a rule or a limit has at most {GATES_MAX} conditions")]
+    TooManyGates,
+    #[error("a limit needs a condition: write for example while attic/window off")]
+    EmptyLimit,
 
     // Wires.
     #[error(
-        "unknown wire option {excerpt:?}: write follow, toggle or hold 30s, optionally with \
-         invert, debounce 20ms or if-unknown off"
+        "unknown wire option {excerpt:?}: write follow, toggle, set off or hold 30s, optionally \
+         with invert, debounce 20ms or if-unknown off"
     )]
     UnknownWireOption { excerpt: String },
     #[error("{option} needs a time: write for example {option} 30s")]
@@ -26,15 +40,20 @@ pub enum AutomationError {
     #[error("a wire cannot act on {excerpt:?}: write one of {}", Gesture::names().join(", "))]
     UnknownGesture { excerpt: String },
     #[error(
-        "only a toggle wire without invert can have `on`: write for example toggle on long-press"
+        "only a toggle wire or a set wire without invert can have `on`: write for example toggle \
+         on long-press"
     )]
     GestureWithoutToggle,
-    #[error("a toggle wire acts only on presses: write it without if-unknown")]
+    #[error("a set wire or a toggle wire acts only on presses: write it without if-unknown")]
     ToggleWithIfUnknown,
-    #[error("only thresholds and schedules can have a `while`")]
-    WireWithGate,
+    #[error("a wire cannot set {excerpt:?}: write for example set off, set on or set 40%")]
+    InvalidSetLevel { excerpt: String },
+    #[error("a wire has one trigger: write only one of follow, toggle, set and hold")]
+    SeveralTriggers,
 
     // Thresholds.
+    #[error("a threshold has either below or above: write for example below 20 until 21")]
+    AmbiguousSide,
     #[error("{excerpt:?} is not a number: write for example 20 or 20.5")]
     InvalidLimit { excerpt: String },
     #[error("{excerpt:?} is not valid in a threshold: write for example below 20 until 21")]

@@ -3,9 +3,11 @@
 //! A board's *list* is the key `devices/<board>`. Its field `protocol` grows with the features of
 //! the board's version. *Early 0.2.0* is the first of the two releases with that version number.
 
-use super::{BoardList, BoardOverview, ListedLine};
+use super::{
+    Automation, BoardList, BoardOverview, Gate, Gesture, ListedLine, Overview, Rule, Trigger,
+};
 
-/// A feature of automations that older versions lack. It is displayed as the CLI names it.
+/// A feature that older versions lack. It is displayed as the CLI names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Feature {
     #[display("--if-unknown")]
@@ -18,15 +20,81 @@ pub enum Feature {
     Thresholds,
     #[display("schedules")]
     Schedules,
+    #[display("limits")]
+    Limits,
+    #[display("`gpio combine`")]
+    Combining,
+    #[display("--keep or auto")]
+    Overrides,
+    /// Any condition other than a single on/off condition on a threshold or a schedule.
+    #[display("--while of this kind")]
+    Conditions,
+    #[display("wires from outputs")]
+    OutputWires,
+    #[display("--set")]
+    SetWires,
+}
+
+impl Feature {
+    /// Returns the first [`BoardList::PROTOCOL`] with this feature.
+    pub(super) fn first_protocol(self) -> u64 {
+        match self {
+            Feature::IfUnknown => 1,
+            Feature::Gestures | Feature::Pausing | Feature::Thresholds | Feature::Schedules => 2,
+            Feature::Limits
+            | Feature::Combining
+            | Feature::Overrides
+            | Feature::Conditions
+            | Feature::OutputWires
+            | Feature::SetWires => 4,
+        }
+    }
 }
 
 impl BoardOverview {
-    pub(super) fn supports(&self, feature: Feature) -> bool {
-        let first_protocol = match feature {
-            Feature::IfUnknown => 1,
-            Feature::Gestures | Feature::Pausing | Feature::Thresholds | Feature::Schedules => 2,
-        };
-        self.protocol >= first_protocol
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.protocol >= feature.first_protocol()
+    }
+}
+
+impl Overview {
+    /// Tells whether the server that sent this overview may support a feature.
+    pub(super) fn server_supports(&self, feature: Feature) -> bool {
+        /// Servers up to this protocol leave `Overview::protocol` at zero.
+        const LAST_UNREPORTED_PROTOCOL: u64 = 3;
+
+        self.protocol.max(LAST_UNREPORTED_PROTOCOL) >= feature.first_protocol()
+    }
+}
+
+impl Automation {
+    /// Returns the features that a board needs in order to parse this automation.
+    pub(super) fn features(&self) -> Vec<Feature> {
+        let mut features = Vec::new();
+        match &self.rule {
+            Rule::Threshold(_) => features.push(Feature::Thresholds),
+            Rule::Schedule(_) => features.push(Feature::Schedules),
+            Rule::Wire(wire) => {
+                if matches!(wire.trigger, Trigger::Set(_)) {
+                    features.push(Feature::SetWires);
+                }
+                if wire.gesture != Gesture::Press {
+                    features.push(Feature::Gestures);
+                }
+                if wire.if_unknown.is_some() {
+                    features.push(Feature::IfUnknown);
+                }
+            }
+        }
+
+        match (&self.rule, self.gates.as_slice()) {
+            (_, []) | (Rule::Threshold(_) | Rule::Schedule(_), [Gate::Level { .. }]) => {}
+            _ => features.push(Feature::Conditions),
+        }
+        if self.is_paused {
+            features.push(Feature::Pausing);
+        }
+        features
     }
 }
 

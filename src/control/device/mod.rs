@@ -12,6 +12,8 @@
 //!   `set`, the command is new.
 //! - `saved`: a [`controller::SavedState`], written by the board.
 //! - `wire/hall/button` and `schedule`: each an [`Automation`], written by clients.
+//! - `combine`: a [`Combine`] mode for those automations, written by clients.
+//! - `limit`: a [`Limit`], written by clients with unrestricted access.
 //!
 //! [`controller`] decides what this board's devices do. [`remote`] follows a command for another
 //! board. [`DeviceRegistry`] combines the keys of all boards into the [`DeviceState`] that the CLI,
@@ -20,14 +22,20 @@
 mod action;
 mod automation;
 mod automation_error;
+mod calendar;
+mod combine;
 mod command;
 mod compat;
+mod control;
 pub mod controller;
+mod gate;
 mod level;
+mod limit;
 mod name;
 mod outcome;
 mod overview;
 mod protected;
+mod references;
 mod registry;
 pub mod remote;
 mod report;
@@ -36,26 +44,36 @@ mod rules;
 mod schedule;
 mod state;
 mod sun;
+#[cfg(test)]
+mod tests;
+mod threshold;
 pub mod txn;
 mod wire;
 mod wiring;
 
 pub use self::action::{Action, ActionError, parse_level};
-pub use self::automation::{Automation, AutomationStatus, Gate, Rule, Threshold};
+pub use self::automation::{Automation, AutomationStatus, Rule};
 pub use self::automation_error::AutomationError;
+pub use self::calendar::Calendar;
+pub use self::combine::Combine;
 pub use self::command::{Bias, Command, LineMode, ParseCommandError, StoredCommand};
 pub use self::compat::Feature;
+pub use self::control::{Blocked, Control, GateStatus, Opinion, Priority};
+pub use self::gate::Gate;
 pub use self::level::Level;
+pub use self::limit::Limit;
 pub use self::name::{DEVICES, DeviceName, KeyPart};
 pub use self::outcome::{EffectError, Failure, InvalidCommand, Outcome};
-pub use self::overview::{BoardOverview, Overview};
+pub use self::overview::{BoardOverview, Orphan, Overview};
 pub use self::protected::{protected_from_delete, protected_from_write};
-pub use self::registry::{ChangeSet, DeviceRegistry};
+pub use self::references::{inputs_of, rename_in_conditions};
+pub use self::registry::{BrokenAutomation, ChangeSet, ControlProblem, DeviceRegistry};
 pub use self::report::{BoardList, ListedDevice, ListedLine, Report, UNKNOWN, direction};
 pub use self::row::KeyRow;
 pub use self::rules::{Failsafe, Interlock, OutputRules, RulesError};
-pub use self::schedule::{Calendar, Days, TimeOfDay, Window};
+pub use self::schedule::{Days, TimeOfDay, Window};
 pub use self::state::{DeviceKind, DeviceState, Health, Label, PendingLevel};
 pub use self::sun::{Location, LocationError, SunEvent};
+pub use self::threshold::Threshold;
 pub use self::wire::{Gesture, IfUnknown, Trigger, Wire};
-pub use self::wiring::{BrokenAutomation, WiringError};
+pub use self::wiring::WiringError;

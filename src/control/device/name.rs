@@ -30,7 +30,11 @@ pub enum KeyPart {
     /// The display name and other settings of a `Label`.
     Label,
     Schedule,
-    /// The wire from this input or sensor.
+    /// The conditions without which the output stays off.
+    Limit,
+    /// How the output merges its rules.
+    Combine,
+    /// The wire from this device.
     Wire(DeviceName),
 }
 
@@ -67,7 +71,7 @@ impl KeyPart {
     }
 }
 
-const KEY_SUFFIXES: [(KeyPart, &str); 8] = [
+const KEY_SUFFIXES: [(KeyPart, &str); 10] = [
     (KeyPart::Set, "set"),
     (KeyPart::Asked, "asked"),
     (KeyPart::Press, "press"),
@@ -76,6 +80,8 @@ const KEY_SUFFIXES: [(KeyPart, &str); 8] = [
     (KeyPart::Saved, "saved"),
     (KeyPart::Label, "label"),
     (KeyPart::Schedule, "schedule"),
+    (KeyPart::Limit, "limit"),
+    (KeyPart::Combine, "combine"),
 ];
 
 impl DeviceName {
@@ -137,6 +143,8 @@ mod tests {
             (KeyPart::Info, "devices/kitchen/lamp/info"),
             (KeyPart::Saved, "devices/kitchen/lamp/saved"),
             (KeyPart::Label, "devices/kitchen/lamp/label"),
+            (KeyPart::Limit, "devices/kitchen/lamp/limit"),
+            (KeyPart::Combine, "devices/kitchen/lamp/combine"),
             (wire, "devices/kitchen/lamp/wire/hall/button"),
         ] {
             assert_eq!(lamp.key(&part)[..], *key.as_bytes());

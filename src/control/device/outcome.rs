@@ -7,8 +7,10 @@
 //! ```
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use solder_base::input;
 
 use super::{ActionError, DeviceName, Level};
 
@@ -49,6 +51,11 @@ pub enum Failure {
     Overridden { by: String },
     #[error("the failsafe took over")]
     Failsafe,
+    /// `state` says why the condition does not hold, such as `hall/window is on`.
+    #[error("a limit keeps it off: it needs {condition}, and {state}")]
+    Limited { condition: String, state: String },
+    #[error("its `rest` setting keeps it off for another {}", in_whole_seconds(*remaining))]
+    Resting { remaining: Duration },
     #[error("Solder is shutting down")]
     ShuttingDown,
     #[error("the command is still waiting for a program or an interlock")]
@@ -68,6 +75,10 @@ pub enum Failure {
     /// The message from another board's report.
     #[error("{0}")]
     Reported(String),
+}
+
+fn in_whole_seconds(duration: Duration) -> String {
+    input::write_duration(Duration::from_secs(input::ceil_seconds(duration).unsigned_abs()))
 }
 
 impl Serialize for Failure {

@@ -1,10 +1,16 @@
-//! A summary of all boards and devices in one response, for the CLI and other programs.
+//! A summary of all boards and devices in one response, for the CLI and other programs. Clients
+//! check a new rule, limit or command against it before they send that.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{BoardList, DeviceRegistry, DeviceState, ListedLine};
+use super::report::is_zero;
+use super::wiring::{Inventory, WiringCheck};
+use super::{
+    Action, Automation, BoardList, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Feature,
+    KeyPart, Limit, ListedLine, WiringError,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
@@ -15,6 +21,21 @@ pub struct Overview {
     /// One message for each dangling reference, such as a wire to a removed device.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// Since 0.3.0: the server's `BoardList::PROTOCOL`.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub protocol: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub orphans: Vec<Orphan>,
+}
+
+/// A rule or limit whose output does not exist. It applies to the next output that gets the name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Orphan {
+    pub output: String,
+    /// The input of a wire, `schedule` or `limit`.
+    pub source: String,
+    pub value: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -40,12 +61,95 @@ impl DeviceRegistry {
 
         let mut boards = BTreeMap::new();
         for (name, list) in self.boards() {
-            let BoardList { host, lines, protocol, located, sensors, .. } =
-                list.cloned().unwrap_or_default();
+            let BoardList { host, lines, located, sensors, .. } = list.cloned().unwrap_or_default();
+            let protocol = self.protocol(name);
             let board = BoardOverview { host, lines, protocol, located, sensors };
             boards.insert(name.to_owned(), board);
         }
 
-        Overview { devices, boards, notes: Vec::new() }
+        Overview {
+            devices,
+            boards,
+            notes: Vec::new(),
+            protocol: BoardList::PROTOCOL,
+            orphans: self.orphans(),
+        }
+    }
+}
+
+impl Overview {
+    /// Checks that the devices of an automation exist and fit it, and that their boards can run it.
+    /// A stored automation can be paused even if it is broken.
+    pub fn check_automation(
+        &self,
+        output: &DeviceName,
+        part: &KeyPart,
+        automation: &Automation,
+    ) -> Result<(), WiringError> {
+        let check = WiringCheck { inventory: self, output };
+        let stored = self.stored_automation(output, part);
+        let only_pauses =
+            stored.is_some_and(|stored| Automation { is_paused: true, ..stored } == *automation);
+
+        if !only_pauses {
+            return check.automation(part, automation);
+        }
+        if self.boards.contains_key(&output.board) {
+            check.require(output, Feature::Pausing)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the devices of a limit exist and fit it, and that the output's board enforces
+    /// it.
+    pub fn check_limit(&self, output: &DeviceName, limit: &Limit) -> Result<(), WiringError> {
+        WiringCheck { inventory: self, output }.limit(limit)
+    }
+
+    /// Checks that the device is an output whose board can combine rules.
+    pub fn check_combine(&self, output: &DeviceName) -> Result<(), WiringError> {
+        WiringCheck { inventory: self, output }.combine()
+    }
+
+    /// Rejects `keep` and `auto` for a board that does not know them.
+    pub fn check_action(&self, output: &DeviceName, action: Action) -> Result<(), WiringError> {
+        if matches!(action, Action::Keep(_) | Action::Auto) {
+            WiringCheck { inventory: self, output }.require(output, Feature::Overrides)?;
+        }
+        Ok(())
+    }
+
+    fn stored_automation(&self, output: &DeviceName, part: &KeyPart) -> Option<Automation> {
+        let output = output.to_string();
+        let value = if let Some(state) = self.devices.get(&output) {
+            let (_, value) = state.automation_keys().find(|(stored, _)| stored == part)?;
+            value
+        } else {
+            let source = part.automation_id();
+            let mut orphans = self.orphans.iter();
+            &orphans.find(|orphan| orphan.output == output && orphan.source == source)?.value
+        };
+        Automation::parse(part, value).ok()
+    }
+}
+
+impl Inventory for Overview {
+    fn kind(&self, device: &DeviceName) -> Option<DeviceKind> {
+        self.devices.get(&device.to_string()).map(|state| state.kind)
+    }
+
+    /// Includes paused wires, so that they can be resumed without forming a cycle.
+    fn wire_inputs(&self, output: &DeviceName) -> Vec<DeviceName> {
+        let Some(state) = self.devices.get(&output.to_string()) else { return Vec::new() };
+        state.wires.keys().filter_map(|input| DeviceName::parse(input)).collect()
+    }
+
+    fn has_feature(&self, board: &str, feature: Feature) -> bool {
+        self.server_supports(feature)
+            && self.boards.get(board).is_some_and(|board| board.supports(feature))
+    }
+
+    fn has_location(&self, board: &str) -> bool {
+        self.boards.get(board).is_some_and(|board| board.located)
     }
 }

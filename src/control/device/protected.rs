@@ -1,11 +1,8 @@
-//! Protects the keys below `devices/` that only boards may write.
+//! Decides which keys below `devices/` a client with limited permissions may not change.
 //!
-//! Solder trusts a protected key to hold what a board has reported, so clients with limited
-//! permissions may not change it.
-//!
-//! Clients write a device's keys `set`, `press`, `label`, `schedule` and `wire/...`. All others
-//! belong to the device's board. Automations act on those, and Home Assistant and the web UI show
-//! them.
+//! Such a client may write a device's keys `set`, `press`, `label`, `combine`, `schedule` and
+//! `wire/...`. The key `limit` is protected, because it restrains that client's own commands. All
+//! other keys belong to the device's board, and Solder trusts them to hold what the board reported.
 
 use solder_base::types::KeyRange;
 
@@ -37,7 +34,12 @@ fn is_client_key(key: &[u8]) -> bool {
     let Some((_, part)) = DeviceName::from_key(key) else { return false };
     matches!(
         part,
-        KeyPart::Set | KeyPart::Press | KeyPart::Label | KeyPart::Schedule | KeyPart::Wire(_)
+        KeyPart::Set
+            | KeyPart::Press
+            | KeyPart::Label
+            | KeyPart::Combine
+            | KeyPart::Schedule
+            | KeyPart::Wire(_)
     )
 }
 
@@ -66,6 +68,7 @@ mod tests {
             "devices/kitchen/lamp/set",
             "devices/kitchen/button/press",
             "devices/kitchen/lamp/label",
+            "devices/kitchen/lamp/combine",
             "devices/kitchen/lamp/wire/hall/motion",
             "devices",
             "lamp/info",
@@ -80,6 +83,7 @@ mod tests {
             "devices/kitchen/lamp/info",
             "devices/kitchen/lamp/asked",
             "devices/kitchen/lamp/reason",
+            "devices/kitchen/lamp/limit",
             "devices/kitchen/lamp/set/x",
             "devices/kitchen/lamp/wire/hall",
         ] {

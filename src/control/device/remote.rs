@@ -45,7 +45,8 @@ pub struct RemoteCommand {
 /// How a report shows that a command has succeeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Confirmation {
-    /// The board claims the command, and the report has its outcome.
+    /// The board claims the command, and the report has its outcome. Every board that knows `keep`
+    /// and `auto` does this.
     Answer,
     /// The report has caught up with the command's revision, and shows this level.
     Level(Level),

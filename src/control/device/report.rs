@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 
-use super::{AutomationStatus, DEVICES, DeviceKind, Outcome};
+use super::{AutomationStatus, Control, DEVICES, DeviceKind, Outcome};
 
 /// The state of a device whose board does not know its real state.
 pub const UNKNOWN: &str = "unknown";
@@ -29,7 +29,7 @@ pub struct Report {
     pub state: String,
     #[serde(flatten)]
     pub device: ListedDevice,
-    /// How often an input has come on since its board started.
+    /// How often an input has come on since its board started. Since 0.3.0: also an output.
     #[serde(skip_serializing_if = "is_zero")]
     pub presses: u64,
     /// After early 0.2.0: counts the reports whose presses were old when they were published. Wires
@@ -41,9 +41,12 @@ pub struct Report {
     #[serde(skip_serializing_if = "is_zero")]
     pub gestures: [u64; 3],
     /// After early 0.2.0: the thresholds and the schedule of an output, by
-    /// `KeyPart::automation_id`.
+    /// `KeyPart::automation_id`. Since 0.3.0: also its follow and hold wires.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub progress: BTreeMap<String, AutomationStatus>,
+    /// Since 0.3.0: why an output has its level. `None` if only the last command matters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub control: Option<Control>,
     pub changes: u64,
     /// The newest revision of `set` that the board has processed.
     #[serde(skip_serializing_if = "is_zero")]
@@ -125,7 +128,9 @@ impl BoardList {
     ///    `if-unknown`.
     /// 2. It supports thresholds, schedules, gestures and pausing.
     /// 3. It lists safe levels, and reports its outputs while the store is full.
-    pub const PROTOCOL: u64 = 3;
+    /// 4. It supports limits, `combine`, `keep`, `auto`, all conditions, set wires and wires from
+    ///    outputs.
+    pub const PROTOCOL: u64 = 4;
 
     pub fn parse(value: &[u8]) -> Option<BoardList> {
         serde_json::from_slice(value).ok()
@@ -186,6 +191,9 @@ pub struct ListedDevice {
     /// After early 0.2.0: it is a sensor that counts pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub counter: bool,
+    /// Since 0.3.0: it is an output without hardware. Its `line` is `virtual`.
+    #[serde(rename = "virtual", skip_serializing_if = "std::ops::Not::not")]
+    pub is_virtual: bool,
     /// After early 0.2.0: the device's class in Home Assistant, such as `light` or `door`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,

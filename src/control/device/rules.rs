@@ -13,10 +13,16 @@ pub struct OutputRules {
     pub initial: Level,
     /// After a start, the output returns to the level that was last requested.
     pub is_restored: bool,
+    /// `restore = "rules"`: the output starts at `initial`, and then catches up with its
+    /// automations.
+    pub follows_rules: bool,
     /// With `None`, the output keeps its level when the board loses the quorum.
     pub failsafe: Option<Failsafe>,
     /// The output goes off after this time.
     pub longest_on: Option<Duration>,
+    /// After `longest_on` has expired and after a restart, the output stays off for this time. Then
+    /// it catches up.
+    pub rest: Option<Duration>,
     pub interlock: Option<Interlock>,
     /// While the board is cut off, the output rejects commands from other machines. Their
     /// permissions may have been revoked.
@@ -31,7 +37,8 @@ pub struct OutputRules {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failsafe {
     pub level: Level,
-    pub after: Duration,
+    /// `None`: never. The level then applies only when Solder stops or crashes.
+    pub after: Option<Duration>,
 }
 
 /// Only one output of the group may be on at a time. An example is the two directions of a motor.
@@ -58,6 +65,14 @@ pub enum RulesError {
     PulseRestsOn,
     #[error("`pulse` is longer than `longest-on`")]
     PulseTooLong,
+    #[error("`rest` needs `longest-on`: add for example longest-on = \"10m\"")]
+    RestWithoutLongestOn,
+    #[error("`rest` is zero: write for example rest = \"20m\"")]
+    ZeroRest,
+    #[error("an output with `pulse` cannot have `rest`")]
+    PulseWithRest,
+    #[error("an output with `pulse` cannot have restore = \"rules\"")]
+    PulseFollowsRules,
 }
 
 impl Default for OutputRules {
@@ -65,8 +80,10 @@ impl Default for OutputRules {
         OutputRules {
             initial: Level::OFF,
             is_restored: true,
+            follows_rules: false,
             failsafe: None,
             longest_on: None,
+            rest: None,
             interlock: None,
             wires_only_when_cut_off: false,
             pulse: None,
@@ -101,6 +118,19 @@ impl OutputRules {
             if self.longest_on.is_some_and(|longest| pulse > longest) {
                 return Err(RulesError::PulseTooLong);
             }
+            if self.rest.is_some() {
+                return Err(RulesError::PulseWithRest);
+            }
+            if self.follows_rules {
+                return Err(RulesError::PulseFollowsRules);
+            }
+        }
+
+        if self.rest.is_some() && self.longest_on.is_none() {
+            return Err(RulesError::RestWithoutLongestOn);
+        }
+        if self.rest == Some(Duration::ZERO) {
+            return Err(RulesError::ZeroRest);
         }
         Ok(())
     }
@@ -115,12 +145,43 @@ impl OutputRules {
         self.failsafe.is_some() || self.longest_on.is_some() || self.pulse.is_some()
     }
 
-    /// Tells whether the output resumes its level after a restart. Other outputs never switch on by
-    /// catching up.
+    pub fn has_safety_settings(&self) -> bool {
+        self.needs_supervision() || self.interlock.is_some()
+    }
+
+    /// Tells whether the output may switch on by catching up.
+    pub fn catches_up(&self) -> bool {
+        self.pulse.is_none() && (self.resumes_level() || self.rest.is_some() || self.follows_rules)
+    }
+
+    /// Tells whether the output resumes its level after a restart.
     pub(super) fn resumes_level(&self) -> bool {
         self.is_restored
             && self.longest_on.is_none()
             && self.interlock.is_none()
             && self.pulse.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: Option<Duration> = Some(Duration::from_secs(60));
+
+    #[test]
+    fn rejects_settings_that_contradict_catching_up() {
+        let pump = || OutputRules { longest_on: MINUTE, rest: MINUTE, ..OutputRules::default() };
+        let opener = OutputRules { pulse: MINUTE, ..OutputRules::default() };
+        assert_eq!(pump().validate(), Ok(()));
+
+        for (rules, expected) in [
+            (OutputRules { longest_on: None, ..pump() }, RulesError::RestWithoutLongestOn),
+            (OutputRules { rest: Some(Duration::ZERO), ..pump() }, RulesError::ZeroRest),
+            (OutputRules { pulse: MINUTE, ..pump() }, RulesError::PulseWithRest),
+            (OutputRules { follows_rules: true, ..opener }, RulesError::PulseFollowsRules),
+        ] {
+            assert_eq!(rules.validate(), Err(expected));
+        }
     }
 }

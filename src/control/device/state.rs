@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::report::UNKNOWN;
-use super::{AutomationStatus, Level};
+use super::{
+    Action, Automation, AutomationStatus, Control, KeyPart, Level, ListedDevice, Report, Rule,
+};
 
 /// Longer texts do not fit on a screen. They are truncated when they are read, and the key keeps
 /// the full text.
@@ -32,6 +34,9 @@ pub struct DeviceState {
     /// It is a sensor that counts pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub counter: bool,
+    /// It is an output without hardware.
+    #[serde(rename = "virtual", skip_serializing_if = "std::ops::Not::not")]
+    pub is_virtual: bool,
     /// The device's class in Home Assistant, such as `light` or `door`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,
@@ -63,9 +68,19 @@ pub struct DeviceState {
     pub wires: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// What its thresholds and its schedule are doing, by `KeyPart::automation_id`.
+    /// What its rules are doing, by `KeyPart::automation_id`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub progress: BTreeMap<String, AutomationStatus>,
+    /// The value of the key `combine`. `None`: nobody has chosen a mode, so `latest` applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub combine: Option<String>,
+    /// The value of the key `limit`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<String>,
+    /// Why an output has its level. `None` if only the last command matters, or if the board is
+    /// offline or runs an older version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub control: Option<Control>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -94,6 +109,7 @@ pub enum Health {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct PendingLevel {
+    /// A level, or any other [`Action`] if the command still `waits`.
     pub level: String,
     /// What requested the level. Empty if unknown.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -145,6 +161,52 @@ impl Label {
 }
 
 impl DeviceState {
+    /// Returns the state of a device of which only the configuration is known.
+    pub fn from_listed(listed: &ListedDevice) -> DeviceState {
+        DeviceState {
+            kind: listed.device_kind(),
+            dims: listed.dims,
+            momentary: listed.momentary,
+            counter: listed.counter,
+            is_virtual: listed.is_virtual,
+            class: listed.class.clone(),
+            line: listed.line.clone(),
+            unit: listed.unit.clone(),
+            state: UNKNOWN.to_owned(),
+            ..DeviceState::default()
+        }
+    }
+
+    pub(super) fn from_report(report: &Report) -> DeviceState {
+        // An error takes precedence over the other explanations.
+        let has_error = !report.error.is_empty();
+        let reason = if has_error { &report.error } else { &report.note };
+        let why = if has_error { &report.error } else { &report.why };
+
+        let wanted = if report.wanted.is_empty() {
+            None
+        } else {
+            Some(PendingLevel {
+                level: report.wanted.clone(),
+                why: why.clone(),
+                ..PendingLevel::default()
+            })
+        };
+
+        DeviceState {
+            throttled: report.throttled,
+            state: report.state.clone(),
+            health: if report.state == UNKNOWN { Health::Failed } else { Health::Healthy },
+            reason: reason.clone(),
+            wanted,
+            since: report.since.clone(),
+            by: report.by.clone(),
+            progress: report.progress.clone(),
+            control: report.control.clone(),
+            ..DeviceState::from_listed(&report.device)
+        }
+    }
+
     /// Returns `None` for a sensor, or if the state is unknown.
     pub fn level(&self) -> Option<Level> {
         match self.kind {
@@ -160,8 +222,41 @@ impl DeviceState {
     /// Returns the state that `toggle` inverts. A pending command takes precedence over the current
     /// level.
     pub fn is_wanted_on(&self) -> Option<bool> {
-        let wanted = self.wanted.as_ref().and_then(|wanted| Level::parse(&wanted.level));
-        wanted.or_else(|| self.level()).map(Level::is_on)
+        let pending = self.wanted.as_ref().and_then(|wanted| Action::parse(&wanted.level).ok());
+        match pending {
+            // These actions do not say which level the output will keep.
+            None | Some(Action::Pulse | Action::Auto) => self.level().map(Level::is_on),
+            Some(action) => Some(action.level().is_on()),
+        }
+    }
+
+    /// Tells whether a threshold competes with another rule, and nobody has chosen how they
+    /// combine.
+    pub fn needs_combine(&self) -> bool {
+        let rules: Vec<Rule> = self
+            .active_automations()
+            .map(|(_, automation)| automation.rule)
+            .filter(|rule| !matches!(rule, Rule::Wire(wire) if wire.trigger.is_command()))
+            .collect();
+
+        let has_threshold = rules.iter().any(|rule| matches!(rule, Rule::Threshold(_)));
+        self.combine.is_none() && has_threshold && rules.len() > 1
+    }
+
+    /// Returns the keys and values of the wires, the thresholds and the schedule.
+    pub(super) fn automation_keys(&self) -> impl Iterator<Item = (KeyPart, &String)> {
+        let wires =
+            self.wires.iter().map(|(input, value)| (KeyPart::from_automation_id(input), value));
+        let schedule = self.schedule.iter().map(|value| (KeyPart::Schedule, value));
+        wires.chain(schedule)
+    }
+
+    /// Returns the automations that are valid and not paused.
+    pub(super) fn active_automations(&self) -> impl Iterator<Item = (KeyPart, Automation)> {
+        self.automation_keys().filter_map(|(part, value)| match Automation::parse(&part, value) {
+            Ok(automation) if !automation.is_paused => Some((part, automation)),
+            _ => None,
+        })
     }
 }
 

@@ -1,18 +1,19 @@
-//! A wire: an input on any board that switches an output. Its text form is the value of a `wire/`
-//! key.
+//! A wire: an input or output on any board that switches an output. Its text form is the value of a
+//! `wire/` key.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use solder_base::input;
 
-use super::AutomationError;
 use super::action::excerpt;
+use super::{AutomationError, Level, parse_level};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wire {
     pub trigger: Trigger,
-    /// What counts as a press for a toggle wire.
+    /// What counts as a press for a toggle or set wire.
     pub gesture: Gesture,
     /// An input that is off counts as pressed.
     pub inverts: bool,
@@ -33,6 +34,18 @@ pub enum Trigger {
     /// The output is on during a press, and for this time after it.
     #[display("hold {}", input::write_duration(*_0))]
     Hold(Duration),
+    /// Each press sets this level.
+    #[display("set {_0}")]
+    Set(Level),
+}
+
+const TRIGGER_NAMES: [&str; 4] = ["follow", "toggle", "hold", "set"];
+
+impl Trigger {
+    /// Tells whether each press acts as a command. The other triggers want a level at all times.
+    pub fn is_command(self) -> bool {
+        matches!(self, Trigger::Toggle | Trigger::Set(_))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -100,18 +113,24 @@ impl IfUnknown {
 }
 
 impl Wire {
-    /// Parses `follow`, `toggle` or `hold 30s`, optionally followed by `on long-press`, `invert`,
-    /// `debounce 20ms` and `if-unknown off`.
+    /// Parses `follow`, `toggle`, `set off` or `hold 30s`, optionally followed by `on long-press`,
+    /// `invert`, `debounce 20ms` and `if-unknown off`.
     pub fn parse(raw: &str) -> Result<Wire, AutomationError> {
         let text = input::unquote(raw).to_ascii_lowercase();
         let mut wire = Wire::default();
         let mut words = text.split([' ', ',']).filter(|word| !word.is_empty());
+        let mut options = BTreeSet::new();
 
         while let Some(word) = words.next() {
+            if !options.insert(word) {
+                return Err(AutomationError::RepeatedOption { option: word.to_owned() });
+            }
+
             match word {
                 "follow" => wire.trigger = Trigger::Follow,
                 "toggle" => wire.trigger = Trigger::Toggle,
                 "hold" => wire.trigger = Trigger::Hold(parse_duration_option(word, words.next())?),
+                "set" => wire.trigger = parse_set(words.next().unwrap_or_default())?,
                 "on" => wire.gesture = Gesture::parse(words.next().unwrap_or_default())?,
                 "invert" => wire.inverts = true,
                 "debounce" => wire.debounce = parse_duration_option(word, words.next())?,
@@ -124,14 +143,23 @@ impl Wire {
             }
         }
 
-        if wire.trigger == Trigger::Toggle && wire.if_unknown.is_some() {
+        if TRIGGER_NAMES.iter().filter(|name| options.contains(*name)).count() > 1 {
+            return Err(AutomationError::SeveralTriggers);
+        }
+        if wire.trigger.is_command() && wire.if_unknown.is_some() {
             return Err(AutomationError::ToggleWithIfUnknown);
         }
-        if wire.gesture != Gesture::Press && (wire.trigger != Trigger::Toggle || wire.inverts) {
+        if wire.gesture != Gesture::Press && (!wire.trigger.is_command() || wire.inverts) {
             return Err(AutomationError::GestureWithoutToggle);
         }
         Ok(wire)
     }
+}
+
+fn parse_set(level: &str) -> Result<Trigger, AutomationError> {
+    parse_level(level)
+        .map(Trigger::Set)
+        .map_err(|_| AutomationError::InvalidSetLevel { excerpt: excerpt(level) })
 }
 
 fn parse_duration_option(option: &str, value: Option<&str>) -> Result<Duration, AutomationError> {

@@ -1,14 +1,14 @@
-//! Checks that an automation fits the devices that it connects.
+//! Checks that a rule, a limit or a command fits the devices and boards that it involves.
 //!
-//! An *automation* switches an output by an input (a *wire*), a sensor's threshold or a schedule. A
-//! *free line* is a GPIO line that is not a device yet.
+//! The same checks reject a new rule, and find a stored rule that no longer works. They see the
+//! cluster through an [`Inventory`]. A *free line* is a GPIO line that is not a device yet.
 
-use super::{
-    Automation, AutomationError, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Feature,
-    Gesture, KeyPart, Overview, Rule, Window,
-};
+use std::collections::{BTreeSet, VecDeque};
 
-/// Why an automation cannot be created.
+use super::gate::GATES_MAX;
+use super::{Automation, DeviceKind, DeviceName, Feature, Gate, KeyPart, Limit, Rule, Window};
+
+/// Why a rule, a limit or a command does not fit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WiringError {
     #[error(
@@ -16,20 +16,38 @@ pub enum WiringError {
          {output} {input}`"
     )]
     Reversed { input: DeviceName, output: DeviceName },
-    #[error("{0} is an output, so it cannot switch anything")]
-    NotAnInput(DeviceName),
     #[error("{0} is not an output, so it cannot be switched")]
     NotAnOutput(DeviceName),
     #[error("{0} is a sensor, so it needs a threshold: add for example --below 20 --until 21")]
     SensorWithoutThreshold(DeviceName),
-    #[error("{0} is an on/off input, so it cannot have a threshold")]
+    #[error("{0} is not a sensor, so it cannot have a threshold")]
     ThresholdWithoutSensor(DeviceName),
+    #[error("{0} is an output, so it has no short, long or double presses")]
+    GestureOfOutput(DeviceName),
     #[error("{0} is a free line. Make it an input with `solder gpio set {0} input`")]
     InputIsFreeLine(DeviceName),
     #[error("{0} is a free line. Make it an output with `solder gpio set {0} off`")]
     OutputIsFreeLine(DeviceName),
-    #[error("--while needs an input or another output, and {0} is neither")]
-    InvalidGate(DeviceName),
+    /// Each device switches the next. The first device is also the last.
+    #[error("the wire would form a cycle (loop): {}", format_path(.0))]
+    Cycle(Vec<DeviceName>),
+
+    // Conditions.
+    #[error("a condition needs {0}, which is not a device. `solder gpio list` shows all devices")]
+    GateWithoutDevice(DeviceName),
+    #[error("{0} cannot be its own condition: --while needs an input or another output")]
+    GateOnItself(DeviceName),
+    #[error(
+        "an on/off condition needs an input or another output, and {0} is a sensor: write for \
+         example '{0} below 28 until 30'"
+    )]
+    LevelOfSensor(DeviceName),
+    #[error("{0} is not a sensor, so it has no value to compare: write for example '{0} off'")]
+    ValueWithoutSensor(DeviceName),
+    #[error("a rule or a limit has at most {GATES_MAX} conditions")]
+    TooManyGates,
+
+    // Boards.
     #[error(
         "{board} or this server runs an older version of Solder, which has no {feature}. Upgrade \
          it first"
@@ -42,134 +60,185 @@ pub enum WiringError {
     NoLocation { board: String },
 }
 
-/// Why a stored automation cannot work.
-#[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub enum BrokenAutomation {
-    #[error("an automation is ignored: {0}")]
-    Invalid(AutomationError),
-    #[error("an automation needs {0}, which does not exist")]
-    MissingInput(DeviceName),
+/// What the checks need to know about the cluster.
+pub(super) trait Inventory {
+    /// Returns `None` if the device is not known.
+    fn kind(&self, device: &DeviceName) -> Option<DeviceKind>;
+
+    /// Returns the devices that switch this output through a wire.
+    fn wire_inputs(&self, output: &DeviceName) -> Vec<DeviceName>;
+
+    fn has_feature(&self, board: &str, feature: Feature) -> bool;
+
+    fn has_location(&self, board: &str) -> bool;
 }
 
-impl Overview {
-    /// Checks that the devices of an automation exist and fit it, and that their boards can run it.
-    pub fn check_automation(
+/// The checks for one output.
+pub(super) struct WiringCheck<'a> {
+    pub inventory: &'a dyn Inventory,
+    pub output: &'a DeviceName,
+}
+
+impl WiringCheck<'_> {
+    pub(super) fn automation(
         &self,
-        output: &DeviceName,
         part: &KeyPart,
         automation: &Automation,
     ) -> Result<(), WiringError> {
         if let Some(input) = part.input() {
-            self.check_input(input, output, &automation.rule)?;
+            self.input_kind(input, &automation.rule)?;
         }
+        self.output_kind()?;
 
-        match self.kind(output) {
-            Some(DeviceKind::Output) => {}
-            Some(_) => return Err(WiringError::NotAnOutput(output.clone())),
-            None => return Err(WiringError::OutputIsFreeLine(output.clone())),
+        for feature in automation.features() {
+            self.require(self.output, feature)?;
         }
-
-        if let Some(gate) = &automation.gate {
-            let has_level = self.kind(&gate.device).is_some_and(|kind| kind != DeviceKind::Sensor);
-            if gate.device == *output || !has_level {
-                return Err(WiringError::InvalidGate(gate.device.clone()));
+        if let Some(input) = part.input() {
+            self.input_features(input, &automation.rule)?;
+            if let Some(cycle) = self.find_cycle(input) {
+                return Err(WiringError::Cycle(cycle));
             }
         }
 
-        self.check_boards(output, part, automation)
+        if let Rule::Schedule(windows) = &automation.rule {
+            for window in windows {
+                self.location(window)?;
+            }
+        }
+        self.gates(&automation.gates)
     }
 
-    fn check_input(
-        &self,
-        input: &DeviceName,
-        output: &DeviceName,
-        rule: &Rule,
-    ) -> Result<(), WiringError> {
-        let is_threshold = matches!(rule, Rule::Threshold(_));
-        match (self.kind(input), self.kind(output)) {
-            (Some(DeviceKind::Output), Some(DeviceKind::Input | DeviceKind::Sensor)) => {
-                Err(WiringError::Reversed { input: input.clone(), output: output.clone() })
+    pub(super) fn limit(&self, limit: &Limit) -> Result<(), WiringError> {
+        self.output_kind()?;
+        self.require(self.output, Feature::Limits)?;
+        self.gates(&limit.gates)
+    }
+
+    pub(super) fn combine(&self) -> Result<(), WiringError> {
+        self.output_kind()?;
+        self.require(self.output, Feature::Combining)
+    }
+
+    /// Checks that the board of a device supports a feature.
+    pub(super) fn require(&self, device: &DeviceName, feature: Feature) -> Result<(), WiringError> {
+        if !self.inventory.has_feature(&device.board, feature) {
+            return Err(WiringError::Unsupported { board: device.board.clone(), feature });
+        }
+        Ok(())
+    }
+
+    fn output_kind(&self) -> Result<(), WiringError> {
+        match self.inventory.kind(self.output) {
+            Some(DeviceKind::Output) => Ok(()),
+            Some(_) => Err(WiringError::NotAnOutput(self.output.clone())),
+            None => Err(WiringError::OutputIsFreeLine(self.output.clone())),
+        }
+    }
+
+    fn input_kind(&self, input: &DeviceName, rule: &Rule) -> Result<(), WiringError> {
+        use DeviceKind::{Input, Output, Sensor};
+
+        let input = input.clone();
+        let Some(kind) = self.inventory.kind(&input) else {
+            return Err(WiringError::InputIsFreeLine(input));
+        };
+        if kind == Output && matches!(self.inventory.kind(self.output), Some(Input | Sensor)) {
+            return Err(WiringError::Reversed { input, output: self.output.clone() });
+        }
+
+        match (kind, rule) {
+            (Sensor, Rule::Wire(_)) => Err(WiringError::SensorWithoutThreshold(input)),
+            (Input | Output, Rule::Threshold(_)) => Err(WiringError::ThresholdWithoutSensor(input)),
+            (Output, Rule::Wire(wire)) if wire.gesture.counter_index().is_some() => {
+                Err(WiringError::GestureOfOutput(input))
             }
-            (Some(DeviceKind::Output), _) => Err(WiringError::NotAnInput(input.clone())),
-            (Some(DeviceKind::Sensor), _) if !is_threshold => {
-                Err(WiringError::SensorWithoutThreshold(input.clone()))
-            }
-            (Some(DeviceKind::Input), _) if is_threshold => {
-                Err(WiringError::ThresholdWithoutSensor(input.clone()))
-            }
-            (None, _) => Err(WiringError::InputIsFreeLine(input.clone())),
             _ => Ok(()),
         }
     }
 
-    /// Checks that the boards' versions and settings support the automation.
-    fn check_boards(
-        &self,
-        output: &DeviceName,
-        part: &KeyPart,
-        automation: &Automation,
-    ) -> Result<(), WiringError> {
-        match (&automation.rule, part.input()) {
-            (Rule::Wire(wire), Some(input)) if wire.gesture != Gesture::Press => {
-                self.require(output, Feature::Gestures)?;
-                if wire.gesture.counter_index().is_some() {
-                    self.require(input, Feature::Gestures)?;
-                }
-                Ok(())
-            }
-            (Rule::Wire(_), _) if automation.is_paused => self.require(output, Feature::Pausing),
-            (Rule::Wire(wire), _) if wire.if_unknown.is_some() => {
-                self.require(output, Feature::IfUnknown)
-            }
-            (Rule::Wire(_), _) => Ok(()),
-            (Rule::Threshold(_), _) => self.require(output, Feature::Thresholds),
-            (Rule::Schedule(windows), _) => {
-                self.require(output, Feature::Schedules)?;
+    /// Checks the features that depend on a wire's input.
+    fn input_features(&self, input: &DeviceName, rule: &Rule) -> Result<(), WiringError> {
+        let Rule::Wire(wire) = rule else { return Ok(()) };
 
-                let is_located = self.boards.get(&output.board).is_some_and(|board| board.located);
-                if !is_located && windows.iter().any(Window::needs_location) {
-                    return Err(WiringError::NoLocation { board: output.board.clone() });
-                }
-                Ok(())
+        // The input's board times the gestures.
+        if wire.gesture.counter_index().is_some() {
+            self.require(input, Feature::Gestures)?;
+        }
+
+        if self.inventory.kind(input) == Some(DeviceKind::Output) {
+            self.require(self.output, Feature::OutputWires)?;
+
+            // Older boards report the level of an output, but do not count its presses.
+            if wire.trigger.is_command() {
+                self.require(input, Feature::OutputWires)?;
             }
         }
+        Ok(())
     }
 
-    /// Checks that the board of a device supports a feature.
-    fn require(&self, device: &DeviceName, feature: Feature) -> Result<(), WiringError> {
-        match self.boards.get(&device.board) {
-            Some(board) if board.supports(feature) => Ok(()),
-            _ => Err(WiringError::Unsupported { board: device.board.clone(), feature }),
-        }
-    }
+    /// Returns the shortest cycle that a wire from `input` closes. Conditions do not count, because
+    /// two outputs that name each other are the way to say "not both".
+    fn find_cycle(&self, input: &DeviceName) -> Option<Vec<DeviceName>> {
+        // Search backwards along the wires. Each path ends at the output.
+        let mut paths = VecDeque::from([vec![input.clone(), self.output.clone()]]);
+        let mut visited = BTreeSet::new();
 
-    fn kind(&self, device: &DeviceName) -> Option<DeviceKind> {
-        self.devices.get(&device.to_string()).map(|state| state.kind)
-    }
-}
-
-impl DeviceRegistry {
-    /// Returns the first problem among an output's automations.
-    pub fn broken_automation(&self, state: &DeviceState) -> Option<BrokenAutomation> {
-        let wires =
-            state.wires.iter().map(|(input, text)| (KeyPart::from_automation_id(input), text));
-        let schedule = state.schedule.iter().map(|text| (KeyPart::Schedule, text));
-
-        for (part, text) in wires.chain(schedule) {
-            let automation = match Automation::parse(&part, text) {
-                Ok(automation) => automation,
-                Err(error) => return Some(BrokenAutomation::Invalid(error)),
-            };
-
-            // A plain wire may wait for its device.
-            if automation.is_paused || matches!(automation.rule, Rule::Wire(_)) {
+        while let Some(path) = paths.pop_front() {
+            if path[0] == *self.output {
+                return Some(path);
+            }
+            if self.inventory.kind(&path[0]) != Some(DeviceKind::Output) {
                 continue;
             }
-            if let Some(input) = automation.inputs(&part).find(|input| self.state(input).is_none())
-            {
-                return Some(BrokenAutomation::MissingInput(input.clone()));
+
+            for source in self.inventory.wire_inputs(&path[0]) {
+                if visited.insert(source.clone()) {
+                    let mut longer = vec![source];
+                    longer.extend_from_slice(&path);
+                    paths.push_back(longer);
+                }
             }
         }
         None
     }
+
+    fn gates(&self, gates: &[Gate]) -> Result<(), WiringError> {
+        if gates.len() > GATES_MAX {
+            return Err(WiringError::TooManyGates);
+        }
+        gates.iter().try_for_each(|gate| self.gate(gate))
+    }
+
+    fn gate(&self, gate: &Gate) -> Result<(), WiringError> {
+        let device = match gate {
+            Gate::Level { device, .. } | Gate::Value { device, .. } => device.clone(),
+            Gate::Window(window) => return self.location(window),
+        };
+        if device == *self.output {
+            return Err(WiringError::GateOnItself(device));
+        }
+
+        match (gate, self.inventory.kind(&device)) {
+            (_, None) => Err(WiringError::GateWithoutDevice(device)),
+            (Gate::Level { .. }, Some(DeviceKind::Sensor)) => {
+                Err(WiringError::LevelOfSensor(device))
+            }
+            (Gate::Value { .. }, Some(DeviceKind::Input | DeviceKind::Output)) => {
+                Err(WiringError::ValueWithoutSensor(device))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn location(&self, window: &Window) -> Result<(), WiringError> {
+        if window.needs_location() && !self.inventory.has_location(&self.output.board) {
+            return Err(WiringError::NoLocation { board: self.output.board.clone() });
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn format_path(devices: &[DeviceName]) -> String {
+    let names: Vec<String> = devices.iter().map(DeviceName::to_string).collect();
+    names.join(" -> ")
 }

@@ -1,0 +1,107 @@
+//! Why an output has its level: the table that `solder gpio why` and the web UI show.
+//!
+//! The output's board publishes the table in its report. It holds no countdowns or sensor values,
+//! because every change of a report is a write to the store.
+
+use serde::{Deserialize, Serialize};
+
+/// The sources of an output's level, from the highest priority to the lowest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Priority {
+    /// The settings `interlock`, `longest-on`, `rest` and `failsafe`.
+    Safety,
+    Limit,
+    /// A command that holds its level against the rules.
+    Override,
+    Rules,
+    /// The last command, which stays if nothing else wants a level.
+    #[default]
+    Command,
+}
+
+/// What each priority wants for an output, and which priority decides.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Control {
+    /// The decided level. The hardware may not have it yet.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub level: String,
+    pub decided_by: Priority,
+    /// The priorities that have a level or a reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rows: Vec<Opinion>,
+    /// The value of the key `limit`, once the board enforces it and has saved it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub limit: String,
+    /// The conditions of the limit.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub limits: Vec<GateStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<Blocked>,
+    /// A window is waiting for the board's clock to be set.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_clock: bool,
+}
+
+impl Control {
+    pub fn row(&self, priority: Priority) -> Option<&Opinion> {
+        self.rows.iter().find(|row| row.priority == priority)
+    }
+}
+
+/// What one priority wants.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Opinion {
+    pub priority: Priority,
+    /// Empty if this priority leaves the decision to the lower ones.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub level: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    /// The event that ends the opinion, as a phrase that follows "until": `the next command`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub until: String,
+    /// When the opinion ends at the latest, in RFC 3339 format.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub until_time: String,
+}
+
+impl Opinion {
+    /// Describes the end as `until ...`. Empty if no end is known.
+    pub fn end(&self) -> String {
+        match (self.until_time.as_str(), self.until.as_str()) {
+            ("", "") => String::new(),
+            (end, "") | ("", end) => format!("until {end}"),
+            (time, event) => format!("until {time}, or until {event}"),
+        }
+    }
+}
+
+/// The state of one condition of a limit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct GateStatus {
+    pub condition: String,
+    /// `None`: unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub holds: Option<bool>,
+}
+
+/// Why an output needs a person before it can come on. In the messages, "it" is the output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, derive_more::Display)]
+#[serde(rename_all = "kebab-case")]
+pub enum Blocked {
+    #[display("its settings keep it off after a restart, an outage or a failed input")]
+    CatchUp,
+    #[display("its `longest-on` time or its timer has expired")]
+    LongestOn,
+    #[display("its interlock has switched it off")]
+    Interlock,
+    #[display("its limit cannot be read")]
+    UnreadableLimit,
+    #[display("its board gives a reason that this version of Solder does not know")]
+    #[serde(other)]
+    Other,
+}

@@ -1,0 +1,124 @@
+//! A threshold: a sensor's value switches an output. Its text form is the value of a `wire/` key,
+//! such as `below 20 until 21 min-off 5m`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use solder_base::input;
+
+use super::action::excerpt;
+use super::{AutomationError, IfUnknown};
+
+/// Up to this magnitude, an `f64` holds every whole number exactly.
+const LIMIT_MAX: f64 = 1e15;
+
+const OPTIONS: [&str; 6] = ["below", "above", "until", "min-on", "min-off", "if-unknown"];
+
+/// Switches the output on when a sensor's value passes `start`, and off again when the value
+/// returns to `end`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Threshold {
+    pub is_below: bool,
+    pub start: f64,
+    pub end: f64,
+    pub min_on: Duration,
+    pub min_off: Duration,
+    pub if_unknown: IfUnknown,
+}
+
+impl Threshold {
+    /// Parses a number such as `20`, `-18.5` or `20,5`.
+    pub fn parse_limit(raw: &str) -> Result<f64, AutomationError> {
+        let digits = input::unquote(raw).replace('−', "-");
+        // "1,000" may mean a thousand.
+        let is_ambiguous = digits.split_once(',').is_some_and(|(_, fraction)| fraction.len() == 3);
+
+        match digits.replace(',', ".").parse::<f64>() {
+            Ok(limit) if limit.abs() < LIMIT_MAX && !is_ambiguous => Ok(limit),
+            _ => Err(AutomationError::InvalidLimit { excerpt: excerpt(raw) }),
+        }
+    }
+
+    /// Checks that there is a hysteresis, and that it points the right way.
+    pub fn new(is_below: bool, start: f64, end: Option<f64>) -> Result<Threshold, AutomationError> {
+        let end = end.ok_or(AutomationError::MissingHysteresis { is_below, start })?;
+        let is_ordered = if is_below { end > start } else { end < start };
+        if !is_ordered {
+            return Err(AutomationError::ReversedHysteresis { is_below, start, end });
+        }
+
+        Ok(Threshold {
+            is_below,
+            start,
+            end,
+            min_on: Duration::ZERO,
+            min_off: Duration::ZERO,
+            if_unknown: IfUnknown::Off,
+        })
+    }
+
+    /// Parses the text form, which must be in lower case.
+    pub(super) fn parse(text: &str) -> Result<Threshold, AutomationError> {
+        let options = parse_options(text)?;
+
+        let start = match (options.get("below"), options.get("above")) {
+            (Some(start), None) | (None, Some(start)) => Threshold::parse_limit(start)?,
+            _ => return Err(AutomationError::AmbiguousSide),
+        };
+        let end = options.get("until").map(|end| Threshold::parse_limit(end)).transpose()?;
+        let mut threshold = Threshold::new(options.contains_key("below"), start, end)?;
+
+        if let Some(time) = options.get("min-on") {
+            threshold.min_on = input::parse_duration(&excerpt(time), input::SECOND)?;
+        }
+        if let Some(time) = options.get("min-off") {
+            threshold.min_off = input::parse_duration(&excerpt(time), input::SECOND)?;
+        }
+        if let Some(choice) = options.get("if-unknown") {
+            threshold.if_unknown = IfUnknown::parse(choice)?;
+        }
+        Ok(threshold)
+    }
+
+    /// Applies the hysteresis.
+    pub(super) fn wants_on(&self, value: f64, was_on: bool) -> bool {
+        let limit = if was_on { self.end } else { self.start };
+        if self.is_below { value < limit } else { value > limit }
+    }
+}
+
+impl fmt::Display for Threshold {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let side = if self.is_below { "below" } else { "above" };
+        write!(f, "{side} {} until {}", self.start, self.end)?;
+
+        for (name, time) in [("min-on", self.min_on), ("min-off", self.min_off)] {
+            if !time.is_zero() {
+                write!(f, " {name} {}", input::write_duration(time))?;
+            }
+        }
+
+        if self.if_unknown != IfUnknown::Off {
+            write!(f, " if-unknown {}", self.if_unknown)?;
+        }
+        Ok(())
+    }
+}
+
+/// Splits a text into pairs of an option and its value.
+fn parse_options(text: &str) -> Result<BTreeMap<&str, &str>, AutomationError> {
+    let mut options = BTreeMap::new();
+    let mut words = text.split_whitespace();
+
+    while let Some(option) = words.next() {
+        let value = match words.next() {
+            Some(value) if OPTIONS.contains(&option) => value,
+            _ => return Err(AutomationError::InvalidThresholdOption { excerpt: excerpt(option) }),
+        };
+        if options.insert(option, value).is_some() {
+            return Err(AutomationError::RepeatedOption { option: option.to_owned() });
+        }
+    }
+    Ok(options)
+}
