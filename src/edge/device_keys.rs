@@ -39,8 +39,9 @@ impl DeviceKeys for DeviceKeyLayout {
     }
 
     fn switches_off(&self, command: &[u8]) -> bool {
-        Action::parse(&String::from_utf8_lossy(command))
-            .is_ok_and(|action| action == Action::Level(Level::OFF))
+        Action::parse(&String::from_utf8_lossy(command)).is_ok_and(|action| {
+            matches!(action, Action::Level(Level::OFF) | Action::Keep(Level::OFF))
+        })
     }
 }
 
@@ -67,6 +68,8 @@ mod tests {
         assert_eq!(DeviceKeyLayout.acknowledgement_of(&key), None);
 
         assert!(DeviceKeyLayout.switches_off(b"off"));
+        assert!(DeviceKeyLayout.switches_off(b"off keep"));
         assert!(!DeviceKeyLayout.switches_off(b"on"));
+        assert!(!DeviceKeyLayout.switches_off(b"auto"));
     }
 }

@@ -22,7 +22,7 @@ fn a_device_has_a_table_in_the_file() {
         (found.chips, found.allows_free_lines, found.devices.len()),
         (GpioBackend::Kernel, false, 2)
     );
-    let failsafe = Some(Failsafe { level: Level::OFF, after: Duration::from_secs(10) });
+    let failsafe = Some(Failsafe { level: Level::OFF, after: Some(Duration::from_secs(10)) });
     let rules = OutputRules { failsafe, ..OutputRules::default() };
     let lamp = DeviceConfig::new("GPIO17", HardwareKind::Output(Drive::PushPull));
     assert_eq!(found.devices["lamp"], DeviceConfig { rules, ..lamp });
@@ -324,4 +324,63 @@ fn mistakes_in_the_settings_of_automations() {
             .expect_err(text);
         assert!(error.contains(expected), "{text}: {error}");
     }
+}
+
+/// Returns what `solder check-config` prints for this config file, or its error.
+fn check_config(text: &str) -> Result<String, String> {
+    let directory = TempDir::new().expect("a temporary directory");
+    let flags = flags(&format!("--config-file {}", file(&directory, text)));
+    config::check(&flags, &machine("")).map_err(|error| error.to_string())
+}
+
+#[test]
+fn rejects_incomplete_and_conflicting_device_tables() {
+    for (table, expected) in [
+        ("", "`line` is missing"),
+        ("counter = false", "`line` is missing"),
+        ("virtual = false", "`line` is missing"),
+        ("line = GPIO1\n[devices.\" x\"]\nline = GPIO2", "another device is also named \"x\""),
+        ("virtual = true\nline = GPIO1", "`virtual` and `line` cannot be used together"),
+        ("virtual = true\ndirection = input", "an input cannot have `virtual`"),
+        ("line = GPIO1\nrest = 20m", "longest-on"),
+        ("line = GPIO1\nfailsafe-after = never", "requires `failsafe`"),
+        ("sensor = /run/x\nmax-age = 0", "greater than zero"),
+        ("sensor = bme280/temperature\nmax-age = 1m", "kernel sensor"),
+        ("sensor-command = /bin/x\nmax-age = 1m", "unknown key `max-age`"),
+    ] {
+        let error = check_config(&format!("[devices.x]\n{table}")).expect_err(table);
+        assert!(error.contains(expected), "{table}: {error}");
+    }
+}
+
+#[test]
+fn parses_the_settings_that_keep_an_output_available() {
+    let directory = TempDir::new().expect("a temporary directory");
+    let text = "[devices.pump]\nline = GPIO1\nvirtual = false\nlongest-on = 5m\nrest = 20m\n\
+                restore = rules\nfailsafe = off\nfailsafe-after = Never";
+
+    let settings = resolve(&format!("--config-file {}", file(&directory, text)), &machine(""));
+
+    let expected = OutputRules {
+        longest_on: Some(Duration::from_mins(5)),
+        rest: Some(Duration::from_mins(20)),
+        is_restored: false,
+        follows_rules: true,
+        failsafe: Some(Failsafe { level: Level::OFF, after: None }),
+        ..OutputRules::default()
+    };
+    assert_eq!(settings.expect("valid").devices.expect("a device").devices["pump"].rules, expected);
+}
+
+#[test]
+fn virtual_switches_do_not_share_a_line() {
+    let report =
+        check_config("[devices.a]\nvirtual = true\n[devices.b]\nvirtual = true").expect("valid");
+    assert!(!report.contains("warning: device"), "{report}");
+}
+
+#[test]
+fn warns_about_a_missing_alert_program() {
+    let report = check_config("on-alert = '/none/notify'").expect("valid");
+    assert!(report.contains("# warning: on-alert: cannot run /none/notify"), "{report}");
 }

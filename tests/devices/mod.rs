@@ -3,9 +3,12 @@
 mod alerts;
 mod automations;
 mod commands;
+mod conditions;
 mod costs;
+mod editing;
 mod exits;
 mod full_store;
+mod guards;
 mod mqtt;
 mod pigpio;
 mod recipes;

@@ -258,6 +258,41 @@ fn a_safe_command_is_obeyed_while_the_store_is_full() {
 }
 
 #[test]
+fn the_auto_button_returns_an_output_to_its_rules() {
+    if skip_on_etcd() {
+        return;
+    }
+    let broker = Broker::start();
+    let url = format!("mqtt://{}", broker.address);
+    let mut cluster = Cluster::of(1);
+    publisher(&mut cluster, 0, &url);
+    lists(&cluster, &["m0"]);
+    ok(&cluster, &["gpio", "set", "m0/GPIO5", "m0/GPIO6", "on"]);
+    ok(&cluster, &["gpio", "wire", "m0/GPIO5", "m0/GPIO6"]);
+
+    let json = |topic| serde_json::from_str::<Value>(&broker.text(topic)).unwrap_or_default();
+    let components = || json("homeassistant/device/solder-m0/config")["components"].clone();
+    until("the button appears", || components()["GPIO6-auto"]["payload_press"] == "auto");
+    assert_eq!(components()["GPIO6-auto"]["command_topic"], "solder/m0/GPIO6/set");
+    assert!(components()["GPIO5-auto"].is_null());
+
+    broker.publish("solder/m0/GPIO6/set", "off keep", false);
+    broker.keeps("solder/m0/GPIO6", "off");
+    let attributes = json("solder/m0/GPIO6/attributes");
+    assert_eq!(attributes["decided_by"], "override");
+    assert_eq!(attributes["until"], "the next command");
+
+    broker.publish("solder/m0/GPIO6/set", "auto", false);
+    broker.keeps("solder/m0/GPIO6", "on");
+
+    // A new publisher must not confuse the identifiers of the button and the switch.
+    let before = components();
+    publisher(&mut cluster, 0, &url);
+    broker.keeps("solder/bridge", "online");
+    assert_eq!(components(), before);
+}
+
+#[test]
 fn the_broker_is_corrected_and_its_commands_are_obeyed() {
     if skip_on_etcd() {
         return;

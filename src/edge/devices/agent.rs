@@ -19,20 +19,24 @@ use smol::channel::Sender;
 use solder_base::logging;
 use solder_base::signal::{Job, finished, first_finished, sleep_until};
 use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest, scaled_timeout};
-use solder_control::device::controller::{Config, Controller, Dimming, Effect, SavedOutputs};
+use solder_control::device::controller::{
+    Config, Controller, Dimming, Effect, Guards, SavedOutputs,
+};
 use solder_control::device::{BoardList, EffectError, Failure, KeyRow, Level};
 use solder_node::member::{Cluster, WatchStream, into_events};
 
 use super::clock::ClockMonitor;
 use super::command_result::{CommandError, CommandReply, Rejection, ReplyState};
+use super::guard_file::GuardFile;
 use super::handle::{
     AgentInbox, AgentRequest, CommandSender, LevelMask, LocalCommand, ReportStats,
 };
-use super::hardware::{EdgeChange, HardwareError, sensor_names};
+use super::hardware::{EdgeChange, HardwareError, SensorMemory, sensor_names};
 use super::history;
 use super::key_migration::{self, KeyMigration};
 use super::lines::OpenLines;
 use super::pigpio_pwm::PulseConfig;
+use super::restore::{self, Restored};
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 use super::state_files::StateFiles;
 use super::sync::{self, KeySnapshot};
@@ -76,9 +80,9 @@ pub(super) struct DeviceAgent {
     pub(super) configured: BTreeSet<String>,
     pub(super) lines: OpenLines,
     programs: ProgramRunner,
-    /// The last number that each sensor returned, before scaling.
-    last_readings: BTreeMap<String, f64>,
+    sensor_memories: BTreeMap<String, SensorMemory>,
     files: StateFiles,
+    guard_file: GuardFile,
     clock: ClockMonitor,
     has_quorum: bool,
     keys: KeyFeed,
@@ -125,29 +129,34 @@ impl DeviceAgent {
         let (plan, migration) = key_migration::begin(&cluster, &settings.devices).await;
 
         let files = StateFiles::new(&data_dir, &cluster.id().to_string());
-        let reader = files.clone();
-        let renamed = plan.names;
-        let (restored, sensors) = smol::unblock(move || {
-            // From now on, a crash can leave outputs on.
-            reader.mark_running();
-            history::rename(&data_dir, &renamed);
-            (reader.read(&renamed), sensor_names())
-        })
-        .await;
+        let guard_file = GuardFile::new(&data_dir, &settings);
+        let read_files = {
+            let files = files.clone();
+            let guard_file = guard_file.clone();
+            let board = cluster.name();
+            move || {
+                // From now on, a crash can leave outputs on.
+                files.mark_running();
+                history::rename(&data_dir, &plan.names);
+                (restore::read(&files, &guard_file, &board, &plan), plan.rows, sensor_names())
+            }
+        };
+        let (Restored { outputs, guards }, rows, sensors) = smol::unblock(read_files).await;
 
         let lines = OpenLines::new(&settings.chips);
-        let config = controller_config(&cluster, &settings, &lines, sensors);
+        let config = controller_config(&cluster, &settings, &lines, sensors, guards);
 
         DeviceAgent {
             started: Instant::now(),
             clock: ClockMonitor::new(&settings),
-            controller: Controller::new(config, &plan.rows, restored.newest, &restored.durable),
+            controller: Controller::new(config, &rows, outputs.newest, &outputs.durable),
             configured: settings.devices.keys().cloned().collect(),
             devices: settings.devices,
             lines,
             programs: ProgramRunner(settings.command_socket),
-            last_readings: BTreeMap::new(),
+            sensor_memories: BTreeMap::new(),
             files,
+            guard_file,
             has_quorum: false,
             keys: KeyFeed { migration, syncing: None, watch: None },
             jobs: Vec::new(),
@@ -183,17 +192,16 @@ impl DeviceAgent {
         self.controller.set_alarm(self.now(), self.cluster.alarm().is_some());
     }
 
-    /// Passes the time of day to the controller. A board without schedules does not check its
-    /// clock.
+    /// Passes the time of day to the controller. A board that has no use for it does not check
+    /// its clock.
     fn read_clock(&mut self) {
         if !self.controller.has_schedules() {
-            self.clock.stop(&self.cluster);
+            self.clock.stop();
         } else if let Some(check) = self.clock.start_check(self.now()) {
-            self.spawn(check, |agent, now, result| {
-                agent.clock.finish_check(now, result, &agent.cluster)
-            });
+            self.spawn(check, |agent, now, result| agent.clock.finish_check(now, result));
         }
 
+        self.clock.update_warning(self.controller.has_windows(), &self.cluster);
         self.controller.set_wall_clock(self.clock.read(self.now()));
     }
 
@@ -215,9 +223,11 @@ impl DeviceAgent {
             Effect::CheckLease(lease) => self.check_lease(lease),
             Effect::Write { request, devices, reserve } => self.publish(request, devices, reserve),
             Effect::Save { all, durable } => self.save(all, durable),
-            Effect::Reply { id, outcome, state, is_replicated } => {
+            Effect::SaveGuards(guards) => self.save_guards(guards),
+            Effect::Reply { id, outcome, state, is_replicated, control } => {
                 if let Some(client) = self.waiters.commands.remove(&id) {
-                    let reply = CommandReply { state: ReplyState::Reported(state), is_replicated };
+                    let reply =
+                        CommandReply { state: ReplyState::Reported(state), is_replicated, control };
                     let _ = client.try_send(reply.with_outcome(outcome));
                 }
             }
@@ -280,6 +290,14 @@ impl DeviceAgent {
         });
     }
 
+    fn save_guards(&mut self, guards: Guards) {
+        let file = self.guard_file.clone();
+        let write = smol::unblock(move || file.write(guards));
+        self.spawn(write, |agent, now, result| {
+            agent.controller.guards_saved(now, result.map_err(EffectError::new));
+        });
+    }
+
     /// Runs `work` as a job. The loop calls `handler` with its result.
     fn spawn<T: 'static>(
         &mut self,
@@ -330,15 +348,15 @@ impl DeviceAgent {
 
     fn measure(&mut self, name: String) {
         let HardwareKind::Sensor(sensor) = self.devices[&name].kind.clone() else { return };
-        let last = self.last_readings.get(&name).copied();
-        let reading = sensor.source.clone().read(self.programs.clone(), name.clone(), last);
+        let mut memory = self.sensor_memories.get(&name).copied().unwrap_or_default();
+        let programs = self.programs.clone();
+        let reading = async move {
+            let value = sensor.measure(programs, name.clone(), &mut memory).await;
+            (name, value, memory)
+        };
 
-        self.spawn(reading, move |agent, now, result| {
-            if let Ok(measurement) = &result {
-                agent.last_readings.insert(name.clone(), measurement.raw);
-            }
-
-            let value = result.and_then(|measurement| sensor.convert(measurement.scaled));
+        self.spawn(reading, |agent, now, (name, value, memory): (String, Result<f64, _>, _)| {
+            agent.sensor_memories.insert(name.clone(), memory);
             agent.controller.measured(now, &name, value.map_err(EffectError::new));
         });
     }
@@ -475,7 +493,11 @@ impl DeviceAgent {
             .map_err(|error| Failure::Driver(EffectError::new(error)))?;
 
         let state = self.controller.level(name).map(|level| level.to_string()).unwrap_or_default();
-        Ok(CommandReply { state: ReplyState::Reported(state), is_replicated: self.has_quorum })
+        Ok(CommandReply {
+            state: ReplyState::Reported(state),
+            is_replicated: self.has_quorum,
+            control: None,
+        })
     }
 
     pub(super) fn subscribe(&mut self, subscriber: Sender<()>) {
@@ -526,6 +548,7 @@ fn controller_config(
     settings: &DeviceSettings,
     lines: &OpenLines,
     sensors: Vec<String>,
+    guards: Option<Guards>,
 ) -> Config {
     let needs_lines = settings.devices.values().any(DeviceConfig::has_line);
     let list = BoardList {
@@ -548,6 +571,7 @@ fn controller_config(
         allows_free_lines: settings.allows_free_lines,
         report_bytes_per_day: settings.report_bytes_per_day,
         lease_ttl: scaled_timeout(LEASE_TTL),
+        guards,
         bugs: Bugs::default(),
     }
 }

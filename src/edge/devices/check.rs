@@ -4,15 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::hardware::{Hardware, HardwareError};
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
-use crate::programs::Program;
-
-/// The bits of a file's mode that let its owner, its group and other users execute it.
-const EXECUTE_BITS: u32 = 0o111;
 
 /// A resource that the devices need and this machine lacks, or a conflict between two devices.
 #[derive(Debug, thiserror::Error)]
@@ -92,23 +87,10 @@ fn check_device(
     device: &DeviceConfig,
 ) -> Result<Option<String>, HardwareError> {
     if let HardwareKind::Program(program) = &device.kind {
-        check_program(program)?;
+        program.check()?;
         return Ok(None);
     }
     hardware.locate(device)
-}
-
-/// Checks that a program exists and is executable.
-pub(super) fn check_program(program: &Program) -> Result<(), HardwareError> {
-    let path = program.argv.first().map(PathBuf::from).unwrap_or_default();
-    match fs::metadata(&path) {
-        Err(error) => Err(HardwareError::ProgramUnavailable { path, error }),
-        Ok(metadata) if !metadata.is_file() => Err(HardwareError::NotAProgram { path }),
-        Ok(metadata) if metadata.permissions().mode() & EXECUTE_BITS == 0 => {
-            Err(HardwareError::NotExecutable { path })
-        }
-        Ok(_) => Ok(()),
-    }
 }
 
 /// Checks that the file of a sensor exists.
@@ -127,6 +109,7 @@ mod tests {
 
     use super::*;
     use crate::devices::{GpioBackend, SensorConfig, SensorSource};
+    use crate::programs::Program;
 
     fn program(words: &str) -> Program {
         Program::parse(words, Duration::from_secs(10)).expect("a program")
@@ -142,6 +125,7 @@ mod tests {
             offset: 0.0,
             plausible: 0.0..=1.0,
             retries: 0,
+            max_age: None,
         };
         DeviceConfig::new("x", HardwareKind::Sensor(sensor))
     }

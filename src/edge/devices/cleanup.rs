@@ -17,8 +17,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Keeps the transaction below the limit on operations.
 const DEVICE_KEYS_MAX: usize = 100;
 
-/// Deletes the list, the states and the reports that this board has published. Commands and wires
-/// stay, because the devices may be configured again.
+/// Deletes the list, the states and the reports that this board has published. Commands, rules,
+/// limits and counts stay, because the devices may be configured again.
 pub async fn delete_published_keys(cluster: Cluster) {
     cluster.wait_replayed().await;
 

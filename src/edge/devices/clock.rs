@@ -35,6 +35,8 @@ pub(super) struct ClockMonitor {
     is_trusted: bool,
     /// `None`: the first check has not finished.
     zone: Option<TimeZone>,
+    /// The condition `clock-not-set` is raised.
+    is_warning: bool,
     /// When the next check is due. `None`: a check is running.
     pub(super) check_at: Option<Duration>,
 }
@@ -45,6 +47,7 @@ impl ClockMonitor {
             location: settings.location,
             is_trusted: settings.trusts_clock,
             zone: None,
+            is_warning: false,
             check_at: Some(Duration::ZERO),
         }
     }
@@ -85,8 +88,8 @@ impl ClockMonitor {
         })
     }
 
-    /// Applies the result of a check, schedules the next check, and updates the board's health.
-    pub(super) fn finish_check(&mut self, now: Duration, check: ClockCheck, cluster: &Cluster) {
+    /// Applies the result of a check, and schedules the next check.
+    pub(super) fn finish_check(&mut self, now: Duration, check: ClockCheck) {
         if self.zone.as_ref() != Some(&check.zone) {
             log_time_zone(&check.zone);
         }
@@ -95,20 +98,30 @@ impl ClockMonitor {
 
         let interval = if self.is_set() { CHECK_INTERVAL } else { UNTRUSTED_INTERVAL };
         self.check_at = Some(now + scaled_timeout(interval));
+    }
 
-        if self.is_set() {
+    /// Reports `clock-not-set` while time windows wait for the clock. Timers work without it.
+    pub(super) fn update_warning(&mut self, has_windows: bool, cluster: &Cluster) {
+        let should_warn = has_windows && self.zone.is_some() && !self.is_set();
+        if should_warn == self.is_warning {
+            return;
+        }
+        self.is_warning = should_warn;
+
+        if !should_warn {
             cluster.clear(CLOCK_NOT_SET);
         } else {
             cluster.report(CLOCK_NOT_SET.with(
-                "the clock is not synchronized, so this board's schedules keep their outputs off",
+                "the clock is not synchronized, so this board's schedules and time conditions keep \
+                 their outputs off",
                 "set up NTP (see `timedatectl`) or add an RTC. If you set the clock yourself, add \
                  `trust-clock = true` to the board's config file",
             ));
         }
     }
 
-    /// Stops the checks, because the board no longer has schedules.
-    pub(super) fn stop(&mut self, cluster: &Cluster) {
+    /// Stops the checks, because the board no longer uses the time of day.
+    pub(super) fn stop(&mut self) {
         if self.zone.is_none() {
             return;
         }
@@ -118,7 +131,6 @@ impl ClockMonitor {
         if let Some(check_at) = &mut self.check_at {
             *check_at = Duration::ZERO;
         }
-        cluster.clear(CLOCK_NOT_SET);
     }
 }
 

@@ -5,13 +5,15 @@
 
 use solder_base::types::Error;
 use solder_control::device::remote::CLAIM_TIMEOUT;
-use solder_control::device::{Failure, Outcome, StoredCommand};
+use solder_control::device::{Control, Failure, Outcome, StoredCommand};
 
 /// The result of a successful command.
 pub struct CommandReply {
     pub state: ReplyState,
     /// The cluster has the new state. Otherwise the board has saved it locally, and syncs it later.
     pub is_replicated: bool,
+    /// What decides the output's level now, and until when, if its board reports that.
+    pub control: Option<Control>,
 }
 
 /// The state of a device after a successful command.
@@ -25,6 +27,12 @@ pub enum ReplyState {
 }
 
 impl CommandReply {
+    /// Returns the reply for a command that is stored until its board is back.
+    pub(super) fn waiting(command: StoredCommand, board: String) -> CommandReply {
+        let state = ReplyState::Waiting { command, board };
+        CommandReply { state, is_replicated: true, control: None }
+    }
+
     /// Returns `self` if the board reports success, and otherwise the error for the client.
     pub(super) fn with_outcome(self, outcome: Outcome) -> Result<CommandReply, CommandError> {
         match outcome {
@@ -70,6 +78,11 @@ pub enum Rejection {
          Upgrade it first"
     )]
     TimersUnsupported { board: String },
+    #[error(
+        "{board} runs an older version of Solder, which does not support --keep or auto. Upgrade \
+         it first"
+    )]
+    OverridesUnsupported { board: String },
     #[error("a pulse cannot wait for an offline board. Remove --when-back")]
     PulseCannotWait,
     #[error("the device's state is unknown. Switch it on or off instead")]

@@ -9,6 +9,9 @@
 //!    says that its last run was timed. The exception is an output with `run-at-startup = false`
 //!    that is recorded at its safe level and has not failed.
 //!
+//! An output with a limit, or with a running `off --for` or `off --keep`, is *guarded*. Whatever
+//! its config says, it is treated as having `failsafe = "off"`, and the exception does not apply.
+//!
 //! All other outputs are left alone. After a power cut the file is missing, so only rule 2 applies.
 
 use std::collections::BTreeMap;
@@ -16,8 +19,10 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use solder_control::device::{Level, LineMode};
+use solder_control::device::controller::{Guards, SavedState};
+use solder_control::device::{Failsafe, Level, LineMode};
 
+use super::guard_file::GuardFile;
 use super::hardware::{Hardware, HardwareError};
 use super::markers::Marker;
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
@@ -106,9 +111,33 @@ fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String
     }
     devices.extend(settings.devices.clone());
 
+    let guards = GuardFile::new(data_dir, settings).read().ok();
+    for (name, device) in &mut devices {
+        if is_guarded(name, guards.as_ref(), recorded.outputs.get(name)) {
+            device.rules.failsafe = Some(Failsafe { level: Level::OFF, after: None });
+            device.rules.runs_at_startup = true;
+        }
+    }
+
     devices
         .retain(|name, device| device.is_output() && is_unsafe(name, device, &recorded, data_dir));
     devices
+}
+
+/// Asks both files, because a crash may come between their writes. `guards` is `None` if its file
+/// is unreadable.
+fn is_guarded(name: &str, guards: Option<&Guards>, saved: Option<&SavedState>) -> bool {
+    if saved.is_some_and(|saved| saved.limited || saved.off.is_some()) {
+        return true;
+    }
+
+    match guards {
+        Some(guards) => {
+            guards.get(name).is_some_and(|guard| guard.limit.is_some() || guard.off.is_some())
+        }
+        // Without any record, the output may have a limit.
+        None => saved.is_none(),
+    }
 }
 
 /// Applies the two rules at the top of this file to one output.

@@ -79,8 +79,8 @@ pub enum PinCall {
 pub enum PinError {
     /// The board has no such line.
     NoSuchLine,
-    /// Another program holds the line, the config forbids the operation, or the line can only be on
-    /// or off.
+    /// Another program holds the line, the config or a limit forbids the operation, or the line can
+    /// only be on or off.
     NotPermitted,
     /// The line is not sending this kind of pulses (PWM or servo).
     NoPulses,

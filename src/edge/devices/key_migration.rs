@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use solder_base::types::{Error, KeyRange, ReservePurpose, Revision, TxnRequest};
+use solder_base::types::{Error, KeyRange, ReservePurpose, Revision};
 use solder_control::device::{DEVICES, DeviceName, KeyPart, KeyRow};
 use solder_node::member::Cluster;
 
@@ -53,12 +53,14 @@ pub(super) async fn begin(
     (plan, migration)
 }
 
-/// Reads the lists, wires and commands of all boards, and all keys of the names that this board has
-/// or may have had.
+/// Reads the lists, rules, limits and commands of all boards, and all keys of the names that this
+/// board has or may have had.
 async fn read_keys(cluster: &Cluster) -> Result<(Vec<KeyRow>, Revision), Error> {
     let others = other_member_names(cluster);
     let is_needed = |key: &[u8]| match DeviceName::from_key(key) {
-        None | Some((_, KeyPart::Wire(_) | KeyPart::Set)) => true,
+        None | Some((_, KeyPart::Wire(_) | KeyPart::Schedule | KeyPart::Limit | KeyPart::Set)) => {
+            true
+        }
         Some((device, _)) => device.board == cluster.name() || !others.contains(&device.board),
     };
 
@@ -87,21 +89,24 @@ impl KeyMigration {
         plan_renames(&identity, rows)
     }
 
-    /// Plans from the cluster's current keys. Returns `None` if there is nothing to move.
-    async fn current_request(&self, cluster: &Cluster) -> Result<Option<TxnRequest>, Error> {
+    /// Plans from the cluster's current keys.
+    async fn current_plan(&self, cluster: &Cluster) -> Result<RenamePlan, Error> {
         cluster.read_barrier().await?;
         let (rows, _) = read_keys(cluster).await?;
-        Ok(self.plan(cluster, &rows).request)
+        Ok(self.plan(cluster, &rows))
     }
 
     /// Returns once the cluster has all keys under their current names.
     pub(super) async fn finish(&self, cluster: &Cluster) -> Result<(), Error> {
         // The transaction fails only if a client has changed one of the keys since they were read.
         while !self.is_done.get() {
-            let Some(request) = self.current_request(cluster).await? else { break };
+            let plan = self.current_plan(cluster).await?;
+            let Some(request) = plan.request else { break };
 
             match cluster.txn_with_reserve(request, ReservePurpose::Report).await {
                 Ok(committed) => self.is_done.set(committed.succeeded),
+                // Giving up would leave an output without its limit.
+                Err(error) if plan.moves_limit => return Err(error),
                 Err(Error::TooManyOps | Error::KeyTooLong { .. } | Error::RequestTooLarge) => {
                     log::warn!(
                         "the commands and wires of renamed devices keep their old names, because \

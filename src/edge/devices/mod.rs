@@ -19,6 +19,7 @@ mod command;
 mod command_result;
 pub mod dangling;
 mod fail_safe;
+mod guard_file;
 mod handle;
 mod hardware;
 mod history;
@@ -30,6 +31,7 @@ mod names;
 mod pigpio_calls;
 mod pigpio_pwm;
 mod rename;
+mod restore;
 mod settings;
 mod state_files;
 mod sync;
@@ -45,6 +47,7 @@ pub use self::command_result::{
     CommandError, CommandReply, OfflineError, Rejection, ReplyState, Uncertainty,
 };
 pub use self::fail_safe::{drive_to_safe_levels, retire_programs};
+pub use self::guard_file::{GuardFile, GuardFileError};
 pub use self::handle::{
     AgentHandle, AgentInbox, CommandSender, LevelMask, PinCall, PinError, ReportStats,
 };

@@ -67,6 +67,8 @@ pub enum HardwareKind {
     Pwm(Pwm),
     /// An output that is switched by running a program with the level.
     Program(Program),
+    /// An on/off output without hardware, for modes such as "holiday".
+    Virtual,
     Sensor(SensorConfig),
 }
 
@@ -121,15 +123,18 @@ impl DeviceConfig {
                 Some(counter) => Role::Counter(counter.clone()),
                 None => Role::Input(self.bias),
             },
-            HardwareKind::Output(_) | HardwareKind::Led(_) | HardwareKind::Pwm(_) => {
-                Role::Output(self.rules.clone())
-            }
+            HardwareKind::Output(_)
+            | HardwareKind::Led(_)
+            | HardwareKind::Pwm(_)
+            | HardwareKind::Virtual => Role::Output(self.rules.clone()),
             HardwareKind::Program(_) => Role::Program(self.rules.clone()),
             HardwareKind::Sensor(sensor) => Role::Sensor(sensor.spec()),
         };
 
         let dimming = match self.kind {
-            HardwareKind::Input(_) | HardwareKind::Output(_) => Dimming::Unsupported,
+            HardwareKind::Input(_) | HardwareKind::Output(_) | HardwareKind::Virtual => {
+                Dimming::Unsupported
+            }
             HardwareKind::Pwm(_) => Dimming::Supported,
             HardwareKind::Led(_) | HardwareKind::Program(_) | HardwareKind::Sensor(_) => {
                 Dimming::Unknown

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use solder_control::device::{DeviceKind, DeviceName, DeviceState, Label};
 
 use super::classes;
-use super::identifiers::{Entity, Identifiers};
+use super::identifiers::{Entity, EntityRole, Identifiers};
 use super::topics::{Topic, TopicPart, Topics};
 
 /// The topic filter for all device configs, including those of other programs.
@@ -29,7 +29,7 @@ const ROUNDED_LEVEL_TEMPLATE: &str =
 const LEVEL_COMMAND_TEMPLATE: &str = "{{ value }}%";
 
 /// The properties of a device that appear in the discovery config. They change only with its
-/// settings or its label.
+/// settings, its label or its rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct EntitySpec {
     kind: DeviceKind,
@@ -37,6 +37,8 @@ pub(super) struct EntitySpec {
     pub(super) dims: bool,
     /// The output is only pulsed, like a push button.
     is_momentary: bool,
+    /// The output has rules, and its board accepts the command `auto`.
+    pub(super) has_auto_button: bool,
     unit: String,
     /// The display name. If empty, the device's name is used.
     name: String,
@@ -73,6 +75,7 @@ impl EntitySpec {
             kind,
             dims: state.dims && kind == DeviceKind::Output && !state.momentary,
             is_momentary: state.momentary,
+            has_auto_button: false,
             unit: state.unit.clone(),
             name,
             room,
@@ -92,15 +95,18 @@ impl EntitySpec {
         }
     }
 
-    /// Returns the device's entities with their platforms. A dimmable device has a slider as a
-    /// second entity.
+    /// Returns the device's entities with their platforms.
     pub(super) fn entities(&self, device: &DeviceName) -> Vec<(Entity, &'static str)> {
-        let main = Entity { device: device.clone(), is_slider: false };
+        let main = Entity { device: device.clone(), role: EntityRole::Main };
         let mut entities = vec![(main, self.platform())];
 
         if self.dims {
-            let slider = Entity { device: device.clone(), is_slider: true };
+            let slider = Entity { device: device.clone(), role: EntityRole::Slider };
             entities.push((slider, "number"));
+        }
+        if self.has_auto_button {
+            let button = Entity { device: device.clone(), role: EntityRole::AutoButton };
+            entities.push((button, "button"));
         }
         entities
     }
@@ -145,17 +151,19 @@ fn component(topics: &Topics, entity: &Entity, spec: &EntitySpec) -> Value {
     let device = &entity.device;
     let name = if spec.name.is_empty() { &device.name } else { &spec.name };
 
-    let specific = if entity.is_slider {
-        slider_fields(topics, device, name)
-    } else {
-        platform_fields(topics, device, spec)
+    let specific = match entity.role {
+        EntityRole::Main => platform_fields(topics, device, spec),
+        EntityRole::Slider => slider_fields(topics, device, name),
+        EntityRole::AutoButton => auto_button_fields(topics, device, name),
     };
     let mut fields = into_map(shared_fields(topics, device, name));
     fields.extend(into_map(specific));
+    if entity.role != EntityRole::Main {
+        return Value::Object(fields);
+    }
 
     // A class that has already selected the platform, such as `light`, is not repeated.
     if let Some(class) = &spec.class
-        && !entity.is_slider
         && class != spec.platform()
     {
         fields.insert("device_class".to_owned(), json!(class));
@@ -204,6 +212,17 @@ fn slider_fields(topics: &Topics, device: &DeviceName, name: &str) -> Value {
         "unit_of_measurement": "%",
         "command_topic": topics.device(device, TopicPart::Set),
         "command_template": LEVEL_COMMAND_TEMPLATE,
+    })
+}
+
+fn auto_button_fields(topics: &Topics, device: &DeviceName, name: &str) -> Value {
+    json!({
+        "name": format!("{name} Auto"),
+        "command_topic": topics.device(device, TopicPart::Set),
+        "payload_press": "auto",
+        // Home Assistant ignores this field of a button. Without it, a publisher of version 0.2
+        // would mistake the button for the device's main entity, and change that entity's ID.
+        "state_topic": topics.device(device, TopicPart::Attributes),
     })
 }
 
@@ -357,13 +376,15 @@ fn board_of_config(topics: &Topics, config: &Value) -> Option<String> {
 
 /// Returns the entity that a component's topic names.
 fn entity_of_component(topics: &Topics, component: &Value) -> Option<Entity> {
-    // A button has only a command topic.
+    // The button of a momentary output has only a command topic.
     let topic = component["state_topic"].as_str().or(component["command_topic"].as_str())?;
     let Topic::Device(device, part) = topics.parse(topic)? else { return None };
 
-    match part {
-        TopicPart::State | TopicPart::Set => Some(Entity { device, is_slider: false }),
-        TopicPart::Level => Some(Entity { device, is_slider: true }),
-        TopicPart::Availability | TopicPart::Attributes => None,
-    }
+    let role = match part {
+        TopicPart::State | TopicPart::Set => EntityRole::Main,
+        TopicPart::Level => EntityRole::Slider,
+        TopicPart::Attributes => EntityRole::AutoButton,
+        TopicPart::Availability => return None,
+    };
+    Some(Entity { device, role })
 }

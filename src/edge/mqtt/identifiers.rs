@@ -16,11 +16,21 @@ use solder_control::device::DeviceName;
 
 use super::topics::Topics;
 
-/// A Home Assistant entity: a device, or the additional slider of a dimmable device.
+/// A Home Assistant entity: one control or reading of a device.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Entity {
     pub(super) device: DeviceName,
-    pub(super) is_slider: bool,
+    pub(super) role: EntityRole,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum EntityRole {
+    /// The device itself.
+    Main,
+    /// Sets the level of a dimmable output.
+    Slider,
+    /// Returns an output to its rules.
+    AutoButton,
 }
 
 /// An entity's key and platform.
@@ -78,14 +88,16 @@ impl Identifiers {
     fn assign_entities(&mut self, entities: &[(Entity, &str)]) {
         let mut new: Vec<_> =
             entities.iter().filter(|(entity, _)| !self.entities.contains_key(entity)).collect();
-        // Earlier entities win a collision: devices before sliders, and then names that need no
+        // Earlier entities win a collision: main entities first, and then names that need no
         // sanitizing.
-        new.sort_by_key(|(entity, _)| {
-            (entity.is_slider, needs_sanitizing(&entity.device.name), entity)
-        });
+        new.sort_by_key(|(entity, _)| (entity.role, needs_sanitizing(&entity.device.name), entity));
 
         for (entity, platform) in new {
-            let suffix = if entity.is_slider { "-level" } else { "" };
+            let suffix = match entity.role {
+                EntityRole::Main => "",
+                EntityRole::Slider => "-level",
+                EntityRole::AutoButton => "-auto",
+            };
             let preferred = format!("{}{suffix}", sanitize(&entity.device.name));
             let full_name = format!("{}{suffix}", entity.device);
 
@@ -139,8 +151,8 @@ impl Identifiers {
 
     /// Frees the identifiers of a removed device for reuse.
     pub(super) fn remove_device(&mut self, device: &DeviceName) {
-        for is_slider in [false, true] {
-            self.release(&Entity { device: device.clone(), is_slider });
+        for role in [EntityRole::Main, EntityRole::Slider, EntityRole::AutoButton] {
+            self.release(&Entity { device: device.clone(), role });
         }
     }
 
@@ -196,9 +208,9 @@ mod tests {
 
     /// Parses `BOARD/DEVICE` or `BOARD/DEVICE slider`.
     fn entity(text: &str) -> Entity {
-        let is_slider = text.ends_with(" slider");
+        let role = if text.ends_with(" slider") { EntityRole::Slider } else { EntityRole::Main };
         let name = text.trim_end_matches(" slider");
-        Entity { device: DeviceName::parse(name).expect("a name"), is_slider }
+        Entity { device: DeviceName::parse(name).expect("a name"), role }
     }
 
     /// Assigns identifiers to these entities, and returns their full identifiers.

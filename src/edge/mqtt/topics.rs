@@ -5,7 +5,7 @@
 //! - `solder/kitchen/lamp`: the state of the device `lamp` on the board `kitchen`.
 //! - `solder/kitchen/lamp/level`: the level of a dimmable output, in percent.
 //! - `solder/kitchen/lamp/availability`: `online`, or `offline` if the device has failed.
-//! - `solder/kitchen/lamp/attributes`: JSON with `reason`, `since`, `by` and `wanted`.
+//! - `solder/kitchen/lamp/attributes`: JSON with `reason`, `since`, `by` and more.
 //! - `solder/kitchen/availability`: `online`, or `offline` if the board is offline.
 //! - `solder/bridge`: `online`, or `offline` as the last will of the publishing board.
 //! - `solder/cluster`: the owner ID of the cluster that owns these topics (see `prefix_claim`).

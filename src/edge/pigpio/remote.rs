@@ -20,7 +20,8 @@ use solder_base::signal::within;
 use solder_base::types::{Error, KeyRange, LeaseId, Revision, TxnRequest};
 use solder_control::device::txn::put;
 use solder_control::device::{
-    Action, BoardList, DEVICES, DeviceName, KeyPart, Level, Report, StoredCommand, parse_level,
+    Action, BoardList, DEVICES, DeviceName, KeyPart, Level, Priority, Report, StoredCommand,
+    parse_level,
 };
 use solder_core::store::RevRecord;
 use solder_node::member::{Cluster, into_events};
@@ -84,6 +85,8 @@ struct RemoteLine {
     name: String,
     is_output: bool,
     is_on: bool,
+    /// A limit keeps the output off, so the board would reject any other level.
+    is_limited: bool,
     /// The revision of the newest command that the board has processed.
     revision: Revision,
     /// This state comes from a write on this server, and the board has not reported it yet.
@@ -172,6 +175,11 @@ impl RemoteBoard {
     }
 
     async fn write(&self, line: u32, level: Level) -> Result<u32, PinError> {
+        let is_limited = self.cached(line).is_some_and(|cached| cached.is_limited);
+        if is_limited && level.is_on() {
+            return Err(PinError::NotPermitted);
+        }
+
         let name = match self.cached(line) {
             Some(cached) => cached.name,
             None => self.device_on_line(line).await.ok_or(PinError::NoSuchLine)?,
@@ -181,7 +189,8 @@ impl RemoteBoard {
 
         // Cache the state that the board is about to report.
         let is_on = level.is_on();
-        let written = RemoteLine { name, is_output: true, is_on, revision, is_unconfirmed: true };
+        let written =
+            RemoteLine { name, is_output: true, is_on, is_limited, revision, is_unconfirmed: true };
         self.lines.borrow_mut().insert(line, written);
         self.pending_inputs.borrow_mut().remove(&line);
 
@@ -362,10 +371,12 @@ impl RemoteBoard {
         if let Some(line) = parse_line_name(&report.device.line)
             && let Ok(level) = parse_level(&report.state)
         {
+            let limit = report.control.as_ref().and_then(|control| control.row(Priority::Limit));
             let reported = RemoteLine {
                 name: device.name,
                 is_output: report.device.is_output(),
                 is_on: level.is_on(),
+                is_limited: limit.is_some_and(|limit| !limit.level.is_empty()),
                 revision: Revision(i64::try_from(report.set).unwrap_or_default()),
                 is_unconfirmed: false,
             };

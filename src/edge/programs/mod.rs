@@ -4,12 +4,14 @@
 //! never can.
 
 pub mod alert;
+mod check;
 mod error;
 mod run;
 mod runner;
 
 use std::time::Duration;
 
+pub use self::check::ProgramFileError;
 pub use self::error::{ParseProgramError, ProgramError};
 pub use self::run::run;
 pub use self::runner::{ProgramRunner, UNIT_GRACE_PERIOD, encode_response};

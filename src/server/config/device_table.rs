@@ -14,7 +14,7 @@
 //!
 //! One key, such as `line`, `pwm` or `sensor`, selects the *kind* of device. The kind determines
 //! which other keys the table may have. Every device has a `line` in its configuration. For a
-//! device without a GPIO line, that is the name of its LED, channel, file or program.
+//! device without a GPIO line, that is the name of its LED, channel, file or program, or `virtual`.
 
 use std::time::Duration;
 
@@ -54,7 +54,12 @@ impl Kind {
 }
 
 /// The first of these keys that a table has determines its kind.
-const KINDS: [Kind; 7] = [
+const KINDS: [Kind; 8] = [
+    Kind {
+        key: "virtual",
+        groups: &[&["direction"], &RULE_KEYS],
+        parse: |table| table.virtual_switch(),
+    },
     Kind { key: "led", groups: &[&RULE_KEYS], parse: |table| table.led() },
     Kind { key: "pwm", groups: &[&PWM_KEYS, &RULE_KEYS], parse: |table| table.pwm_output() },
     Kind {
@@ -64,7 +69,7 @@ const KINDS: [Kind; 7] = [
     },
     Kind {
         key: "sensor",
-        groups: &[&VALUE_KEYS, &SENSOR_KEYS],
+        groups: &[&["max-age"], &VALUE_KEYS, &SENSOR_KEYS],
         parse: |table| table.file_sensor(),
     },
     Kind {
@@ -93,13 +98,14 @@ const OUTPUT_KEYS: [&str; 1] = ["drive"];
 const VALUE_KEYS: [&str; 4] = ["scale", "offset", "unit", "interval"];
 const SENSOR_KEYS: [&str; 4] = ["change", "min", "max", "retries"];
 /// Keys that every kind of output allows.
-const RULE_KEYS: [&str; 9] = [
+const RULE_KEYS: [&str; 10] = [
     "pulse",
     "initial",
     "restore",
     "failsafe",
     "failsafe-after",
     "longest-on",
+    "rest",
     "interlock",
     "interlock-pause",
     "when-cut-off",
@@ -108,8 +114,8 @@ const RULE_KEYS: [&str; 9] = [
 /// With `wires-only`, an output rejects commands from other machines while its board is cut off
 /// from the cluster.
 const CUT_OFF_MODES: [(&str, bool); 2] = [("obey", false), ("wires-only", true)];
-/// After a restart, an output returns to the last requested level (`wanted`) or to `initial`.
-const RESTORE_MODES: [(&str, bool); 2] = [("wanted", true), ("initial", false)];
+const RESTORE_MODES: [(&str, Restore); 3] =
+    [("wanted", Restore::Wanted), ("initial", Restore::Initial), ("rules", Restore::Rules)];
 const DIRECTIONS: [(&str, Direction); 2] =
     [("input", Direction::Input), ("output", Direction::Output)];
 const DRIVES: [(&str, Drive); 3] = [
@@ -145,11 +151,27 @@ enum Direction {
     Output,
 }
 
+/// What an output does after a restart.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Restore {
+    /// It returns to the last requested level.
+    Wanted,
+    /// It starts at `initial`.
+    Initial,
+    /// It starts at `initial`, and then follows its rules.
+    Rules,
+}
+
 /// What is wrong with the table of a device.
 #[derive(Debug, thiserror::Error)]
 pub enum DeviceTableError {
     #[error(transparent)]
     Name(NameError),
+    #[error(
+        "another device is also named {name:?}, because spaces and quotes around a name are \
+         ignored. Rename one of them"
+    )]
+    DuplicateName { name: String },
     #[error("{key}: {source}")]
     InvalidValue { key: &'static str, source: Box<ValueError> },
     #[error("unknown key `{key}`{hint}")]
@@ -175,6 +197,11 @@ pub enum DeviceTableError {
     PulseExceedsPeriod,
     #[error("`min` is greater than `max`")]
     MinExceedsMax,
+    #[error(
+        "`max-age` needs the absolute path of a file that a program updates. Remove it for a \
+         kernel sensor"
+    )]
+    MaxAgeOfKernelSensor,
     #[error("the class {class} needs one of these units: {}", units_of(class).join(", "))]
     WrongUnit { class: &'static str },
     #[error("a counter needs an input line. Example: line = \"GPIO17\"")]
@@ -259,7 +286,13 @@ impl Section<'_> {
     /// Determines the kind of device, rejects keys that this kind does not allow, and parses the
     /// table.
     fn device(&self) -> Result<DeviceConfig, ConfigError> {
-        let mut kinds = KINDS.iter().filter(|kind| self.entry(kind.key).is_some());
+        // Any kind of device may have `virtual = false`.
+        let is_virtual = self.get("virtual", parse_bool)?.unwrap_or(false);
+        let mut kinds = KINDS.iter().filter(|kind| match kind.key {
+            "virtual" => is_virtual,
+            key => self.entry(key).is_some(),
+        });
+
         let Some(kind) = kinds.next() else {
             // The cause is probably a wrong or misspelled key, so report such a key first.
             if let Some(entry) = self.entry("pin").or_else(|| self.entry("gpio")) {
@@ -306,12 +339,19 @@ impl Section<'_> {
     }
 
     fn reject_unknown_keys(&self, allowed: &[&'static str]) -> Result<(), ConfigError> {
-        for entry in &self.entries {
-            if !allowed.iter().any(|key| key.eq_ignore_ascii_case(&entry.key)) {
+        for entry in self.entries.iter().filter(|entry| !entry.is_placeholder()) {
+            if !allowed.iter().chain(&["virtual"]).any(|key| key.eq_ignore_ascii_case(&entry.key)) {
                 return Err(self.unknown_key(entry, Hint::for_table_key(&entry.key, allowed)));
             }
         }
         Ok(())
+    }
+
+    fn virtual_switch(&self) -> Result<DeviceConfig, ConfigError> {
+        if let Some(Direction::Input) = self.keyword("direction", &DIRECTIONS)? {
+            return Err(self.error(DeviceTableError::NotForInputs { key: "virtual" }));
+        }
+        self.output("virtual", HardwareKind::Virtual)
     }
 
     fn led(&self) -> Result<DeviceConfig, ConfigError> {
@@ -429,8 +469,22 @@ impl Section<'_> {
             unit: self.sensor_unit(line).unwrap_or_default().to_owned(),
             interval: interval.max(SENSOR_INTERVAL_MIN),
             min_change,
+            max_age: self.max_age(line)?,
         };
         Ok(DeviceConfig::new(line, HardwareKind::Sensor(sensor)))
+    }
+
+    fn max_age(&self, path: &str) -> Result<Option<Duration>, ConfigError> {
+        let Some(max_age) = self.duration("max-age")? else { return Ok(None) };
+        if max_age.is_zero() {
+            return Err(self.error(DeviceTableError::Zero { key: "max-age" }));
+        }
+
+        // The kernel does not update the modification times of its files.
+        if !path.starts_with('/') || path.starts_with("/sys/") || path.starts_with("/proc/") {
+            return Err(self.error(DeviceTableError::MaxAgeOfKernelSensor));
+        }
+        Ok(Some(max_age))
     }
 
     /// Returns the configured unit, or else the kernel's unit for this sensor.
@@ -452,6 +506,9 @@ impl Section<'_> {
     fn counter(&self) -> Result<DeviceConfig, ConfigError> {
         let is_counter = self.get("counter", parse_bool)?.unwrap_or(false);
         let device = self.line()?;
+        if !is_counter && device.line.is_empty() {
+            return Err(self.error(DeviceTableError::NoLine));
+        }
         if !is_counter {
             return Ok(device);
         }
@@ -494,12 +551,15 @@ impl Section<'_> {
 
     /// Parses the keys in `RULE_KEYS`, which all kinds of output share.
     fn rules(&self) -> Result<OutputRules, ConfigError> {
+        let restore = self.keyword("restore", &RESTORE_MODES)?.unwrap_or(Restore::Wanted);
         let rules = OutputRules {
             failsafe: self.failsafe()?,
             interlock: self.interlock()?,
             initial: self.get("initial", parse_level)?.unwrap_or(Level::OFF),
-            is_restored: self.keyword("restore", &RESTORE_MODES)?.unwrap_or(true),
+            is_restored: restore == Restore::Wanted,
+            follows_rules: restore == Restore::Rules,
             longest_on: self.duration("longest-on")?,
+            rest: self.duration("rest")?,
             wires_only_when_cut_off: self.keyword("when-cut-off", &CUT_OFF_MODES)?.unwrap_or(false),
             pulse: self.duration("pulse")?,
             runs_at_startup: self.get("run-at-startup", parse_bool)?.unwrap_or(true),
@@ -510,13 +570,13 @@ impl Section<'_> {
     }
 
     fn failsafe(&self) -> Result<Option<Failsafe>, ConfigError> {
-        let after = self.duration("failsafe-after")?;
+        let after = self.get("failsafe-after", parse_failsafe_delay)?;
         let level = self.get("failsafe", parse_failsafe_level)?.flatten();
         if after.is_some() && level.is_none() {
             return Err(self.error(DeviceTableError::NoFailsafe));
         }
 
-        let after = after.unwrap_or(DEFAULT_FAILSAFE_AFTER);
+        let after = after.unwrap_or(Some(DEFAULT_FAILSAFE_AFTER));
         Ok(level.map(|level| Failsafe { level, after }))
     }
 
@@ -546,6 +606,14 @@ fn parse_pwm_channel(text: &str) -> Result<(String, u32), ValueError> {
     let (chip, channel) = input::unquote(text).rsplit_once(':').ok_or_else(invalid)?;
     let channel = channel.parse().map_err(|_| invalid())?;
     Ok((chip.to_owned(), channel))
+}
+
+/// Returns `None` for `never`.
+fn parse_failsafe_delay(text: &str) -> Result<Option<Duration>, ValueError> {
+    if input::unquote(text).eq_ignore_ascii_case("never") {
+        return Ok(None);
+    }
+    Ok(Some(input::parse_duration(text, input::SECOND)?))
 }
 
 /// Returns `None` for `hold`, which means that the output has no failsafe level.

@@ -9,7 +9,7 @@ use solder_edge::devices::{
     DeviceConfig, DeviceSettings, GpioBackend, HardwareKind, parse_line_name,
 };
 
-use super::device_table;
+use super::device_table::{self, DeviceTableError};
 use super::error::{ConfigError, ValueError};
 use super::file::{FileEntry, Section, TableKind};
 use super::reader::SettingsReader;
@@ -62,6 +62,9 @@ fn devices(reader: &mut SettingsReader<'_>) -> Result<DevicesByName, ConfigError
     let mut devices = DevicesByName::new();
     for section in &sections {
         let (name, device) = device_table::parse(section)?;
+        if devices.contains_key(&name) {
+            return Err(section.error(DeviceTableError::DuplicateName { name }));
+        }
         devices.insert(name, device);
     }
 
@@ -133,10 +136,10 @@ fn unify_interlock_pauses(devices: &mut DevicesByName, warnings: &mut Vec<String
     }
 }
 
-/// A GPIO line is either on or off. Rounds partial `initial` and `failsafe` levels up to on, with a
-/// warning.
+/// A GPIO line or virtual switch is either on or off. Rounds partial `initial` and `failsafe`
+/// levels up to on, with a warning.
 fn round_up_levels(name: &str, device: &mut DeviceConfig, warnings: &mut Vec<String>) {
-    if !matches!(device.kind, HardwareKind::Output(_)) {
+    if !matches!(device.kind, HardwareKind::Output(_) | HardwareKind::Virtual) {
         return;
     }
 
@@ -178,8 +181,11 @@ fn warn_about_missing_units(section: &Section<'_>, warnings: &mut Vec<String>) {
 fn warn_about_shared_lines(devices: &DevicesByName, warnings: &mut Vec<String>) {
     let mut first_device_by_line: BTreeMap<&str, &str> = BTreeMap::new();
     for (name, device) in devices {
-        // Devices can share a program or a sensor.
-        if matches!(device.kind, HardwareKind::Program(_) | HardwareKind::Sensor(_)) {
+        // Devices can share a program or a sensor, and a virtual switch has no line.
+        if matches!(
+            device.kind,
+            HardwareKind::Program(_) | HardwareKind::Sensor(_) | HardwareKind::Virtual
+        ) {
             continue;
         }
 

@@ -96,6 +96,12 @@ pub fn has_explicit_settings(flags: &Flags, host: &HostInfo) -> bool {
 /// source.
 pub fn check(flags: &Flags, host: &HostInfo) -> Result<String, ConfigError> {
     let raw = RawSettings::load(flags, host)?;
-    let (settings, report) = resolve::settings(&raw, host)?;
+    let (mut settings, report) = resolve::settings(&raw, host)?;
+
+    if let Some(program) = &settings.integrations.on_alert
+        && let Err(error) = program.check()
+    {
+        settings.warnings.push(format!("on-alert: {error}"));
+    }
     Ok(report::text(&settings, &report, &raw))
 }

@@ -24,8 +24,8 @@ use solder_base::types::{
 use solder_control::device::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
 use solder_control::device::txn::put;
 use solder_control::device::{
-    Action, Command, DEVICES, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Health, KeyPart,
-    Level, Outcome, Report, StoredCommand, UNKNOWN,
+    Action, Command, DEVICES, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Feature, Health,
+    KeyPart, Level, Outcome, Report, StoredCommand, UNKNOWN,
 };
 use solder_node::member::{WatchStream, into_events};
 
@@ -312,8 +312,7 @@ impl View {
         }
 
         self.write_command(&OutgoingCommand { delivery: Delivery::Queued, ..outgoing }).await?;
-        let state = ReplyState::Waiting { command: stored, board: board.clone() };
-        Ok(CommandReply { state, is_replicated: true })
+        Ok(CommandReply::waiting(stored, board.clone()))
     }
 
     /// Returns whether `board` has keys or is a member. `registry` has only the keys of that board.
@@ -351,16 +350,16 @@ impl View {
             result = self.try_send(outgoing).await;
         }
 
-        let (outcome, state) = result?;
-        CommandReply { state, is_replicated: true }.with_outcome(outcome)
+        let (outcome, reply) = result?;
+        reply.with_outcome(outcome)
     }
 
     /// Makes one attempt: writes the command, and then does what `RemoteCommand` decides. Returns
-    /// the outcome of the command with the state of the device.
+    /// the outcome of the command with the reply for a success.
     async fn try_send(
         &self,
         outgoing: &OutgoingCommand<'_>,
-    ) -> Result<(Outcome, ReplyState), CommandError> {
+    ) -> Result<(Outcome, CommandReply), CommandError> {
         let OutgoingCommand { device, payload, delivery, .. } = *outgoing;
         let board = device.board.clone();
         let revision = self.write_command(outgoing).await?;
@@ -376,15 +375,15 @@ impl View {
             step = match step {
                 NextStep::Wait(timeout) => {
                     let answer = within(timeout, next_outcome(&command, &mut reports)).await;
-                    if let Some((outcome, state)) = answer {
-                        return Ok((outcome, ReplyState::Reported(state)));
+                    if let Some(answer) = answer {
+                        return Ok(answer);
                     }
                     command.timed_out()
                 }
                 NextStep::Withdraw => {
                     let withdrawal = match payload {
                         Payload::Set(command) if delivery == Delivery::Queued => {
-                            return Ok((Outcome::Done, ReplyState::Waiting { command, board }));
+                            return Ok((Outcome::Done, CommandReply::waiting(command, board)));
                         }
                         Payload::Set(_) => withdraw_command(self.cluster(), device, revision).await,
                         Payload::Press(_) => withdraw_press(self.cluster(), device, revision).await,
@@ -449,10 +448,7 @@ fn check_action(
     state: Option<&DeviceState>,
     if_offline: IfOffline,
 ) -> Result<(), Rejection> {
-    let needs_timer = matches!(action, Action::Timed(..) | Action::Pulse);
-    if needs_timer && !registry.claims_commands(board) {
-        return Err(Rejection::TimersUnsupported { board: board.to_owned() });
-    }
+    check_support(action, registry, board)?;
 
     let is_momentary = state.is_some_and(|state| state.momentary);
     let is_pulse = action == Action::Pulse || (is_momentary && action.level().is_on());
@@ -461,6 +457,19 @@ fn check_action(
     }
 
     Ok(())
+}
+
+/// Rejects an action that the board's version lacks.
+fn check_support(action: Action, registry: &DeviceRegistry, board: &str) -> Result<(), Rejection> {
+    match action {
+        Action::Timed(..) | Action::Pulse if !registry.claims_commands(board) => {
+            Err(Rejection::TimersUnsupported { board: board.to_owned() })
+        }
+        Action::Keep(_) | Action::Auto if !registry.supports(board, Feature::Overrides) => {
+            Err(Rejection::OverridesUnsupported { board: board.to_owned() })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns the action that toggles a device, or `None` if its state is unknown.
@@ -477,13 +486,11 @@ fn safe_action(
 ) -> Option<(Action, ReservePurpose)> {
     let state = registry.state(device).filter(|state| state.kind == DeviceKind::Output)?;
     let action = match command {
-        Command::Action(Action::Timed(..)) if !registry.claims_commands(&device.board) => {
-            return None;
-        }
         Command::Action(action) => *action,
         Command::Toggle => toggle_action(&state)?,
         Command::Input(_) | Command::Press(_) => return None,
     };
+    check_support(action, registry, &device.board).ok()?;
     if !action.is_safe(registry.safe_level(device)) {
         return None;
     }
@@ -499,7 +506,7 @@ fn safe_action(
 async fn next_outcome(
     command: &RemoteCommand,
     reports: &mut Option<WatchStream>,
-) -> (Outcome, String) {
+) -> (Outcome, CommandReply) {
     while let Some(watch) = reports {
         let Ok(message) = watch.next().await else { break };
         let Some(events) = into_events(message.payload) else { break };
@@ -508,7 +515,9 @@ async fn next_outcome(
             if let Some(report) = Report::parse(&event.record.value)
                 && let Some(outcome) = command.outcome_in(&report)
             {
-                return (outcome, report.state);
+                let state = ReplyState::Reported(report.state);
+                let reply = CommandReply { state, is_replicated: true, control: report.control };
+                return (outcome, reply);
             }
         }
     }

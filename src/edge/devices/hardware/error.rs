@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::line_names::LineNameError;
 use super::sensor_channels::SensorNameError;
 use crate::devices::names::list_or;
-use crate::programs::ProgramError;
+use crate::programs::{ProgramError, ProgramFileError};
 
 /// Why the hardware of a device cannot be found, opened or driven.
 #[derive(Debug, thiserror::Error)]
@@ -58,12 +58,8 @@ pub enum HardwareError {
     Write { path: PathBuf, error: io::Error },
 
     // Programs.
-    #[error("cannot run {path}: {error}")]
-    ProgramUnavailable { path: PathBuf, error: io::Error },
-    #[error("{path} is not a program")]
-    NotAProgram { path: PathBuf },
-    #[error("{path} is not executable. Run `sudo chmod +x {path}`")]
-    NotExecutable { path: PathBuf },
+    #[error(transparent)]
+    ProgramFile(#[from] ProgramFileError),
     #[error(transparent)]
     Program(#[from] ProgramError),
 }
@@ -104,6 +100,8 @@ pub(in crate::devices) enum FileProblem {
         "is empty. The program that updates it should write a temporary file, then rename that file"
     )]
     Empty,
+    #[error("is older than `max-age`. Check that the program that updates it is running")]
+    Outdated,
     #[error("contains {0}")]
     InvalidNumber(#[from] InvalidNumber),
     #[error("has a wrong checksum. Check the cable and the pull-up resistor of the 1-Wire bus")]

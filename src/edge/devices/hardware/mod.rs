@@ -7,6 +7,7 @@ mod error;
 mod kernel;
 mod line_names;
 mod sensor;
+mod sensor_age;
 mod sensor_channels;
 mod sensor_file;
 mod sensor_number;
@@ -20,6 +21,7 @@ use std::task::{Context, Poll};
 use solder_control::device::{Level, ListedLine};
 
 pub use self::error::HardwareError;
+pub(super) use self::sensor::SensorMemory;
 pub use self::sensor::{SensorConfig, SensorSource};
 pub use self::sensor_channels::{sensor_names, unit_of_sensor};
 use self::simulated::{SimulatedChip, SimulatedDimmer};
@@ -41,6 +43,15 @@ pub(super) trait OutputLine {
     /// `set` reveals a removal.
     fn poll_lost(&mut self, _: &mut Context<'_>) -> Poll<io::Error> {
         Poll::Pending
+    }
+}
+
+/// The output of a virtual switch. It has no hardware, so it accepts every level.
+struct VirtualOutput;
+
+impl OutputLine for VirtualOutput {
+    fn set(&mut self, _: Level) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -99,7 +110,7 @@ impl Hardware {
                 sysfs::find_led(sys, name)?;
             }
             (HardwareKind::Pwm(pwm), Hardware::Kernel) => sysfs::check_channel(sys, pwm)?,
-            // The simulation has every LED and PWM channel, and a program needs no hardware.
+            // The simulation has every LED and PWM channel, and the other kinds need no hardware.
             _ => {}
         }
         Ok(None)
@@ -114,6 +125,7 @@ impl Hardware {
     ) -> Result<Box<dyn OutputLine>, HardwareError> {
         let sys = Path::new(SYSFS_ROOT);
         Ok(match (&device.kind, self) {
+            (HardwareKind::Virtual, _) => Box::new(VirtualOutput),
             (HardwareKind::Led(_) | HardwareKind::Pwm(_), Hardware::Simulated(_)) => {
                 Box::new(SimulatedDimmer)
             }

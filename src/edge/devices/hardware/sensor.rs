@@ -12,25 +12,34 @@ use solder_control::device::controller::SensorSpec;
 
 use super::SYSFS_ROOT;
 use super::error::{HardwareError, SensorError};
+use super::sensor_age::FileAge;
 use super::sensor_channels::{self, SensorChannel, SensorNameError};
 use super::sensor_file::{FILE_TIME_LIMIT, read_number};
 use super::sensor_number::parse_number;
-use crate::devices::check::{check_program, check_sensor_file};
+use crate::devices::check::check_sensor_file;
 use crate::programs::{Program, ProgramRunner};
 
 /// The result of one read, before the scale and the offset from the config apply.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(in crate::devices) struct Measurement {
+struct Measurement {
     /// The number as it was read.
-    pub(in crate::devices) raw: f64,
+    raw: f64,
     /// The number with the kernel's scale and offset.
-    pub(in crate::devices) scaled: f64,
+    scaled: f64,
 }
 
 impl Measurement {
     fn unscaled(raw: f64) -> Measurement {
         Measurement { raw, scaled: raw }
     }
+}
+
+/// What one read of a sensor passes on to the next.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::devices) struct SensorMemory {
+    /// The last number that the sensor returned, before scaling.
+    last_raw: Option<f64>,
+    file_age: FileAge,
 }
 
 /// A device whose state is a number that is read periodically.
@@ -48,6 +57,8 @@ pub struct SensorConfig {
     pub interval: Duration,
     /// Smaller changes are not published.
     pub min_change: f64,
+    /// A file that has not been updated for this long counts as a failed read.
+    pub max_age: Option<Duration>,
 }
 
 /// The kinds of sensor, by where their number comes from.
@@ -64,8 +75,28 @@ pub enum SensorSource {
 impl Eq for SensorConfig {}
 
 impl SensorConfig {
+    /// Reads the sensor, and returns its value if it is recent and plausible.
+    pub(in crate::devices) async fn measure(
+        &self,
+        runner: ProgramRunner,
+        name: String,
+        memory: &mut SensorMemory,
+    ) -> Result<f64, SensorError> {
+        let measurement = self.source.clone().read(runner, name, memory.last_raw).await?;
+        memory.last_raw = Some(measurement.raw);
+
+        if let SensorSource::File(path) = &self.source
+            && let Some(max_age) = self.max_age
+        {
+            let checked = memory.file_age.check(path, max_age).await;
+            checked.map_err(|problem| SensorError::File { path: path.clone(), problem })?;
+        }
+
+        self.convert(measurement.scaled)
+    }
+
     /// Applies the scale and the offset, and rejects an implausible result.
-    pub(in crate::devices) fn convert(&self, number: f64) -> Result<f64, SensorError> {
+    fn convert(&self, number: f64) -> Result<f64, SensorError> {
         let value = number * self.scale + self.offset;
         if self.plausible.contains(&value) {
             Ok(value)
@@ -96,12 +127,12 @@ impl SensorSource {
                 named_channel(name)?;
                 Ok(())
             }
-            SensorSource::Program(program) => check_program(program),
+            SensorSource::Program(program) => Ok(program.check()?),
         }
     }
 
     /// Reads the sensor. `previous` is the raw number of the previous read.
-    pub(in crate::devices) async fn read(
+    async fn read(
         self,
         runner: ProgramRunner,
         name: String,

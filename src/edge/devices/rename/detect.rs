@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart, KeyRow};
+use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart, KeyRow, inputs_of};
 
 use super::{BoardIdentity, NameMapping, RenamePlan, StoredList, has_count};
 use crate::devices::locations::{DeviceLocation, line_address, locate_all};
@@ -18,8 +18,8 @@ type Locations = BTreeMap<String, DeviceLocation>;
 type Renames = BTreeMap<String, String>;
 
 /// Finds the board names under which this member has keys, and the renamed devices under each. A
-/// former name that another member has taken is skipped. Fills in the `names`, `messages` and
-/// `warnings` of `plan`.
+/// former name that another member has taken is skipped. Fills in the names, messages and
+/// warnings of `plan`.
 pub(super) fn find_renames<'a>(
     identity: &'a BoardIdentity<'a>,
     rows: &'a [KeyRow],
@@ -97,13 +97,19 @@ fn report_former_name(identity: &BoardIdentity<'_>, board: &str, plan: &mut Rena
 }
 
 /// Returns the devices of a board that have keys worth moving: a command, a label, a schedule, a
-/// count, or either end of a wire.
+/// limit, a count, either end of a wire, or a condition that names them.
 fn devices_with_keys(board: &str, rows: &[KeyRow]) -> BTreeSet<String> {
     let mut devices = Vec::new();
     for row in rows {
         let Some((device, part)) = DeviceName::from_key(&row.key) else { continue };
+        devices.extend(inputs_of(&part, &String::from_utf8_lossy(&row.value)));
+
         match part {
-            KeyPart::Set | KeyPart::Label | KeyPart::Schedule => devices.push(device),
+            KeyPart::Set
+            | KeyPart::Label
+            | KeyPart::Schedule
+            | KeyPart::Limit
+            | KeyPart::Combine => devices.push(device),
             KeyPart::Saved if has_count(row) => devices.push(device),
             KeyPart::Wire(input) => devices.extend([device, input]),
             _ => {}
@@ -144,6 +150,7 @@ fn renames_in_list(
                 "device {old} was renamed to {new}, and keeps its last command and its wires"
             ));
         }
+        plan.all_names.insert(old.clone(), new.clone());
         if !configured.contains_key(old) {
             plan.names.insert(old.clone(), new.clone());
         }

@@ -6,7 +6,8 @@
 //!   hall/lamp at GPIO17     [devices.light] has GPIO17     hall/light
 //! ```
 //!
-//! A renamed device keeps its command, its label, its schedule and all its wires.
+//! A renamed device keeps its command, its label, its limit and all its rules. Conditions
+//! that name it (`while hall/window off`) are rewritten, in the rules and limits of all boards.
 //!
 //! - The board's *list*, `devices/<board>`, records which line each device had. A device with the
 //!   same line and a new name is the same device.
@@ -36,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{Bytes, NodeId, Revision, TxnRequest};
 use solder_control::device::controller::SavedState;
-use solder_control::device::{BoardList, KeyRow, ListedDevice, direction};
+use solder_control::device::{BoardList, DeviceName, KeyPart, KeyRow, ListedDevice, direction};
 
 use super::settings::DeviceConfig;
 
@@ -66,6 +67,10 @@ pub(super) struct RenamePlan {
     /// Maps old device names that are no longer in use to the new names. This is for files outside
     /// the store.
     pub(super) names: BTreeMap<String, String>,
+    /// Like `names`, but includes old names that another device has taken, as in a swap.
+    pub(super) all_names: BTreeMap<String, String>,
+    /// An output with a limit gets a new name.
+    pub(super) moves_limit: bool,
     /// A log message for each changed name.
     pub(super) messages: Vec<String>,
     /// A warning for each name whose keys are not moved, because it is unclear which device they
@@ -79,17 +84,23 @@ pub(super) fn plan_renames(identity: &BoardIdentity<'_>, rows: &[KeyRow]) -> Ren
     let mapping = detect::find_renames(identity, rows, &mut plan);
     let moved = moves::move_rows(&mapping, rows);
 
-    let is_unchanged = moved.len() == rows.len() && moved.iter().all(|(key, row)| *key == row.key);
+    let is_unchanged = moved.len() == rows.len() && mapping.changed_rows(&moved).next().is_none();
     if is_unchanged {
         return RenamePlan { rows: rows.to_vec(), messages: Vec::new(), ..plan };
     }
+
+    plan.moves_limit = moved.iter().any(|(key, row)| *key != row.key && is_limit(row));
 
     let list_key = BoardList::key(identity.board);
     let list: Bytes =
         serde_json::to_vec(&mapping.interim_list()).expect("a list serializes").into();
     for (key, &row) in &moved {
         if *key != list_key {
-            plan.rows.push(KeyRow { key: key.clone(), ..row.clone() });
+            plan.rows.push(KeyRow {
+                key: key.clone(),
+                value: mapping.new_value(row),
+                ..row.clone()
+            });
         }
     }
     if let Some(stored) = mapping.base_list() {
@@ -155,6 +166,10 @@ impl NameMapping<'_> {
 
         BoardList { member: self.identity.member.to_string(), devices: Some(devices), ..list }
     }
+}
+
+fn is_limit(row: &KeyRow) -> bool {
+    matches!(DeviceName::from_key(&row.key), Some((_, KeyPart::Limit)))
 }
 
 /// Returns whether a device's key `saved` holds the total of a pulse counter.

@@ -1,4 +1,5 @@
-//! Decides for each key below `devices/` whether a rename keeps it, moves it or deletes it.
+//! Decides for each key below `devices/` whether a rename keeps it, moves it or deletes it, and
+//! renames the devices in its value.
 //!
 //! A device's key `set` holds its latest command. A *wire* is a rule that lets an input switch an
 //! output. Its key names both devices, so renaming either of them moves it.
@@ -6,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use solder_base::types::{Bytes, Revision};
-use solder_control::device::{BoardList, DeviceName, KeyPart, KeyRow};
+use solder_control::device::{BoardList, DeviceName, KeyPart, KeyRow, rename_in_conditions};
 
-use super::{NameMapping, has_count};
+use super::{NameMapping, has_count, is_limit};
 
 /// The rows that remain, indexed by their keys after the move. Each row still has its old key.
 pub(super) type MovedRows<'a> = BTreeMap<Bytes, &'a KeyRow>;
@@ -23,6 +24,7 @@ enum KeyFate {
 }
 
 /// Returns the rows under their new keys. If several rows get the same key, the newest wins.
+/// But the limit of a renamed output beats a limit that a removed output has left behind.
 pub(super) fn move_rows<'a>(mapping: &NameMapping<'_>, rows: &'a [KeyRow]) -> MovedRows<'a> {
     let commands = mapping.newest_commands(rows);
 
@@ -34,15 +36,44 @@ pub(super) fn move_rows<'a>(mapping: &NameMapping<'_>, rows: &'a [KeyRow]) -> Mo
             KeyFate::Delete => continue,
         };
 
-        let newest = moved.entry(key).or_insert(row);
-        if newest.rev < row.rev {
-            *newest = row;
+        let rank = |row: &KeyRow| {
+            let is_left_behind =
+                is_limit(row) && row.key == key && row.rev.main <= mapping.identity.revision;
+            (!is_left_behind, row.rev)
+        };
+        if moved.get(&key).is_none_or(|other| rank(other) < rank(row)) {
+            moved.insert(key, row);
         }
     }
     moved
 }
 
 impl NameMapping<'_> {
+    /// Returns the rows that get a new key or a new value, each with its key after the move.
+    pub(super) fn changed_rows<'a>(
+        &self,
+        moved: &'a MovedRows<'a>,
+    ) -> impl Iterator<Item = (&'a Bytes, &'a KeyRow)> {
+        let rows = moved.iter().map(|(key, &row)| (key, row));
+        rows.filter(|(key, row)| **key != row.key || self.new_value(row) != row.value)
+    }
+
+    /// Returns a row's value with the current device names in its conditions, if it has any.
+    pub(super) fn new_value(&self, row: &KeyRow) -> Bytes {
+        let rename = |device: &DeviceName| {
+            let current = self.current_name(device, row.rev.main);
+            (current != *device).then_some(current)
+        };
+
+        if let Some((_, part)) = DeviceName::from_key(&row.key)
+            && let Ok(text) = str::from_utf8(&row.value)
+            && let Some(renamed) = rename_in_conditions(&part, text, &rename)
+        {
+            return renamed.into_bytes().into();
+        }
+        row.value.clone()
+    }
+
     fn newest_commands(&self, rows: &[KeyRow]) -> NewestCommands {
         let mut commands = Vec::new();
         for row in rows {
@@ -72,7 +103,9 @@ impl NameMapping<'_> {
                 let input = self.current_name(&input, row.rev.main);
                 KeyFate::MoveTo(current.key(&KeyPart::Wire(input)))
             }
-            KeyPart::Label | KeyPart::Schedule => KeyFate::MoveTo(current.key(&part)),
+            KeyPart::Label | KeyPart::Schedule | KeyPart::Limit | KeyPart::Combine => {
+                KeyFate::MoveTo(current.key(&part))
+            }
             KeyPart::Saved if has_count(row) => KeyFate::MoveTo(current.key(&part)),
             // The board restores a renamed output from `set`, or from its own files.
             KeyPart::Saved => delete_if_renamed,

@@ -31,7 +31,7 @@ pub(super) fn build(
     moved: &MovedRows<'_>,
     list: Bytes,
 ) -> TxnRequest {
-    let mut changes = KeyChanges::between(rows, moved, mapping.identity.revision);
+    let mut changes = KeyChanges::between(mapping, rows, moved);
     changes.puts.insert(BoardList::key(mapping.identity.board), list);
 
     // Delete all remaining keys under a former board name with one range.
@@ -58,17 +58,22 @@ struct KeyChanges {
 }
 
 impl KeyChanges {
-    /// `start_revision` is the newest revision that this board had when it started.
-    fn between(rows: &[KeyRow], moved: &MovedRows<'_>, start_revision: Revision) -> KeyChanges {
+    fn between(mapping: &NameMapping<'_>, rows: &[KeyRow], moved: &MovedRows<'_>) -> KeyChanges {
+        let start_revision = mapping.identity.revision;
         let removed_rows = rows.iter().filter(|row| !moved.contains_key(&row.key));
         let mut deletes: BTreeSet<Bytes> = removed_rows.map(|row| row.key.clone()).collect();
         let mut puts = BTreeMap::new();
 
-        for (key, row) in moved.iter().filter(|(key, row)| **key != row.key) {
+        for (key, row) in mapping.changed_rows(moved) {
             let Some((device, part)) = DeviceName::from_key(key) else { continue };
             match part {
-                KeyPart::Wire(_) | KeyPart::Label | KeyPart::Schedule | KeyPart::Saved => {
-                    puts.insert(key.clone(), row.value.clone());
+                KeyPart::Wire(_)
+                | KeyPart::Label
+                | KeyPart::Schedule
+                | KeyPart::Limit
+                | KeyPart::Combine
+                | KeyPart::Saved => {
+                    puts.insert(key.clone(), mapping.new_value(row));
                 }
                 KeyPart::Set if row.lease.is_none() => {
                     let reason_key = device.key(&KeyPart::Reason);
@@ -153,9 +158,11 @@ fn key_conditions(mapping: &NameMapping<'_>, moved: &MovedRows<'_>) -> Vec<Compa
     let mut of_other_boards = Vec::new();
     let mut of_this_board = Vec::new();
 
-    for (_, row) in moved.iter().filter(|(key, row)| **key != row.key) {
+    for (_, row) in mapping.changed_rows(moved) {
         let Some((device, part)) = DeviceName::from_key(&row.key) else { continue };
-        let is_client_key = matches!(part, KeyPart::Set | KeyPart::Label) || part.is_automation();
+        let is_client_key =
+            matches!(part, KeyPart::Set | KeyPart::Label | KeyPart::Limit | KeyPart::Combine)
+                || part.is_automation();
         if !is_client_key {
             continue;
         }
@@ -168,8 +175,8 @@ fn key_conditions(mapping: &NameMapping<'_>, moved: &MovedRows<'_>) -> Vec<Compa
         }
     }
 
-    // The conditions may be truncated. `board_conditions` does not cover wires to outputs of other
-    // boards, so they come first.
+    // The conditions may be truncated. `board_conditions` does not cover the rules and limits of
+    // other boards, so they come first.
     of_other_boards.into_iter().chain(of_this_board).collect()
 }
 

@@ -26,7 +26,8 @@ use std::mem;
 
 use serde_json::{Map, Value, json};
 use solder_control::device::{
-    BoardList, ChangeSet, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Health, UNKNOWN,
+    Automation, BoardList, ChangeSet, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Feature,
+    Health, KeyPart, Opinion, Rule, UNKNOWN,
 };
 
 use super::discovery::{self, EntitySpec, RetainedConfig};
@@ -237,7 +238,10 @@ impl Reconciler {
             return SpecChange::Unchanged;
         };
 
-        let spec = EntitySpec::from_state(&state);
+        let mut spec = EntitySpec::from_state(&state);
+        spec.has_auto_button =
+            has_rules(&state) && registry.supports(&name.board, Feature::Overrides);
+
         let is_unchanged = published.get(&name.name) == Some(&spec);
         published.insert(name.name.clone(), spec);
         self.put_device(name, &state);
@@ -570,6 +574,21 @@ fn device_state(registry: &DeviceRegistry, name: &DeviceName) -> Option<DeviceSt
     Some(DeviceState { reason, health: Health::Failed, ..DeviceState::from_listed(listed) })
 }
 
+/// Returns true if an output has rules that `auto` can return it to. Paused rules count, so that
+/// pausing does not delete an entity. Wires that only send commands, such as toggles, do not count.
+fn has_rules(state: &DeviceState) -> bool {
+    let is_rule = |(input, value): (&String, &String)| match Automation::parse(
+        &KeyPart::from_automation_id(input),
+        value,
+    ) {
+        Ok(Automation { rule: Rule::Wire(wire), .. }) => !wire.trigger.is_command(),
+        Ok(_) => true,
+        Err(_) => false,
+    };
+    state.kind == DeviceKind::Output
+        && (state.schedule.is_some() || state.wires.iter().any(is_rule))
+}
+
 /// Returns the payload of a device's state topic. A dimmed output is `on`.
 fn state_payload(state: &DeviceState) -> &str {
     if state.kind == DeviceKind::Output
@@ -593,7 +612,8 @@ fn level_payload(state: &DeviceState) -> String {
     }
 }
 
-/// Returns the JSON for the topic `attributes`. Its fields have the same names as in `DeviceState`.
+/// Returns the JSON for the topic `attributes`. Its fields have the same names as in `DeviceState`
+/// and `Control`.
 fn attributes_payload(state: &DeviceState) -> String {
     let mut fields = Map::new();
     for (name, text) in [("reason", &state.reason), ("since", &state.since), ("by", &state.by)] {
@@ -603,6 +623,17 @@ fn attributes_payload(state: &DeviceState) -> String {
     }
     if let Some(wanted) = &state.wanted {
         fields.insert("wanted".to_owned(), json!(wanted));
+    }
+
+    if let Some(control) = &state.control {
+        fields.insert("decided_by".to_owned(), json!(control.decided_by));
+
+        if let Some(Opinion { until_time, until, .. }) = control.row(control.decided_by) {
+            let end = if until_time.is_empty() { until } else { until_time };
+            if !end.is_empty() {
+                fields.insert("until".to_owned(), json!(end));
+            }
+        }
     }
 
     Value::Object(fields).to_string()

@@ -1,13 +1,14 @@
 //! `fail-safe`: drives outputs to their safe level while the server is not running.
 
 use clap::Args;
-use solder_edge::devices::drive_to_safe_levels;
+use solder_edge::devices::{GuardFile, drive_to_safe_levels};
 use solder_node::board::is_in_use;
-use solder_server::config::{self, Flags, HostInfo, ProgramSettings};
+use solder_server::config::{self, Flags, HostInfo, ProgramSettings, Sources};
 
 use super::run_device::service_settings;
 use crate::commands::server::crash;
 use crate::support::systemd::config_copy::{self, ConfigCopy};
+use crate::support::systemd::settings::config_context;
 use crate::{CliError, CliResult};
 
 #[derive(Args)]
@@ -21,6 +22,18 @@ pub(crate) struct FailSafeArgs {
     /// Continue the server's crash handler.
     #[arg(long, hide = true, value_parser = clap::value_parser!(i32).range(1..32))]
     after_signal: Option<i32>,
+    /// Switch nothing, and list the outputs that have a limit or are kept off by a command.
+    #[arg(long, hide = true)]
+    list_guards: bool,
+}
+
+impl FailSafeArgs {
+    fn flags(&self) -> Flags {
+        Flags::from_pairs([
+            ("config-file", self.config_file.clone()),
+            ("data-dir", self.data_dir.clone()),
+        ])
+    }
 }
 
 pub(crate) fn run(args: &FailSafeArgs) -> CliResult {
@@ -29,6 +42,10 @@ pub(crate) fn run(args: &FailSafeArgs) -> CliResult {
             errln!("{}", error.line());
         }
         crash::die_of(signal);
+    }
+
+    if args.list_guards {
+        return list_guards(args);
     }
 
     let settings = load_settings(args).inspect_err(|_| {
@@ -63,13 +80,35 @@ fn finish_crash() -> CliResult {
 }
 
 fn load_settings(args: &FailSafeArgs) -> CliResult<ProgramSettings> {
-    let flags = Flags::from_pairs([
-        ("config-file", args.config_file.clone()),
-        ("data-dir", args.data_dir.clone()),
-    ]);
+    let flags = args.flags();
     let acts_for_service = config_copy::own_invocation().is_some()
         || !config::has_explicit_settings(&flags, &HostInfo::detect()?);
     service_settings(&flags, ConfigCopy::current().as_ref(), acts_for_service)
+}
+
+/// Prints `limit NAME` and `off NAME` lines, which the package reads before a downgrade.
+fn list_guards(args: &FailSafeArgs) -> CliResult {
+    let settings = if ConfigCopy::current().is_some_and(|copy| copy.is_complete) {
+        load_settings(args)?
+    } else {
+        // The package runs outside the service, whose environment names the data directory.
+        let flags = args.flags();
+        Sources::read(&flags, &config_context(&flags)?, None)?.program_settings()?
+    };
+
+    let Some(devices) = &settings.devices else { return Ok(()) };
+    let file = GuardFile::new(&settings.data_dir, devices);
+    let guards = file.read().map_err(|error| CliError::other(error.to_string()))?;
+
+    for (name, guard) in guards {
+        if guard.limit.is_some() {
+            outln!("limit {name}");
+        }
+        if guard.off.is_some() {
+            outln!("off {name}");
+        }
+    }
+    Ok(())
 }
 
 fn drive_outputs(settings: &ProgramSettings) -> CliResult {

@@ -1,0 +1,160 @@
+//! The file `past/guards.json`, which keeps outputs off after a restart, without a quorum.
+//!
+//! An output's *guard* is what may force it off: its limit, and a running `off --for` or
+//! `off --keep`. The controller decides what the guards are, and when to save them.
+//!
+//! ```text
+//!   {"heater":{"line":"GPIO17","limit":"while hall/window off","limit_revision":12,...}}
+//! ```
+//!
+//! The file is replaced atomically, and exists only while there are guards. It is in the history
+//! directory, because that is the only place where older versions accept files they do not know.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use solder_base::system::{if_exists, sync_directory, write_atomic};
+use solder_control::device::controller::{Guard, Guards};
+use solder_control::device::{DeviceName, KeyPart, KeyRow};
+
+use super::history::HISTORY_DIR;
+use super::rename::RenamePlan;
+use super::settings::DeviceSettings;
+
+const FILE_NAME: &str = "guards.json";
+
+#[derive(Debug, thiserror::Error)]
+pub enum GuardFileError {
+    #[error("cannot read {path}: {error}")]
+    Read { path: PathBuf, error: io::Error },
+    #[error("{path} is damaged: {error}")]
+    Damaged { path: PathBuf, error: serde_json::Error },
+    #[error("cannot write {path}: {error}")]
+    Write { path: PathBuf, error: io::Error },
+}
+
+#[derive(Serialize, Deserialize)]
+struct Entry {
+    /// The output's line when the file was written. If two outputs swap their names, it tells
+    /// whether their guards have been swapped yet.
+    line: Option<String>,
+    #[serde(flatten)]
+    guard: Guard,
+}
+
+/// By output name.
+type Entries = BTreeMap<String, Entry>;
+
+/// Reads and writes the file. All methods block.
+#[derive(Clone)]
+pub struct GuardFile {
+    dir: PathBuf,
+    /// The line of each configured device.
+    lines: BTreeMap<String, String>,
+}
+
+impl GuardFile {
+    pub fn new(data_dir: &Path, settings: &DeviceSettings) -> GuardFile {
+        let lines =
+            settings.devices.iter().map(|(name, device)| (name.clone(), device.line.clone()));
+        GuardFile { dir: data_dir.join(HISTORY_DIR), lines: lines.collect() }
+    }
+
+    pub fn read(&self) -> Result<Guards, GuardFileError> {
+        Ok(guards_of(&self.read_entries()?))
+    }
+
+    /// Reads the guards when `board` starts, and applies the renames in `plan` to them.
+    pub(super) fn restore(&self, board: &str, plan: &RenamePlan) -> Result<Guards, GuardFileError> {
+        let entries = self.read_entries()?;
+        let stored = guards_of(&entries);
+
+        let mut guards = self.rename_outputs(entries, &plan.all_names);
+        if plan.request.is_some() {
+            copy_renamed_limits(&mut guards, board, &plan.rows);
+        }
+
+        // Once the cluster has the new names, a later start can no longer detect the renames.
+        if guards != stored
+            && let Err(error) = self.write(guards.clone())
+        {
+            log::warn!("{error}. The file still has the old names of renamed devices");
+        }
+        Ok(guards)
+    }
+
+    /// Returns once the guards are durable.
+    pub(super) fn write(&self, guards: Guards) -> Result<(), GuardFileError> {
+        let result = if guards.is_empty() { self.delete() } else { self.replace(guards) };
+        result.map_err(|error| GuardFileError::Write { path: self.path(), error })
+    }
+
+    fn path(&self) -> PathBuf {
+        self.dir.join(FILE_NAME)
+    }
+
+    fn read_entries(&self) -> Result<Entries, GuardFileError> {
+        let path = self.path();
+        match if_exists(fs::read(&path)) {
+            Ok(Some(json)) => serde_json::from_slice(&json)
+                .map_err(|error| GuardFileError::Damaged { path, error }),
+            Ok(None) => Ok(Entries::new()),
+            Err(error) => Err(GuardFileError::Read { path, error }),
+        }
+    }
+
+    /// Puts each guard under the current name of its output. `renamed` maps old names to new names.
+    fn rename_outputs(&self, entries: Entries, renamed: &BTreeMap<String, String>) -> Guards {
+        let mut guards = Guards::new();
+        for (name, Entry { line, guard }) in entries {
+            let has_current_name = line.is_some() && line.as_ref() == self.lines.get(&name);
+
+            if !has_current_name && let Some(new_name) = renamed.get(&name) {
+                guards.insert(new_name.clone(), guard);
+            } else {
+                guards.entry(name).or_insert(guard);
+            }
+        }
+        guards
+    }
+
+    fn replace(&self, guards: Guards) -> io::Result<()> {
+        let mut entries = Entries::new();
+        for (name, guard) in guards {
+            let line = self.lines.get(&name).cloned();
+            entries.insert(name, Entry { line, guard });
+        }
+
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        sync_directory(&self.dir.join(".."))?;
+        write_atomic(&self.path(), &serde_json::to_string(&entries)?)
+    }
+
+    fn delete(&self) -> io::Result<()> {
+        match if_exists(fs::remove_file(self.path()))? {
+            Some(()) => sync_directory(&self.dir),
+            None => Ok(()),
+        }
+    }
+}
+
+fn guards_of(entries: &Entries) -> Guards {
+    entries.iter().map(|(name, entry)| (name.clone(), entry.guard.clone())).collect()
+}
+
+/// Takes the text of each limit from the key that it was saved from, because the conditions in
+/// `rows` already have the new device names.
+fn copy_renamed_limits(guards: &mut Guards, board: &str, rows: &[KeyRow]) {
+    for (name, guard) in guards {
+        let key = DeviceName::new(board, name).key(&KeyPart::Limit);
+        let Some(row) = rows.iter().find(|row| row.key == key) else { continue };
+
+        if row.rev.main.0 == guard.limit_revision && row.lease.is_none() {
+            guard.limit = Some(String::from_utf8_lossy(&row.value).into_owned());
+        }
+    }
+}
