@@ -3,7 +3,7 @@
 #
 # Usage: tests/system/config-edits.sh PACKAGE.deb [OLD_PACKAGE.deb]
 #
-# With a package of version 0.2.0, it also tests a downgrade and an upgrade.
+# With a package of version 0.2.0, it also tests a downgrade, its refusal while an output has a limit, and an upgrade.
 # Requires root. The machine is a container run by tests/tools/debian-host.
 # shellcheck disable=SC2016 # the machine expands the variables in single quotes
 set -euo pipefail
@@ -46,6 +46,14 @@ scenario() {
     run "cp /root/valid.toml $config; systemctl daemon-reload; systemctl restart solder"
     soon 'is on' $cellar solder gpio set cellar/pump on --for 1h
     run 'solder gpio set cellar/heater on; solder gpio set cellar/lamp on'
+}
+
+# expect_refused COMMAND: the command must fail to install the old package, and leave the package and the service as they are.
+expect_refused() {
+    local state='dpkg-query -Wf "\${Version} \${Status}" solder; systemctl show --property MainPID solder' before
+    before=$(run "$state")
+    expect 'solder gpio limit OUTPUT --remove' $cellar sh -c "! $1 /root/old.deb"
+    [ "$(run "$state")" = "$before" ] || fail "$1 has changed the package or restarted the service"
 }
 
 "$host" rm $cellar >/dev/null 2>&1 || true
@@ -132,6 +140,17 @@ expect_safe
 
 if [ -n "$old_package" ]; then
     "$host" push $cellar "$old_package" /root/old.deb
+    scenario 'a limit, then a downgrade'
+    run "solder gpio limit cellar/heater --while 'cellar/lamp on'"
+    expect_refused 'apt-get install -qy --allow-downgrades'
+    # A service that has not started since the boot has no copy of its configuration.
+    run 'mv /run/solder-config.json /root'
+    expect_refused 'dpkg -i'
+    run 'mv /root/solder-config.json /run'
+    add_typo
+    expect_refused 'dpkg -i'
+    run 'solder gpio limit cellar/heater --remove'
+
     scenario 'a typo, then a downgrade'
     add_typo
     run 'dpkg -i /root/old.deb >/dev/null'
