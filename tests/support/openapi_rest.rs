@@ -211,10 +211,11 @@ fn add_devices(paths: &mut Value) {
         let success = json!({"200": response("Success.", JSON, body)});
         operation(id, summary, parameters, error_responses(ErrorFormat::Json), success)
     };
-    let commands = "`on`, `off`, `40%`, `toggle`, `pulse`, `press`, `press 2s`, `on for 10min` or `input pull-up`.";
+    let commands = "`on`, `off`, `40%`, `toggle`, `pulse`, `press`, `press 2s`, `on for 10min`, `off keep`, `auto` or `input pull-up`.";
     let parameters = json!([
         query("command", "The command, for clients that cannot send a body."),
         query("for", "Switches the output off again after this time, such as `10min`."),
+        flag("keep", "Holds the level against the output's rules until the next command."),
         parameter(
             "query",
             "when",
@@ -375,6 +376,7 @@ pub(super) fn schemas() -> Value {
         "KeyLine": key_line(),
         "Device": device(),
         "DeviceList": device_list(),
+        "OutputControl": output_control(),
         "CommandResult": command_result(),
         "ServiceDefinition": service_definition(),
         "ServiceInstance": service_instance(),
@@ -429,9 +431,38 @@ fn device() -> Value {
         "label": object(&[], label),
         "wires": map(string(""), "The wires and thresholds that switch this output, by input."),
         "schedule": string("The output's schedule."),
-        "progress": map(object(&["wants", "until", "note"], progress), "The status of each threshold and of the schedule."),
+        "progress": map(object(&["wants", "until", "note"], progress), "The status of each rule."),
+        "virtual": boolean("The output has no hardware."),
+        "limit": string("The conditions without which the output stays off."),
+        "combine": string("How the output merges its rules: `any`, `all` or `latest`."),
+        "control": schema("OutputControl"),
     });
     object(&["kind", "line", "state", "health"], properties)
+}
+
+fn output_control() -> Value {
+    let priorities = ["safety", "limit", "override", "rules", "command"];
+    let row = json!({
+        "priority": one_of(&priorities, ""),
+        "level": string("The level that this priority wants, if any."),
+        "reason": string(""),
+        "until": string("The event that ends this row, such as `the next command`."),
+        "until_time": string("When this row ends at the latest, in RFC 3339 format."),
+    });
+    let condition = json!({
+        "condition": string(""),
+        "holds": boolean("The condition is true. Missing if that is unknown."),
+    });
+    let properties = json!({
+        "level": string("The decided level. The hardware may not have it yet."),
+        "decided_by": one_of(&priorities, "The priority that decides."),
+        "rows": list(object(&["priority"], row), "What each priority wants."),
+        "limit": string("The limit that the board enforces and has saved."),
+        "limits": list(object(&["condition"], condition), "The conditions of the limit."),
+        "blocked": string("Why the output needs a person before it can come on."),
+        "needs_clock": boolean("A time window is waiting for the board's clock to be set."),
+    });
+    object(&["decided_by"], properties)
 }
 
 fn notes() -> Value {
@@ -455,7 +486,14 @@ fn device_list() -> Value {
         "located": boolean("The board has the setting `location`."),
         "sensors": list(string(""), "The sensors that the board's kernel provides."),
     });
+    let orphan = json!({
+        "output": string("`BOARD/NAME`."),
+        "source": string("The input of a wire, `schedule` or `limit`."),
+        "value": string(""),
+    });
     let properties = json!({
+        "protocol": integer("The version of the responding board's device protocol."),
+        "orphans": list(object(&["output", "source", "value"], orphan), "The rules and limits of removed outputs."),
         "devices": map(schema("Device"), "The devices by `BOARD/NAME`."),
         "boards": map(object(&["lines", "protocol"], board), "The boards by name."),
         "notes": notes(),
@@ -470,6 +508,7 @@ fn command_result() -> Value {
         "shared": boolean("The cluster has the new state. Otherwise only the device's board has it."),
         "quorum": boolean("The responding board receives the cluster's changes."),
         "pulsed": boolean("The output is momentary, and the command triggered it."),
+        "control": schema("OutputControl"),
         "notes": notes(),
     });
     object(&["device", "state", "shared", "quorum", "pulsed", "notes"], properties)

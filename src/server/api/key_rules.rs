@@ -8,30 +8,31 @@
 //!
 //! - `set` holds a command for an output, and `press` the position of a simulated button.
 //! - A wire makes an input or a sensor switch an output, and a schedule switches an output by time.
-//!   Both are automations. An automation's `while` clause (its `gate`) makes it depend on the state
-//!   of another device.
+//!   Both are automations. Their `while` conditions make them depend on other devices.
+//! - `combine` selects how an output merges its automations.
+//! - `limit` keeps an output off, even against commands. Limited clients may not change it.
 //!
 //! A limited client is an access token that is read-only or restricted to a prefix, or a user
 //! without the root role. The quota reserve is the last tenth of the store's quota, which limited
 //! access tokens may not fill.
 
-use solder_base::types::{AuthError, Bytes, KeyRange, PutRequest, TxnOp};
+use solder_base::types::{AuthError, Bytes, Command, KeyRange, PutRequest, TxnOp, TxnRequest};
 use solder_client::rpc::WireEnds;
 use solder_control::device::{
-    Automation, DEVICES, DeviceName, KeyPart, protected_from_delete, protected_from_write, txn,
+    DEVICES, DeviceName, KeyPart, inputs_of, protected_from_delete, protected_from_write, txn,
 };
 use solder_node::auth::Need;
 
 use super::Api;
 use super::auth::{Caller, Needs, describe_range};
-use super::codec::{ApiError, ApiResult};
+use super::codec::{ApiError, ApiResult, Code};
 pub(super) use super::devices::put_without_quorum;
 
-/// The maximum length of a device command or a wire.
+/// The maximum length of a device command or a `combine` mode.
 pub(super) const COMMAND_BYTES_MAX: usize = 256;
 
-/// The maximum length of a schedule, which is longer than a command because it can list many times.
-const SCHEDULE_BYTES_MAX: usize = 1024;
+/// The maximum length of a wire or a schedule, which can list many conditions and times.
+const AUTOMATION_BYTES_MAX: usize = 1024;
 
 /// Returns the permission that a put to `key` needs in addition to writing the key.
 pub(super) fn extra_need(key: &[u8]) -> Option<Need> {
@@ -48,29 +49,19 @@ pub(super) fn value_needs(key: &[u8], value: &[u8]) -> Needs {
     let part = DeviceName::from_key(key).map(|(_, part)| part);
     let uses_quota = !matches!(part, Some(KeyPart::Set | KeyPart::Press));
     let bytes_max = match &part {
-        Some(KeyPart::Schedule) => SCHEDULE_BYTES_MAX,
-        Some(KeyPart::Set | KeyPart::Press | KeyPart::Wire(_)) => COMMAND_BYTES_MAX,
+        Some(KeyPart::Schedule | KeyPart::Wire(_)) => AUTOMATION_BYTES_MAX,
+        Some(KeyPart::Set | KeyPart::Press | KeyPart::Combine) => COMMAND_BYTES_MAX,
         _ => usize::MAX,
     };
 
-    // A `while` clause also reveals that device's state through the output.
-    let mut needs = Vec::new();
-    if let Some(part) = &part
-        && let Some(device) = gate_device(part, value)
-    {
-        needs.push(read_state(&device));
-    }
+    // A condition also reveals its device's state through the output.
+    let inputs = match &part {
+        Some(part) if part.is_automation() => inputs_of(part, &String::from_utf8_lossy(value)),
+        _ => Vec::new(),
+    };
+    let needs = inputs.iter().map(read_state).collect();
 
     Needs { needs, uses_quota, has_oversized_value: value.len() > bytes_max, ..Needs::default() }
-}
-
-/// Returns the device in the `while` clause, if `value` is an automation that has such a clause.
-fn gate_device(part: &KeyPart, value: &[u8]) -> Option<DeviceName> {
-    if !part.is_automation() {
-        return None;
-    }
-    let automation = Automation::parse(part, &String::from_utf8_lossy(value)).ok()?;
-    Some(automation.gate?.device)
 }
 
 fn read_state(device: &DeviceName) -> Need {
@@ -82,27 +73,69 @@ fn read_state(device: &DeviceName) -> Need {
 pub(super) fn explain_oversized(name: &str) -> String {
     format!(
         "access token {name} may write at most {COMMAND_BYTES_MAX} bytes to a device key, and \
-         {SCHEDULE_BYTES_MAX} bytes to a schedule"
+         {AUTOMATION_BYTES_MAX} bytes to a schedule or a wire"
     )
 }
 
-/// Rejects writes to the keys in which boards report on their devices. A limited client may never
-/// write those keys, whatever its other permissions are.
-pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> ApiResult {
-    for need in needs {
-        if let Some(reserved) = reserved_keys(api, need).await? {
-            let reason = format!(
-                "{client} may change a device only through its keys `set`, `press`, `label`, \
-                 `schedule` and `wire/..`. Only boards may write {}",
-                describe_range(&reserved)
-            );
-            return Err(ApiError::from(AuthError::Denied).because(reason));
-        }
+/// Rejects a write that attaches a lease to a limit, whoever sends it. The limit would disappear
+/// with the lease, and the output would come on.
+///
+/// The state machine must not make this check, because older members apply such a write.
+pub(super) fn check_leases(command: &Command) -> ApiResult {
+    let has_leased_limit = match command {
+        Command::Put(put) => is_leased_limit(put),
+        Command::Txn(txn) => contains_leased_limit(txn),
+        _ => false,
+    };
+
+    if has_leased_limit {
+        let reason = "a limit cannot have a lease, because it must not expire. Write the key \
+                      without a lease or TTL";
+        return Err(ApiError::new(Code::InvalidArgument, reason));
     }
     Ok(())
 }
 
-/// Returns the keys that `need` would change although only boards may write them.
+fn contains_leased_limit(txn: &TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).any(|op| match op {
+        TxnOp::Put(put) => is_leased_limit(put),
+        TxnOp::Txn(nested) => contains_leased_limit(nested),
+        TxnOp::Range(_) | TxnOp::DeleteRange(_) => false,
+    })
+}
+
+fn is_leased_limit(put: &PutRequest) -> bool {
+    !put.lease.is_none() && is_limit_key(&put.key)
+}
+
+fn is_limit_key(key: &[u8]) -> bool {
+    matches!(DeviceName::from_key(key), Some((_, KeyPart::Limit)))
+}
+
+/// Rejects writes to the reserved keys: limits, and the keys in which boards report on their
+/// devices. A limited client may never write those keys, whatever its other permissions are.
+pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> ApiResult {
+    for need in needs {
+        let Some(reserved) = reserved_keys(api, need).await? else { continue };
+
+        let reason = if is_limit_key(&reserved.key) {
+            format!(
+                "changing a limit needs unrestricted access, which {client} does not have. Use \
+                 an unrestricted access token, or a user with the root role"
+            )
+        } else {
+            format!(
+                "{client} may change a device only through its keys `combine`, `set`, `press`, \
+                 `label`, `schedule` and `wire/..`. Only boards may write {}",
+                describe_range(&reserved)
+            )
+        };
+        return Err(ApiError::from(AuthError::Denied).because(reason));
+    }
+    Ok(())
+}
+
+/// Returns the reserved keys that `need` would change.
 async fn reserved_keys(api: &Api, need: &Need) -> ApiResult<Option<KeyRange>> {
     match need {
         Need::Write(range) => Ok(protected_from_write(range)),

@@ -404,6 +404,7 @@ impl Api {
     async fn propose(&self, command: Command) -> ApiResult<Applied> {
         store::check(&command)?;
         calls::check_size(&command, self.options.request_bytes_max)?;
+        key_rules::check_leases(&command)?;
         devices::propose(self, command).await.map_err(ApiError::from_write)
     }
 

@@ -93,8 +93,13 @@ impl StatusOverview {
             .iter()
             .filter(|item| is_offline(item) || item["device"]["health"] == "away")
             .count();
+        let kept_off = self.count(conditions::OUTPUT_BLOCKED)
+            + self.count(conditions::LIMIT_UNKNOWN)
+            + self.count(conditions::LIMIT_BROKEN);
         let states = [
             (self.count(conditions::DEVICE_FAILED), "failed"),
+            (kept_off, "kept off"),
+            (self.count(conditions::LIMIT_IGNORED), "with an ignored limit"),
             (self.count(conditions::DEVICE_THROTTLED), "throttled"),
             (offline, "on offline boards"),
         ];

@@ -222,8 +222,8 @@ impl Api {
     /// 1. The request respects the limits on value sizes and on the quota (`check_token_limits`).
     /// 2. The token's rights allow every need, including those for the keys of the request's
     ///    leases. A request that declares no need at all is denied.
-    /// 3. The request writes no reserved key. Those are the keys in which boards report on their
-    ///    devices.
+    /// 3. The request writes no reserved key. Those are the outputs' limits, and the keys in which
+    ///    boards report on their devices.
     async fn authorize_access(&self, grant: &AccessGrant, needs: Needs) -> ApiResult {
         if grant.rights.is_unrestricted() {
             return Ok(());
@@ -323,8 +323,7 @@ impl Api {
     /// 1. Converts leases into needs for their keys. The root role skips this, because it may use
     ///    all keys.
     /// 2. Checks that the login is still valid, and that the user's roles cover the needs.
-    /// 3. Unless the user has the root role, rejects writes to the keys in which boards report on
-    ///    their devices.
+    /// 3. Unless the user has the root role, rejects writes to the reserved device keys.
     /// 4. Records the ranges that the request reads, for `wait_for_revocation`.
     /// 5. Enables the request's writes.
     async fn authorize_user(&self, user: &UserSession, mut needs: Needs) -> ApiResult {

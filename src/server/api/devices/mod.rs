@@ -21,10 +21,10 @@ mod rest;
 #[cfg(feature = "page")]
 mod web_ui;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use solder_base::types::{Bytes, KeyRange};
 use solder_control::device::{
-    Action, BoardOverview, DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview,
+    Action, BoardOverview, ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview,
 };
 pub(super) use solder_edge::devices::View;
 use solder_edge::devices::{
@@ -43,6 +43,7 @@ use super::auth::Caller;
 use super::codec::text::bad_request;
 use super::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
 use super::key_rules::client_name;
+use super::overview::outputs::device_json;
 use crate::http::Exchange;
 
 /// The maximum number of notes about dangling references.
@@ -140,19 +141,17 @@ pub(super) async fn list_json(api: &Api, caller: &Caller) -> Value {
     let Ok(view) = view(api) else { return Value::Null };
 
     let mut subscription = view.subscribe();
-    let all = subscription.loaded().await;
+    let mut all = subscription.loaded().await;
     let Some(registry) = subscription.registry() else { return Value::Null };
+    add_orphans(&mut all, &registry);
 
     let devices = all.devices.iter().filter(|device| readable.contains(api, &device.to_string()));
     devices.map(|device| device_json(device, &registry)).collect()
 }
 
-/// Encodes a device. The field `device` is its `State`, or null if the device was removed.
-fn device_json(name: &DeviceName, registry: &DeviceRegistry) -> Value {
-    let state = registry.state(name);
-    let broken = state.as_ref().and_then(|state| registry.broken_automation(state));
-    let broken = broken.map(|automation| automation.to_string());
-    json!({ "board": name.board, "name": name.name, "device": state, "broken": broken })
+/// Adds the removed outputs that still have rules or a limit, so that their problem is reported.
+fn add_orphans(all: &mut ChangeSet, registry: &DeviceRegistry) {
+    all.devices.extend(registry.control_problems().into_iter().map(|(name, _)| name));
 }
 
 /// Returns the devices that the client may read. With `is_linearizable`, the result includes every
@@ -180,6 +179,7 @@ async fn overview(api: &Api, caller: &Caller, is_linearizable: bool) -> HandlerR
 /// some of them, the board keeps only its protocol version and whether it has a location.
 fn hide_unreadable(api: &Api, readable: &ReadScope, overview: &mut Overview) {
     overview.devices.retain(|name, _| readable.contains(api, name));
+    overview.orphans.retain(|orphan| readable.contains(api, &orphan.output));
 
     overview.boards.retain(|name, board| {
         if readable.contains(api, name) {

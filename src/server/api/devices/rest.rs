@@ -8,6 +8,8 @@
 //! - `PUT /devices/garage/door` with `pulse` triggers a momentary output.
 //! - `PUT` with `on for 10min`, or with `on` and `?for=10min`, switches on, and off again after
 //!   that time.
+//! - `PUT` with `off keep`, or with `off` and `?keep`, holds the level against the output's rules
+//!   until the next command. `auto` lets the rules decide again.
 //! - `PUT` with `?when=back` lets an offline board execute the command when it is back online.
 //! - `DELETE /devices/kitchen/lamp` withdraws a pending command.
 //!
@@ -15,7 +17,7 @@
 
 use serde_json::json;
 use solder_base::input;
-use solder_control::device::{DeviceName, Overview};
+use solder_control::device::{Action, DeviceName, Feature, Level, Overview};
 use solder_edge::devices::{Command, IfOffline, resolve_device, sensor_names};
 
 use super::{
@@ -80,9 +82,9 @@ async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
 
 /// Sends a command and waits for its result. A client that needs no credential may name itself with
 /// `?as=`. In the response, `shared` means that the cluster has the new state, and not only the
-/// device's board.
+/// device's board. `control` says what decides the output's level now, and until when.
 async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let query = query::parse_strict(exchange.query(), &["command", "for", "when", "as"])?;
+    let query = query::parse_strict(exchange.query(), &["command", "for", "keep", "when", "as"])?;
     let text = read_command(&query, exchange).await?;
     let when = parse_when(&query)?;
 
@@ -98,18 +100,41 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     let command = Command::parse(&text).map_err(bad_request)?;
     let reply = send_command(api, caller, &device, &command, &sender, when).await?;
 
-    let response = json!({
+    let mut notes = overview.notes.clone();
+    notes.extend(old_board_note(&overview, &device, &command));
+
+    let mut response = json!({
         "device": device.to_string(),
         "state": reply.state.to_string(),
         "shared": reply.is_replicated,
         "quorum": api.member.health().is_current(),
         "pulsed": is_pulse(&overview, &device, &command),
-        "notes": overview.notes,
+        "notes": notes,
     });
+    if let Some(control) = reply.control {
+        response["control"] = json!(control);
+    }
     send_json(exchange, response).await
 }
 
-/// Reads the text of the command from the query or the body, and appends the duration in `?for=`.
+/// Warns that `off for` may not last its whole time, if the output has rules and an older board.
+fn old_board_note(overview: &Overview, device: &DeviceName, command: &Command) -> Option<String> {
+    let Command::Action(Action::Timed(Level::OFF, _)) = command else { return None };
+    let board = overview.boards.get(&device.board)?;
+    let state = overview.devices.get(&device.to_string())?;
+
+    let has_rules = !state.wires.is_empty() || state.schedule.is_some();
+    if board.supports(Feature::Overrides) || !has_rules {
+        return None;
+    }
+    Some(format!(
+        "{} runs an older version of Solder, so a rule can switch {device} on before the time is \
+         up. Upgrade the board, or pause the rules",
+        device.board
+    ))
+}
+
+/// Reads the text of the command from the query or the body, and appends `?for=` or `?keep`.
 async fn read_command(query: &Query, exchange: &mut Exchange<'_>) -> HandlerResult<String> {
     let text = match query.first("command") {
         Some(text) => text.to_owned(),
@@ -120,9 +145,11 @@ async fn read_command(query: &Query, exchange: &mut Exchange<'_>) -> HandlerResu
         },
     };
 
-    match query.first("for") {
-        Some(duration) => Ok(format!("{} for {duration}", input::unquote(&text))),
-        None => Ok(text),
+    match (query.first("for"), query.flag("keep")?) {
+        (None, false) => Ok(text),
+        (None, true) => Ok(format!("{} keep", input::unquote(&text))),
+        (Some(duration), false) => Ok(format!("{} for {duration}", input::unquote(&text))),
+        (Some(_), true) => Err(bad_request("use either `for` or `keep`, not both").into()),
     }
 }
 
@@ -134,8 +161,8 @@ fn parse_when(query: &Query) -> ApiResult<IfOffline> {
     }
 }
 
-/// A momentary output only switches on briefly, so every command other than "off" counts as a
-/// pulse.
+/// A momentary output only switches on briefly, so every command other than "off" and "auto" counts
+/// as a pulse.
 fn is_pulse(overview: &Overview, device: &DeviceName, command: &Command) -> bool {
     let state = overview.devices.get(&device.to_string());
     let is_momentary = state.is_some_and(|state| state.momentary);

@@ -4,12 +4,14 @@
 use std::future;
 
 use serde_json::{Value, json};
-use solder_control::device::{Automation, ChangeSet, DeviceName, DeviceRegistry, KeyPart};
+use solder_control::device::{
+    Automation, ChangeSet, Combine, DeviceName, DeviceRegistry, Feature, KeyPart, Limit, Overview,
+};
 use solder_edge::devices::{Command, IfOffline, Subscription};
 
 use super::{
-    Api, ApiResult, Caller, Exchange, HandlerError, HandlerResult, ReadScope, bad_request, client,
-    device_json, overview, send_command, view, withdraw,
+    Api, ApiResult, Caller, Exchange, HandlerError, HandlerResult, ReadScope, add_orphans,
+    bad_request, client, device_json, overview, send_command, view, withdraw,
 };
 use crate::api::codec::text::{self, read_json, send_json};
 
@@ -41,27 +43,28 @@ async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -
     let device = parse_device(&format!("{board}/{name}"))?;
     let when = if request["when"] == "back" { IfOffline::Wait } else { IfOffline::Fail };
 
-    let failure = if value == "cancel" {
-        withdraw(api, caller, &device).await.err()
+    let result = if value == "cancel" {
+        withdraw(api, caller, &device).await.map(|()| None)
     } else {
         let sender = client(api, caller, exchange, "the web UI");
         let command = Command::parse(value).map_err(bad_request)?;
-        send_command(api, caller, &device, &command, &sender, when).await.err()
+        send_command(api, caller, &device, &command, &sender, when).await.map(|reply| reply.control)
     };
 
-    let response = match failure {
-        // The web UI receives the new state through its event stream, as for any other device.
-        None => json!({}),
-        Some(HandlerError::Api(error)) => json!({ "error": api.explain(error).text() }),
-        Some(HandlerError::Closed) => return Err(HandlerError::Closed),
+    // The web UI receives the new state through its event stream, as for any other device.
+    let response = match result {
+        Ok(None) => json!({}),
+        Ok(Some(control)) => json!({ "control": control }),
+        Err(HandlerError::Api(error)) => json!({ "error": api.explain(error).text() }),
+        Err(HandlerError::Closed) => return Err(HandlerError::Closed),
     };
     send_json(exchange, response).await
 }
 
 /// Checks `{"output":"cellar/heater","source":"hall/temp","value":"below 20 until 21"}`, and
-/// returns the value in its normal form. An automation switches `output` automatically. `source` is
-/// the input or sensor that controls it, or "schedule". Nothing is stored: the web UI writes the
-/// key afterwards.
+/// returns the value in its normal form. `source` selects one of the output's keys: it is the input
+/// of a wire, "schedule", "limit" or "combine". Nothing is stored: the web UI writes the key
+/// afterwards.
 async fn check_automation(
     api: &Api,
     caller: &Caller,
@@ -69,18 +72,67 @@ async fn check_automation(
 ) -> HandlerResult {
     let request = read_json(exchange).await?;
     let output = parse_device(text_field(&request, "output"))?;
-    let part = KeyPart::from_automation_id(text_field(&request, "source"));
     let value = text_field(&request, "value");
-    let automation = Automation::parse(&part, value).map_err(bad_request)?;
+    let part = match text_field(&request, "source") {
+        "limit" => KeyPart::Limit,
+        "combine" => KeyPart::Combine,
+        source => KeyPart::from_automation_id(source),
+    };
     api.authorize_put(caller, &output.key(&part), value.as_bytes()).await?;
 
     let is_linearizable = false;
-    overview(api, caller, is_linearizable)
-        .await?
-        .check_automation(&output, &part, &automation)
-        .map_err(bad_request)?;
+    let overview = overview(api, caller, is_linearizable).await?;
+    let value = normalize(&overview, &output, &part, value)?;
+    let needs_combine = will_need_combine(&overview, &output, &part, &value);
 
-    send_json(exchange, json!({ "value": automation.to_string() })).await
+    send_json(exchange, json!({ "value": value, "needs_combine": needs_combine })).await
+}
+
+/// Checks a value for one of the output's keys, and returns its normal form.
+fn normalize(
+    overview: &Overview,
+    output: &DeviceName,
+    part: &KeyPart,
+    value: &str,
+) -> ApiResult<String> {
+    match part {
+        KeyPart::Limit => {
+            let limit = Limit::parse(value).map_err(bad_request)?;
+            overview.check_limit(output, &limit).map_err(bad_request)?;
+            Ok(limit.to_string())
+        }
+        KeyPart::Combine => {
+            let mode = Combine::parse(value).map_err(bad_request)?;
+            overview.check_combine(output).map_err(bad_request)?;
+            Ok(mode.to_string())
+        }
+        _ => {
+            let automation = Automation::parse(part, value).map_err(bad_request)?;
+            overview.check_automation(output, part, &automation).map_err(bad_request)?;
+            Ok(automation.to_string())
+        }
+    }
+}
+
+/// Whether the user should choose how the output's rules combine, once `value` is stored. An older
+/// board offers no such choice.
+fn will_need_combine(
+    overview: &Overview,
+    output: &DeviceName,
+    part: &KeyPart,
+    value: &str,
+) -> bool {
+    let Some(mut state) = overview.devices.get(&output.to_string()).cloned() else { return false };
+    match part {
+        KeyPart::Combine => state.combine = Some(value.to_owned()),
+        KeyPart::Schedule => state.schedule = Some(value.to_owned()),
+        KeyPart::Wire(input) => {
+            state.wires.insert(input.to_string(), value.to_owned());
+        }
+        _ => {}
+    }
+
+    state.needs_combine() && overview.check_combine(output).is_ok()
 }
 
 /// Returns a string field of a request. A missing field is empty.
@@ -119,7 +171,10 @@ impl DeviceFeed {
         };
 
         let mut subscription = view(api)?.subscribe();
-        let all = subscription.loaded().await;
+        let mut all = subscription.loaded().await;
+        if let Some(registry) = subscription.registry() {
+            add_orphans(&mut all, &registry);
+        }
         let source = self.source.insert(FeedSource { subscription, readable });
 
         let is_full_list = true;
@@ -157,7 +212,10 @@ impl FeedSource {
         }
         for device in &changed.devices {
             if self.readable.contains(api, &device.to_string()) {
-                items.push(device_json(device, &registry));
+                // The web UI hides the controls that an older board would reject.
+                let mut item = device_json(device, &registry);
+                item["isOldBoard"] = json!(!registry.supports(&device.board, Feature::Overrides));
+                items.push(item);
             }
         }
         items

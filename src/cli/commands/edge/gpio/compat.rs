@@ -24,7 +24,9 @@ pub(super) async fn overview(session: &Session) -> CliResult<Overview> {
     for kv in &response.kvs {
         registry.apply(&key_row(kv));
     }
-    Ok(registry.overview())
+
+    // The registry reports the protocol of this binary, but the server is older.
+    Ok(Overview { protocol: 0, ..registry.overview() })
 }
 
 /// Sends a command to the device called `name`. Returns a sentence that describes the result.

@@ -66,10 +66,11 @@ pub(super) fn filter_board(overview: &Overview, board: Option<&str>) -> Overview
     let hosts = overview.boards.iter().filter(|(_, info)| matches(&info.host));
     let hosts: Vec<String> = hosts.map(|(name, _)| name.clone()).collect();
     let is_selected = |name: &str| matches(name) || hosts.iter().any(|host| host == name);
+    let is_on_board =
+        |device: &str| device.split_once('/').is_some_and(|(board, _)| is_selected(board));
 
-    overview
-        .devices
-        .retain(|name, _| name.split_once('/').is_some_and(|(board, _)| is_selected(board)));
+    overview.devices.retain(|name, _| is_on_board(name));
+    overview.orphans.retain(|orphan| is_on_board(&orphan.output));
     overview.boards.retain(|name, _| is_selected(name));
     overview
 }
@@ -141,7 +142,7 @@ fn row(name: &str, state: &DeviceState, user_text: String) -> [String; 7] {
 
 /// Translates a stored cause for display. The stored values are shared with older versions, so they
 /// cannot change.
-fn describe_cause(by: &str) -> &str {
+pub(super) fn describe_cause(by: &str) -> &str {
     match by {
         STARTUP_CAUSE => "startup",
         "rule longest-on" => "longest-on limit",

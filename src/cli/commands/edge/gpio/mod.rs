@@ -5,24 +5,35 @@
 //!
 //! A *device* is a named input, output or sensor, such as `kitchen/lamp`. A *free line* is a GPIO
 //! line that is not configured as a device. A *wire* lets an input switch an output. A board is
-//! *away* while it is offline.
+//! *away* while it is offline. The `Overview` is the server's report on all devices and boards.
+//!
+//! Most subcommands have a module of their own. They switch outputs through `requests`, and edit
+//! rules and limits through `output_key`.
 
-mod automation_key;
 mod automations;
+mod combine;
 mod compat;
+mod conditions;
 pub(crate) mod fail_safe;
+mod limit;
 mod list;
+mod output_key;
 mod requests;
+mod rule;
 pub(crate) mod run_device;
+mod schedule;
+mod set;
+mod why;
+mod wire;
 
 use std::time::Duration;
 
 use clap::Subcommand;
-use solder_control::device::{DeviceName, DeviceState, Health, Overview};
+use solder_control::device::{DeviceKind, DeviceName, DeviceState, Health, Overview};
 use solder_edge::devices::{check_hardware, parse_device_name, resolve_device};
 use solder_server::config::{self, ConfigError, Flags, HostInfo};
 
-use self::automations::{ListArgs, NewRule, RulesCommand, WiresCommand, remove, schedule, wire};
+use self::automations::{ListArgs, RulesCommand, WiresCommand};
 use self::requests::UserCommand;
 use crate::{CliError, CliResult, Format, Session, print_line, values};
 
@@ -48,21 +59,19 @@ pub(crate) enum GpioCommand {
         /// The device, as BOARD/NAME, for example kitchen/lamp.
         device: String,
     },
-    /// Switch an output on any board.
-    Set {
-        /// The device or line, as BOARD/NAME, for example kitchen/lamp, kitchen/GPIO17 or
-        /// kitchen/pin11.
-        device: String,
-        /// on, off, toggle, or a percentage such as 40%. 'input' or 'input pull-up' turns an unused
-        /// line into an input.
-        value: String,
-        /// If the board is offline, apply the command when the board is back online.
-        #[arg(long)]
-        when_back: bool,
-        /// Keep the level for this time, for example 10min. The output then switches off, or its
-        /// automation takes over.
-        #[arg(long = "for", value_name = "DURATION", value_parser = values::nonzero_duration)]
-        duration: Option<Duration>,
+    /// Switch one or more outputs on any board
+    ///
+    /// If the command overrides the output's rules, it prints when the override ends. It fails if a
+    /// limit keeps the output off.
+    #[command(override_usage = "solder gpio set [OPTIONS] <DEVICE>... <VALUE>")]
+    Set(set::SetArgs),
+    /// Explain why an output has its level
+    ///
+    /// Shows what the safety settings, the limit, an override, the rules and the last command each
+    /// want, which of them decides, and until when.
+    Why {
+        /// The output, as BOARD/NAME.
+        output: String,
     },
     /// Trigger a momentary output once
     ///
@@ -76,15 +85,27 @@ pub(crate) enum GpioCommand {
         /// The device, as BOARD/NAME.
         device: String,
     },
-    /// Let an input or a sensor switch an output on any board.
-    Wire(automations::WireArgs),
+    /// Let an input, a sensor or another output switch an output on any board.
+    Wire(wire::WireArgs),
     /// Switch an output on during a daily time window
     ///
     /// Run the command again to add more windows.
-    Schedule(automations::ScheduleArgs),
+    Schedule(schedule::ScheduleArgs),
+    /// Keep an output off unless conditions are true
+    ///
+    /// A limit beats all rules and commands. A condition that is unknown counts as false. A new
+    /// condition replaces a stored condition of the same kind on the same device, and a new time
+    /// window replaces the stored windows. Without flags, lists limits.
+    #[command(alias = "limits")]
+    Limit(limit::LimitArgs),
+    /// Choose how an output combines its rules
+    ///
+    /// Without a mode, prints the current mode.
+    Combine(combine::CombineArgs),
     /// List, add or remove wires, thresholds and schedules
     ///
-    /// Without a command, lists all automations with their next change.
+    /// Without a command, lists all automations with their next change, and all limits and combine
+    /// modes.
     Automations {
         #[command(subcommand)]
         command: Option<RulesCommand>,
@@ -110,51 +131,39 @@ pub(crate) enum GpioCommand {
     },
 }
 
-pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
-    let is_list = matches!(
-        command,
-        GpioCommand::List { .. }
+impl GpioCommand {
+    fn supports(&self, format: Format) -> bool {
+        let is_list = match self {
+            GpioCommand::List { .. }
             | GpioCommand::Wires { command: None | Some(WiresCommand::List(_)), .. }
-            | GpioCommand::Automations { command: None | Some(RulesCommand::List(_)), .. }
-    );
-    match session.style.format {
-        Format::Simple => {}
-        Format::Json | Format::Table if is_list => {}
-        Format::Json if matches!(command, GpioCommand::Get { .. }) => {}
-        format => return Err(format.unsupported()),
+            | GpioCommand::Automations { command: None | Some(RulesCommand::List(_)), .. } => true,
+            GpioCommand::Limit(args) => args.is_list(),
+            _ => false,
+        };
+
+        match format {
+            Format::Simple => true,
+            Format::Table => is_list,
+            Format::Json => {
+                is_list || matches!(self, GpioCommand::Get { .. } | GpioCommand::Why { .. })
+            }
+            _ => false,
+        }
+    }
+}
+
+pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
+    if !command.supports(session.style.format) {
+        return Err(session.style.format.unsupported());
     }
 
-    let overview = async || requests::overview(session).await;
     match command {
         GpioCommand::List { board, all } => {
-            list::print(&overview().await?, board.as_deref(), all, session)
+            list::print(&requests::overview(session).await?, board.as_deref(), all, session)
         }
-        GpioCommand::Wires { command, list } => match command.unwrap_or(WiresCommand::List(list)) {
-            WiresCommand::List(args) => {
-                automations::print(&overview().await?, &args, false, session)
-            }
-            WiresCommand::Add(args) => wire(*args, &overview().await?, session).await,
-            WiresCommand::Remove(args) => remove(args, &overview().await?, session).await,
-        },
-        GpioCommand::Automations { command, list } => {
-            match command.unwrap_or(RulesCommand::List(list)) {
-                RulesCommand::List(args) => {
-                    automations::print(&overview().await?, &args, true, session)
-                }
-                RulesCommand::Add(NewRule::Wire(args)) => {
-                    wire(*args, &overview().await?, session).await
-                }
-                RulesCommand::Add(NewRule::Schedule(args)) => {
-                    schedule(args, &overview().await?, session).await
-                }
-                RulesCommand::Remove(args) => remove(args, &overview().await?, session).await,
-            }
-        }
-        GpioCommand::Get { device } => get(&device, &overview().await?, session),
-        GpioCommand::Set { device, value, when_back, duration } => {
-            let command = UserCommand::parse(&value, duration)?;
-            print_line(requests::send_command(session, &device, &command, when_back).await?)
-        }
+        GpioCommand::Get { device } => get(&device, &overview_with_notes(session).await?, session),
+        GpioCommand::Set(args) => set::run(args, session).await,
+        GpioCommand::Why { output } => why::run(&output, session).await,
         GpioCommand::Pulse { device } => print_line(
             requests::send_command(session, &device, &UserCommand::pulse(), false).await?,
         ),
@@ -166,9 +175,39 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
             let device = requests::cancel(session, &device).await?;
             print_line(format!("{device} no longer has a pending command"))
         }
-        GpioCommand::Wire(args) => wire(args, &overview().await?, session).await,
-        GpioCommand::Schedule(args) => schedule(args, &overview().await?, session).await,
+        GpioCommand::Wire(args) => wire::run(args, session).await,
+        GpioCommand::Schedule(args) => schedule::run(args, session).await,
+        GpioCommand::Limit(args) => limit::run(args, session).await,
+        GpioCommand::Combine(args) => combine::run(args, session).await,
+        GpioCommand::Wires { command, list } => {
+            automations::run_wires(command.unwrap_or(WiresCommand::List(list)), session).await
+        }
+        GpioCommand::Automations { command, list } => {
+            automations::run(command.unwrap_or(RulesCommand::List(list)), session).await
+        }
     }
+}
+
+/// Fetches the overview, and prints its notes.
+async fn overview_with_notes(session: &Session) -> CliResult<Overview> {
+    let overview = requests::overview(session).await?;
+    print_notes(overview.notes.iter().map(String::as_str));
+    Ok(overview)
+}
+
+/// Servers before version 0.3 report no protocol. They also omit limits and overrides.
+fn is_current_server(overview: &Overview) -> bool {
+    overview.protocol != 0
+}
+
+fn require_current_server(overview: &Overview, feature: &str) -> CliResult {
+    if is_current_server(overview) {
+        return Ok(());
+    }
+    Err(CliError::other(format!(
+        "the server runs an older version of Solder, which has no {feature}. Upgrade that server, \
+         or use another board"
+    )))
 }
 
 /// Prints notes, such as references to missing devices, to standard error. They are easy to
@@ -186,9 +225,28 @@ fn lookup(name: &str, overview: &Overview) -> CliResult<DeviceName> {
     resolve_device(name, overview).map_err(CliError::other)
 }
 
-fn get(name: &str, overview: &Overview, session: &Session) -> CliResult {
-    print_notes(overview.notes.iter().map(String::as_str));
+/// Resolves a device name in a stored rule or limit. Unlike `lookup`, accepts a removed device.
+fn lookup_stored(name: &str, overview: &Overview) -> CliResult<DeviceName> {
+    // `lookup` ignores case, so it could mistake a removed output for an existing one.
+    match lookup(name, overview) {
+        Ok(device) if !is_orphan(name, overview) => Ok(device),
+        _ => parse_device_name(name).map_err(CliError::usage),
+    }
+}
 
+/// Whether `name` is a removed output that still has rules or a limit.
+fn is_orphan(name: &str, overview: &Overview) -> bool {
+    overview.orphans.iter().any(|orphan| orphan.output == name)
+}
+
+fn output_state<'a>(device: &DeviceName, overview: &'a Overview) -> CliResult<&'a DeviceState> {
+    match overview.devices.get(&device.to_string()) {
+        Some(state) if state.kind == DeviceKind::Output => Ok(state),
+        _ => Err(CliError::other(format!("{device} is not an output"))),
+    }
+}
+
+fn get(name: &str, overview: &Overview, session: &Session) -> CliResult {
     let device = lookup(name, overview)?;
     let Some(state) = overview.devices.get(&device.to_string()) else {
         return Err(CliError::other(format!("{device} is a free line, not a device")));

@@ -7,13 +7,18 @@ use std::time::Duration;
 use serde_json::Value;
 use solder_base::input;
 use solder_client::client::{ClientError, ErrorKind};
-use solder_control::device::{Action, Command, Overview};
+use solder_control::device::{
+    Action, Command, Control, DeviceName, DeviceState, Opinion, Overview, Priority,
+};
 
-use super::{compat, print_notes};
-use crate::{CliError, CliResult, Session};
+use super::{compat, print_notes, require_current_server};
+use crate::{CliError, CliResult, Session, store};
 
 /// The timeout of a device command. It is long because a device can be an external program.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The gRPC status code with which a server rejects a command that it cannot parse.
+const INVALID_ARGUMENT: u32 = 3;
 
 /// A device command from the command line.
 pub(super) struct UserCommand {
@@ -24,16 +29,23 @@ pub(super) struct UserCommand {
 }
 
 impl UserCommand {
-    /// Parses the value and the `--for` of `gpio set`.
-    pub(super) fn parse(value: &str, duration: Option<Duration>) -> CliResult<UserCommand> {
+    /// Parses the value, `--for` and `--keep` of `gpio set`.
+    pub(super) fn parse(
+        value: &str,
+        duration: Option<Duration>,
+        keep: bool,
+    ) -> CliResult<UserCommand> {
         let mut text = input::unquote(value).to_ascii_lowercase();
         if let Some(duration) = duration {
             text = format!("{text} for {}", input::write_duration(duration));
+        } else if keep {
+            text = format!("{text} keep");
         }
 
         let parsed = Command::parse(&text).ok();
-        if duration.is_some() && !matches!(parsed, Some(Command::Action(_))) {
-            return Err(CliError::usage("--for needs on, off or a level such as 40%"));
+        if (duration.is_some() || keep) && !matches!(parsed, Some(Command::Action(_))) {
+            let flag = if keep { "--keep" } else { "--for" };
+            return Err(CliError::usage(format!("{flag} needs on, off or a level such as 40%")));
         }
         Ok(UserCommand { text, parsed })
     }
@@ -41,6 +53,10 @@ impl UserCommand {
     pub(super) fn pulse() -> UserCommand {
         let command = Command::Action(Action::Pulse);
         UserCommand { text: command.to_string(), parsed: Some(command) }
+    }
+
+    fn is_keep_or_auto(&self) -> bool {
+        matches!(self.parsed, Some(Command::Action(Action::Keep(_) | Action::Auto)))
     }
 
     fn is_timed(&self) -> bool {
@@ -54,6 +70,8 @@ struct CommandResponse {
     state: String,
     outcome: Outcome,
     replication: Replication,
+    /// What each priority wants for the output now. Empty if its board does not report that.
+    control: Control,
 }
 
 enum Outcome {
@@ -88,20 +106,35 @@ impl CommandResponse {
             (Some(false), _) => Replication::Unconfirmed,
             _ => Replication::Confirmed,
         };
-        CommandResponse { device, state, outcome, replication }
+        let control = serde_json::from_value(json["control"].clone()).unwrap_or_default();
+        CommandResponse { device, state, outcome, replication, control }
+    }
+
+    /// Describes the output's level, and how long the command holds it.
+    fn describe_level(&self, command: &UserCommand) -> String {
+        let state = &self.state;
+        let end = self.control.row(Priority::Override).map(Opinion::end).unwrap_or_default();
+        let has_rules = self.control.row(Priority::Rules).is_some();
+
+        match command.parsed {
+            // Without rules, the duration already says when the command ends.
+            Some(Command::Action(action @ Action::Timed(..))) if end.is_empty() || !has_rules => {
+                action.to_string()
+            }
+            _ if end.is_empty() => state.clone(),
+            _ => format!("{state} {end}"),
+        }
     }
 
     fn describe(&self, command: &UserCommand) -> String {
-        let CommandResponse { device, state, outcome, replication } = self;
-        let result = match (outcome, command.parsed) {
-            (Outcome::Pulsed, _) => format!("{device} was pulsed"),
-            (Outcome::Applied, Some(Command::Action(action @ Action::Timed(..)))) => {
-                format!("{device} is {action}")
-            }
-            _ => format!("{device} is {state}"),
+        let device = &self.device;
+        let result = match self.outcome {
+            Outcome::Applied => format!("{device} is {}", self.describe_level(command)),
+            Outcome::Pulsed => format!("{device} was pulsed"),
+            Outcome::Waiting => format!("{device} is {}", self.state),
         };
 
-        let problem = match replication {
+        let problem = match self.replication {
             Replication::Confirmed => return result,
             Replication::Unconfirmed => "the cluster has not confirmed it yet",
             Replication::NoQuorum => {
@@ -123,6 +156,11 @@ fn lacks_timed_commands(error: &ClientError) -> bool {
     lacks_device_api(error) || error.kind() == ErrorKind::UnknownLevel
 }
 
+/// Whether the server has rejected a command without understanding it.
+fn is_not_understood(error: &ClientError) -> bool {
+    lacks_device_api(error) || store::has_code(error, INVALID_ARGUMENT)
+}
+
 pub(super) async fn overview(session: &Session) -> CliResult<Overview> {
     let timeout = session.client.options().command_timeout;
     match session.client.page_of_led("GET", "/devices", timeout).await {
@@ -131,6 +169,13 @@ pub(super) async fn overview(session: &Session) -> CliResult<Overview> {
         Err(error) if lacks_device_api(&error) => compat::overview(session).await,
         Err(error) => Err(error.into()),
     }
+}
+
+pub(super) async fn device_state(session: &Session, device: &DeviceName) -> CliResult<DeviceState> {
+    let timeout = session.client.options().command_timeout;
+    let path = format!("/devices/{}", input::percent_encode(&device.to_string(), b"/"));
+    let body = session.client.page_of_led("GET", &path, timeout).await?;
+    Ok(serde_json::from_str(&body)?)
 }
 
 /// Sends a command to a device. Returns a sentence that describes the result.
@@ -150,6 +195,10 @@ pub(super) async fn send_command(
             "the server runs an older version of Solder, which has no timed commands or pulses. \
              Upgrade it first",
         )),
+        Err(error) if command.is_keep_or_auto() && is_not_understood(&error) => {
+            require_current_server(&overview(session).await?, "--keep or auto")?;
+            Err(error.into())
+        }
         Err(error) if lacks_device_api(&error) => compat::set(name, command, session).await,
         Err(error) => Err(error.into()),
     }

@@ -1,0 +1,112 @@
+//! `gpio combine`: chooses how an output merges the levels that its rules want.
+//!
+//! Solder cannot guess the mode. A second threshold may mean "or this room", or "but not above
+//! this". So the commands that add a rule use this module to ask, or to warn.
+
+use clap::Args;
+use solder_control::device::{Combine, DeviceName, KeyPart, Overview};
+
+use super::output_key::OutputKey;
+use super::{lookup, output_state, overview_with_notes, require_current_server};
+use crate::support::prompt;
+use crate::{CliError, CliResult, Session, print_line};
+
+#[derive(Args)]
+pub(crate) struct CombineArgs {
+    /// The output, as BOARD/NAME.
+    output: String,
+    /// any: on while any rule wants it on. all: on while all rules want it on. latest: the rule
+    /// that changed last decides.
+    #[arg(value_parser = Combine::parse)]
+    mode: Option<Combine>,
+}
+
+pub(super) async fn run(args: CombineArgs, session: &Session) -> CliResult {
+    let overview = &overview_with_notes(session).await?;
+    require_current_server(overview, "`gpio combine`")?;
+    let output = lookup(&args.output, overview)?;
+    overview.check_combine(&output)?;
+
+    let Some(mode) = args.mode else {
+        let stored = output_state(&output, overview)?.combine.as_deref();
+        let mode = stored.map(Combine::parse).transpose().map_err(|error| {
+            CliError::other(format!("the stored mode is invalid, so `all` applies: {error}"))
+        })?;
+        return print_line(mode.unwrap_or_default());
+    };
+
+    let key = OutputKey::read(output, KeyPart::Combine, session).await?;
+    key.put(&mode.to_string(), session).await?;
+    print_mode(&key.output, mode);
+    Ok(())
+}
+
+/// Deletes the stored mode, so that the default applies.
+pub(super) async fn remove(key: &OutputKey, session: &Session) -> CliResult {
+    key.delete(session).await?;
+    print_mode(&key.output, Combine::default());
+    Ok(())
+}
+
+pub(super) fn print_mode(output: &DeviceName, mode: Combine) {
+    outln!("{output} combines its rules with {mode}: {}", meaning(mode));
+}
+
+fn meaning(mode: Combine) -> &'static str {
+    match mode {
+        Combine::Any => "on while any rule wants it on",
+        Combine::All => "on while all rules want it on",
+        Combine::Latest => "the rule that changed last decides",
+    }
+}
+
+/// Whether the output needs a mode once the rule in `key` has this value.
+pub(super) fn is_needed_after(key: &OutputKey, value: &str, overview: &Overview) -> bool {
+    let Ok(mut state) = output_state(&key.output, overview).cloned() else { return false };
+
+    if let Some(input) = key.part.input() {
+        state.wires.insert(input.to_string(), value.to_owned());
+    } else {
+        state.schedule = Some(value.to_owned());
+    }
+    state.needs_combine()
+}
+
+/// Asks the user for a mode. Returns `None` if the reply is empty, if there is no terminal, or if
+/// an older version leaves no choice.
+pub(super) fn ask(output: &DeviceName, overview: &Overview) -> CliResult<Option<Combine>> {
+    if overview.check_combine(output).is_err() {
+        return Ok(None);
+    }
+
+    let mut lines = vec![format!("{output} will have a threshold and another rule.")];
+    for mode in [Combine::Any, Combine::All, Combine::Latest] {
+        lines.push(format!("  {:<8}{}", mode.to_string(), meaning(mode)));
+    }
+    lines.push("For a safety cutoff, press Ctrl-C and use `solder gpio limit` instead.".to_owned());
+    lines.push("How should the rules combine? [any/all/latest, Enter to decide later]".to_owned());
+
+    let reply = prompt::read_reply(&lines.join("\n")).unwrap_or_default();
+    if reply.is_empty() {
+        return Ok(None);
+    }
+    match Combine::parse(&reply) {
+        Ok(mode) => Ok(Some(mode)),
+        Err(error) => Err(CliError::usage(format!("{error}. Nothing was changed"))),
+    }
+}
+
+/// Warns that the output's rules compete.
+pub(super) fn warn(output: &DeviceName, overview: &Overview) {
+    errln!(
+        "Warning: {output} has a threshold and another rule. Unless you choose how they combine, \
+         the latest change wins."
+    );
+    match overview.check_combine(output) {
+        Ok(()) => errln!(
+            "Run `solder gpio combine {output} any` (or all, or latest). For a safety cutoff, use \
+             `solder gpio limit`."
+        ),
+        Err(error) => errln!("{error}."),
+    }
+}

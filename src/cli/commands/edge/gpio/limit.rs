@@ -1,0 +1,270 @@
+//! `gpio limit`: edits and lists limits.
+//!
+//! A limit is a list of conditions (each a `Gate`), stored in one key of an output. Unless all are
+//! known to be true, the limit is *tripped* and keeps the output off. Only the output's board
+//! enforces it, so an edit succeeds only after that board has confirmed it in its report.
+
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use clap::Args;
+use serde_json::{Value, json};
+use solder_control::device::{
+    Control, DeviceName, DeviceState, Feature, Gate, GateStatus, Health, KeyPart, Limit, Overview,
+    Priority,
+};
+
+use super::automations::{LIMIT_SOURCE, ORPHAN_STATUS};
+use super::output_key::OutputKey;
+use super::{
+    conditions, is_current_server, is_orphan, lookup, lookup_stored, output_state,
+    overview_with_notes, requests, require_current_server,
+};
+use crate::{CliError, CliResult, Format, Output, Session, print_line};
+
+/// Long enough for a board to save the limit on a slow SD card, and to report that over Wi-Fi.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Args)]
+pub(crate) struct LimitArgs {
+    /// The output, as BOARD/NAME.
+    output: Option<String>,
+    /// Keep the output off unless this condition is true, for example 'hall/window off',
+    /// 'bath/floor below 28 until 30' or '06:00 to 22:00'. Repeat the flag for more conditions.
+    #[arg(long = "while", value_name = "CONDITION", requires = "output", value_parser = Gate::parse)]
+    gates: Vec<Gate>,
+    /// Replace the whole limit, instead of adding conditions.
+    #[arg(long, requires = "gates", conflicts_with = "remove")]
+    replace: bool,
+    /// Remove the limit, or only the conditions given with --while.
+    #[arg(long, alias = "clear", requires = "output")]
+    remove: bool,
+}
+
+impl LimitArgs {
+    pub(super) fn is_list(&self) -> bool {
+        self.gates.is_empty() && !self.remove
+    }
+}
+
+pub(super) async fn run(args: LimitArgs, session: &Session) -> CliResult {
+    let overview = &overview_with_notes(session).await?;
+
+    // Removal works through any server, so that a user can clean up after a downgrade.
+    if !args.remove {
+        require_current_server(overview, "limits")?;
+    }
+
+    match args.output.as_deref() {
+        Some(name) if args.remove => remove_conditions(name, &args.gates, overview, session).await,
+        Some(name) if !args.is_list() => add_conditions(name, &args, overview, session).await,
+        name => list(name, overview, session),
+    }
+}
+
+/// A new condition replaces the stored conditions with the same subject. The others stay.
+async fn add_conditions(
+    name: &str,
+    args: &LimitArgs,
+    overview: &Overview,
+    session: &Session,
+) -> CliResult {
+    let key = OutputKey::read(lookup(name, overview)?, KeyPart::Limit, session).await?;
+    let added = conditions::resolve(&args.gates, |name| lookup(name, overview))?;
+
+    let starts_empty = args.replace || key.value.is_none();
+    let mut gates = if starts_empty { Vec::new() } else { stored_conditions(&key)? };
+    gates.retain(|stored| !added.iter().any(|gate| gate.same_subject(stored)));
+    gates.extend(added);
+
+    let limit = Limit { gates };
+    overview.check_limit(&key.output, &limit)?;
+    write(&key, &limit, overview, session).await
+}
+
+/// Removes the `typed` conditions, or the whole limit if there are none.
+async fn remove_conditions(
+    name: &str,
+    typed: &[Gate],
+    overview: &Overview,
+    session: &Session,
+) -> CliResult {
+    let key = OutputKey::read(lookup_stored(name, overview)?, KeyPart::Limit, session).await?;
+    if typed.is_empty() {
+        return remove(&key, overview, session).await;
+    }
+
+    let removed = conditions::resolve(typed, |name| lookup_stored(name, overview))?;
+    let mut limit = Limit { gates: stored_conditions(&key)? };
+    if let Some(missing) = removed.iter().find(|gate| !limit.gates.contains(gate)) {
+        return Err(CliError::other(format!(
+            "the limit of {} has no condition '{missing}'. It is: {limit}",
+            key.output
+        )));
+    }
+
+    // The rest is not validated, so that broken conditions can be removed one at a time.
+    limit.gates.retain(|gate| !removed.contains(gate));
+    if limit.gates.is_empty() {
+        remove(&key, overview, session).await
+    } else {
+        write(&key, &limit, overview, session).await
+    }
+}
+
+fn stored_conditions(key: &OutputKey) -> CliResult<Vec<Gate>> {
+    match Limit::parse(key.require_value()?) {
+        Ok(limit) => Ok(limit.gates),
+        Err(error) => Err(CliError::other(format!(
+            "the stored limit is invalid: {error}. Write a new limit with --replace"
+        ))),
+    }
+}
+
+/// Stores the limit, waits for the board, and prints the result.
+async fn write(
+    key: &OutputKey,
+    limit: &Limit,
+    overview: &Overview,
+    session: &Session,
+) -> CliResult {
+    let output = &key.output;
+    let text = limit.to_string();
+
+    // The board will parse the stored text, so it must pass its checks.
+    Limit::parse(&text).map_err(CliError::usage)?;
+    key.put(&text, session).await?;
+    conditions::warn_about_changes(&stored_conditions(key).unwrap_or_default(), &limit.gates);
+    if !can_confirm(output, overview) {
+        return print_line(format!("the stored limit of {output} is now: {text}"));
+    }
+
+    let Some(control) = wait_for_report(output, |control| control.limit == text, session).await
+    else {
+        return Err(CliError::other(format!(
+            "the limit is stored, but {} has not confirmed it, so it may not apply yet. Check \
+             with `solder gpio limit {output}`",
+            output.board
+        )));
+    };
+
+    outln!("{output} may be on only {text}");
+    for GateStatus { condition, holds } in &control.limits {
+        match holds {
+            Some(true) => {}
+            Some(false) => errln!("Note: {output} is kept off now: '{condition}' is false"),
+            None => errln!("Note: {output} is kept off until its board can check '{condition}'"),
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the limit, waits for the board, and prints the result.
+pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Session) -> CliResult {
+    let output = &key.output;
+    key.delete(session).await?;
+
+    let has_no_limit =
+        |control: &Control| control.limits.is_empty() && trip_reason(control).is_none();
+    if can_confirm(output, overview)
+        && wait_for_report(output, has_no_limit, session).await.is_none()
+    {
+        return Err(CliError::other(format!(
+            "the limit is removed from the cluster, but {} has not confirmed it. The board \
+             enforces its saved copy until it is back online",
+            output.board
+        )));
+    }
+    print_line(format!("{output} no longer has a limit"))
+}
+
+/// Whether the output exists, and both its board and the server are new enough to report limits.
+fn can_confirm(output: &DeviceName, overview: &Overview) -> bool {
+    output_state(output, overview).is_ok()
+        && is_current_server(overview)
+        && board_enforces_limits(output, overview)
+}
+
+fn board_enforces_limits(output: &DeviceName, overview: &Overview) -> bool {
+    overview.boards.get(&output.board).is_some_and(|board| board.supports(Feature::Limits))
+}
+
+/// Polls until the output's board reports the expected priority table. Returns `None` on timeout.
+async fn wait_for_report(
+    output: &DeviceName,
+    is_expected: impl Fn(&Control) -> bool,
+    session: &Session,
+) -> Option<Control> {
+    let started = Instant::now();
+    while started.elapsed() < CONFIRM_TIMEOUT {
+        // A failed read is retried. Its error would wrongly suggest that the write had failed.
+        if let Ok(state) = requests::device_state(session, output).await
+            && state.health != Health::Away
+        {
+            let control = state.control.unwrap_or_default();
+            if is_expected(&control) {
+                return Some(control);
+            }
+        }
+        Timer::after(POLL_INTERVAL).await;
+    }
+    None
+}
+
+/// Returns `None` unless the limit keeps the output off.
+fn trip_reason(control: &Control) -> Option<&str> {
+    let row = control.row(Priority::Limit).filter(|row| !row.level.is_empty())?;
+    Some(&row.reason)
+}
+
+/// Describes what the stored limit of an output is doing.
+pub(super) fn status(output: &str, state: &DeviceState, overview: &Overview) -> String {
+    if !DeviceName::parse(output).is_some_and(|output| board_enforces_limits(&output, overview)) {
+        return "ignored: its board runs an older version of Solder".to_owned();
+    }
+    if state.health == Health::Away {
+        return format!("unknown: {}", state.reason);
+    }
+
+    let control = state.control.clone().unwrap_or_default();
+    match trip_reason(&control) {
+        Some(reason) => format!("tripped: {reason}"),
+        None if state.limit.as_ref() == Some(&control.limit) => {
+            "all conditions are true".to_owned()
+        }
+        None => "not confirmed by its board".to_owned(),
+    }
+}
+
+/// Prints the limit of one output, or all limits.
+fn list(name: Option<&str>, overview: &Overview, session: &Session) -> CliResult {
+    let mut rows = Vec::new();
+    for (output, state) in &overview.devices {
+        if let Some(limit) = &state.limit {
+            rows.push([output.clone(), limit.clone(), status(output, state, overview)]);
+        }
+    }
+    for orphan in overview.orphans.iter().filter(|orphan| orphan.source == LIMIT_SOURCE) {
+        rows.push([orphan.output.clone(), orphan.value.clone(), ORPHAN_STATUS.to_owned()]);
+    }
+
+    if let Some(name) = name {
+        let selected = if is_orphan(name, overview) {
+            name.to_owned()
+        } else {
+            lookup(name, overview)?.to_string()
+        };
+        rows.retain(|[output, ..]| *output == selected);
+    }
+
+    if session.style.format == Format::Json {
+        let items = rows.iter().map(
+            |[output, limit, status]| json!({ "output": output, "limit": limit, "status": status }),
+        );
+        return print_line(items.collect::<Value>());
+    }
+    rows.insert(0, ["OUTPUT", "LIMIT", "STATUS"].map(str::to_owned));
+    Output::new().list(&rows, session.style.format);
+    Ok(())
+}

@@ -1,0 +1,153 @@
+//! Validates, stores and removes one rule. `gpio wire` and `gpio schedule` share these steps.
+//!
+//! A rule is a wire, a threshold or a schedule. An `Automation` is a rule with its conditions, and
+//! is stored in one key of the output that it switches.
+
+use clap::Args;
+use solder_control::device::{Automation, DeviceName, Gate, KeyPart, Overview, Rule, Trigger};
+
+use super::output_key::OutputKey;
+use super::{combine, conditions, lookup, lookup_stored};
+use crate::{CliError, CliResult, Session, store};
+
+#[derive(Args)]
+#[group(id = "change", multiple = false)]
+pub(super) struct ChangeArgs {
+    /// Pause the automation and keep its settings.
+    #[arg(long)]
+    pub(super) pause: bool,
+    /// Resume a paused automation.
+    #[arg(long)]
+    pub(super) resume: bool,
+    /// Remove the automation.
+    #[arg(long)]
+    pub(super) remove: bool,
+}
+
+impl ChangeArgs {
+    /// Resolves a device of the rule. A rule can be paused or removed after its devices are gone.
+    pub(super) fn lookup(&self, name: &str, overview: &Overview) -> CliResult<DeviceName> {
+        if self.pause || self.remove {
+            lookup_stored(name, overview)
+        } else {
+            lookup(name, overview)
+        }
+    }
+}
+
+/// Parses the automation in `key`. Fails if it is missing or invalid.
+pub(super) fn stored(key: &OutputKey) -> CliResult<Automation> {
+    Automation::parse(&key.part, key.require_value()?).map_err(|error| {
+        CliError::other(format!("the stored automation is invalid and must be removed: {error}"))
+    })
+}
+
+/// Returns the conditions in `key`. A missing or invalid automation has none.
+pub(super) fn stored_conditions(key: &OutputKey) -> Vec<Gate> {
+    stored(key).map(|automation| automation.gates).unwrap_or_default()
+}
+
+/// Deletes the rule, and prints the result.
+pub(super) async fn remove(key: &OutputKey, session: &Session) -> CliResult {
+    key.delete(session).await?;
+
+    let output = &key.output;
+    outln!("{} no longer switches {output}", source(key));
+
+    // Other rules release the output. For a follow wire, that depends on the board's config file.
+    let Ok(Automation { rule: Rule::Wire(wire), .. }) = stored(key) else { return Ok(()) };
+    let verb = match wire.trigger {
+        Trigger::Toggle | Trigger::Set(_) => "keeps",
+        Trigger::Follow => "may keep",
+        Trigger::Hold(_) => return Ok(()),
+    };
+    errln!("{output} {verb} its level. To switch it off, run `solder gpio set {output} off`.");
+    Ok(())
+}
+
+pub(super) async fn set_paused(
+    key: &OutputKey,
+    is_paused: bool,
+    overview: &Overview,
+    session: &Session,
+) -> CliResult {
+    let automation = Automation { is_paused, ..stored(key)? };
+    write(key, &automation, overview, session).await
+}
+
+/// Validates and stores the automation, and prints the result. If it competes with the output's
+/// other rules, asks how they combine, or warns if nobody replies.
+pub(super) async fn write(
+    key: &OutputKey,
+    automation: &Automation,
+    overview: &Overview,
+    session: &Session,
+) -> CliResult {
+    validate(key, automation, overview)?;
+
+    let output = &key.output;
+    let text = automation.to_string();
+    let needs_mode = !automation.is_paused && combine::is_needed_after(key, &text, overview);
+    let mode = if needs_mode { combine::ask(output, overview)? } else { None };
+
+    // In one transaction, so that the rule never runs under the wrong mode.
+    let mut ops = Vec::new();
+    if let Some(mode) = mode {
+        ops.push(store::put(output.key(&KeyPart::Combine), mode.to_string().as_str(), 0));
+    }
+    ops.push(key.put_op(&text));
+    key.commit(ops, session).await?;
+
+    outln!("{} switches {output}: {text}", source(key));
+    match mode {
+        Some(mode) => combine::print_mode(output, mode),
+        None if needs_mode => combine::warn(output, overview),
+        None => {}
+    }
+    conditions::warn_about_changes(&stored_conditions(key), &automation.gates);
+    warn_if_level_is_held(key, automation, overview);
+    Ok(())
+}
+
+fn validate(key: &OutputKey, automation: &Automation, overview: &Overview) -> CliResult {
+    let output = &key.output;
+
+    // The boards will parse the stored text, so it must pass their checks.
+    Automation::parse(&key.part, &automation.to_string()).map_err(CliError::usage)?;
+    overview.check_automation(output, &key.part, automation)?;
+
+    if let Rule::Wire(wire) = automation.rule
+        && wire.if_unknown.is_some()
+        && is_momentary(output, overview)
+    {
+        return Err(CliError::other(format!(
+            "{output} is momentary, so only presses switch it. Leave out --if-unknown"
+        )));
+    }
+    Ok(())
+}
+
+/// Points out that a plain follow wire leaves the output on when its input fails.
+fn warn_if_level_is_held(key: &OutputKey, automation: &Automation, overview: &Overview) {
+    let Rule::Wire(wire) = automation.rule else { return };
+    let output = &key.output;
+
+    let holds_level = wire.trigger == Trigger::Follow && wire.if_unknown.is_none();
+    if holds_level && !automation.is_paused && !is_momentary(output, overview) {
+        errln!(
+            "If {} fails or goes offline, {output} will hold its level. Add --if-unknown off to \
+             switch it off instead.",
+            source(key)
+        );
+    }
+}
+
+/// Whether the output gives a pulse instead of keeping a level.
+fn is_momentary(output: &DeviceName, overview: &Overview) -> bool {
+    overview.devices.get(&output.to_string()).is_some_and(|state| state.momentary)
+}
+
+/// What switches the output, for messages.
+fn source(key: &OutputKey) -> String {
+    key.part.input().map_or("the schedule".to_owned(), DeviceName::to_string)
+}

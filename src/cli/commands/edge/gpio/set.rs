@@ -1,0 +1,88 @@
+//! `gpio set`: sends one command to one or more outputs.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use super::lookup;
+use super::requests::{self, UserCommand};
+use crate::{CliError, CliResult, Session, print_line, values};
+
+#[derive(Args)]
+pub(crate) struct SetArgs {
+    /// The device or line, as BOARD/NAME, for example kitchen/lamp, kitchen/GPIO17 or
+    /// kitchen/pin11.
+    device: String,
+    /// on, off, toggle, a percentage such as 40%, or auto to let the output's rules decide again.
+    /// 'input' or 'input pull-up' turns an unused line into an input. To switch several outputs,
+    /// list them all before the value.
+    // With a list of devices and a single value, clap would reject flags between the two.
+    #[arg(value_name = "VALUE", required = true)]
+    more_devices_and_value: Vec<String>,
+    /// If the board is offline, apply the command when the board is back online.
+    #[arg(long)]
+    when_back: bool,
+    /// Keep the level for this time, for example 10min. The output then switches off, or its
+    /// automation takes over.
+    #[arg(long = "for", value_name = "DURATION", value_parser = values::nonzero_duration)]
+    duration: Option<Duration>,
+    /// Keep the level until the next command, whatever the output's rules want.
+    #[arg(long, conflicts_with = "duration")]
+    keep: bool,
+}
+
+pub(super) async fn run(args: SetArgs, session: &Session) -> CliResult {
+    let mut names = vec![args.device];
+    names.extend(args.more_devices_and_value);
+    let value = names.pop().expect("clap requires a value");
+    let command = UserCommand::parse(&value, args.duration, args.keep)?;
+
+    match names.as_slice() {
+        // The server resolves a single name, which saves a request.
+        [name] => {
+            print_line(requests::send_command(session, name, &command, args.when_back).await?)
+        }
+        names => set_several(names, &command, args.when_back, session).await,
+    }
+}
+
+/// A wrong name switches nothing. After that, one output's failure does not stop the others.
+async fn set_several(
+    names: &[String],
+    command: &UserCommand,
+    when_back: bool,
+    session: &Session,
+) -> CliResult {
+    let overview = requests::overview(session).await?;
+    let mut outputs = Vec::new();
+    for name in names {
+        // Two names for one output must not toggle it twice.
+        let output = lookup(name, &overview)?.to_string();
+        if !outputs.contains(&output) {
+            outputs.push(output);
+        }
+    }
+
+    // Print afterwards, because a closed pipe would end the process halfway through the list.
+    let mut results = Vec::new();
+    for output in &outputs {
+        results.push(requests::send_command(session, output, command, when_back).await);
+    }
+
+    let mut failed = Vec::new();
+    for (output, result) in outputs.into_iter().zip(results) {
+        match result {
+            Ok(line) => outln!("{line}"),
+            Err(error) => {
+                errln!("{}", error.line());
+                failed.push(output);
+            }
+        }
+    }
+
+    if failed.is_empty() {
+        Ok(())
+    } else {
+        Err(CliError::other(format!("the command did not succeed for {}", failed.join(", "))))
+    }
+}

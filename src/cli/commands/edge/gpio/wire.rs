@@ -1,0 +1,210 @@
+//! `gpio wire`: lets one device switch an output.
+//!
+//! A *wire* reacts to an input, such as a button, or to another output. A *threshold* is a wire
+//! from a sensor, with one value for switching on and one for switching off. There is at most one
+//! wire between two devices, so running the command again replaces it.
+
+use std::time::Duration;
+
+use clap::Args;
+use solder_base::input;
+use solder_control::device::{
+    Automation, AutomationError, Gate, Gesture, IfUnknown, KeyPart, Level, Overview, Rule,
+    Threshold, Trigger, Wire, parse_level,
+};
+
+use super::automations::SCHEDULE_SOURCE;
+use super::conditions::ConditionArgs;
+use super::output_key::OutputKey;
+use super::overview_with_notes;
+use super::rule::{self, ChangeArgs};
+use crate::{CliError, CliResult, Session, values};
+
+const THRESHOLD: &str = "Thresholds";
+
+/// A number, and the unit that was typed after it.
+#[derive(Clone)]
+struct Quantity {
+    value: f64,
+    unit: String,
+}
+
+impl Quantity {
+    fn parse(given: &str) -> Result<Quantity, AutomationError> {
+        let text = input::unquote(given);
+        let last_digit = text.rfind(|char: char| char.is_ascii_digit());
+        let (number, unit) = text.split_at(last_digit.map_or(text.len(), |at| at + 1));
+        Ok(Quantity { value: Threshold::parse_limit(number)?, unit: unit.trim().to_owned() })
+    }
+}
+
+#[derive(Args)]
+pub(crate) struct WireArgs {
+    /// The input, sensor or other output, as BOARD/NAME.
+    input: String,
+    /// The output, as BOARD/NAME.
+    output: String,
+    /// Toggle the output with each press. By default, the output is on while the input is on.
+    #[arg(long, group = "press_action", conflicts_with = "hold")]
+    toggle: bool,
+    /// Set the output to this level with each press: off, on, or a percentage such as 40%.
+    #[arg(long, value_name = "LEVEL", group = "press_action", conflicts_with = "hold", value_parser = parse_level)]
+    set: Option<Level>,
+    /// The event that toggles or sets the output: press, short-press, long-press, double-press, or
+    /// change (for a rocker switch).
+    #[arg(long, value_name = "EVENT", requires = "press_action", conflicts_with = "invert", value_parser = Gesture::parse)]
+    on: Option<Gesture>,
+    /// Switch the output on with a press, and off this long after the input is released.
+    #[arg(long, value_name = "DURATION", value_parser = values::nonzero_duration)]
+    hold: Option<Duration>,
+    /// Treat the input as pressed while it is off.
+    #[arg(long)]
+    invert: bool,
+    /// Ignore the input for this time after each change.
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    debounce: Option<Duration>,
+    /// What to do with the output while the input has failed or its board is offline: switch it
+    /// off, switch it on, or hold its level.
+    #[arg(long, value_name = "off|on|hold", conflicts_with_all = ["toggle", "set"], value_parser = IfUnknown::parse)]
+    if_unknown: Option<IfUnknown>,
+    #[command(flatten)]
+    conditions: ConditionArgs,
+    #[command(flatten)]
+    change: ChangeArgs,
+    /// Switch the output on when the sensor falls below this value.
+    #[arg(long, value_name = "NUMBER", group = "threshold", help_heading = THRESHOLD, allow_hyphen_values = true, value_parser = Quantity::parse)]
+    #[arg(conflicts_with_all = ["toggle", "set", "hold", "invert", "debounce"])]
+    below: Option<Quantity>,
+    /// Switch the output on when the sensor rises above this value.
+    #[arg(long, value_name = "NUMBER", group = "threshold", help_heading = THRESHOLD, allow_hyphen_values = true, value_parser = Quantity::parse)]
+    #[arg(conflicts_with_all = ["toggle", "set", "hold", "invert", "debounce"])]
+    above: Option<Quantity>,
+    /// Switch the output off again when the sensor reaches this value.
+    #[arg(long, value_name = "NUMBER", requires = "threshold", help_heading = THRESHOLD, allow_hyphen_values = true, value_parser = Quantity::parse)]
+    until: Option<Quantity>,
+    /// Keep the output on for at least this time.
+    #[arg(long, value_name = "DURATION", requires = "threshold", help_heading = THRESHOLD, value_parser = values::duration)]
+    min_on: Option<Duration>,
+    /// Keep the output off for at least this time.
+    #[arg(long, value_name = "DURATION", requires = "threshold", help_heading = THRESHOLD, value_parser = values::duration)]
+    min_off: Option<Duration>,
+}
+
+impl WireArgs {
+    /// Builds a threshold if `--below` or `--above` is given, and otherwise a plain wire.
+    fn rule(&self) -> CliResult<Rule> {
+        match self.below.as_ref().or(self.above.as_ref()) {
+            Some(start) => Ok(Rule::Threshold(self.threshold(start.value)?)),
+            None => Ok(Rule::Wire(self.wire())),
+        }
+    }
+
+    fn wire(&self) -> Wire {
+        let trigger = match (self.hold, self.set) {
+            (Some(duration), _) => Trigger::Hold(duration),
+            (None, Some(level)) => Trigger::Set(level),
+            (None, None) if self.toggle => Trigger::Toggle,
+            (None, None) => Trigger::Follow,
+        };
+
+        Wire {
+            trigger,
+            gesture: self.on.unwrap_or_default(),
+            inverts: self.invert,
+            debounce: self.debounce.unwrap_or_default(),
+            if_unknown: self.if_unknown,
+        }
+    }
+
+    fn threshold(&self, start: f64) -> CliResult<Threshold> {
+        let end = self.until.as_ref().map(|until| until.value);
+        let bounds = Threshold::new(self.below.is_some(), start, end).map_err(|error| {
+            // The error shows an example in the stored syntax. Rewrite its words as flags.
+            let message = error.to_string().replace("example ", "example --");
+            CliError::usage(message.replace(" until ", " --until "))
+        })?;
+
+        Ok(Threshold {
+            min_on: self.min_on.unwrap_or_default(),
+            min_off: self.min_off.unwrap_or_default(),
+            if_unknown: self.if_unknown.unwrap_or(IfUnknown::Off),
+            ..bounds
+        })
+    }
+
+    /// Rejects a value whose unit differs from the sensor's unit, because values are not converted.
+    fn check_units(&self, sensor: &str, overview: &Overview) -> CliResult {
+        let unit = overview.devices.get(sensor).map_or("", |state| &state.unit);
+        if unit.is_empty() {
+            return Ok(());
+        }
+
+        let normalize = |unit: &str| unit.replace('°', "").to_lowercase();
+        for quantity in [&self.below, &self.above, &self.until].into_iter().flatten() {
+            let typed = normalize(&quantity.unit);
+            if !typed.is_empty() && typed != normalize(unit) {
+                return Err(CliError::usage(format!(
+                    "{sensor} measures in {unit}, not in {}. Convert the values",
+                    quantity.unit
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Sets, pauses, resumes or removes the wire or threshold from an input to an output.
+pub(super) async fn run(args: WireArgs, session: &Session) -> CliResult {
+    let rule = args.rule()?;
+    let ChangeArgs { pause, resume, remove } = args.change;
+    if (pause || resume) && rule != Rule::Wire(Wire::default()) {
+        return Err(CliError::usage(
+            "--pause and --resume cannot change other settings. Omit the other flags",
+        ));
+    }
+    if remove && args.conditions.is_given() && matches!(rule, Rule::Wire(_)) {
+        return Err(CliError::usage(
+            "--remove removes the whole wire. To change only its conditions, omit --remove",
+        ));
+    }
+
+    let overview = &overview_with_notes(session).await?;
+    let part = match &*args.input {
+        SCHEDULE_SOURCE if pause || resume || remove => KeyPart::Schedule,
+        input => KeyPart::Wire(args.change.lookup(input, overview)?),
+    };
+    args.check_units(&part.automation_id(), overview)?;
+
+    let output = args.change.lookup(&args.output, overview)?;
+    let key = OutputKey::read(output, part, session).await?;
+    if remove {
+        return rule::remove(&key, session).await;
+    }
+    if pause || resume {
+        return rule::set_paused(&key, pause, overview, session).await;
+    }
+
+    let gates = args.conditions.apply(rule::stored_conditions(&key), overview)?;
+    let automation = Automation { rule, gates, is_paused: false };
+    rule::write(&key, &automation, overview, session).await?;
+    print_replaced(&key, &automation);
+    Ok(())
+}
+
+/// Shows the rule that `new` has replaced, so that no option is lost unnoticed.
+fn print_replaced(key: &OutputKey, new: &Automation) {
+    let Ok(old) = rule::stored(key) else { return };
+    if old.rule != new.rule {
+        errln!("Note: this replaces '{old}'.");
+    }
+
+    // The user probably wanted two thresholds, such as a day and a night temperature.
+    let is_dropped_window =
+        |gate: &Gate| matches!(gate, Gate::Window(_)) && !new.gates.contains(gate);
+    if matches!(old.rule, Rule::Threshold(_)) && old.gates.iter().any(is_dropped_window) {
+        errln!(
+            "A sensor has one threshold for each output. For a second time of day, use `solder \
+             gpio schedule` with --while: see \"Day and night temperatures\" in the manual."
+        );
+    }
+}
