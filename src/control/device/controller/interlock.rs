@@ -5,6 +5,8 @@
 //! the same, except that the safe level replaces it while the failsafe is active. `timer.is_due`
 //! also schedules a wakeup if its time is still ahead. `bugs` enables deliberate faults for tests.
 
+use std::time::Duration;
+
 use solder_base::types::Bug;
 
 use super::Controller;
@@ -32,7 +34,7 @@ impl Controller {
         members.sort();
 
         for (_, _, name) in &members {
-            self.resume_if_interlock_is_free(name);
+            self.resume_if_interlock_is_free(timer.now, name);
         }
 
         let mut cleared = Vec::new();
@@ -47,13 +49,15 @@ impl Controller {
 
     /// An output that has lost its interlock returns to its rules once the group is free, if its
     /// config allows that.
-    fn resume_if_interlock_is_free(&mut self, name: &str) {
+    fn resume_if_interlock_is_free(&mut self, now: Duration, name: &str) {
         let is_taken = self.interlocked_with(name).any(|other| other.wanted().is_on());
         let Some(output) = self.output_mut(name) else { return };
 
         output.safety.is_interlock_taken = is_taken;
-        if !is_taken && output.rules.catches_up() && !output.safety.is_stopping {
-            output.safety.block.take_if(|cause| matches!(cause, Cause::Interlock(_)));
+        let has_lost = matches!(output.safety.block, Some(Cause::Interlock(_)));
+        if has_lost && !is_taken && output.rules.catches_up() && !output.safety.is_stopping {
+            output.safety.block = None;
+            output.automations.schedule_takeover(now);
         }
     }
 

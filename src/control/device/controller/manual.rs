@@ -4,7 +4,7 @@
 //! | command | its override ends |
 //! |---|---|
 //! | a plain level | when the rules change or agree, or after an hour against a threshold |
-//! | `on for` | after its time, or when the rules change to off |
+//! | `on for` | after its time, or when the rules change to off or to its own level |
 //! | `off for` | after its time |
 //! | `keep` | only with the next command, which also ends all others |
 //!
@@ -40,7 +40,8 @@ pub(super) struct Override {
     until_s: Option<i64>,
     /// `until_s` is from before a restart, and has not been compared with a trusted clock yet.
     awaits_clock: bool,
-    /// The rules have changed to on during `on for`, so its end does not switch the output off.
+    /// The rules have changed to another level above off during `on for`, so they continue at its
+    /// end.
     is_joined_by_rules: bool,
 }
 
@@ -167,6 +168,7 @@ impl Output {
     pub(super) fn adopt_command(&mut self, now: Duration, action: Action, cause: Cause) {
         self.decisions += 1;
         self.manual.is_commanded = true;
+        self.automations.schedule_takeover(now);
         if action == Action::Auto || action.level().is_on() {
             self.safety.block = None;
         }
@@ -209,7 +211,9 @@ impl Output {
 
         let Some(current) = &mut self.manual.current else { return };
         let is_timed = matches!(current.action, Action::Timed(..));
+        let is_taken_over = is_timed_on(current.action) && current.action.level() == rules.level;
         if yields_to_rules(current.action, rules.level)
+            || is_taken_over
             || (is_timed && self.bugs.has(Bug::RuleEndsTimedOff))
         {
             self.manual.current = None;

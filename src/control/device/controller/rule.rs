@@ -131,7 +131,7 @@ impl RunningAutomation {
     ) {
         let previous = self.gates.truth();
         let truth = self.gates.evaluate(inputs, timer);
-        let is_late = truth != previous && self.gates.is_late;
+        let is_late = self.gates.is_late;
         let change = |(level, origin)| RuleChange { part: part.clone(), level, origin };
 
         match &mut self.runner {
@@ -140,7 +140,9 @@ impl RunningAutomation {
                 changes.extend(std::iter::from_fn(|| runner.poll(timer)).map(change));
             }
             Runner::Polled(runner) => {
-                runner.was_known &= !is_late;
+                if is_late && truth != previous {
+                    runner.was_known = false;
+                }
                 changes.extend(runner.poll(part, &self.gates, inputs, driver, timer).map(change));
             }
         }

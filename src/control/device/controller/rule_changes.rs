@@ -38,19 +38,16 @@ impl Output {
         let Runner::Wire(runner) = &mut member.runner else { return };
         let gate = member.gates.evaluate(inputs, &mut timer);
 
-        let mut levels = Vec::from_iter(runner.set_gate(now, gate, member.gates.is_late));
-        match runner.observe(now, observation, timing) {
-            Some(WireRequest::Level(level, origin)) => levels.push((level, origin)),
+        match runner.observe(now, observation, timing, gate) {
+            Some(WireRequest::Level(level, origin)) => {
+                let change = RuleChange { part: part.clone(), level, origin };
+                self.apply_changes(now, vec![change], &inputs.clock);
+            }
             Some(WireRequest::Set(level, origin)) => self.press(now, level, cause, origin),
             Some(WireRequest::Toggle(origin)) => {
                 self.press(now, Level::from(!self.wanted().is_on()), cause, origin);
             }
             None => {}
-        }
-
-        if let Some((level, origin)) = levels.pop() {
-            let change = RuleChange { part: part.clone(), level, origin };
-            self.apply_changes(now, vec![change], &inputs.clock);
         }
     }
 

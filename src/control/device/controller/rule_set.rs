@@ -111,11 +111,18 @@ impl RuleSet {
     fn follow(&mut self, now: Duration, part: KeyPart) {
         let rule = &self.members[&part];
         let level = rule.level().unwrap_or(Level::OFF);
-        let is_temporary = rule.is_threshold() || rule.hold_time().is_some();
-        let needs_takeover = self.is_latest() && !is_temporary && self.has_threshold();
 
         self.result = Some(Demand { level, cause: rule.cause(&part) });
         self.source = Some(part);
+        self.schedule_takeover(now);
+    }
+
+    /// Starts the hour after which thresholds take over from a follow wire or the schedule.
+    pub(super) fn schedule_takeover(&mut self, now: Duration) {
+        let is_lasting = self
+            .source_rule()
+            .is_some_and(|rule| !rule.is_threshold() && rule.hold_time().is_none());
+        let needs_takeover = self.is_latest() && is_lasting && self.has_threshold();
         self.takeover_at = needs_takeover.then_some(now + OVERRIDE_MAX);
     }
 

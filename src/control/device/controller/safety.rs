@@ -66,6 +66,12 @@ impl Output {
 
     /// Blocks the output if its rules want it on. An existing block stays as it is.
     pub(super) fn block(&mut self, cause: Cause) {
+        // Thresholds must not undo a safety measure by taking over later.
+        let is_final = cause == Cause::LongestOn || !self.rules.catches_up();
+        if is_final && (cause != Cause::NoCatchUp || self.automations.wants_on()) {
+            self.automations.takeover_at = None;
+        }
+
         if self.automations.wants_on() && !self.is_momentary() {
             self.safety.block.get_or_insert(cause);
         }
@@ -82,7 +88,9 @@ impl Output {
     /// have happened just now, so switching on is not catching up.
     pub(super) fn resume_rules(&mut self, now: Duration, is_fresh: bool) {
         if is_fresh && !self.is_in_failsafe() {
-            self.safety.block.take_if(|cause| *cause != Cause::LongestOn);
+            if self.safety.block.take_if(|cause| *cause != Cause::LongestOn).is_some() {
+                self.automations.schedule_takeover(now);
+            }
             self.safety.requested_at.get_or_insert(now);
         } else {
             self.block_catching_up(Cause::NoCatchUp);

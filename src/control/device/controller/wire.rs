@@ -201,12 +201,29 @@ impl WireRunner {
         }
     }
 
-    /// Takes the new state of the input, or `None` if it is unknown.
-    ///
+    /// Takes the new state of the input, or `None` if it is unknown. `gate` may have changed
+    /// together with the input, so it must not be applied to the previous state. The next call of
+    /// `set_gate` acts on that change.
+    pub(super) fn observe(
+        &mut self,
+        now: Duration,
+        current: Option<Observation>,
+        timing: Timing,
+        gate: Truth,
+    ) -> Option<WireRequest> {
+        let polled_gate = std::mem::replace(&mut self.gate, gate);
+        let request = self.apply_observation(now, current, timing);
+
+        if request.is_none() {
+            self.gate = polled_gate;
+        }
+        request
+    }
+
     /// Presses count only if the change is live and continues the previous observation. Otherwise
     /// the wire only catches up with the level. Changes within the debounce time are left to
     /// `poll`.
-    pub(super) fn observe(
+    fn apply_observation(
         &mut self,
         now: Duration,
         current: Option<Observation>,
@@ -357,7 +374,7 @@ impl WireRunner {
 
                 if input.is_on() || !may_hold {
                     self.release_at = None;
-                } else if was_pressed || is_new {
+                } else if (was_pressed && is_holding) || is_new {
                     self.release_at = Some(now + time);
                 }
 
