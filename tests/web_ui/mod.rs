@@ -2,6 +2,7 @@
 
 mod browser;
 mod display;
+mod outputs;
 mod requests;
 use std::process::Command;
 

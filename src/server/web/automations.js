@@ -1,11 +1,14 @@
 // An output's automations: a description of each with its next change, and the form that edits it.
 
 import { bidi, buttonRow, compact, el, errorLine, isolate, labelled, mutedLine, openDialog, showError, showToast, submitForm, textInput } from "./dom.js";
-import { capitalize, formatDay, formatTime, withMinus } from "./format.js";
+import { capitalize, formatDay, formatTime } from "./format.js";
+import { describeLevel, describeRuleGates, withUnit } from "./gates.js";
+import { mayIgnoreRule } from "./priorities.js";
+import { confirmRemoval } from "./rules.js";
 import { apiGet, apiPost, session, toHex, writeKey } from "./server.js";
 import { deviceName, model } from "./state.js";
 
-/** Parses each automation's value, which has the form `[paused] RULE [while DEVICE LEVEL]`. The last part is the `gate`. */
+/** Parses each automation's value, which has the form `[paused] RULE [while CONDITION]...`. The last part is the `gate`. */
 function parseAutomations(device) {
   const texts = [...Object.entries(device.wires), ...(typeof device.schedule === "string" ? [["schedule", device.schedule]] : [])];
   return texts.map(([source, text]) => {
@@ -17,8 +20,6 @@ function parseAutomations(device) {
     return { source, key, text, rule, gate, isPaused: Boolean(paused), threshold, windows: windows && windows.every(Boolean) && windows, progress };
   });
 }
-
-const withUnit = (value, sensor) => `${withMinus(value)} ${model.devices.get(sensor)?.unit || ""}`.trim();
 
 /** Turns `sunset-30m` into `30 min before sunset`. */
 const describeTime = (time) => time.replace(/^(sunrise|sunset)([+-])(.+)$/, (_, event, sign, offset) => `${describeDuration(offset)} ${sign === "-" ? "before" : "after"} ${event}`);
@@ -36,11 +37,15 @@ function describeRule({ source, rule, threshold, windows }) {
   }
   const level = /\binvert\b/.test(rule) ? "off" : "on";
   if (rule.startsWith("toggle")) return bidi`Toggles on each ${option("on")?.replace("-", " ") || "press"} of ${name}`;
-  if (rule.startsWith("hold ")) return bidi`On while ${name} is ${level}, and for ${describeDuration(option("hold"))} after that`;
-  return !rule || rule.startsWith("follow") ? bidi`On while ${name} is ${level}` : bidi`${name}: ${rule}`;
+  if (rule.startsWith("set ")) {
+    const gesture = rule.match(/ on (\S*press|change)/)?.[1].replace("-", " ") || "press";
+    return bidi`Switches to ${option("set")} at each ${gesture} of ${name}`;
+  }
+  if (rule.startsWith("hold ")) return bidi`On while ${describeLevel(source, level)}, and for ${describeDuration(option("hold"))} after that`;
+  return !rule || rule.startsWith("follow") ? bidi`On while ${describeLevel(source, level)}` : bidi`${name}: ${rule}`;
 }
 
-function describeNextChange({ source, isPaused, progress }) {
+function describeNextChange(device, { source, isPaused, progress }) {
   if (isPaused) return "Paused";
   if (!progress) return "";
   const { wants, until, note } = progress;
@@ -48,7 +53,7 @@ function describeNextChange({ source, isPaused, progress }) {
   const change = until && `${wants === "on" ? "off" : "on"} ${at ? `${formatDay(at).replace(/^To/, "to")} at ${formatTime(at)}` : `at ${withUnit(until, source)}`}`;
   // An override ends at the rule's next change. With any other note, that change would not switch the output.
   const isOverridden = note.startsWith("overridden");
-  return compact([note && capitalize(note), change && (!note || isOverridden) && `Next: ${change}`]).join(". ");
+  return compact([note && capitalize(note), change && (!note || isOverridden) && `${mayIgnoreRule(device) ? "This rule wants" : "Next:"} ${change}`]).join(". ");
 }
 
 /** Validates a new value on the board, and writes it unless another client has changed the key. */
@@ -91,13 +96,13 @@ function openAutomationEditor(device, automation) {
 export function automationList(device) {
   const item = (automation) => {
     const { rule, gate, isPaused, threshold, windows } = automation;
-    const [, gateId, gateLevel] = gate.match(/^ while (.+) (\S+)$/i) || [];
-    const description = el("p", {}, describeRule(automation), gateId ? bidi`, but only while ${deviceName(gateId)} is ${gateLevel}` : gate, ".");
+    const description = el("p", {}, describeRule(automation), describeRuleGates(gate), ".");
     const message = errorLine();
     const togglePause = () => saveAutomation(device, automation, `${isPaused ? "" : "paused "}${rule}${gate}`).catch((error) => showError(message, error));
     const button = (text, onclick) => el("button", { onclick, "aria-label": `${text}: ${description.textContent}` }, text);
     const buttons = [button(isPaused ? "Resume" : "Pause", togglePause), (threshold || windows) && button("Edit", () => openAutomationEditor(device, automation))];
-    return el("li", {}, description, mutedLine(describeNextChange(automation)), !session.limits.readOnly && buttonRow(buttons), message);
+    buttons.push(button("Remove", () => confirmRemoval(automation, description.textContent)));
+    return el("li", {}, description, mutedLine(describeNextChange(device, automation)), !session.limits.readOnly && buttonRow(buttons), message);
   };
   const items = parseAutomations(device).map(item);
   return el("ul", { class: "automations", "aria-label": "Automations", hidden: !items.length }, items);

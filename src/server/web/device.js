@@ -3,6 +3,7 @@
 import { bidi, el, errorLine, errorText, icon, isolate, joinNodes, setAttr } from "./dom.js";
 import { capitalize, formatTimestamp, withMinus } from "./format.js";
 import { hasSparkline, sparkline } from "./history.js";
+import { describeHold } from "./priorities.js";
 import { apiPost, session } from "./server.js";
 import { describeCause, isOutdated, model, stateLabel, usesPower } from "./state.js";
 
@@ -42,7 +43,8 @@ function deviceStatus(device) {
   if (isOutdated(device)) return isKnown ? `Last known: ${labelSince}` : bidi`Unknown: ${board} is offline`;
   if (reason) return isolate(capitalize(reason));
   if (device.throttled) return `${label}. Throttled: it changes too often`;
-  return joinNodes([labelSince, describeCause(device.by, board)], ", ");
+  const change = joinNodes([labelSince, describeCause(device.by, board)], ", ");
+  return joinNodes([change, describeHold(device)], ". ");
 }
 
 /** The value of `data-appearance`, which selects the device's colours. */
@@ -60,10 +62,10 @@ export function renderInputs(device) {
 }
 
 /** Without a quorum, only this board's devices can be switched. */
-const canSwitch = (device) => !session.limits.readOnly && !model.disconnectedAt && (!isOutdated(device) || model.cluster.hasLeader);
+export const canSwitch = (device) => !session.limits.readOnly && !model.disconnectedAt && (!isOutdated(device) || model.cluster.hasLeader);
 
 /** Sends a command. If the device's board is offline, the command is queued and can be cancelled. */
-async function sendCommand(device, value) {
+export async function sendCommand(device, value) {
   if (isBusy(device)) return;
   const command = { hasResponse: false };
   latestCommands.set(device.id, command);

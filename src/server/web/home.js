@@ -6,6 +6,7 @@ import { appearance, devicePanel, deviceRow, deviceTile, renderInputs } from "./
 import { bidi, buttonRow, compact, copyBlock, el, elementCache, errorLine, errorText, icon, labelled, mutedLine, openDialog, prose, sectionIntro, setContent, showToast, submitForm, syncChildren } from "./dom.js";
 import { byText, capitalize } from "./format.js";
 import { historyView } from "./history.js";
+import { overrideView, ruleActionsView } from "./output.js";
 import { listFilter } from "./search.js";
 import { apiPost, session, writeKey } from "./server.js";
 import { allBoards, allDevices, model } from "./state.js";
@@ -60,14 +61,18 @@ function openDeviceDialog(device) {
     dialog.close();
     openLabelEditor(device);
   };
-  const footer = [device.line && mutedLine(bidi`Connected to ${device.line}`), !session.limits.readOnly && buttonRow(el("button", { onclick }, "Name and room"))];
-  const dialog = openDialog(device.name, bidi`${device.room} · ${device.id}`, el("div", { class: "details" }, control, automations, historyView(device)), footer);
+  const override = overrideView(device);
+  const ruleActions = ruleActionsView(device);
+  const footer = [device.line && mutedLine(device.virtual ? "Virtual switch, with no hardware" : bidi`Connected to ${device.line}`), !session.limits.readOnly && buttonRow(el("button", { onclick }, "Name and room"))];
+  const dialog = openDialog(device.name, bidi`${device.room} · ${device.id}`, el("div", { class: "details" }, control, override.element, automations, ruleActions.element, historyView(device)), footer);
   renderDeviceDialog = () => {
     const current = model.devices.get(device.id);
     if (!current || !dialog.isConnected) return;
     syncChildren(control, cached("panel", renderInputs(current), () => devicePanel(current)));
-    syncChildren(automations, cached("automations", [current.wires, current.schedule, current.progress, new Date().toDateString()], () => automationList(current)));
+    syncChildren(automations, cached("automations", [current.wires, current.schedule, current.progress, current.combine, current.control?.decided_by, new Date().toDateString()], () => automationList(current)));
     automations.hidden = automations.firstChild.hidden;
+    override.update(current);
+    ruleActions.update(current);
   };
   renderDeviceDialog();
 }

@@ -1,5 +1,6 @@
 // The state of boards, devices and services. Only events from the server change it: there are no optimistic updates.
 
+import { classLabels } from "./classes.js";
 import { bidi } from "./dom.js";
 import { byText, capitalize } from "./format.js";
 
@@ -40,10 +41,10 @@ const EVENT_HANDLERS = {
       model.devices.clear();
       model.lines.clear();
     }
-    for (const { board, name, device, lines } of items) {
+    for (const { board, name, device, lines, isOldBoard, conditions } of items) {
       const id = `${board}/${name}`;
       if (lines) model.lines.set(board, lines);
-      else if (device) model.devices.set(id, parseDevice(id, board, name, device));
+      else if (device) model.devices.set(id, parseDevice(id, board, name, { ...device, isOldBoard, conditions }));
       else model.devices.delete(id);
     }
   },
@@ -109,8 +110,9 @@ export const deviceName = (id) => model.devices.get(id)?.name || id;
 const STATE_LABELS = { __proto__: null, blinds: ["Down", "Up"], door: ["Open", "Closed"], motion: ["Motion", "No motion"], button: ["Pressed", "Released"] };
 
 /** `On`, `60 %` or `Closed`. */
-export function stateLabel({ picture, state }) {
-  const [on, off] = STATE_LABELS[picture] || ["On", "Off"];
+export function stateLabel(device) {
+  const { picture, state } = device;
+  const [on, off] = STATE_LABELS[picture] || classLabels(device) || ["On", "Off"];
   const labels = { on, "100%": on, off, "0%": off, unknown: "Unknown" };
   return labels[state] || state.replace("%", " %");
 }
@@ -157,6 +159,7 @@ export const isServiceUp = (instances) => [...instances].some(isInstanceUp);
 export function describeCause(by, board) {
   if (!by || by === "the start of its board") return "";
   if (by === "rule longest-on") return "at its longest-on limit";
+  if (by === "rule rest") return "to rest";
   if (by === "rule failsafe") return bidi`because ${board} was cut off`;
   const [, kind, id] = by.match(/^(access|user|wire from|threshold on|interlock with) (.+)/s) || [];
   if (!kind || kind === "access" || kind === "user") return bidi`by ${id || by}`;

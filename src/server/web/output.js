@@ -1,0 +1,130 @@
+// The controls in an output's dialog: On, Off and Auto, the timer, and the buttons that add rules.
+
+import { chooseCombine, describeCombine } from "./combine.js";
+import { canSwitch, sendCommand } from "./device.js";
+import { buttonRow, el, elementCache, labelled, mutedLine, setAttr, syncChildren } from "./dom.js";
+import { openForm, selectInput } from "./forms.js";
+import { findOpinion, priorityView } from "./priorities.js";
+import { openScheduleForm, openThermostatForm, unusedSensors } from "./rules.js";
+import { apiPost } from "./server.js";
+import { isOutdated } from "./state.js";
+
+/** @import { Device } from "./priorities.js" */
+
+/**
+ * @typedef {object} View A part of the dialog. Its buttons are updated in place, so that they keep
+ *   the keyboard focus.
+ * @property {HTMLElement} element
+ * @property {(current: Device) => void} update
+ */
+
+/** @param {Device} device */
+function canControl(device) {
+  return device.kind === "output" && !device.isOldBoard && !isOutdated(device) && canSwitch(device);
+}
+
+/**
+ * @param {string} text
+ * @param {() => unknown} onclick
+ * @returns {HTMLButtonElement}
+ */
+function button(text, onclick) {
+  return el("button", { onclick }, text);
+}
+
+/** @param {Device} device */
+function openTimerForm(device) {
+  /** @type {[string, string][]} A momentary output cannot stay on. */
+  const levels = device.momentary ? [] : [["on", "On"]];
+  levels.push(["off", "Off"]);
+
+  const level = selectInput("timer-level", levels);
+  const count = el("input", { id: "timer-count", type: "number", min: "1", required: true });
+  const unit = selectInput("timer-unit", [
+    ["m", "Minutes"],
+    ["h", "Hours"],
+    ["s", "Seconds"],
+  ]);
+
+  openForm({
+    title: "Start a timer",
+    subtitle: "The timer starts now, and the next command ends it.",
+    fields: [labelled("Switch", level), labelled("For", count), labelled("Unit", unit)],
+    action: "Start",
+    async submit() {
+      const value = `${level.value} for ${count.valueAsNumber}${unit.value}`;
+      const response = await apiPost("device", { board: device.board, name: device.key, value });
+      if (response.error) throw new Error(response.error.replace(`${device.id}: `, ""));
+    },
+  });
+}
+
+/**
+ * On, Off and Auto, above the priorities. As on a pump's Hand-Off-Auto switch, On and Off hold
+ * their level against the rules.
+ * @param {Device} device
+ * @returns {View}
+ */
+export function overrideView(device) {
+  const on = button("On", () => sendCommand(device, "on keep"));
+  const off = button("Off", () => sendCommand(device, "off keep"));
+  const auto = button("Auto", () => sendCommand(device, "auto"));
+  const selector = el("div", { class: "choice", role: "group", "aria-label": "Override" });
+  const element = el("div", { class: "override" });
+  const cached = elementCache();
+
+  /** @param {Device} current */
+  function update(current) {
+    device = current;
+    const { conditions, control, limit, isOldBoard } = device;
+    const override = findOpinion(control, "override");
+
+    let selected = auto;
+    if (override) selected = override.level === "off" ? off : on;
+    for (const choice of [on, off, auto]) {
+      setAttr(choice, "aria-pressed", String(choice === selected));
+    }
+    syncChildren(selector, !device.momentary && on, off, auto);
+
+    // The date is an input because an end is described as "today" or "tomorrow".
+    const today = new Date().toDateString();
+    const inputs = [conditions, control, limit, isOldBoard, isOutdated(device), today];
+    const priorities = cached("priorities", inputs, () => priorityView(device));
+    const hasSelector = canControl(device) && (override || findOpinion(control, "rules"));
+    syncChildren(element, hasSelector && selector, priorities);
+    element.hidden = !priorities.hasChildNodes();
+  }
+
+  return { element, update };
+}
+
+/**
+ * How the rules combine, and the buttons that add a timer or a rule.
+ * @param {Device} device
+ * @returns {View}
+ */
+export function ruleActionsView(device) {
+  const timer = button("Start a timer", () => openTimerForm(device));
+  const schedule = button("Add a schedule", () => openScheduleForm(device));
+  const thermostat = button("Add a thermostat", () => openThermostatForm(device));
+  const combine = button("Combine rules", () => chooseCombine(device));
+  const buttons = buttonRow(timer, schedule, thermostat, combine);
+  const element = el("div", { class: "rule-actions" });
+  const cached = elementCache();
+
+  /** @param {Device} current */
+  function update(current) {
+    device = current;
+    const mode = !device.isOldBoard && describeCombine(device);
+
+    schedule.hidden = device.schedule !== undefined;
+    thermostat.hidden = device.momentary || unusedSensors(device).length === 0;
+    combine.hidden = !mode;
+
+    const modeLine = mode && cached("mode", [device.combine], () => mutedLine(mode));
+    syncChildren(element, modeLine, canControl(device) && buttons);
+    element.hidden = !element.hasChildNodes();
+  }
+
+  return { element, update };
+}
