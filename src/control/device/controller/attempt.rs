@@ -171,8 +171,9 @@ impl Output {
         }
 
         // Someone may have switched the device by hand, so the driver runs even at the same level.
+        // A momentary output cannot be left on by hand, and an extra run could trigger it.
         self.is_idle = false;
-        self.driver.must_repeat = self.driver.running.is_none();
+        self.driver.must_repeat = self.driver.running.is_none() && !self.is_momentary();
         self.driver.retry_now();
     }
 
