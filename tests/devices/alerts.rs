@@ -111,3 +111,31 @@ fn a_board_without_a_quorum_reports_that_itself() {
         [format!("resolved no-quorum cluster from m{alone}")]
     );
 }
+
+#[test]
+fn an_alert_stays_open_while_the_board_of_its_device_is_offline() {
+    if skip_on_etcd() {
+        return;
+    }
+    let mut site = Site::start();
+    let board = (site.sender(0) + 1) % 3;
+    let sensor = site.cluster.home(board).join("temperature");
+    let config_file = site.cluster.home(board).join("solder.toml");
+    let config = format!("[devices.temp]\nsensor = '{}'\ninterval = '1s'\n", sensor.display());
+    fs::write(&config_file, config).expect("free space");
+    site.cluster.set_environment(board, "SOLDER_CONFIG_FILE", &config_file.display().to_string());
+    site.cluster.stop(board);
+    site.cluster.start(board);
+    let fired = site.alerts("device-failed", 1);
+
+    // A new alert takes longer than a resolution, so a false resolution would arrive first.
+    let offline = format!("firing board-offline m{board}");
+    let offline_count = site.alerts(&offline, 0).len();
+    site.cluster.kill(board);
+    site.alerts(&offline, offline_count + 1);
+    assert_eq!(site.alerts("device-failed", 1), fired);
+
+    fs::write(&sensor, "20").expect("free space");
+    site.cluster.start(board);
+    site.alerts("resolved device-failed", 1);
+}

@@ -84,6 +84,8 @@ codes! {
         SERVICES_MISSING = "services-missing",
         MQTT_NOT_RUNNING = "mqtt-not-running",
         DEVICE_FAILED = "device-failed",
+        LIMIT_IGNORED = "limit-ignored",
+        LIMIT_BROKEN = "limit-broken",
         SERVICE_DOWN = "service-down",
         TASK_FAILED = "task-failed",
     }
@@ -112,6 +114,8 @@ codes! {
         OUTPUT_ABANDONED = "output-abandoned",
         CLOCK_NOT_SET = "clock-not-set",
         AUTOMATION_BROKEN = "automation-broken",
+        LIMIT_UNKNOWN = "limit-unknown",
+        OUTPUT_BLOCKED = "output-blocked",
         ALERT_FAILED = "alert-failed",
         OTHER = "other",
     }
@@ -122,6 +126,8 @@ codes! {
         CATCHING_UP = "catching-up",
         SENDING_STORE = "sending-store",
         DEVICE_THROTTLED = "device-throttled",
+        RULES_NOT_COMBINED = "rules-not-combined",
+        OUTPUT_OVERRIDDEN = "output-overridden",
     }
 }
 

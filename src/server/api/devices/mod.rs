@@ -8,6 +8,7 @@
 //!   reserve   puts to `set` while the store is full
 //!   history   /page/past
 //!   metrics   the device metrics of /metrics
+//!   status    a device and its problems, for /page/overview and the event stream
 //! ```
 //!
 //! This file holds what those endpoints share: sending commands, and `ReadScope`, which
@@ -18,6 +19,7 @@ mod history;
 mod metrics;
 mod reserve;
 mod rest;
+mod status;
 #[cfg(feature = "page")]
 mod web_ui;
 
@@ -36,6 +38,7 @@ pub(super) use self::history::handle_history;
 pub(super) use self::metrics::write_metrics;
 pub(super) use self::reserve::propose;
 pub(super) use self::rest::handle;
+use self::status::device_json;
 #[cfg(feature = "page")]
 pub(super) use self::web_ui::{DeviceFeed, handle_web_ui_post};
 use super::Api;
@@ -43,7 +46,6 @@ use super::auth::Caller;
 use super::codec::text::bad_request;
 use super::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
 use super::key_rules::client_name;
-use super::overview::outputs::device_json;
 use crate::http::Exchange;
 
 /// The maximum number of notes about dangling references.

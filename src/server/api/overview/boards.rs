@@ -5,7 +5,7 @@
 //! other boards.
 //!
 //! To add a per-board field, set it in `own_status` and copy it in `board_status`. `solder status`
-//! reads it in `Board`.
+//! reads it in `BoardStatus`, in `src/cli/commands/cluster/status.rs`.
 //!
 //! A condition is a problem or notice with a code and a fix. Its `member` is the ID of the board
 //! that it is about, and is empty if it is about the whole cluster.

@@ -42,11 +42,7 @@ fn collect_conditions(overview: &Value) -> Vec<Condition> {
 
     let has_alarm = found.iter().any(is_alarm);
     for device in items(&overview["devices"]) {
-        if !is_on_offline_board(device, boards)
-            && let Some(condition) = device_condition(device, has_alarm)
-        {
-            found.push(condition);
-        }
+        found.extend(device_conditions(device, is_on_offline_board(device, boards), has_alarm));
     }
 
     for service in items(&overview["services"]) {
@@ -72,16 +68,22 @@ fn is_alarm(condition: &Condition) -> bool {
     condition.is(conditions::ALARM_NOSPACE) || condition.is(conditions::ALARM_CORRUPT)
 }
 
-fn is_offline(board: &Value) -> bool {
+pub(super) fn is_offline(board: &Value) -> bool {
     board["state"] == "away"
 }
 
 /// Returns whether a device or a service instance belongs to an offline board.
 fn is_on_offline_board(item: &Value, boards: &[Value]) -> bool {
-    boards.iter().any(|board| board["name"] == item["board"] && is_offline(board))
+    board_named(boards, text(&item["board"])).is_some_and(is_offline)
 }
 
-/// Returns the conditions of the cluster or of one board.
+/// Finds a board by name. A board that has joined again shares its name with the offline member
+/// that it was before, so an online board takes precedence.
+pub(super) fn board_named<'a>(boards: &'a [Value], name: &str) -> Option<&'a Value> {
+    boards.iter().filter(|board| board["name"] == name).min_by_key(|board| is_offline(board))
+}
+
+/// Returns the conditions of an overview, or of one part: the cluster, a board or a device.
 pub(super) fn conditions_of(part: &Value) -> Vec<Condition> {
     if let Ok(found) = Vec::deserialize(&part["conditions"]) {
         return found;
@@ -149,15 +151,25 @@ fn no_failover_headline(total: usize, current_voters: &[&Value]) -> String {
     format!("{total} boards, no failover: writes stop if {} fails{advice}", names.join(" or "))
 }
 
-/// Returns a device's most important problem: a failure, then a broken automation, then throttling.
-/// An offline device has no separate condition.
-fn device_condition(item: &Value, has_alarm: bool) -> Option<Condition> {
+/// Returns the condition of a device's hardware, and the conditions of its rules and its limit.
+fn device_conditions(item: &Value, is_board_offline: bool, has_alarm: bool) -> Vec<Condition> {
+    let mut found = conditions_of(item);
+
+    if is_board_offline || item["device"]["health"] == "away" {
+        // The board's own condition covers its devices. An ignored limit still matters, because an
+        // unreachable board may be running the output.
+        found.retain(|condition| condition.is(conditions::LIMIT_IGNORED));
+    } else if let Some(condition) = hardware_condition(item, has_alarm) {
+        found.insert(0, condition);
+    }
+    found
+}
+
+/// Reports a device that has failed, or else a device that is throttled.
+fn hardware_condition(item: &Value, has_alarm: bool) -> Option<Condition> {
     let device = &item["device"];
     let health = text(&device["health"]);
     let reason = text(&device["reason"]);
-    if health == "away" {
-        return None;
-    }
 
     // `wanted` is a requested level that the device has not reached. If the device's problem is the
     // cause, the device counts as failed whatever its health says: a device program that has failed
@@ -169,10 +181,6 @@ fn device_condition(item: &Value, has_alarm: bool) -> Option<Condition> {
     } else if health == "failed" || is_stuck {
         let fix = "check its wiring, and its entry in the board's config file";
         conditions::DEVICE_FAILED.with(reason, fix)
-    } else if let Some(automation) = item["broken"].as_str() {
-        let fix = "if a board is missing, let it join again. Otherwise create the automation \
-                   again, or remove it. See `solder gpio automations`";
-        conditions::AUTOMATION_BROKEN.with(automation, fix)
     } else if device["throttled"] == true {
         let details = "throttled: it changes too often, so its reports or wires are delayed";
         conditions::DEVICE_THROTTLED.with(details, "")
@@ -215,7 +223,7 @@ fn with_subject(subject: &str, mut condition: Condition) -> Condition {
     condition
 }
 
-fn items(list: &Value) -> &[Value] {
+pub(super) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 

@@ -1,17 +1,25 @@
 //! Runs the `on-alert` program when a condition has lasted for a minute, and again when the
 //! condition is resolved.
 //!
-//! The board that holds the key [`SENDER_KEY`] sends the alerts. It records them in [`SENT_KEY`],
-//! so that its successor neither repeats nor misses an alert. The other boards with `on-alert`
-//! track the same conditions, so a takeover does not restart the one-minute delay.
+//! The board that holds the key [`SENDER_KEY`] sends the alerts. It records each alert in
+//! [`SENT_KEY`] as soon as the program has succeeded, so that its successor can continue. If the
+//! board fails between those two steps, the alert is sent again: recording it first could lose it.
+//! The other boards with `on-alert` track the same conditions, so a takeover does not restart the
+//! one-minute delay.
 //!
 //! No sender can be elected while writes are blocked, so every board sends the alert for such a
 //! condition itself.
 //!
 //! A condition is a problem that `solder status` shows, such as an offline board.
+//!
+//! - `tracker` decides when an alert is due.
+//! - `subject` keeps an alert open while the state of its subject is unknown.
+//! - `program` runs the program and reports its failures.
 
-use std::collections::BTreeMap;
-use std::mem;
+mod program;
+mod subject;
+mod tracker;
+
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -21,12 +29,13 @@ use solder_base::types::{
     TxnRequest, scaled_timeout,
 };
 use solder_client::rpc::Condition;
-use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE, ALERT_FAILED};
+use solder_client::rpc::conditions::ALERT_FAILED;
 use solder_control::device::txn;
-use solder_edge::programs::alert::{self, Alert};
-use solder_edge::programs::{Program, ProgramError, ProgramRunner};
+use solder_edge::programs::{Program, ProgramRunner, alert};
 use solder_node::member::Cluster;
 
+use self::program::AlertProgram;
+use self::tracker::{AlertTracker, DueAlert, SENT_MAX, Transition, identity, is_reported_by_all};
 use super::summary::conditions_of;
 use super::{Api, Caller, collect};
 
@@ -34,133 +43,22 @@ const SENDER_KEY: &str = "solder/alerts/sender";
 const SENT_KEY: &str = "solder/alerts/sent";
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-const FIRE_AFTER: Duration = Duration::from_secs(60);
 
-/// Conditions disappear for a moment during an election or a restart.
-const RESOLVE_AFTER: Duration = Duration::from_secs(20);
-
-/// Longer than a check with a program that uses its whole time limit, and shorter than
-/// `FIRE_AFTER`.
+/// Longer than a check with a program that uses its whole time limit, and shorter than the
+/// one-minute delay of an alert.
 const LEASE_TTL: Duration = Duration::from_secs(40);
 
 /// After its program has failed, a board leaves the alerts to the others for this long.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs(600));
 
-/// These limits keep the value of [`SENT_KEY`] below the request size limit.
-const SENT_MAX: usize = 200;
+/// Together with [`SENT_MAX`], this keeps the value of [`SENT_KEY`] below the request size limit.
 const TEXT_CHARS_MAX: usize = 300;
-
-/// Conditions with the same identity are the same alert.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum AlertIdentity {
-    /// All conditions that block writes, because a lost quorum has several codes that may
-    /// alternate.
-    WritesBlocked,
-    Condition {
-        code: String,
-        subject: String,
-    },
-}
-
-fn identity(condition: &Condition) -> AlertIdentity {
-    if condition.blocks_writes() {
-        AlertIdentity::WritesBlocked
-    } else {
-        AlertIdentity::Condition {
-            code: condition.code.clone(),
-            subject: condition.subject.clone(),
-        }
-    }
-}
-
-/// Returns whether every board sends this alert itself, because the condition can prevent the
-/// writes that elect a sender. Such alerts are not recorded in `SENT_KEY`.
-fn is_reported_by_all(condition: &Condition) -> bool {
-    condition.blocks_writes() || condition.is(ALARM_NOSPACE) || condition.is(ALARM_CORRUPT)
-}
-
-/// What has happened to a condition since the last alert about it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Transition {
-    Appeared,
-    Resolved,
-}
-
-impl Transition {
-    /// How long the transition must last before its alert is due.
-    fn delay(self) -> Duration {
-        match self {
-            Transition::Appeared => scaled_timeout(FIRE_AFTER),
-            Transition::Resolved => scaled_timeout(RESOLVE_AFTER),
-        }
-    }
-}
-
-struct DueAlert {
-    condition: Condition,
-    transition: Transition,
-}
-
-/// Decides when alerts are due.
-#[derive(Default)]
-struct AlertTracker {
-    /// When each transition that has had no alert yet was first seen.
-    pending_since: BTreeMap<(AlertIdentity, Transition), Duration>,
-}
-
-impl AlertTracker {
-    /// Returns the alerts that are due. An alert is due once its condition has been new for
-    /// `FIRE_AFTER`, or absent for `RESOLVE_AFTER`, without interruption.
-    fn due(&mut self, now: Duration, present: &[Condition], sent: &[Condition]) -> Vec<DueAlert> {
-        // Rebuild the map, so that an interrupted transition starts over.
-        let previous = mem::take(&mut self.pending_since);
-
-        let mut due = Vec::new();
-        for (condition, transition) in transitions(present, sent) {
-            let key = (identity(condition), transition);
-            let since = previous.get(&key).copied().unwrap_or(now);
-            self.pending_since.insert(key, since);
-
-            if now >= since + transition.delay() {
-                due.push(DueAlert { condition: condition.clone(), transition });
-            }
-        }
-        due
-    }
-}
-
-/// Compares the present conditions with the sent alerts. While `SENT_MAX` alerts are outstanding,
-/// only conditions that every board reports can appear.
-fn transitions<'a>(
-    present: &'a [Condition],
-    sent: &'a [Condition],
-) -> Vec<(&'a Condition, Transition)> {
-    let mut transitions = Vec::new();
-    for condition in present {
-        let is_within_limit = sent.len() < SENT_MAX || is_reported_by_all(condition);
-        if is_within_limit && !contains_alert(sent, condition) {
-            transitions.push((condition, Transition::Appeared));
-        }
-    }
-
-    for condition in sent {
-        if !contains_alert(present, condition) {
-            transitions.push((condition, Transition::Resolved));
-        }
-    }
-    transitions
-}
-
-fn contains_alert(conditions: &[Condition], condition: &Condition) -> bool {
-    conditions.iter().any(|other| identity(other) == identity(condition))
-}
 
 /// The state of the task that sends this board's alerts.
 struct AlertSender {
     api: Rc<Api>,
     cluster: Cluster,
-    program: Program,
-    runner: ProgramRunner,
+    program: AlertProgram,
     tracker: AlertTracker,
     /// This board is the sender while this lease is alive.
     lease: Option<LeaseId>,
@@ -178,9 +76,8 @@ struct AlertSender {
 pub async fn send_alerts(api: Rc<Api>, program: Program, runner: ProgramRunner) {
     let mut sender = AlertSender {
         cluster: Cluster::new(&api.member),
+        program: AlertProgram::new(Cluster::new(&api.member), program, runner),
         api,
-        program,
-        runner,
         tracker: AlertTracker::default(),
         lease: None,
         sent: Vec::new(),
@@ -191,6 +88,8 @@ pub async fn send_alerts(api: Rc<Api>, program: Program, runner: ProgramRunner) 
     };
 
     loop {
+        sender.program.check_file().await;
+
         // One alert at a time, so that the lease is renewed in between.
         let has_sent = sender.check().await;
         if !has_sent {
@@ -217,7 +116,7 @@ impl AlertSender {
         };
         let due = self.tracker.due(self.started.elapsed(), &present, &self.sent);
         if due.is_empty() {
-            self.cluster.clear(ALERT_FAILED);
+            self.program.clear_send_failure();
         }
 
         // A paused board keeps tracking the conditions, but sends nothing.
@@ -248,6 +147,9 @@ impl AlertSender {
         let overview = collect(&self.api, &Caller::Trusted, polls_peers).await.ok()?;
         let mut present = conditions_of(&overview);
         present.retain(|condition| condition.needs_attention() && !condition.is(ALERT_FAILED));
+
+        let unknown = self.sent.iter().filter(|alert| subject::is_unknown(alert, &overview));
+        present.extend(unknown.cloned());
         Some(present)
     }
 
@@ -257,52 +159,33 @@ impl AlertSender {
         condition.details = condition.details.chars().take(TEXT_CHARS_MAX).collect();
         condition.fix = condition.fix.chars().take(TEXT_CHARS_MAX).collect();
 
-        if let Err(error) = self.run_program(condition.clone(), transition).await {
-            self.pause_and_resign(&error).await;
+        if !self.program.send(condition.clone(), transition).await {
+            self.pause_and_resign().await;
             return false;
         }
         self.backoff.reset();
 
-        if !is_reported_by_all(&condition) {
-            self.is_dirty = true;
-        }
+        let is_shared = !is_reported_by_all(&condition);
         self.sent.retain(|other| identity(other) != identity(&condition));
         if transition == Transition::Appeared {
             self.sent.push(condition);
         }
+
+        if is_shared {
+            self.is_dirty = true;
+            self.record().await;
+        }
         true
     }
 
-    /// Reports that the program has failed, and stops being the sender so that another board can
-    /// try.
-    async fn pause_and_resign(&mut self, error: &ProgramError) {
-        let fix = "Solder keeps trying. Test the program with `sudo solder run-device alert/send`";
-        self.cluster.warn(ALERT_FAILED.with(format!("cannot send an alert: {error}"), fix));
-
+    /// Stops being the sender after the program has failed, so that another board can try.
+    async fn pause_and_resign(&mut self) {
         let pause = scaled_timeout(self.backoff.next_pause());
         self.paused_until = self.started.elapsed() + pause;
 
         // If the delete fails, the key expires with its lease instead.
         self.write_as_sender(txn::delete(KeyRange::single(SENDER_KEY.as_bytes()))).await;
         self.lease = None;
-    }
-
-    async fn run_program(
-        &self,
-        condition: Condition,
-        transition: Transition,
-    ) -> Result<(), ProgramError> {
-        let Condition { code, severity, subject, details, fix, .. } = condition;
-        let alert = Alert {
-            is_resolved: transition == Transition::Resolved,
-            code,
-            severity,
-            subject,
-            details,
-            fix,
-            board: self.cluster.name(),
-        };
-        self.runner.send_alert(&self.program, &alert).await
     }
 
     /// Stays or becomes the sender if it can, and exchanges the list of sent alerts with the
@@ -391,39 +274,5 @@ impl AlertSender {
         let request =
             TxnRequest { compare: vec![is_sender], success: vec![operation], failure: Vec::new() };
         self.cluster.txn(request).await.is_ok_and(|outcome| outcome.succeeded)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use solder_client::rpc::conditions::{BOARD_OFFLINE, NO_LEADER, NO_QUORUM};
-
-    use super::*;
-
-    #[test]
-    fn only_changes_that_last_are_due() {
-        let mut tracker = AlertTracker::default();
-        let mut due = |now_s, present: &[Condition], sent: &[Condition]| -> Vec<Transition> {
-            let alerts = tracker.due(Duration::from_secs(now_s), present, sent);
-            alerts.iter().map(|alert| alert.transition).collect()
-        };
-        let offline = [BOARD_OFFLINE.with("offline", "")];
-
-        // The board is back for a moment, which restarts the delay.
-        assert_eq!(due(0, &offline, &[]), []);
-        assert_eq!(due(50, &[], &[]), []);
-        assert_eq!(due(60, &offline, &[]), []);
-        assert_eq!(due(119, &offline, &[]), []);
-        assert_eq!(due(120, &offline, &[]), [Transition::Appeared]);
-
-        // After the alert, the board is back, fails again, and then stays online.
-        assert_eq!(due(130, &[], &offline), []);
-        assert_eq!(due(140, &offline, &offline), []);
-        assert_eq!(due(150, &[], &offline), []);
-        assert_eq!(due(170, &[], &offline), [Transition::Resolved]);
-
-        // All conditions that block writes share one delay.
-        assert_eq!(due(200, &[NO_LEADER.with("", "")], &[]), []);
-        assert_eq!(due(260, &[NO_QUORUM.with("", "")], &[]), [Transition::Appeared]);
     }
 }
