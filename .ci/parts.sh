@@ -142,6 +142,7 @@ part_seeds() {
     step env SEEDS=0..1200 cargo test --locked --test core -- store::model::the_store_answers store::model::a_board_that_catches_up
     step env SEEDS=0..1500 cargo test --locked --test integration -- --exact joining::simulation::seeds
     step env SEEDS=500..4000 cargo test --locked --test core -- --exact devices::seeds
+    step env SEEDS=1500..4000 cargo test --locked --test core -- --exact devices::priorities::seeds
 }
 
 # System tests of the release binary

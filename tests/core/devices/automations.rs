@@ -226,7 +226,7 @@ fn longest_on_is_not_undone_by_automations() {
 
 #[test]
 fn a_schedule_does_not_end_a_failsafe() {
-    let failsafe = Some(Failsafe { level: Level::OFF, after: s(30) });
+    let failsafe = Some(Failsafe { level: Level::OFF, after: Some(s(30)) });
     let mut pair = pair(OutputRules { failsafe, ..OutputRules::default() });
     pair.put("shed/heater/schedule", "12:10 to 14:00");
     pair.connect(SHED, false);

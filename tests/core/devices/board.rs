@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
+use jiff::tz::TimeZone;
 use solder_control::device::controller::{
-    Config, Controller, DeviceSpec, Dimming, Effect, Role, SavedOutputs, SensorSpec, is_relevant,
-    remote_inputs_of,
+    Config, Controller, DeviceSpec, Dimming, Effect, Guards, Role, SavedOutputs, SensorSpec,
+    WallClock, is_relevant, remote_inputs_of,
 };
 use solder_control::device::{
-    Bias, BoardList, DeviceName, EffectError, Failsafe, Interlock, KeyPart, KeyRow, Level,
-    OutputRules, Trigger,
+    Bias, BoardList, Calendar, DeviceName, EffectError, Failsafe, Interlock, KeyPart, KeyRow,
+    Level, OutputRules, Trigger,
 };
 
+use super::priorities::Observation;
 use super::world::{Link, World, ms, s};
 
 pub(super) const LEASE_TTL: Duration = s(15);
@@ -21,6 +23,8 @@ pub(super) const SENSOR_INTERVAL: Duration = s(4);
 /// So small that a meter exhausts it within a second.
 pub(super) const REPORT_BYTES_PER_DAY: u64 = 600_000;
 const PROGRAM_TIME_LIMIT: Duration = s(5);
+/// Noon on 5 January 2026, in Unix time.
+const NOON_S: i64 = 1_767_614_400;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
@@ -29,6 +33,7 @@ pub(super) enum End {
     Stop,
 }
 
+#[derive(Default)]
 pub(super) struct Output {
     pub(super) rules: OutputRules,
     pub(super) is_program: bool,
@@ -46,6 +51,12 @@ pub(super) struct Output {
     pub(super) commanded_at: Duration,
 }
 
+impl Output {
+    pub(super) fn new(rules: OutputRules, is_program: bool) -> Output {
+        Output { rules, is_program, ..Output::default() }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Input {
     pub(super) is_on: bool,
@@ -59,6 +70,8 @@ pub(super) struct Board {
     pub(super) inputs: BTreeMap<&'static str, Input>,
     /// When each sensor was last read successfully.
     pub(super) sensors: BTreeMap<&'static str, Duration>,
+    /// What the sensor reads in a run of `priorities`. `None`: it fails.
+    pub(super) temperature: Option<u8>,
     pub(super) process: Option<Process>,
     /// Counts the starts and ends of the process, so that events for an earlier process are
     /// dropped.
@@ -69,6 +82,7 @@ pub(super) struct Board {
     pub(super) is_catching_up: bool,
     live_file: SavedOutputs,
     durable_file: SavedOutputs,
+    pub(super) guard_file: Guards,
     pub(super) cut_until: Duration,
     pub(super) slow_until: Duration,
     pub(super) full_until: Duration,
@@ -94,7 +108,7 @@ impl Board {
     pub(super) fn draw(boards: usize, rng: &mut Rng) -> Board {
         let plain = OutputRules::default;
         let failsafe = || OutputRules {
-            failsafe: Some(Failsafe { level: Level::OFF, after: s(4) }),
+            failsafe: Some(Failsafe { level: Level::OFF, after: Some(s(4)) }),
             ..plain()
         };
         let pause = ms(rng.u64(..2) * 500);
@@ -128,18 +142,8 @@ impl Board {
             for (name, rules, link) in group {
                 let takes_commands =
                     link.is_none() || ["valve", "up", "pump"].contains(&name) && rng.bool();
-                let (level, on_since, last_call, switches, commanded_at) = Default::default();
-                let output = Output {
-                    rules,
-                    is_program: rng.u8(..3) == 0,
-                    link,
-                    takes_commands,
-                    level,
-                    on_since,
-                    last_call,
-                    switches,
-                    commanded_at,
-                };
+                let output =
+                    Output { link, takes_commands, ..Output::new(rules, rng.u8(..3) == 0) };
                 board.outputs.insert(name, output);
             }
         }
@@ -176,6 +180,12 @@ impl Board {
     }
 }
 
+fn wall_clock(offset_s: Option<i64>, started: Duration) -> WallClock {
+    let Some(offset_s) = offset_s else { return WallClock::Untrusted };
+    let zero_ms = (NOON_S + offset_s) * 1000 + started.as_millis() as i64;
+    WallClock::Trusted(zero_ms, Calendar { zone: TimeZone::UTC, location: None })
+}
+
 impl World {
     pub(super) fn start(&mut self, at: usize) {
         self.trace(|| format!("b{at} starts"));
@@ -189,6 +199,7 @@ impl World {
             allows_free_lines: false,
             report_bytes_per_day: REPORT_BYTES_PER_DAY,
             lease_ttl: LEASE_TTL,
+            guards: Some(board.guard_file.clone()),
             bugs: self.bugs,
         };
         let rows: Vec<KeyRow> = self.store.rows_at(board.applied).into_values().collect();
@@ -212,6 +223,7 @@ impl World {
             .outputs
             .values_mut()
             .for_each(|output| (output.on_since, output.last_call) = (Duration::MAX / 2, None));
+        self.observe(at, Observation::Started(&rows));
         self.call(at, |_, _| ());
         let delay = self.up_to(ms(1500));
         self.after(delay, World::update_quorums);
@@ -234,6 +246,7 @@ impl World {
         }
         self.trace(|| format!("b{at} ends: {end:?}"));
         self.count(["power cuts", "crashes", "clean stops"][end as usize]);
+        self.disturbed_until = self.disturbed_until.max(self.now + down);
         if end == End::Stop {
             self.check_stopped(at);
         }
@@ -262,6 +275,7 @@ impl World {
             let (is_connected, now) = (self.is_connected(at), self.now);
             if is_connected {
                 let has_alarm = self.has_alarm();
+                self.observe(at, Observation::Alarm(has_alarm));
                 self.call(at, |controller, now| controller.set_alarm(now, has_alarm));
             }
             if let Some(process) = self.boards[at]
@@ -272,6 +286,7 @@ impl World {
                 process.cut_off_since = (!is_connected).then_some(now);
                 process.has_had_quorum |= is_connected;
                 self.trace(|| format!("b{at} has a quorum: {is_connected}"));
+                self.observe(at, Observation::Quorum(is_connected));
                 self.call(at, |controller, now| controller.set_quorum(now, is_connected));
             }
         }
@@ -289,6 +304,7 @@ impl World {
             self.boards[at].process.as_mut().and_then(|process| process.watched.as_mut())
         {
             let rows = self.store.history[std::mem::replace(watched, newest)..].concat();
+            self.observe(at, Observation::KeysChanged(&rows));
             self.call(at, |controller, now| controller.keys_changed(now, &rows));
         }
         self.deliver_answers(at, applied);
@@ -300,6 +316,7 @@ impl World {
         input.presses += u64::from(input.is_on);
         let is_on = input.is_on;
         self.trace(|| format!("b{at}/{name} is {is_on}"));
+        self.observe(at, Observation::Input(name, is_on));
         self.call(at, |controller, now| controller.input_changed(now, name, is_on, 1));
     }
 
@@ -311,15 +328,26 @@ impl World {
     ) -> Option<T> {
         let process = self.boards[at].process.as_mut()?;
         let (started, now) = (process.started, self.now - process.started);
+        process.controller.set_wall_clock(wall_clock(self.clock_offset_s, started));
         let result = event(&mut process.controller, now);
+        self.update_model(at);
         for round in 0.. {
             let effects = self.controller(at).poll(now);
             if effects.is_empty() {
                 break;
             }
             assert!(round < 100, "the controller does not come to rest: {effects:?}");
-            effects.into_iter().for_each(|effect| self.execute(at, now, effect));
+
+            let has_drive = effects.iter().any(|effect| matches!(effect, Effect::Drive(..)));
+            for effect in effects {
+                self.execute(at, now, effect);
+            }
+            if has_drive {
+                self.update_model(at);
+            }
         }
+        self.compare_level(at);
+
         let process = self.boards[at].process.as_mut()?;
         if let Some(down) = process.restart_after.filter(|_| process.controller.has_stopped()) {
             self.end_process(at, End::Stop, down);
@@ -369,6 +397,7 @@ impl World {
                 let process = self.boards[at].process.as_mut().expect("the process runs");
                 (process.watched, process.syncs) = (None, process.syncs + 1);
                 let number = process.syncs;
+                self.observe(at, Observation::Syncing);
                 self.sync(at, number);
             }
             Effect::Lease(lease) => self.request(
@@ -388,6 +417,9 @@ impl World {
                 move |world| Ok(world.store.is_lease_alive(world.now, lease)),
                 move |world, result| {
                     if let Ok(is_alive) = result {
+                        if !is_alive {
+                            world.observe(at, Observation::LeaseExpired(lease));
+                        }
                         world.call(at, |controller, now| {
                             controller.lease_checked(now, lease, is_alive)
                         });
@@ -402,6 +434,7 @@ impl World {
                 },
             ),
             Effect::Save { all, durable } => self.save(at, all, durable),
+            Effect::SaveGuards(guards) => self.save_guards(at, guards),
             Effect::Reply { id, outcome, is_replicated, .. } => {
                 self.replied(id as usize, outcome, is_replicated)
             }
@@ -431,6 +464,7 @@ impl World {
             let Ok((rows, revisions)) = result else { return world.sync(at, number) };
             process.watched = Some(revisions);
             world.trace(|| format!("b{at} has synced at revision {revisions}"));
+            world.observe(at, Observation::Synced(&rows));
             world.call(at, |controller, now| controller.synced(now, &rows));
             world.catch_up(at);
         });
@@ -457,14 +491,38 @@ impl World {
         });
     }
 
+    fn save_guards(&mut self, at: usize, guards: Guards) {
+        let is_slow = self.now < self.boards[at].slow_until;
+        let delay = self.up_to(if is_slow { s(6) } else { ms(10) });
+        self.later(at, delay, move |world| {
+            let result = if world.now < world.boards[at].full_until {
+                world.count("failed saves");
+                Err(EffectError::new("the disk is full"))
+            } else {
+                world.trace(|| format!("b{at} has saved {guards:?}"));
+                world.boards[at].guard_file = guards;
+                Ok(())
+            };
+            world.call(at, |controller, now| controller.guards_saved(now, result));
+        });
+    }
+
     fn measure(&mut self, at: usize, name: String) {
         let hangs = self.boards[at].sensor_hangs_until.saturating_sub(self.now)
             * u32::from(name == "cellar");
         let delay = hangs + self.up_to(ms(800));
         self.later(at, delay, move |world| {
             *world.boards[at].sensors.get_mut(&*name).expect("a sensor") = world.now;
-            let value = f64::from(world.rng.u8(..3));
-            world.call(at, |controller, now| controller.measured(now, &name, Ok(value)));
+            let value = if world.has_model() {
+                world.boards[at].temperature
+            } else {
+                Some(world.rng.u8(..3))
+            };
+            world.trace(|| format!("b{at}/{name} reads {value:?}"));
+            world.observe(at, Observation::Measured(value));
+
+            let result = value.map(f64::from).ok_or_else(|| EffectError::new("it is broken"));
+            world.call(at, |controller, now| controller.measured(now, &name, result));
         });
     }
 
@@ -473,6 +531,7 @@ impl World {
             *self.boards[at].outputs.keys().find(|known| **known == name).expect("an output");
         self.trace(|| format!("b{at}/{name}: drive {level}"));
         self.check_drive(at, name, level);
+        self.compare_drive(at, name, level);
         let is_broken = self.now < self.boards[at].broken_until && self.rng.u8(..4) > 0;
         let output = self.boards[at].outputs.get_mut(name).expect("an output");
         output.last_call = Some((level, true));
@@ -509,6 +568,7 @@ impl World {
             self.set_hardware(at, name, level);
         }
         self.drive_finished(at, name, level, !is_broken);
+        self.observe(at, Observation::Driven { name, level, is_ok: !is_broken });
         if is_broken {
             self.count("failed drives");
             return Err(EffectError::new("it is broken"));

@@ -45,6 +45,11 @@ impl World {
     }
 
     pub(super) fn check_always(&mut self) {
+        // The model has its own deadlines, which also cover wires that postpone a failsafe.
+        if self.has_model() {
+            return;
+        }
+
         let outputs = self.boards.iter().enumerate().filter(|(_, board)| board.process.is_some());
         let mut outputs = outputs
             .flat_map(|(at, board)| board.outputs.iter().map(move |output| (at, board, output)));
@@ -84,8 +89,8 @@ impl World {
             .filter(|input| !input.is_on)
             .map(|input| input.changed_at + HOLD);
         let failsafe = output.rules.failsafe.zip(process.cut_off_since);
-        let failsafe =
-            failsafe.map(|(failsafe, since)| since.max(output.commanded_at) + failsafe.after);
+        let failsafe = failsafe
+            .and_then(|(failsafe, since)| Some(since.max(output.commanded_at) + failsafe.after?));
         let all = [
             ("its deadline", timed),
             ("its longest time", longest),
@@ -118,10 +123,10 @@ impl World {
     }
 
     pub(super) fn check_interlock(&mut self, at: usize) {
-        let is_on =
-            |name| self.boards[at].outputs.get(name).is_some_and(|output| output.level.is_on());
-        if is_on("up") && is_on("down") {
-            self.violate(format!("b{at}/up and b{at}/down are on together"));
+        let members =
+            self.boards[at].outputs.values().filter(|output| output.rules.interlock.is_some());
+        if members.filter(|output| output.level.is_on()).count() > 1 {
+            self.violate(format!("the interlocked outputs of b{at} are on together"));
         }
     }
 
@@ -242,6 +247,10 @@ impl World {
     }
 
     pub(super) fn check_stopped(&mut self, at: usize) {
+        if self.has_model() {
+            return self.check_limit_at_stop(at);
+        }
+
         let is_timed = |level| {
             self.command_of(level)
                 .is_some_and(|id| matches!(self.commands[id].action, Action::Timed(..)))

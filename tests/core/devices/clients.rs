@@ -8,6 +8,7 @@ use solder_control::device::remote::{Confirmation, NextStep, RemoteCommand, With
 use solder_control::device::txn::{delete, if_unchanged, put};
 use solder_control::device::{Action, DeviceName, Failure, KeyPart, Level, Outcome, Report};
 
+use super::priorities::Observation;
 use super::world::{World, s};
 
 const LEASE_TTL: Duration = s(20);
@@ -86,6 +87,7 @@ impl World {
         self.trace(|| {
             format!("command {id} at b{from}: b{board}/{output} {action}, plain: {is_plain}")
         });
+        self.observe(board, Observation::Commanded(id));
         if is_plain {
             let request = self.write_request(id, LeaseId::NONE);
             self.request(from, move |world| world.commit(&request, None), |_, _| ());
@@ -226,7 +228,7 @@ impl World {
     }
 
     pub(super) fn replied(&mut self, id: usize, answer: Outcome, is_shared: bool) {
-        let is_calm = self.commands[id].given_at > super::world::STORM;
+        let is_calm = !self.has_model() && self.commands[id].given_at > super::world::STORM;
         if is_calm && !is_shared {
             self.violate(format!(
                 "command {id} was applied only locally, although the cluster is healthy"
@@ -243,6 +245,7 @@ impl World {
             Outcome::Unknown(_) => "commands unknown",
         });
         self.check_answer(id, &answer);
+        self.observe(self.commands[id].board, Observation::Answered(id, &answer));
         (self.commands[id].answer, self.commands[id].remote) = (Some((self.now, answer)), None);
     }
 }

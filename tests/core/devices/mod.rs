@@ -7,17 +7,22 @@
 //! ```
 //!
 //! The simulation checks the calls to the drivers and the level of the hardware, not what the
-//! controller reports. `checks` lists the invariants.
+//! controller reports. `checks` lists the invariants. `priorities` runs the same faults against a
+//! model of the priority table.
 
 mod automations;
 mod board;
 mod checks;
 mod clients;
 mod full_store;
+mod installations;
+mod outputs;
 mod pair;
+mod priorities;
 mod scenarios;
 mod schedules;
 mod store;
+mod upgrade;
 mod world;
 mod year;
 
@@ -36,36 +41,65 @@ const SEEDS: Range<u64> = 0..500;
 /// Each deliberate bug must be found within this many seeds.
 const SEEDS_FOR_A_BUG: u64 = 3000;
 
+/// Simulates one seed. The error is the first violation.
+type Simulation = fn(u64, Bugs) -> Result<Counts, String>;
+
+/// Runs the seeds on all processors, and returns the sum of their counts.
+fn run_seeds(test: &str, seeds: Range<u64>, run: Simulation) -> Counts {
+    let next = AtomicU64::new(seeds.start);
+    let failures = AtomicU64::new(0);
+    let total = Mutex::new(Counts::new());
+
+    let work = || loop {
+        let seed = next.fetch_add(1, Ordering::Relaxed);
+        if seed >= seeds.end {
+            break;
+        }
+
+        match run(seed, Bugs::default()) {
+            Ok(counts) => {
+                let mut total = total.lock().expect("no panic while held");
+                for (what, count) in counts {
+                    *total.entry(what).or_default() += count;
+                }
+            }
+            Err(reason) => {
+                eprintln!("SEED={seed} cargo test --test core {test}\n    {reason}");
+                failures.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
+        }
+    });
+
+    let total = total.into_inner().expect("no panic while held");
+    eprintln!("seeds {seeds:?}: {total:?}");
+    assert_eq!(failures.into_inner(), 0, "some seeds failed");
+    total
+}
+
+/// Checks that some seed shows the symptom with the bug, and passes without it.
+fn assert_bug_is_found(bug: Bug, symptom: &str, run: Simulation) {
+    if env::var("BUG").is_ok_and(|name| name != format!("{bug:?}")) {
+        return;
+    }
+
+    let (seed, reason) = (0..SEEDS_FOR_A_BUG)
+        .filter_map(|seed| Some((seed, run(seed, Bugs::only(bug)).err()?)))
+        .find(|(_, reason)| reason.contains(symptom))
+        .unwrap_or_else(|| panic!("{bug:?} was not found in {SEEDS_FOR_A_BUG} seeds"));
+    assert_eq!(run(seed, Bugs::default()).err(), None, "seed {seed} also fails without {bug:?}");
+    eprintln!("{bug:?}: seed {seed}: {reason}");
+}
+
 #[test]
 fn seeds() {
     let seeds = seeds::asked_for(SEEDS);
-    let (next, results) = (AtomicU64::new(seeds.start), Mutex::new((Counts::new(), Vec::new())));
-    thread::scope(|scope| {
-        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(|| {
-                while let Some(seed) =
-                    Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed < seeds.end)
-                {
-                    let result = World::run(seed, Bugs::default());
-                    let (total, failed) = &mut *results.lock().expect("no panic while held");
-                    match result {
-                        Ok(counts) => counts
-                            .into_iter()
-                            .for_each(|(what, n)| *total.entry(what).or_default() += n),
-                        Err(reason) => {
-                            eprintln!(
-                                "SEED={seed} cargo test --test core devices::seeds\n    {reason}"
-                            );
-                            failed.push(seed);
-                        }
-                    }
-                }
-            });
-        }
-    });
-    let (total, failed) = results.into_inner().expect("no panic while held");
-    eprintln!("seeds {seeds:?}: {total:?}");
-    assert!(failed.is_empty(), "{} seeds failed", failed.len());
+    let total = run_seeds("devices::seeds", seeds.clone(), World::run);
+
     // Passing means nothing unless the runs have included enough of everything.
     if seeds == SEEDS {
         for what in world::COUNTED {
@@ -94,20 +128,8 @@ fn symptom(bug: Bug) -> &'static str {
 
 #[test]
 fn bugs_are_found() {
-    let is_asked = |bug: &Bug| env::var("BUG").map_or(true, |name| name == format!("{bug:?}"));
-    for bug in DEVICE_BUGS.into_iter().filter(is_asked) {
-        let is_symptom = |(_, reason): &(u64, String)| reason.contains(symptom(bug));
-        let found = (0..SEEDS_FOR_A_BUG)
-            .filter_map(|seed| Some((seed, World::run(seed, Bugs::only(bug)).err()?)))
-            .find(is_symptom);
-        let (seed, reason) =
-            found.unwrap_or_else(|| panic!("{bug:?} was not found in {SEEDS_FOR_A_BUG} seeds"));
-        assert_eq!(
-            World::run(seed, Bugs::default()).err(),
-            None,
-            "seed {seed} also fails without {bug:?}"
-        );
-        eprintln!("{bug:?}: seed {seed}: {reason}");
+    for bug in DEVICE_BUGS {
+        assert_bug_is_found(bug, symptom(bug), World::run);
     }
 }
 

@@ -6,10 +6,13 @@ use std::time::Duration;
 use jiff::tz::TimeZone;
 use solder_base::types::{Bugs, KeyRange, LeaseId, TxnOp, TxnRequest};
 use solder_control::device::controller::{
-    Config, Controller, DeviceSpec, Dimming, Effect, Role, SavedOutputs, SensorSpec, WallClock,
+    Config, Controller, DeviceSpec, Dimming, Effect, Guards, Role, SavedOutputs, SensorSpec,
+    WallClock,
 };
 use solder_control::device::txn::{delete, put};
-use solder_control::device::{Action, BoardList, Calendar, EffectError, Location, Report};
+use solder_control::device::{
+    Action, BoardList, Calendar, EffectError, Failure, Location, Outcome, Report,
+};
 
 use super::store::Store;
 use super::world::s;
@@ -23,7 +26,7 @@ pub(super) const LEASE_TTL: Duration = s(400 * 86_400);
 #[derive(Default)]
 pub(super) struct Board {
     name: &'static str,
-    devices: BTreeMap<String, DeviceSpec>,
+    pub(super) devices: BTreeMap<String, DeviceSpec>,
     controller: Option<Controller>,
     started: Duration,
     starts: u64,
@@ -32,7 +35,8 @@ pub(super) struct Board {
     watched: usize,
     lease: LeaseId,
     live_file: SavedOutputs,
-    durable_file: SavedOutputs,
+    pub(super) durable_file: SavedOutputs,
+    guard_file: Guards,
     pub(super) durable_writes: u64,
 }
 
@@ -50,6 +54,7 @@ pub(super) struct Pair {
     /// How often each output has come on.
     pub(super) starts: BTreeMap<String, u64>,
     pub(super) wakeups: u64,
+    last_reply: Option<Outcome>,
 }
 
 pub(super) fn sensor(interval: Duration, retries: u32) -> Role {
@@ -95,12 +100,14 @@ impl Pair {
             levels,
             starts,
             wakeups,
+            last_reply: None,
         }
     }
 
     pub(super) fn start(&mut self, at: usize) {
         let board = &mut self.boards[at];
         board.starts += 1;
+        board.watched = self.store.history.len();
         let config = Config {
             board: board.name.to_owned(),
             has_always_stamped: false,
@@ -110,6 +117,7 @@ impl Pair {
             allows_free_lines: false,
             report_bytes_per_day: 20_000_000,
             lease_ttl: LEASE_TTL,
+            guards: Some(board.guard_file.clone()),
             bugs: Bugs::default(),
         };
         let rows = Vec::from_iter(self.store.rows.values().cloned());
@@ -199,6 +207,21 @@ impl Pair {
         });
     }
 
+    /// Gives a command that must fail, and returns why it does.
+    pub(super) fn rejected(&mut self, at: usize, name: &str, text: &str) -> Failure {
+        let action = Action::parse(text).expect("an action");
+        let mut result = Ok(());
+        self.last_reply = None;
+        self.with(at, |controller, now| {
+            result = controller.command(now, name, action, "a test", 1)
+        });
+
+        match (result, self.last_reply.take()) {
+            (Err(failure), _) | (_, Some(Outcome::Failed(failure))) => failure,
+            (_, outcome) => panic!("{text:?} was not rejected: {outcome:?}"),
+        }
+    }
+
     pub(super) fn set_input(&mut self, at: usize, name: &str, is_on: bool) {
         self.levels.insert(name.to_owned(), is_on);
         self.with(at, |controller, now| controller.input_changed(now, name, is_on, 1));
@@ -285,7 +308,13 @@ impl Pair {
                         (all, durable.unwrap_or(board.durable_file.clone()));
                     controller.saved(now, Ok(()));
                 }
-                Effect::Reply { .. } | Effect::CheckLease(_) => {}
+                Effect::SaveGuards(guards) => {
+                    board.durable_writes += 1;
+                    board.guard_file = guards;
+                    controller.guards_saved(now, Ok(()));
+                }
+                Effect::Reply { outcome, .. } => self.last_reply = Some(outcome),
+                Effect::CheckLease(_) => {}
                 Effect::SimulatePress(..) | Effect::Configure(..) => {
                     panic!("nothing has asked for {effect:?}")
                 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use solder_base::types::{Bugs, KeyRange, LeaseId, TxnOp, TxnRequest};
 use solder_control::device::controller::{
-    Config, Controller, DeviceSpec, Dimming, Effect, Role, SavedOutputs, SavedState, SensorSpec,
+    Config, Controller, DeviceSpec, Dimming, Effect, Guards, Role, SavedOutputs, SavedState,
+    SensorSpec,
 };
 use solder_control::device::txn::{delete, put};
 use solder_control::device::{
@@ -69,6 +70,7 @@ impl Hall {
             allows_free_lines: true,
             report_bytes_per_day: 20_000_000,
             lease_ttl: s(60),
+            guards: Some(Guards::new()),
             bugs: Bugs::default(),
         };
         let rows: Vec<_> = self.store.rows.values().cloned().collect();
@@ -116,6 +118,7 @@ impl Hall {
                         controller.written(now, &devices, self.store.txn(&request).map(drop))
                     }
                     Effect::Save { .. } => controller.saved(now, Ok(())),
+                    Effect::SaveGuards(_) => controller.guards_saved(now, Ok(())),
                     Effect::Reply { outcome, .. } => self.replies.push(outcome),
                     Effect::Measure(_) | Effect::CheckLease(_) | Effect::Configure(..) => {}
                 }
@@ -397,7 +400,7 @@ fn an_expired_longest_on_stays_off_until_a_new_edge() {
 #[test]
 fn a_failsafe_ends_once_the_quorum_has_been_back_for_as_long() {
     let mut hall = Hall::started(OutputRules {
-        failsafe: Some(Failsafe { level: Level::OFF, after: s(5) }),
+        failsafe: Some(Failsafe { level: Level::OFF, after: Some(s(5)) }),
         ..OutputRules::default()
     });
     hall.command("on");
@@ -536,7 +539,7 @@ fn times_appear_once_the_clock_is_set() {
 
 #[test]
 fn rules_that_contradict_each_other() {
-    let failsafe = Some(Failsafe { level: Level::ON, after: s(1) });
+    let failsafe = Some(Failsafe { level: Level::ON, after: Some(s(1)) });
     let interlock = Some(Interlock { group: "motor".into(), pause: s(1) });
     for (rules, is_good) in [
         (OutputRules { failsafe, ..OutputRules::default() }, true),

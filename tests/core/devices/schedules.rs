@@ -35,6 +35,7 @@ fn automations_as_people_write_them() {
             "paused above 2 until 1 while Küche 1/Left door off",
         ),
         (wire, "paused toggle on Long_Press", "paused toggle on long-press"),
+        (wire, "follow while a/b on", "follow while a/b on"),
         (schedule, "6:30PM to 7am", "18:30 to 07:00"),
         (schedule, "12am to 12.15 on Saturday, sun", "00:00 to 12:15 on sat-sun"),
         (
@@ -60,7 +61,6 @@ fn automations_as_people_write_them() {
         (wire, "below 68F until 70F", "not a number"),
         (wire, "below 1,000 until 2000", "not a number"),
         (wire, "below 1 until 2 while window", "not a condition"),
-        (wire, "follow while a/b on", "only thresholds and schedules"),
         (wire, "hold 5s on long-press", "only a toggle wire"),
         (schedule, "", "not a window"),
         (schedule, "25:00 to 26:00", "not a time of day"),

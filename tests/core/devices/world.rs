@@ -16,6 +16,7 @@ use solder_control::device::{IfUnknown, Trigger, Wire};
 use super::board::{Board, End};
 use super::clients::Command;
 use super::full_store::StoreFaults;
+use super::priorities::Observer;
 use super::store::Store;
 
 pub(super) const STORM: Duration = s(40);
@@ -65,6 +66,7 @@ pub(super) struct Link {
     pub(super) wire: Wire,
 }
 
+#[derive(Default)]
 pub(super) struct World {
     pub(super) now: Duration,
     pub(super) rng: Rng,
@@ -72,6 +74,12 @@ pub(super) struct World {
     pub(super) store: Store,
     pub(super) boards: Vec<Board>,
     pub(super) commands: Vec<Command>,
+    /// One for each board in a run of `priorities`, and otherwise none.
+    pub(super) observers: Vec<Observer>,
+    /// How far past noon the clocks were at time zero. `None`: they are not trusted.
+    pub(super) clock_offset_s: Option<i64>,
+    /// When the last fault so far ends.
+    pub(super) disturbed_until: Duration,
     /// The cluster has no quorum until then.
     down_until: Duration,
     /// Commits are slow until then.
@@ -86,51 +94,37 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn run(seed: u64, bugs: Bugs) -> Result<Counts, String> {
-        let mut world = World::new(seed, bugs);
-        let run = catch_unwind(AssertUnwindSafe(|| {
+        World::new(seed, bugs).simulate(|world| {
+            let count = world.rng.usize(2..=3);
+            world.boards = (0..count).map(|_| Board::draw(count, &mut world.rng)).collect();
             world.plan();
+
             world.run_until(STORM + CALM);
             world.check_at_rest();
             world.probe();
             world.probe_full_store();
-        }));
-        run.map_err(|_| "a panic".to_owned())?;
-        world.violation.map_or(Ok(world.counts), Err)
+        })
     }
 
-    fn new(seed: u64, bugs: Bugs) -> World {
-        let mut rng = Rng::with_seed(seed);
-        let count = rng.usize(2..=3);
-        let boards = (0..count).map(|_| Board::draw(count, &mut rng)).collect();
-        let (
-            now,
-            store,
-            commands,
-            down_until,
-            slow_until,
-            faults,
-            events,
-            scheduled,
-            counts,
-            violation,
-        ) = Default::default();
-        let is_tracing = env::var_os("TRACE").is_some();
+    /// Runs a scenario, and returns its first violation as the error.
+    pub(super) fn simulate(mut self, scenario: fn(&mut World)) -> Result<Counts, String> {
+        catch_unwind(AssertUnwindSafe(|| scenario(&mut self))).map_err(|_| "a panic".to_owned())?;
+        self.violation.map_or(Ok(self.counts), Err)
+    }
+
+    pub(super) fn new(seed: u64, bugs: Bugs) -> World {
         World {
-            now,
-            rng,
+            rng: Rng::with_seed(seed),
             bugs,
-            store,
-            boards,
-            commands,
-            down_until,
-            slow_until,
-            faults,
-            events,
-            scheduled,
-            counts,
-            violation,
-            is_tracing,
+            clock_offset_s: Some(0),
+            is_tracing: env::var_os("TRACE").is_some(),
+            ..World::default()
         }
+    }
+
+    /// Tells whether this is a run of `priorities`.
+    pub(super) fn has_model(&self) -> bool {
+        !self.observers.is_empty()
     }
 
     pub(super) fn after(&mut self, delay: Duration, event: impl FnOnce(&mut World) + 'static) {
@@ -176,8 +170,17 @@ impl World {
 
     /// Schedules an event at random times during the storm.
     fn now_and_then(&mut self, mean: Duration, event: impl Fn(&mut World) + Clone + 'static) {
+        self.repeat_until(STORM, mean, event);
+    }
+
+    pub(super) fn repeat_until(
+        &mut self,
+        end: Duration,
+        mean: Duration,
+        event: impl Fn(&mut World) + Clone + 'static,
+    ) {
         let mut at = self.up_to(2 * mean);
-        while at < STORM {
+        while at < end {
             self.after(at, event.clone());
             at += self.up_to(2 * mean);
         }
@@ -196,16 +199,20 @@ impl World {
                 self.plan_input(at, input);
             }
         }
-        // Each seed has only some kinds of faults, at rates of its own.
+        self.plan_faults(2);
+        let mean = ms([500, 1500, 5000][self.rng.usize(..3)]);
+        self.now_and_then(mean, World::random_command);
+        self.expire_leases();
+    }
+
+    /// Each seed has about one in `rarity` kinds of faults, at rates of its own.
+    pub(super) fn plan_faults(&mut self, rarity: u8) {
         for fault in 0..13 {
-            if self.rng.bool() {
+            if self.rng.u8(..rarity) == 0 {
                 let mean = s([4, 10, 25][self.rng.usize(..3)]);
                 self.now_and_then(mean, move |world| world.strike(fault));
             }
         }
-        let mean = ms([500, 1500, 5000][self.rng.usize(..3)]);
-        self.now_and_then(mean, World::random_command);
-        self.expire_leases();
     }
 
     fn plan_input(&mut self, at: usize, input: &'static str) {
@@ -234,7 +241,7 @@ impl World {
         }
     }
 
-    fn expire_leases(&mut self) {
+    pub(super) fn expire_leases(&mut self) {
         if self.now >= self.down_until && !self.rejects_all_writes() {
             self.store.expire_leases(self.now);
             self.deliver();
@@ -264,6 +271,7 @@ impl World {
             _ => ("hung sensors", &mut board.sensor_hangs_until),
         };
         *end = until.max(*end);
+        self.disturbed_until = self.disturbed_until.max(until);
         self.count(what);
         self.trace(|| format!("fault: {what} at b{at} for {lasts:?}"));
         // Boards notice a lost quorum after an election timeout, and its return almost at once.
