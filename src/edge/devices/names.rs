@@ -196,6 +196,7 @@ mod tests {
             devices: devices.into(),
             boards: [("Kitchen".to_owned(), kitchen)].into(),
             notes: Vec::new(),
+            ..Overview::default()
         }
     }
 
