@@ -133,7 +133,9 @@ impl Model {
         self.is_latched &=
             self.rules.is_quiet && !self.overrides.is_command_running() && !view.has_edge;
 
-        let mut cancels_on = self.is_tripped.max(is_overdue).max(view.is_contested);
+        // A command may follow the expiry before the hardware is off.
+        let expires = if has_just_expired { Yes } else { is_overdue.min(Maybe) };
+        let mut cancels_on = self.is_tripped.max(expires).max(view.is_contested);
         if self.is_guarded() {
             cancels_on = cancels_on.max(self.is_in_failsafe.min(Maybe));
         }

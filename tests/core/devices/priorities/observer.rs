@@ -164,7 +164,7 @@ impl Observer {
         let needed: Vec<_> = self.view.settings.iter().flat_map(Setting::sources).collect();
         self.view.readings.retain(|source, _| source.board == self.at || needed.contains(source));
         for source in needed.into_iter().filter(|source| source.board != self.at) {
-            self.view.readings.entry(source).or_insert(Reading::Ambiguous);
+            self.view.readings.entry(source).or_insert(Reading::Fetching);
         }
     }
 

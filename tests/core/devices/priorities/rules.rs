@@ -28,11 +28,11 @@ impl Gate {
         self.reading = self.condition.source().map_or(view.clock, |source| view.reading(source));
         self.is_known = match self.reading {
             Reading::Unread | Reading::Unknown => No,
-            Reading::Ambiguous => Maybe,
+            Reading::Ambiguous | Reading::Fetching => Maybe,
             _ => Yes,
         };
         self.state = match (self.condition, self.reading) {
-            (_, Reading::Ambiguous) => Maybe,
+            (_, Reading::Ambiguous | Reading::Fetching) => Maybe,
             (Condition::Level(_, needed), Reading::Level(is_on)) => (is_on == needed).into(),
             (Condition::Window(start, end), Reading::Number(now)) => {
                 (start..end).contains(&now).into()
@@ -84,7 +84,7 @@ impl RuleState {
         let mut is_unread = false;
         for gate in self.gates.iter_mut().chain([&mut self.trigger]) {
             gate.update(view);
-            is_unread |= gate.reading == Reading::Unread;
+            is_unread |= matches!(gate.reading, Reading::Unread | Reading::Fetching);
         }
         if is_unread {
             self.trigger.state = Maybe;

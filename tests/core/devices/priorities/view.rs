@@ -17,6 +17,8 @@ pub(super) enum Reading {
     Unknown,
     /// The model cannot tell which value the board has.
     Ambiguous,
+    /// A new setting needs the device, and the board may not have read it yet.
+    Fetching,
     Level(bool),
     Number(i64),
 }
@@ -60,7 +62,7 @@ impl View {
     }
 
     pub(super) fn read(&mut self, source: Source, reading: Reading) {
-        if self.readings.insert(source, reading) == Some(reading) {
+        if self.readings.insert(source, reading) == Some(reading) && reading != Reading::Ambiguous {
             return;
         }
 
