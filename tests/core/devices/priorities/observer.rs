@@ -217,7 +217,7 @@ impl Observer {
                 (Reading::Level(was_on), Reading::Level(is_on)) => {
                     report.presses != remote.presses + u64::from(is_on && !was_on)
                 }
-                _ => false,
+                _ => reading == Reading::Ambiguous,
             };
             remote.lease = row.lease;
             remote.presses = report.presses;
