@@ -168,10 +168,17 @@ impl AutomationRunner {
         driver: &DriverState,
         timer: &mut Deadlines,
     ) -> Option<(Level, Origin)> {
-        if gates.truth() == Truth::Unread {
+        let awaits_gates = gates.truth() == Truth::Unread;
+        if awaits_gates && self.last_level != Some(true) {
             return None;
         }
+
+        // A rule that is on does not wait for its gates in order to go off.
         let rule = self.evaluate_rule(part, inputs, timer)?;
+        if awaits_gates && *rule.as_ref().unwrap_or(&self.is_on_if_unknown()) {
+            return None;
+        }
+
         let Verdict { wants_on, is_known, note } = self.apply_gates(&rule, gates);
         self.progress.wants = Some(wants_on.into());
         self.progress.note = note;
