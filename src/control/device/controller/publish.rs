@@ -458,6 +458,11 @@ impl Controller {
                 continue;
             }
 
+            // Another board may have come to depend on the device while its change was waiting.
+            if device.outbox.due == Some(Urgency::Telemetry) {
+                device.outbox.due = Some(self.keys.urgency_of(name));
+            }
+
             self.publisher.end_throttling(timer, device);
             if reports.len() >= TXN_DEVICES_MAX {
                 continue;
