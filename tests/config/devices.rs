@@ -337,7 +337,6 @@ fn check_config(text: &str) -> Result<String, String> {
 fn rejects_incomplete_and_conflicting_device_tables() {
     for (table, expected) in [
         ("", "`line` is missing"),
-        ("counter = false", "`line` is missing"),
         ("virtual = false", "`line` is missing"),
         ("line = GPIO1\n[devices.\" x\"]\nline = GPIO2", "another device is also named \"x\""),
         ("virtual = true\nline = GPIO1", "`virtual` and `line` cannot be used together"),

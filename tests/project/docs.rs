@@ -405,6 +405,7 @@ fn flags_that_the_pages_name_exist() {
     let known = flags(&manuals);
     let is_of_others = |line: &str| {
         [
+            "apt ",
             "cargo ",
             "cross ",
             "exec curl ",

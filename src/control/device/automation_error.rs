@@ -13,8 +13,6 @@ pub enum AutomationError {
     InvalidDuration(#[from] DurationError),
     #[error("{excerpt:?} is not valid for if-unknown: write off, on or hold")]
     InvalidIfUnknown { excerpt: String },
-    #[error("{option} appears twice: write it only once")]
-    RepeatedOption { option: String },
     #[error("{excerpt:?} is not a way to combine rules: write any, all or latest")]
     InvalidCombine { excerpt: String },
 
@@ -48,8 +46,6 @@ pub enum AutomationError {
     ToggleWithIfUnknown,
     #[error("a wire cannot set {excerpt:?}: write for example set off, set on or set 40%")]
     InvalidSetLevel { excerpt: String },
-    #[error("a wire has one trigger: write only one of follow, toggle, set and hold")]
-    SeveralTriggers,
 
     // Thresholds.
     #[error("a threshold has either below or above: write for example below 20 until 21")]

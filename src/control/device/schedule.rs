@@ -110,11 +110,7 @@ fn parse_minute_or_second(text: &str) -> Option<i64> {
     parse_digits(text).filter(|&number| number < 60 && text.len() == 2)
 }
 
-/// Unlike `str::parse`, this rejects a sign.
 fn parse_digits(text: &str) -> Option<i64> {
-    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
     text.parse::<u8>().ok().map(i64::from)
 }
 

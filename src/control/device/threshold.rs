@@ -62,12 +62,12 @@ impl Threshold {
     pub(super) fn parse(text: &str) -> Result<Threshold, AutomationError> {
         let options = parse_options(text)?;
 
-        let start = match (options.get("below"), options.get("above")) {
-            (Some(start), None) | (None, Some(start)) => Threshold::parse_limit(start)?,
-            _ => return Err(AutomationError::AmbiguousSide),
-        };
+        let is_below = text.starts_with("below");
+        let side = if is_below { "below" } else { "above" };
+        let start = options.get(side).ok_or(AutomationError::AmbiguousSide)?;
+        let start = Threshold::parse_limit(start)?;
         let end = options.get("until").map(|end| Threshold::parse_limit(end)).transpose()?;
-        let mut threshold = Threshold::new(options.contains_key("below"), start, end)?;
+        let mut threshold = Threshold::new(is_below, start, end)?;
 
         if let Some(time) = options.get("min-on") {
             threshold.min_on = input::parse_duration(&excerpt(time), input::SECOND)?;
@@ -116,9 +116,8 @@ fn parse_options(text: &str) -> Result<BTreeMap<&str, &str>, AutomationError> {
             Some(value) if OPTIONS.contains(&option) => value,
             _ => return Err(AutomationError::InvalidThresholdOption { excerpt: excerpt(option) }),
         };
-        if options.insert(option, value).is_some() {
-            return Err(AutomationError::RepeatedOption { option: option.to_owned() });
-        }
+        // Released versions use the first value of a repeated option.
+        options.entry(option).or_insert(value);
     }
     Ok(options)
 }

@@ -1,7 +1,6 @@
 //! A wire: an input or output on any board that switches an output. Its text form is the value of a
 //! `wire/` key.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -38,8 +37,6 @@ pub enum Trigger {
     #[display("set {_0}")]
     Set(Level),
 }
-
-const TRIGGER_NAMES: [&str; 4] = ["follow", "toggle", "hold", "set"];
 
 impl Trigger {
     /// Tells whether each press acts as a command. The other triggers want a level at all times.
@@ -119,13 +116,8 @@ impl Wire {
         let text = input::unquote(raw).to_ascii_lowercase();
         let mut wire = Wire::default();
         let mut words = text.split([' ', ',']).filter(|word| !word.is_empty());
-        let mut options = BTreeSet::new();
 
         while let Some(word) = words.next() {
-            if !options.insert(word) {
-                return Err(AutomationError::RepeatedOption { option: word.to_owned() });
-            }
-
             match word {
                 "follow" => wire.trigger = Trigger::Follow,
                 "toggle" => wire.trigger = Trigger::Toggle,
@@ -143,9 +135,6 @@ impl Wire {
             }
         }
 
-        if TRIGGER_NAMES.iter().filter(|name| options.contains(*name)).count() > 1 {
-            return Err(AutomationError::SeveralTriggers);
-        }
         if wire.trigger.is_command() && wire.if_unknown.is_some() {
             return Err(AutomationError::ToggleWithIfUnknown);
         }

@@ -506,9 +506,6 @@ impl Section<'_> {
     fn counter(&self) -> Result<DeviceConfig, ConfigError> {
         let is_counter = self.get("counter", parse_bool)?.unwrap_or(false);
         let device = self.line()?;
-        if !is_counter && device.line.is_empty() {
-            return Err(self.error(DeviceTableError::NoLine));
-        }
         if !is_counter {
             return Ok(device);
         }

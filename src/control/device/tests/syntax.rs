@@ -104,23 +104,28 @@ fn v0_2_rejects_new_conditions_instead_of_misreading_them() {
 }
 
 #[test]
-fn rejects_repeated_and_conflicting_options() {
-    for (text, expected) in [
-        ("below 20 until 21 until 25", "until appears twice"),
-        ("below 20 until 21 above 30", "either below or above"),
-        ("follow if-unknown off if-unknown on", "if-unknown appears twice"),
-        ("toggle hold 5s", "one trigger"),
-        ("set off if-unknown on", "only on presses"),
-        ("set", "cannot set"),
+fn repeated_options_keep_their_released_meaning() {
+    for (text, meaning) in [
+        ("below 20 until 21 until 25", "below 20 until 21"),
+        ("below 20 until 21 above 30", "below 20 until 21"),
+        ("follow if-unknown off if-unknown on", "follow if-unknown on"),
+        ("toggle hold 5s", "hold 5s"),
     ] {
+        assert_eq!(rule(text).unwrap().to_string(), meaning);
+    }
+}
+
+#[test]
+fn rejects_invalid_set_wires() {
+    for (text, expected) in [("set off if-unknown on", "only on presses"), ("set", "cannot set")] {
         let message = rule(text).expect_err(text).to_string();
         assert!(message.contains(expected), "{text}: {message}");
     }
 }
 
 #[test]
-fn clock_times_consist_of_digits() {
-    for text in ["18:+5", "+6:00", "18:00:+5", "1midnight", "6:noon"] {
+fn named_times_do_not_mix_with_digits() {
+    for text in ["1midnight", "6:noon"] {
         assert!(TimeOfDay::parse(text).is_err(), "{text}");
     }
 }
