@@ -64,8 +64,8 @@ pub struct AutopilotChange {
 pub struct Timeouts {
     pub heartbeat_ms: u32,
     pub election_ms: u32,
-    /// The timeouts come from a board profile, and a voter with a slower profile may raise them.
-    /// This is only stored for an election timeout of ten heartbeats.
+    /// The timeouts come from a *profile*, the defaults for a kind of board. A voter with a slower
+    /// profile may raise them. This is only stored for an election timeout of ten heartbeats.
     pub is_automatic: bool,
 }
 

@@ -25,7 +25,7 @@ pub enum MembershipChange {
     /// A learner becomes a voter.
     Promote(NodeId),
     Remove(NodeId),
-    /// A voter becomes a learner. Since level 2.
+    /// A voter becomes a learner. Requires cluster protocol level 2.
     Demote(NodeId),
 }
 
@@ -103,6 +103,7 @@ impl Membership {
         }
     }
 
+    /// Returns whether a new member may have this id. 0 is reserved.
     fn is_new(&self, id: NodeId) -> bool {
         id != NodeId(0) && !self.contains(id) && !self.removed.contains(&id)
     }

@@ -302,9 +302,9 @@ impl Client {
         self.fetch_text(method, path, self.options.command_timeout, RetryPolicy::Never).await
     }
 
-    /// Like `page`, but fails over if an endpoint has no leader. `timeout` is the timeout per
-    /// endpoint. A GET is retried after any transient error. Other methods are retried only if the
-    /// server rejected the request as unavailable.
+    /// Like `page`, but fails over after errors such as a missing leader. `timeout` is the timeout
+    /// per endpoint. A GET is retried after any transient error. Other methods are retried only if
+    /// the server rejected the request as unavailable.
     pub async fn page_of_led(&self, method: &str, path: &str, timeout: Duration) -> Result<String> {
         let retry =
             if method == "GET" { RetryPolicy::IfTransient } else { RetryPolicy::IfRejected };

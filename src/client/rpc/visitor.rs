@@ -186,6 +186,7 @@ impl<'de, T: Value> Visitor<'de> for ListVisitor<T> {
         let mut items = Vec::new();
         while let Some(Nullable(item)) = list.next_element()? {
             let item = item.ok_or_else(|| A::Error::custom("unexpected token null"))?;
+            // The server limits list items per message, as a few bytes can decode to a large item.
             count_item().map_err(|TooManyItems| A::Error::custom("too many items"))?;
             items.push(item);
         }

@@ -174,6 +174,7 @@ impl<'a> Planner<'a> {
 
     /// Returns whether the other voters could elect a new leader if this one fails. One of them
     /// must reach a quorum.
+    /// Only missing links count here: a voter that is unreachable now still counts as a vote.
     pub(super) fn survives_leader_loss(&self) -> bool {
         let voters = self.voters().count();
         let survivors = voters - 1;

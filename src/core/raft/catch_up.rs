@@ -35,6 +35,7 @@ impl Node {
         }
 
         self.follower.catching_up = true;
+        // Entries relayed by another member no longer wait for the next tick to be written.
         self.relay.defers_writes = false;
     }
 
@@ -71,6 +72,7 @@ impl Node {
         }
 
         self.follower.catching_up = false;
+        // If this node had lost acknowledged writes, the transfer may have restored them.
         self.maybe_finish_recovery();
         self.trim_log();
     }
@@ -84,6 +86,7 @@ impl Node {
         if self.state.is_leader() && id.index > self.log.commit() && self.log.contains(id) {
             self.commit_to(id.index);
             self.serve_reads();
+            // The newly committed entries may remove or demote this leader.
             self.maybe_step_down();
         }
     }

@@ -61,7 +61,7 @@ struct LogWrite {
     last: Index,
 }
 
-/// Lets `RaftLog::trim` keep more of the entries that a peer still needs.
+/// Lets `RaftLog::trim` keep up to `extra_bytes` more of the entries that a peer still needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TailPin {
     /// The peer needs the entries after this index. `None` if there is no such peer.
@@ -127,7 +127,7 @@ impl RaftLog {
         self.durable
     }
 
-    /// `None` if the index is before the tail or beyond the end.
+    /// `None` if the index is below `before` or beyond the end.
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.before.index {
             return Some(self.before.term);
@@ -162,7 +162,8 @@ impl RaftLog {
         }
     }
 
-    /// Bytes that must stay in memory because they are not applied or not durable yet.
+    /// Bytes that must stay in memory because they are not applied or not durable yet. This is
+    /// unrelated to `TailPin`.
     pub(super) fn pinned_bytes(&self) -> u64 {
         self.bytes_between(self.applied.min(self.durable), self.last().index)
     }
@@ -264,8 +265,8 @@ impl RaftLog {
         self.written < self.last().index || self.new_start.is_some()
     }
 
-    /// The entries that the disk does not have yet, and the new start of the log, if it has one.
-    /// They are written under `ticket`.
+    /// Hands out the entries after `written` as the write `ticket`. Also returns the new start of
+    /// the log, if it has one.
     pub(super) fn take_unwritten(&mut self, ticket: WriteTicket) -> (Option<EntryId>, Vec<Entry>) {
         let last = self.last().index;
         let entries = self.range(self.written.next(), last, self.written, u64::MAX);
@@ -341,8 +342,8 @@ impl RaftLog {
         self.applying = at.index;
     }
 
-    /// Drops entries that this node no longer needs, until `tail_bytes_max` bytes are left. Each
-    /// pin allows extra bytes for the entries after its index.
+    /// Drops the oldest entries that are applied and durable, until at most `tail_bytes_max` bytes
+    /// of such entries are left. Each pin allows extra bytes for the entries after its index.
     pub(super) fn trim(&mut self, tail_bytes_max: u64, pins: &[TailPin]) {
         let floor = self.applied.min(self.durable);
         while self.before.index < floor {

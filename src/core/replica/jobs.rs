@@ -14,8 +14,8 @@ use super::{Event, TransferChunk, TransferDone, TransferJob, TransferSession};
 use crate::store::{ApplyStatus, ReceiveResult, Store, StoreError, TransferId};
 
 /// Applies the next entry. The returned event includes the outcome if `origin` proposed the entry.
-/// Returns `None` if only part of the entry was applied. Call again with the same entry once the
-/// store has space.
+/// Returns `None` if only part of the entry was applied. Call again with the same entry once
+/// `Store::pending_full` is false, which means that more unflushed changes fit in memory.
 ///
 /// Errors are fatal: a command that this version does not know, or an unreadable store.
 pub fn apply(
@@ -56,7 +56,9 @@ pub fn transfer(
 ) -> Result<Option<TransferDone>, StoreError> {
     let done = match job {
         TransferJob::Open { peer, session } => {
-            // Nothing may be removed until the receiver says what it has.
+            // No compacted record may be removed until the receiver says what it has. `base` tells
+            // the receiver how far removal has got, so that it can decide whether to keep its
+            // records.
             let base = store.pin_transfer(TransferId(peer.0)).expect("no flush is under way");
             TransferDone::Opened { peer, session, base }
         }
@@ -78,14 +80,15 @@ pub fn transfer(
 }
 
 /// Reads the chunk after the cursor, and lets the store remove compacted records up to it. The last
-/// chunk also gets the `tail`, the rest of the store's state.
+/// chunk also gets the `tail`, the rest of the store's state. Returns `None` if the cursor is ahead
+/// of this store.
 fn read_chunk(
     store: &mut Store,
     peer: NodeId,
     after: KeyRev,
     chunk_bytes: u64,
 ) -> Result<Option<TransferChunk>, StoreError> {
-    // A cursor beyond this store, valid or not, must not move anything.
+    // A cursor beyond this store, valid or not, must not allow any record to be removed.
     if after.main > store.revision() {
         return Ok(None);
     }
@@ -96,7 +99,8 @@ fn read_chunk(
     Ok(Some(TransferChunk { slice, tail }))
 }
 
-/// Stores a received chunk. A chunk with a tail may complete the transfer.
+/// Stores a received chunk. A chunk with a tail completes the transfer, unless the tail is invalid,
+/// records are missing, or the sender is behind this store.
 fn store_chunk(
     store: &mut Store,
     session: TransferSession,

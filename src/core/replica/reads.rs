@@ -2,7 +2,7 @@
 //! flight to the leader, however many reads are waiting.
 //!
 //! ```text
-//!   arrive --> queued --> in flight --confirmed or refused--> all of them answered
+//!   arrive --> queued --> in flight --read index or error--> all of them answered
 //! ```
 //!
 //! A request covers only reads that arrived before it was first sent. It can be retried after a
@@ -82,7 +82,8 @@ impl ReadBatcher {
     }
 
     /// Handles a rejection: the receiver was not the leader, or this board was not ready for the
-    /// response. The reads wait for a leader and are retried at the next tick.
+    /// response. The reads wait for a leader and are retried at the next tick. If `id` is not the
+    /// request in flight, it is a single read, which is queued again.
     pub(super) fn on_rejected(&mut self, id: ProposalId) {
         match &mut self.in_flight {
             Some(request) if request.id == id => request.leader = None,

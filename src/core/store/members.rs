@@ -1,5 +1,5 @@
-//! Reads and updates the `members` table. It has one row per member. Row 0 holds the cluster's
-//! settings, and the last row holds the users and roles.
+//! Reads and updates the `members` table. It has one row per member, and rows under reserved ids:
+//! row 0 holds the cluster's settings, and `USERS_ROW` (`u64::MAX`) holds the users and roles.
 
 use solder_base::types::{
     AuthChange, AuthState, AutopilotChange, Bytes, ClusterChange, ClusterRow, DecodeError, Error,
@@ -198,7 +198,7 @@ fn corrupt_users(error: DecodeError) -> StoreError {
 }
 
 impl Store {
-    /// All rows, in the order of their ids. The cluster's own row comes first, with id 0.
+    /// All rows in the order of their ids, including the reserved rows that are not members.
     pub fn members(&self) -> Result<Vec<(NodeId, Bytes)>, StoreError> {
         let snapshot = self.db_snapshot()?;
         let mut rows = self.view(&*snapshot).scan(Table::Members, &[])?;

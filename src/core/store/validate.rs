@@ -55,6 +55,7 @@ fn check_put(put: &PutRequest) -> Result<(), Error> {
 }
 
 fn check_grant(id: LeaseId, ttl_s: i64) -> Result<(), Error> {
+    // A client may pass 0, but the member replaces it with a random ID before proposing.
     if id.is_none() {
         return Err(Error::LeaseNotFound);
     }

@@ -199,8 +199,9 @@ struct PackedRow {
 }
 
 impl VersionWriter {
-    /// Adds a version. `key` and `version` are a row of a layer. Does nothing if the table already
-    /// has the version, which happens when a flush is retried.
+    /// Adds a version. `key` and `version` are an encoded single-version row from the unflushed
+    /// changes in memory. Does nothing if the table already has the version, which happens when a
+    /// flush is retried.
     pub(super) fn add(
         &mut self,
         txn: &mut dyn Transaction,

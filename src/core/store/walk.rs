@@ -176,7 +176,8 @@ impl<'a> KeyWalk<'a> {
     }
 
     /// The distance between the last found key and the one before it: the bytes of the rows between
-    /// them.
+    /// them. If that is unknown, as while seeking, it is `PAGE_GAP_BYTES`, the distance at which
+    /// rows count as being on different pages.
     pub(super) fn gap_bytes(&self) -> u64 {
         if self.stepping.is_some() { self.gap_bytes } else { PAGE_GAP_BYTES }
     }

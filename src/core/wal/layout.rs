@@ -135,7 +135,7 @@ pub(super) struct ReadableSegments {
     pub(super) chain: Vec<Segment>,
     /// The segments after the gap.
     pub(super) rest: Vec<Segment>,
-    /// Slots that hold a segment without a readable header.
+    /// Slots that hold a segment without a readable header, or whose file has the wrong size.
     pub(super) headerless: Vec<Slot>,
     /// The first damage.
     pub(super) damage: Option<WalError>,

@@ -166,7 +166,8 @@ struct ReadableEnd {
     /// Empty if the chain has no segments.
     file: String,
     offset: u64,
-    /// The damage at this position, or `None` if the chain ends normally or with a torn batch.
+    /// The damage at this position. `None` if the chain ends normally, or with a torn batch: a last
+    /// write that a crash interrupted.
     damage: Option<WalError>,
 }
 
@@ -201,6 +202,7 @@ fn report_discarded<D: Disk>(
     on_discard: &mut dyn FnMut(WalItem<'_>),
 ) -> Result<(), WalError> {
     let mut cursor = SegmentCursor::new(segment, Bugs::default());
+    // After `seek_any`, the search accepts a batch with any number.
     cursor.seek_any(offset);
 
     while let Some(BatchPosition { offset, number }) = cursor.find_later_batch(disk)? {

@@ -3,7 +3,8 @@
 //! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the
 //! watches of one connection. A watcher takes its events from the *window*, a shared buffer of
 //! recent events, or from a *slice* of history that the store has read for watchers that are
-//! behind. Watchers take turns in the order of their stream's `ready` queue.
+//! behind. A *live* watcher has sent all events so far. Watchers take turns in the order of their
+//! stream's `ready` queue.
 //!
 //! A message may be sent in parts if a slice ends inside a revision. Its watcher is then the
 //! stream's `partial_sender`, and no other watcher may send. Its history is *pinned*: the store
@@ -133,8 +134,8 @@ impl<E: HubEvent> Hub<E> {
         HubMessage { watch, revision, payload: HubPayload::Events(events) }
     }
 
-    /// The watcher that may send now: the one with an incomplete message, else the first in the
-    /// queue.
+    /// The first watcher in the queue, unless another watcher's message is incomplete. `enqueue`
+    /// puts a `partial_sender` at the front, so no other watcher can block it.
     fn next_sender(&self, stream_id: StreamId) -> Option<WatcherSlot> {
         let stream = &self.streams[stream_id];
         stream.ready.front().copied().filter(|&first| stream.may_send(first))

@@ -19,14 +19,14 @@ pub struct StreamId(pub u32);
 
 #[derive(Default)]
 pub(super) struct Stream {
-    /// In order of the ids.
+    /// Each watch's ID, with the slot that holds its state (its *watcher*). Sorted by ID.
     watches: Vec<(WatchId, WatcherSlot)>,
     /// Watchers that have something to send, each listed once. A watcher that no longer has
     /// anything is skipped.
     pub(super) ready: VecDeque<WatcherSlot>,
-    /// Watchers that are behind and wait for a slice.
+    /// Watchers that are behind and wait for a slice, with their cursors.
     pub(super) behind: BTreeSet<(KeyRev, WatcherSlot)>,
-    /// The watcher with an incomplete message: no other may send.
+    /// The watcher that has sent only part of a revision. No other may send until it has finished.
     pub(super) partial_sender: Option<WatcherSlot>,
     /// A progress message is to be sent under this id once all watches are up to date.
     pub(super) progress: Option<WatchId>,

@@ -12,7 +12,8 @@ use super::HubEvent;
 /// The events that at least one live watcher has yet to take.
 pub(super) struct Window<E> {
     events: VecDeque<E>,
-    /// The position of the first event. Positions are consecutive.
+    /// The position of the first event. A position counts the events pushed before it, and is not a
+    /// revision.
     start: u64,
     pub(super) bytes: u64,
 }

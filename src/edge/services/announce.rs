@@ -101,7 +101,8 @@ async fn owners<'a>(cluster: &Cluster, names: &'a [String]) -> Vec<(&'a String, 
     owners
 }
 
-/// Returns the machine that already uses this name, unless it is an instance of the same service.
+/// Returns the machine that already uses this name, unless it is an instance of the same service. A
+/// board with this name always counts, even if it is this board.
 async fn owner(cluster: &Cluster, name: &str) -> Option<String> {
     if let Some(board) = cluster.named_members().values().find(|board| dns_label(board) == name) {
         return Some(format!("the board {board}"));

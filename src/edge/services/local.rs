@@ -21,6 +21,7 @@ use crate::programs::ProgramRunner;
 /// A service on this board, with the state of its health check.
 pub(super) struct LocalService {
     pub(super) service: Service,
+    /// Derives the state from check results. It can take several results to change the state.
     health: HealthTracker,
     /// When the next check is due.
     pub(super) next_check: Duration,

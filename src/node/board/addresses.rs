@@ -82,7 +82,8 @@ pub fn mdns_source_addresses() -> Vec<IpAddr> {
     distinct(ipv4s.into_iter().map(IpAddr::V4))
 }
 
-/// All addresses at which others may reach this board, starting with the one that most of them see.
+/// The addresses at which others may reach this board, starting with `primary_address`. The rest
+/// leave out virtual interfaces, such as those of containers and VPNs.
 pub fn addresses() -> Vec<IpAddr> {
     let ipv4s = interface_ipv4s().into_iter().filter(|address| !address.is_link_local());
 

@@ -1,4 +1,4 @@
-//! Starts the engine and its threads, and shuts them down gracefully.
+//! Starts the engine (the member's event loop) and its threads, and shuts them down gracefully.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -35,6 +35,7 @@ impl Engine {
     pub(crate) fn start(opened: OpenedMember, peers: Option<Peers>) -> Rc<Engine> {
         let OpenedMember { options, identity, mut replica, store, backend, wal, dir, .. } = opened;
         let mut effects = replica.start();
+        // A sole voter campaigns immediately. For any other member this does nothing.
         effects.extend(begin_first_election(&mut replica, &options));
 
         let mut core =
@@ -103,7 +104,7 @@ impl Engine {
     }
 
     async fn final_flush(&self) {
-        // The flush may time out, so send the final jobs to the WAL first.
+        // The flush may time out, so first let the WAL record the latest commit index.
         let mut wal_jobs = self.with_core(Core::final_wal_jobs);
         self.workers.threads.wal.send_all(&mut wal_jobs);
 
@@ -153,5 +154,6 @@ fn load_stored_state(core: &mut Core, store: &Store) {
     // There were no alarms before, so a stored CORRUPT alarm about this member takes effect like a
     // new one.
     core.apply_corrupt_alarm(&[]);
+    // If this member's stored NOSPACE alarm was for a full disk, clear it once there is free space.
     core.adopt_alarm();
 }

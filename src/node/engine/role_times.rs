@@ -29,7 +29,8 @@ pub(crate) const ROLE_TIME_PREFIX: &str = "~since.";
 /// Enough for a hundred boards that each join and are promoted.
 const STAMPS_MAX: usize = 256;
 
-/// Belongs to the process, because a founder takes its timestamp before it has an engine.
+/// Belongs to the process, because a board that founds a cluster takes its timestamp before it has
+/// an engine.
 static STAMPS: Mutex<Vec<RoleStamp>> = Mutex::new(Vec::new());
 
 /// Wakes `wait_for_stamps`.
@@ -47,7 +48,8 @@ pub(crate) struct RoleStamp {
 }
 
 impl RoleStamp {
-    /// The Unix time by the current clock, if it differs from the published time.
+    /// The Unix time by the current clock, if it differs so much from the published time that the
+    /// clock must have been set. `None` for a timestamp from another boot.
     pub(crate) fn correction_s(&self) -> Option<u64> {
         let current_s = clock::booted_at_s() + self.at.uptime()?.as_secs();
         clock::is_step(self.published_s, current_s).then_some(current_s)
@@ -66,7 +68,7 @@ pub(crate) async fn wait_for_stamps() {
     }
 }
 
-/// Returns the Unix time for a role that begins now.
+/// Returns the Unix time for a role that begins now, and remembers it for a later correction.
 pub(crate) fn issue_stamp() -> u64 {
     let now_s = clock::unix_time().as_secs();
 

@@ -55,8 +55,11 @@ pub struct Health {
     reported: RefCell<BTreeMap<String, Condition>>,
     disk: RefCell<DiskMonitor>,
     outage: RefCell<LeaderOutage>,
+    /// Warns about storage that has lost acknowledged writes.
     rollback: RefCell<RollbackLog>,
+    /// Detects that a recovery or a restore has split the boards into two clusters.
     split: RefCell<SplitDetector>,
+    /// Detects that this member has a leader but does not apply the cluster's changes.
     stall: RefCell<StallDetector>,
     timeouts: RefCell<TimeoutAdvisor>,
 }
@@ -153,7 +156,7 @@ impl Health {
         all.into_iter().map(name_members).collect()
     }
 
-    /// All conditions that do not depend on the connections to the voters.
+    /// All local conditions other than a missing leader or missing voters.
     fn detected_conditions(&self) -> Vec<Condition> {
         let engine = &self.engine;
         let mut all = Vec::new();
@@ -272,8 +275,8 @@ impl Health {
         ))
     }
 
-    /// Returns whether less than 90% of the quota is used. Restricted clients cannot write beyond
-    /// that.
+    /// Returns whether less than 90% of the storage quota is used. Beyond that, access tokens with
+    /// restricted rights cannot add data.
     pub fn allows_restricted_writes(&self) -> bool {
         self.engine.allows_restricted_writes()
     }
@@ -318,7 +321,7 @@ impl Health {
     }
 }
 
-/// Applies `with_member_names` to the texts of a condition.
+/// Adds names to the member IDs in the texts of a condition.
 fn name_members(mut condition: Condition) -> Condition {
     condition.details = with_member_names(condition.details);
     condition.fix = with_member_names(condition.fix);

@@ -17,7 +17,7 @@ use super::{GROUP_V4, GROUP_V6, PACKET_BYTES_MAX, PORT};
 /// How long to collect responses. Boards respond immediately, but slow Wi-Fi adds delay.
 const RESPONSE_WINDOW: Duration = Duration::from_millis(800);
 
-/// The most results: more than a cluster has members.
+/// The most results of one query. Further responses are ignored.
 const RESULTS_MAX: usize = 32;
 
 /// The most results with the same address, so that a single host cannot fill the list.

@@ -86,8 +86,8 @@ impl InheritedTokens {
         self.keys.rows.iter().filter_map(invitation_id).map(str::to_owned).collect()
     }
 
-    /// Keeps only the named access tokens. All others are dropped, including those of the old
-    /// cluster's boards.
+    /// Keeps only the named access tokens. All other tokens are dropped, including those of the old
+    /// cluster's boards. Invitations stay.
     pub fn retain_tokens(&mut self, names: &[String]) {
         let mut keys = mem::take(&mut self.keys);
         keys.rows.retain(|row| {

@@ -8,6 +8,8 @@
 //! - A client has a lease.
 //! - The store has users or roles.
 //! - Boards have registered with a discovery token that this board serves.
+//! - This board serves the discovery token with which it is about to join.
+//! - The data directory has files that Solder did not create.
 //!
 //! Solder's own keys do not count. These are invitations, discovery tokens without registered
 //! boards, and the keys that describe this board's devices and services. Every board with GPIO
@@ -50,9 +52,9 @@ const INITIAL_REVISION: Revision = Revision(1);
 
 /// Why a store counts as used.
 pub enum StoreUse {
-    /// The cluster has, or had, other members.
+    /// The cluster has or had other members, or the WAL has unapplied entries that may add one.
     OtherMembers,
-    /// This board was always the only member. Holds the evidence of use, as a sentence fragment.
+    /// Any other evidence of use, as a sentence fragment.
     Standalone(String),
 }
 

@@ -31,9 +31,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
 
 pub(crate) enum WalJob {
     Append(Append),
-    /// The cluster's members, from the next append on.
+    /// The cluster's members, for the headers of the segments that start from now on.
     Members(Membership),
-    /// The store durably has all entries up to here.
+    /// The store durably has all entries up to here, so segments without later entries can be
+    /// reused.
     Release(Index),
     /// The segment filler has finished, successfully or not.
     Filled,
@@ -76,6 +77,7 @@ struct WalThread<D> {
     group_commit: GroupCommit,
     filler: Option<SegmentFiller>,
     filler_failed: bool,
+    /// False while the disk is full.
     has_space: bool,
     space_warnings: RateLimit,
     has_failed: bool,

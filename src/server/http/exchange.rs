@@ -89,7 +89,8 @@ impl<'a> Exchange<'a> {
         self.head.header(self.connection.head_bytes(), name)
     }
 
-    /// Does the client run on this board?
+    /// Returns true if the client connects over loopback, and not through a proxy that identifies
+    /// itself.
     pub fn is_local(&self) -> bool {
         self.peer().to_canonical().is_loopback() && !self.is_forwarded()
     }
@@ -99,7 +100,8 @@ impl<'a> Exchange<'a> {
         Requester { headers, socket: &self.connection.socket, from: self.peer() }
     }
 
-    /// See [`Requester::is_forwarded`].
+    /// Returns true if a header shows that a proxy forwarded the request, in which case the real
+    /// client may be anywhere.
     pub fn is_forwarded(&self) -> bool {
         self.requester().is_forwarded()
     }
@@ -137,6 +139,7 @@ impl<'a> Exchange<'a> {
         self.body = BodyState::Failed;
         let body = self.read_body(bytes_max).await?;
         self.body = BodyState::Read;
+        // Stop the body timeout. No timeout applies to the connection while the handler works.
         self.connection.set_phase(Phase::Busy);
         Ok(body)
     }
@@ -301,7 +304,8 @@ impl Exchange<'_> {
         self.send(out, bytes, b"\r\n").await
     }
 
-    /// Starts a chunk of this size. Send its data with `write`, then call `end_chunk`.
+    /// Starts a chunk of this size, which must not be 0. Send its data with `write`, then call
+    /// `end_chunk`.
     pub async fn begin_chunk(&mut self, bytes: usize) -> Result<(), Closed> {
         if self.is_chunked() {
             self.write(format!("{bytes:x}\r\n").as_bytes()).await
@@ -310,6 +314,7 @@ impl Exchange<'_> {
         }
     }
 
+    /// Sends bytes without chunk framing. Sends nothing in response to a HEAD request.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Closed> {
         if bytes.is_empty() || self.method() == "HEAD" {
             Ok(())

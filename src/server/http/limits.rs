@@ -29,8 +29,9 @@ pub struct Options {
     pub limits: Limits,
     /// Several servers can share these counters.
     pub traffic: Arc<Traffic>,
-    /// Host names that requests may use besides the board's own. Empty: programs that are not
-    /// browsers may use any name, except on loopback. `*`: any, everywhere. See `guard`.
+    /// Names that the `Host` header may have besides the board's own, against DNS rebinding. If the
+    /// list is empty, programs other than browsers may use any name, except on loopback. `*` allows
+    /// any name for all clients.
     pub host_whitelist: Vec<String>,
     /// Origins (`http://name:port`) whose web pages may use this board, besides its own. `*`: any.
     pub cors: Vec<String>,
@@ -111,7 +112,7 @@ pub(super) const CONTENDED_PROGRESS_BYTES_MIN: u64 = 256 << 10;
 /// Bodies up to this size need no share of `bodies_bytes_max`, so they never wait for large ones.
 pub(super) const BODY_BYTES_EXEMPT: usize = 8 << 10;
 
-/// How long a large body waits for memory. No proxy or client waits longer for a response.
+/// How long a large body waits for its share of `bodies_bytes_max`.
 pub(super) const BODY_MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Unread bodies up to this size are read and dropped, so that the connection can be used again.

@@ -78,6 +78,7 @@ pub(super) fn write_error(out: &mut Vec<u8>, status: u16, headers: &[(&str, &str
     write_line(out, format_args!("{text}\n"));
 }
 
+/// Appends formatted text. It adds no line ending.
 pub(super) fn write_line(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
     out.write_fmt(text).expect("writing to memory cannot fail");
 }

@@ -23,7 +23,8 @@ const INITIAL_MAP_BYTES: u64 = 64 << 20;
 /// WAL and database.
 pub fn member_options(settings: &Settings) -> board::Options {
     board::Options {
-        // The hash of a provided certificate is filled in later, once its file has been read.
+        // `pin`, the hash of an administrator's CA certificate, is filled in once that file has
+        // been read.
         https: board::HttpsOptions {
             port: settings.clients.https_port(),
             pin: None,
@@ -82,6 +83,7 @@ fn membership_options(settings: &Settings) -> board::MembershipOptions {
 fn timing_options(settings: &Settings) -> board::TimingOptions {
     let heartbeat = settings.peers.heartbeat_interval;
     let election = settings.peers.election_timeout;
+    // Timeouts that the operator did not set come from the profile, the defaults for this hardware.
     let profile_timeouts_ms = if settings.peers.has_explicit_timeouts {
         None
     } else {

@@ -41,6 +41,7 @@ pub(super) fn prepare(
     settings: &Settings,
     waiting: &WaitingServer<'_>,
 ) -> Result<StartupPlan, ServeError> {
+    // Finish or undo an interrupted restore, recovery or join before anything reads the directory.
     board::swap::settle_interrupted(&settings.data_dir)?;
     if let Some(path) = board::swap::abandoned_scratch(&settings.data_dir) {
         log::warn!(
@@ -50,6 +51,7 @@ pub(super) fn prepare(
     }
 
     let options = options::member_options(settings);
+    // `network` is `None` if the settings name certificate files for peers.
     let Some(network) = &settings.peers.network else {
         return prepare_static(settings, options, waiting);
     };
@@ -158,7 +160,8 @@ impl DynamicStartup<'_> {
     }
 
     /// Checks whether the keys were copied from another board. A board without data discards such
-    /// keys.
+    /// keys. A board with data only logs a warning. The file that records the keys' origin also
+    /// lists the other boards that registered, whose URLs become hints.
     fn check_for_copied_keys(&mut self, has_data: bool) -> Result<(), ServeError> {
         if !has_data {
             KeyOrigin::discard_if_cloned(&self.tls_dir, &self.options.hardware)?;

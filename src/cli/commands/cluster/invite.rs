@@ -105,6 +105,8 @@ async fn add(args: AddArgs, session: &Session) -> CliResult {
         uses: args.uses,
         replica: args.role == Role::Replica,
     };
+    // With `--card`, this creates a single-use invitation, writes it to the SD card, and returns
+    // true.
     if card::prepare(&args.card, &request, session).await? {
         return Ok(());
     }

@@ -1,5 +1,6 @@
 //! `auth`, `user` and `role`: manages etcd-style users and roles, with etcdctl's commands and
-//! messages.
+//! messages. If the binary was invoked as `etcdctl` (`as_etcdctl`), these commands leave out
+//! Solder's extra warnings and checks.
 
 use std::fmt::Display;
 

@@ -46,8 +46,8 @@ pub(crate) struct LockArgs {
 pub(crate) const KEY_VAR: &str = "SOLDER_LOCK_KEY";
 pub(crate) const REVISION_VAR: &str = "SOLDER_LOCK_REVISION";
 
-/// A future that resolves when the lock or leadership is lost, as opposed to released by this
-/// process.
+/// A future that renews the lease, and so must be polled continuously. It resolves when the lock or
+/// leadership is lost, or is about to be lost because renewals fail.
 pub(crate) type LockLost<'a> = Pin<&'a mut dyn Future<Output = ClientError>>;
 
 pub(crate) struct LockTimes {
@@ -80,9 +80,9 @@ pub(crate) async fn run(args: LockArgs, session: &Session) -> CliResult {
     }
 }
 
-/// Acquires a lock or leadership, runs `body`, and releases it immediately, whether or not `body`
-/// succeeds. `ttl` is how long it stays held if this process dies. `max_wait` limits the wait to
-/// acquire it.
+/// Acquires a lock or leadership, runs `body`, and then releases it, whether or not `body`
+/// succeeds. `body` receives a read of the lock's key, and must poll `LockLost` to keep the lock.
+/// `max_wait` applies separately to granting the lease and to waiting in line.
 pub(crate) async fn with_lock<T>(
     session: &Session,
     name: &OsString,

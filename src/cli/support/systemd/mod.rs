@@ -138,6 +138,7 @@ fn parse_state(properties: &BTreeMap<String, String>, old_invocation: &str) -> U
         return UnitState::Restarting;
     }
 
+    // "active" does not imply that the server serves. Its status text says if it is still waiting.
     match (property("ActiveState"), property("SubState")) {
         ("active", _) if property("StatusText").starts_with(notify::WAITING_PREFIX) => {
             UnitState::Starting(status_text())
@@ -161,8 +162,8 @@ fn show_properties() -> Result<BTreeMap<String, String>, SystemctlError> {
 }
 
 fn systemctl(args: &[&'static str]) -> Result<String, SystemctlError> {
-    // With its own process group, systemctl does not receive Ctrl-C, which could otherwise abort a
-    // rollback.
+    // With its own process group, systemctl does not receive Ctrl-C, which could otherwise
+    // interrupt a command that is undoing its changes.
     let output = Command::new("systemctl")
         .args(args)
         .stdin(Stdio::null())

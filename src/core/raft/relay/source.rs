@@ -4,10 +4,10 @@
 //! Heartbeats are forwarded when they arrive, not on a timer. So they are as fresh at the end of a
 //! chain as at its start, and a source that is cut off from the leader goes silent.
 //!
-//! A *source* is a member that sends entries to learners in place of the leader, and those learners
-//! are its *subscribers*. A *root* is a source that gets its own entries from the leader. A
-//! `RelayRequest` is a pair: the number of the leader's assignment (`request.assignment`), and the
-//! count of requests under it.
+//! A *source* is a member that *feeds* learners: it sends them entries in place of the leader.
+//! Those learners are its *subscribers*. A *root* is a source that gets its own entries from the
+//! leader. The leader tells each learner its source in a numbered *assignment*. A `RelayRequest` is
+//! a pair: that number, and the count of requests under it.
 
 use solder_base::types::{Bug, EntryId, Index, NodeId};
 
@@ -79,8 +79,8 @@ impl Node {
             }
         }
 
-        // The leader enforces the fanout. Allow more here, because learners that it has moved may
-        // still be listed.
+        // The leader enforces the fanout, the limit on subscribers per source. Allow more here,
+        // because learners that it has moved may still be listed.
         let has_capacity = self.relay.subscribers.len() < 2 * self.options.relay_fanout;
         if has_capacity && self.may_feed() && self.members.latest().contains(from) {
             self.relay.subscribers.insert(from, Subscriber::new(request, after));

@@ -3,8 +3,9 @@
 //! The members report their *broken links*: the peers that they cannot reach (see `connectivity`).
 //! Before the leader promotes a learner, it asks the learner to *test* its links and report them.
 //!
-//! The leader turns the reports into input for autopilot and into conditions (problems shown to
-//! operators), which also cover members that share a peer URL.
+//! The leader turns the reports into input for autopilot, which chooses the voters, and into
+//! conditions (problems shown to operators). The conditions also cover members that share a peer
+//! URL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -89,6 +90,7 @@ impl Core {
         }
 
         if self.peers.link_reports.under_test.contains_key(&from) {
+            // Autopilot is waiting for this result, so let it run at the next tick.
             self.schedule_member_check();
         }
     }

@@ -1,7 +1,7 @@
 //! Reports the progress of store transfers in the log and the status.
 //!
-//! A *store transfer* sends a copy of the store to a member that is too far behind for the log. The
-//! receiver is *catching up*.
+//! A *store transfer* sends a copy of the store to a member that is too far behind to catch up from
+//! the Raft log. The receiver is *catching up*.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -31,7 +31,9 @@ pub(super) struct Transfers {
 struct TransferProgress {
     started_at: Instant,
     log_limit: RateLimit,
+    /// The records received so far. The sender does not count them.
     records: u64,
+    /// The revision that the transfer has reached.
     revision: Revision,
 }
 
@@ -102,6 +104,7 @@ impl Transfers {
         }
     }
 
+    /// Reports that received records cannot be stored. `what` is the text of the store's error.
     pub(super) fn on_disk_full(&mut self, what: String) {
         // Only the sender knows how much is still to come.
         let records = self.received().unwrap_or(0);

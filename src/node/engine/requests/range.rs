@@ -43,7 +43,7 @@ const EAGER_BYTES_MAX: u64 = 2 * SLICE_LIMITS.bytes;
 /// Only this many reads at a time may return a slice before they have a share for it.
 const EAGER_READS_MAX: usize = 16;
 
-/// The timeout for getting a share. No proxy or client waits longer for a response.
+/// The timeout for getting a share.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum size of a range that is collected in memory. It is needed because any client can
@@ -53,7 +53,7 @@ const COLLECTED_BYTES_MAX: u64 = 8 << 20;
 /// Builds a cursor, and so decides whether Solder's internal keys are included.
 type CursorBuilder = fn(RangeAt) -> Result<RangeCursor, Error>;
 
-/// A range that is being read, in slices of at most 64 KiB.
+/// A range that is being read, in slices of about 64 KiB. A large value makes its slice larger.
 pub struct RangeReader {
     engine: Rc<Engine>,
     range: RangeAt,
@@ -119,8 +119,8 @@ impl RangeReader {
         };
         log_if_slow(engine, started_at, &request.range);
 
-        // A second read needs no barrier, because the first read has already waited for the store
-        // to catch up.
+        // A second read need not ask Raft again, because a linearizable first read has already
+        // waited for the store to catch up.
         let reread = async || engine.query(first_slice_query(u64::MAX)).await;
         RangeReader::new(engine, initial?, reread).await
     }

@@ -31,7 +31,7 @@ use crate::peer::{ListenError, PeerListener, PeerUrl};
 const BOARDS_MAX: usize = 3;
 const ADDRESSES_MAX: usize = 3;
 
-/// How long to wait after startup until member rows can be written.
+/// How long to wait after startup for the feature level to reach `AUTOPILOT_LEVEL`.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A placeholder address for when the URLs do not depend on the address. It is never published.
@@ -64,6 +64,7 @@ pub struct NewInvitation {
 pub struct InvitationInfo {
     pub id: String,
     pub role: JoinRole,
+    /// How many boards may join. 0: any number.
     pub uses: u32,
     pub used: u32,
     /// Its remaining lifetime; `None`: it does not expire.
@@ -74,6 +75,7 @@ impl Joining {
     /// Makes a URL by which boards can join.
     pub async fn invite(&self, options: InvitationOptions) -> Result<NewInvitation, InviteError> {
         self.enable_joining().await?;
+        // A new board needs a certificate, so this board or a reachable voter must have the CA key.
         self.certificates.check_signer().await.map_err(InviteError::NoSigner)?;
         if self.tokens().await?.len() >= TOKENS_MAX {
             return Err(InviteError::TooManyInvitations);

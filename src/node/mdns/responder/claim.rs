@@ -130,7 +130,7 @@ impl Claim {
         }
     }
 
-    /// Selects the records that have the claimed name.
+    /// Selects the records that have the claimed name, except for negative (NSEC) records.
     pub(super) fn select<'a>(
         &self,
         records: impl IntoIterator<Item = &'a Record>,

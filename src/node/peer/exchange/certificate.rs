@@ -4,7 +4,7 @@
 //! ```text
 //!   client  greeting as a member, with purpose certificate
 //!   server  greeting, which may be a refusal
-//!   client  frame: Certify, or CertifyListener
+//!   client  frame: Certify (member key), or CertifyListener (HTTPS)
 //!   server  frame: Certificate
 //!   both close
 //! ```
@@ -61,8 +61,8 @@ pub(crate) async fn request_certificate(
 
 /// Serves a certificate request. The caller must apply a timeout.
 pub(crate) async fn serve(shared: &Shared, mut stream: PeerStream, theirs: &Greeting) {
-    // Read the disk only for an authorized caller. Until then, `true` assumes that this board has
-    // the CA key.
+    // Read the disk only for an authorized caller. `authorize_ca_request` returns the reason to
+    // refuse, if any. Passing `true` assumes for now that this board has the CA key.
     let is_authorized = shared.authorize_ca_request(theirs, &stream, true).is_none();
     let has_ca_key = is_authorized && has_ca_key(shared).await;
 

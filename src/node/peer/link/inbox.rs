@@ -1,7 +1,8 @@
 //! The queue of events from peers to the engine, the member's event loop.
 //!
-//! The task of each connection pushes what it receives, and the engine takes all events at once.
-//! If the engine falls behind, the tasks stop reading, so that TCP slows the senders down.
+//! The task of each connection (its *session*) pushes what it receives, and the engine takes all
+//! events at once. If the engine falls behind, the sessions stop reading, so that TCP slows the
+//! senders down.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -19,13 +20,14 @@ use crate::peer::protocol::PeerRejection;
 #[derive(Debug)]
 pub enum PeerEvent {
     Received(PeerMessage),
-    /// The peer has connected, and reports what it remembers about this board. This event precedes
-    /// all its messages.
+    /// The peer has connected, and reports what it remembers of this board's Raft state, so that
+    /// this board can detect lost writes. This event precedes all the peer's messages.
     MemoryReport {
         by: NodeId,
         memory: PeerMemory,
     },
-    /// The peer now has an urgent connection, and had none before.
+    /// The peer now has an *urgent* connection, the kind that carries votes and heartbeats, and had
+    /// none before.
     Connected(NodeId),
     /// The peer closed the last urgent connection, so its process has exited or is about to. A
     /// network failure does not cause this event.
@@ -43,8 +45,8 @@ pub enum PeerEvent {
         /// The caller knows a leader, so its cluster has a quorum.
         has_leader: bool,
     },
-    /// A member now belongs to another cluster, because it was recovered. Sent at each attempt to
-    /// connect to it.
+    /// A member now belongs to another cluster, because a recovery made it a cluster of its own.
+    /// Sent at each attempt to connect to it.
     LeftCluster(NodeId),
     /// The board at a member's address says that it was restored from a backup of this cluster. It
     /// has a new key, so it cannot prove that. Sent at each attempt to connect to the member.

@@ -90,9 +90,10 @@ const FLAG_ROLLED_BACK: u8 = 2;
 const FLAG_RELAYS: u8 = 4;
 /// The entry at `index` is from `term`.
 const FLAG_ENTRY_OF_TERM: u8 = 8;
-/// The sender supports `PeerRequest::Conditions`.
+/// The sender supports `PeerRequest::Conditions`, which asks for a member's current problems.
 const FLAG_CONDITIONS: u8 = 16;
-/// The sender supports `PeerRequest::HasRetention`.
+/// The sender supports `PeerRequest::HasRetention`, which asks whether a member sets
+/// `auto-compaction-retention`.
 const FLAG_RETENTION: u8 = 32;
 
 /// The first message from each side of a connection. The module documentation describes the fields.

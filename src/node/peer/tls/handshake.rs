@@ -7,6 +7,9 @@
 //! main thread does it.
 //!
 //! The thread also reads the certificate files, which may be on a slow SD card.
+//!
+//! With `Tls::Board`, boards are identified by their keys, and all certificates have the name
+//! `MEMBER_NAME`. With `Tls::Files`, an administrator provides certificates for host names.
 
 use std::net::TcpStream;
 use std::path::PathBuf;
@@ -59,8 +62,8 @@ impl HandshakeThread {
         let run = move || {
             // Nothing is ever sent, so `recv` waits until the sender is dropped.
             let until_dropped = returning(stopped.recv(), ());
-            // `async_io::block_on` would make async-io's thread poll constantly: see
-            // `Member::block_on`.
+            // With `async_io::block_on`, async-io's background thread would wake repeatedly after
+            // each event, even while the member is idle.
             future::block_on(thread_executor.run(or(background, until_dropped)));
         };
 

@@ -54,7 +54,8 @@ pub(crate) fn text_head(status: u16) -> ResponseHead<'static> {
     ResponseHead { status, content_type: "text/plain; charset=utf-8", headers: &[NO_SNIFF] }
 }
 
-/// Sends the error in `result`, if any, as one line of text.
+/// Sends the error in `result`, if any, as one line of text. Adds the cause if it is known, such as
+/// a missing leader or a full disk.
 pub(crate) async fn send_if_error(
     api: &Api,
     result: HandlerResult,

@@ -34,8 +34,8 @@ pub(crate) async fn handle(
 }
 
 /// Sends exactly etcd's body, because tools compare it. Solder's own version is in a header. The
-/// cluster version is "not_decided" until all members have published their feature level. Level 1
-/// corresponds to etcd 3.5.
+/// cluster version is "not_decided" until all members have published their feature level, the
+/// version of Solder's protocol that they support. After that it is always `CLUSTER_VERSION`.
 async fn version(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     let is_decided = api.member.membership().cluster_level() > 0;
     let cluster = if is_decided { CLUSTER_VERSION } else { "not_decided" };

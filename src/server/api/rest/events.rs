@@ -55,6 +55,7 @@ pub(crate) async fn watch(
     start: Option<Revision>,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
+    // After a restart, the current revision is too low until the WAL has been replayed.
     api.member.wait_replayed().await;
     let requested_start = resume_revision(exchange)?.or(start);
     let start = requested_start.unwrap_or_else(|| api.member.header().revision.next());

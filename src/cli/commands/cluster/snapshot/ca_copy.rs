@@ -26,7 +26,7 @@ pub(crate) fn path(snapshot: &Path) -> PathBuf {
     solder_base::system::with_suffix(snapshot, ".authority")
 }
 
-/// A CA, and the key by which the cluster identifies the member that has it.
+/// A CA from a local data directory, with the key hash and incarnation of that directory's member.
 pub(super) struct LocalCa {
     pub(super) copy: CaBackup,
     member_key: Bytes,

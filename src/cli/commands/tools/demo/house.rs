@@ -163,7 +163,7 @@ pub(super) fn temperature(board: usize, at_s: i64) -> f64 {
     let daily_swing = amplitude * ((hour - warmest_hour) / 12.0 * PI).cos();
 
     // Two waves with unrelated periods look irregular, but depend only on the time. The live
-    // readings therefore continue the example history.
+    // readings therefore continue the past readings that the demo generates.
     let noise = 0.25 * (at_s as f64 / 1300.0).sin() + 0.1 * (at_s as f64 / 170.0).sin();
     ((mean + daily_swing + noise) * 10.0).round() / 10.0
 }

@@ -21,8 +21,8 @@ const RESPONSE_BYTES_MAX: usize = 24 << 20;
 pub(super) enum MirrorError {
     /// A transient error. The mirror reports it and retries after a delay.
     Retry(CliError),
-    /// A second mirror, or a write whose response was lost, changed the checkpoint. The mirror
-    /// restarts silently.
+    /// A second mirror, or a write whose response was lost, changed the checkpoint: the key on the
+    /// target that records the mirror's progress. The mirror restarts silently.
     Conflict,
     /// A permanent error. The command exits.
     Fatal(CliError),

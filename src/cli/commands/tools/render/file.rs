@@ -124,8 +124,11 @@ impl OutputFile {
         CliError::other(message)
     }
 
-    /// Replaces, checks and reloads the file. Sets `needs_reload` once the program may have read
-    /// the new text.
+    /// Replaces, checks and reloads the file. Sets `needs_reload` just before the reload, from
+    /// which point the program may have read the new text.
+    ///
+    /// `prepare` backs up the old file and stages the text. `swap` creates the reload marker and
+    /// puts the text in place. `commit` removes the backup and the marker.
     async fn replace(
         &self,
         locked: &LockedFile,

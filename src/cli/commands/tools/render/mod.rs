@@ -104,7 +104,8 @@ pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
 
     let checks_after_swap = commands.check.as_ref().is_some_and(|check| !check.contains("{}"));
     let target = OutputFile::new(file, commands, in_place);
-    // Ignore errors here. Each attempt starts with the same recovery and reports them.
+    // Roll back a change that an earlier run left unfinished. Errors can be ignored here, because
+    // each `install` starts with the same recovery and reports them.
     let _ = target.recover().await;
     // At boot, programs that read the file wait for this notification. Without systemd, it does
     // nothing.
@@ -119,6 +120,7 @@ pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
         wait_for_boot().await;
     }
 
+    // `publish` keeps the loop's current error in a key, for `solder status`. It never returns.
     let problem = ProblemReporter::new(&format!("render {}", target.path.display()));
     let mut render_loop = RenderLoop::new(template, target, splay, &problem);
     or(render_loop.run(), problem.publish(client)).await
@@ -142,7 +144,7 @@ async fn write_once(template: &Template<'_>, target: &OutputFile) -> CliResult {
     let rendered = template.render().await;
     rendered.reads.print_warnings(&BTreeSet::new());
 
-    // A signal must not leave a file that was not checked.
+    // Catch and ignore stop signals from here on, so that they cannot leave an unchecked file.
     let _signals = child::stop_signals()?;
     let revision = rendered.reads.revision;
     let text = rendered.into_text();

@@ -2,7 +2,7 @@
 //!
 //! Each round renders the template, *installs* the text (replaces, checks and reloads the file),
 //! and waits until the template or a key that it has read changes. Errors do not end the loop: it
-//! reports them as a problem and retries.
+//! retries, and reports them as a *problem*, on standard error and in `solder status`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -32,8 +32,8 @@ const DEBOUNCE_MAX: Duration = Duration::from_secs(2);
 /// How often to check whether the template was edited.
 const TEMPLATE_POLL: Duration = Duration::from_secs(2);
 
-/// Render at least this often. No watch event reports a new address of the board, an edited file or
-/// a hanging server.
+/// Render at least this often. No watch event reports a new address of the board, an edited output
+/// file or a hanging server.
 const RENDER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The delay after a read error that the user must fix, such as a missing permission.
@@ -130,7 +130,8 @@ impl<'a> RenderLoop<'a> {
             Timer::after(jitter(self.splay)).await;
         }
 
-        // Waiting before the next render lets one reload cover all changes until then.
+        // Wait out `--min-interval` before rendering, so that one reload covers all changes until
+        // then.
         Timer::at(self.target.next_reload_at.get()).await;
     }
 

@@ -46,6 +46,7 @@ pub struct CaBackup {
     cluster_identity: BTreeSet<u64>,
     ca: CertificateDer<'static>,
     key: KeyPair,
+    /// The separate CA for HTTPS, if one was created after a voter's SD card was stolen.
     https: Option<HttpsAuthority>,
 }
 

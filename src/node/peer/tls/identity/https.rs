@@ -15,6 +15,8 @@
 //!   until a better one is available.
 //! - A board whose clock is not set uses its release date as the current date. It renews the
 //!   certificate once the clock is correct.
+//! - After a voter's SD card was stolen, a separate CA (`HttpsAuthority`) can take over the signing
+//!   of these certificates, because the card holds the key of the cluster's CA.
 
 use std::path::Path;
 use std::time::Duration;
