@@ -2,6 +2,8 @@
 //!
 //! A *share* is a number of bytes that a task has reserved, and holds as a `BudgetPermit`. A task
 //! that holds a share must not wait for another share, or two such tasks could deadlock.
+//!
+//! Some budgets count other things, such as concurrent queries. Each then counts as one byte.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

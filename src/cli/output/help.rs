@@ -16,7 +16,8 @@ pub(crate) const GET_STARTED: &str = "Get started:
 
 ";
 
-/// Every command must be in one of these groups, or the help omits its heading.
+/// The headings in the help, with their commands. Any other command is listed last, without a
+/// heading.
 const GROUPS: [(&str, &[&str]); 8] = [
     (
         "Run a board",

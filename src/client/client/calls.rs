@@ -61,8 +61,8 @@ methods_with_request! {
     invite_revoke: InviteRevokeRequest;
     /// Creates an access token, as a URL with which another machine can log in. Solder extension.
     access_new: AccessNewRequest;
-    /// Revokes an access token. Reports the wires to outputs it could control, and the boards that
-    /// still accept it.
+    /// Revokes an access token. Reports the wires (rules by which an input drives an output) to
+    /// outputs it could control, and the boards that still accept it.
     access_end: AccessEndRequest;
 
     user_add: AuthUserAddRequest;

@@ -120,6 +120,8 @@ macro_rules! integer {
     };
 }
 
+// `F` is the style of JSON output. In the API's style, `wide` writes a string, because a JavaScript
+// number holds only 53 bits.
 integer!(i64, "int64", F::wide);
 integer!(u64, "uint64", F::wide);
 integer!(i32, "int32", write::integer);

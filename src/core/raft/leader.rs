@@ -33,6 +33,7 @@ pub(super) struct Leader {
     pub(super) peers: BTreeMap<NodeId, Progress>,
     pub(super) tree: RelayTree,
     pub(super) reads: ReadQueue,
+    /// The forwarded proposals of this term, so that a duplicate is not appended again.
     pub(super) proposals: SeenProposals,
     /// The index of the first entry of this term. Once it is committed, so is everything that
     /// earlier leaders committed.
@@ -95,8 +96,9 @@ impl Node {
         Ok(())
     }
 
-    /// Checks both memory limits. Each admits an entry of any size if nothing else counts against
-    /// it.
+    /// Checks the memory limits for uncommitted entries and for *pinned* entries, which are not
+    /// applied or not durable yet. Each limit admits an entry of any size if nothing else counts
+    /// against it.
     fn fits_in_memory(&self, bytes: u64) -> bool {
         let fits = |used: u64, max| used == 0 || used.saturating_add(bytes) <= max;
         fits(self.log.uncommitted_bytes(), self.options.uncommitted_bytes_max)
@@ -311,6 +313,7 @@ impl Node {
         }
     }
 
+    /// Handles a peer's request to stop pipelining Appends and find out again where the logs match.
     pub(super) fn on_probe_request(&mut self, from: NodeId) {
         if let Some(peer) = self.mark_active(from) {
             peer.probe_if_replicating();

@@ -141,8 +141,8 @@ impl Node {
         Ok(())
     }
 
-    /// Leader: returns whether the peer is replicating and at most one window behind, or is fed by
-    /// a relay source.
+    /// Leader: returns whether the peer is replicating and lacks no more than may be in flight to
+    /// it (`window_bytes`), or gets its entries from another member (see `relay`).
     pub fn is_caught_up(&self, id: NodeId) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
         if leader.tree.is_relayed(id) {

@@ -80,9 +80,13 @@ pub(super) struct FollowerState {
     pub(super) leader_commit: Index,
     /// How far an Append has matched the log since this process started. See `matched_index`.
     pub(super) matched: LogMatch,
+    /// Detects a leader that keeps sending the same mismatched Append, because it relies on an
+    /// acknowledgement that this disk has lost.
     pub(super) repeated_probe: RepeatedProbe,
-    /// A transfer is filling the store: see `catch_up`.
+    /// This member needs or is receiving a copy of the store, and applies no entries meanwhile.
     pub(super) catching_up: bool,
+    /// Recent values of the applied index. They estimate how far other voters lag, and so which
+    /// applied entries to keep in memory.
     pub(super) applied_samples: AppliedSamples,
 }
 
@@ -333,6 +337,7 @@ impl Node {
         match self.state {
             RoleState::Leader(_) => self.advance_commit(),
             RoleState::Candidate(_) => self.count_votes(),
+            // A member that had lost synced entries may vote again once they are durable.
             RoleState::Follower => self.maybe_finish_recovery(),
         }
 

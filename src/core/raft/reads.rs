@@ -156,8 +156,9 @@ impl Node {
 
     /// The leader has answered a read of this board. Answers to other boards' reads are ignored.
     ///
-    /// `on_confirmation` consumes the read that `rollback` sent to confirm the leader. A member
-    /// that is receiving a copy of the store (`catching_up`) cannot serve reads, and rejects them.
+    /// A member that has lost synced data sends a read of its own to check that its leader is
+    /// current (see `rollback`). `on_confirmation` consumes that answer. A member that is receiving
+    /// a copy of the store (`catching_up`) cannot serve reads, and rejects them.
     pub(super) fn on_read_index_at(&mut self, id: ProposalId, index: Index) {
         if id.origin != self.options.id {
             return;

@@ -2,7 +2,8 @@
 //! leader.
 //!
 //! A rejection is *certain* if the request has not taken effect and never will. A member whose
-//! storage has lost synced data must *confirm* its leader before it forwards (see `rollback`).
+//! storage has lost synced data forwards only after it has *confirmed* that its leader is current,
+//! by getting a read index from it (see `rollback`).
 
 use solder_base::types::{Bytes, MembershipChange, NodeId, Payload, ProposalId, Term};
 
@@ -36,7 +37,8 @@ impl Node {
         self.submit(id, LeaderRequest::Command(data));
     }
 
-    /// Proposes a membership change. The result is reported as for `propose`.
+    /// Proposes a membership change. The result is reported as for `propose`. Raft stores `info`,
+    /// such as a new member's name and URLs, in the entry without reading it.
     pub fn change_members(&mut self, id: ProposalId, change: MembershipChange, info: Bytes) {
         self.submit(id, LeaderRequest::Change(change, info));
     }
@@ -57,7 +59,8 @@ impl Node {
 
     /// The leader, if this member can forward requests to it now.
     fn forwarding_target(&self) -> Option<NodeId> {
-        // While catching up, this node applies nothing, so it could never see the outcome.
+        // While it receives a copy of the store, this node applies nothing, so it could never see
+        // the outcome.
         if self.follower.catching_up || !self.is_leader_confirmed() {
             return None;
         }

@@ -84,7 +84,8 @@ impl PendingWrites {
         self.in_flight.push_back(PendingWrite { ticket, hard_state, last });
     }
 
-    /// Marks tickets as durable. Returns the greatest index that the reported tickets contained.
+    /// Marks all writes up to `ticket` as durable. Returns `max_index`, which is not necessarily
+    /// the durable end of the log.
     pub(super) fn persisted(&mut self, ticket: WriteTicket) -> Index {
         assert!(ticket <= self.last, "{ticket:?} reported, {:?} was the last", self.last);
 

@@ -9,7 +9,7 @@
 //! only an ID and a text, such as `(7, "voter: one of 3")`, so the list can carry other text too.
 //!
 //! ```text
-//! RoleReason   | id | text |     the beginning of the text gives the role and the contact
+//! RoleReason   | id | text |     the text begins with the member's role and reachability
 //! LinkReport   Response number 0: Roles, with the reason for each broken link as its text
 //! LinkTest     Response number 0: Roles, not empty, with an empty text for each peer
 //! ```

@@ -44,11 +44,12 @@ pub enum Event {
     Read { request: RequestId },
     /// Hand leadership to this member, or to the best one.
     TransferLeader { request: RequestId, to: Option<NodeId> },
-    /// The log has synced everything up to this ticket.
+    /// The WAL has synced all writes up to the write with this sequence number.
     Persisted(WriteTicket),
     /// Whether the WAL has free space. If not, a leader accepts no proposals.
     WalSpace(bool),
-    /// Whether the store's pending layer has free space. If not, a leader accepts no proposals.
+    /// Whether the store has memory for more changes that are not flushed to its database yet. If
+    /// not, a leader accepts no proposals.
     StoreSpace(bool),
     /// Whether free disk space exceeds the reserve for deletes and compactions. If not, the cluster
     /// continues without this member.
@@ -145,7 +146,7 @@ pub enum TransferMessage {
     /// Receiver: everything up to `after` is durable, so send the next chunk. `committed` is known
     /// to be committed.
     Want { after: KeyRev, committed: EntryId },
-    /// Sender: the records after the slice's cursor. The last chunk has the tail.
+    /// Sender: the next records (changes of keys) after the cursor.
     Slice(Box<TransferChunk>),
     /// Receiver: the transfer is complete.
     Done,
@@ -158,7 +159,8 @@ pub enum TransferMessage {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TransferChunk {
     pub slice: TransferSlice,
-    /// Present in the last chunk: the small tables, read in the same instant as the slice.
+    /// Present in the last chunk: everything except records, such as members, leases and alarms. It
+    /// is read in the same instant as the slice.
     pub tail: Option<TransferTail>,
 }
 

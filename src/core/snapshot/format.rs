@@ -80,7 +80,7 @@ pub struct Head {
     pub revision: Revision,
     /// -1: never compacted.
     pub compacted: Revision,
-    /// Equal on all members at this entry.
+    /// A running checksum of the applied changes. It is equal on all members at this entry.
     pub state_hash: u32,
     pub membership: Membership,
     pub alarms: Vec<(NodeId, AlarmKind)>,
@@ -97,6 +97,7 @@ pub(super) struct Counts {
     pub(super) records: u64,
 }
 
+/// A `TransferTail` is everything in a store except the changes of keys.
 impl From<&TransferTail> for Head {
     fn from(tail: &TransferTail) -> Head {
         Head {

@@ -54,7 +54,8 @@ pub fn count_keys(dir: &Path) -> Result<u64, SnapshotError> {
 /// The result of `extract`: a snapshot's head, members and leases, and the requested keys.
 pub struct SnapshotExtract {
     pub head: Head,
-    /// Row 0 is the cluster's.
+    /// The encoded rows of the `members` table. Some reserved IDs hold other data, such as the
+    /// cluster's settings under ID 0.
     pub members: Vec<(NodeId, Bytes)>,
     pub leases: Vec<(LeaseId, Lease)>,
     /// The newest value of each key that was asked for.
@@ -81,7 +82,8 @@ pub fn extract(
     extract_with(path, skip_hash_check, is_wanted)
 }
 
-/// Like `extract`, but can accept a snapshot whose checksum is missing or wrong.
+/// Like `extract`, but can accept a snapshot whose final SHA-256 is missing or wrong. The CRCs of
+/// its blocks are always checked.
 pub fn extract_with(
     path: &Path,
     skip_hash_check: bool,

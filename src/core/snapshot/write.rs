@@ -31,7 +31,8 @@ pub struct SnapshotCursor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotScope {
     Full,
-    /// Only what clients can see: no private keys, and none of their leases.
+    /// Only what clients can see: no private keys, which hold internal data such as access tokens,
+    /// and none of their leases.
     ClientVisible,
 }
 
@@ -39,11 +40,13 @@ impl SnapshotCursor {
     /// Begins a snapshot of the store's current state. Holds its leases until they are sent: 1.5
     /// MiB at most.
     ///
-    /// Errors: `NotReady` while catching up.
+    /// Errors: `NotReady` while the store is *catching up*: receiving another member's store.
     pub fn begin(store: &Store, scope: SnapshotScope) -> Result<SnapshotCursor, ReadError> {
+        // `tail` is everything except the records, and `export` is a cursor over the records.
         let (mut tail, export) = store.export()?;
         if scope == SnapshotScope::ClientVisible {
             tail.leases = without_private_leases(store, tail.leases)?;
+            // An extra row names the omitted access tokens, so that a restore can list them.
             if let Some(row) = omitted_tokens::row(store)? {
                 tail.members.push(row);
             }
@@ -67,7 +70,8 @@ impl SnapshotCursor {
         Ok(SnapshotCursor { export, encoder, counts, remaining_bytes, done: false, scope })
     }
 
-    /// The revision that must be pinned while the stream lasts.
+    /// The revision that the caller must protect from garbage collection, with `Store::pin`, while
+    /// the stream lasts.
     pub fn pinned(&self) -> Revision {
         self.export.pinned()
     }

@@ -85,6 +85,7 @@ impl Store {
 
     fn apply_next(&mut self, entry: &Entry) -> Result<ApplyStatus, StoreError> {
         let limits = self.apply_limits();
+        // This snapshot of the database hides any rows that an interrupted flush has left.
         let snapshot = orphans::read(&*self.backend, self.orphans)?;
         let state = self.state.as_mut().expect("the store has been initialised");
         let progress = self.partial_apply.take();

@@ -31,7 +31,8 @@ pub struct RevisionHash {
 }
 
 impl HashCursor {
-    /// The revision that must be pinned while the hash is computed.
+    /// The revision that the caller must protect from garbage collection, with `Store::pin`, while
+    /// the hash is computed.
     pub fn pinned(&self) -> Revision {
         self.compacted
     }

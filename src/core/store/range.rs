@@ -1,8 +1,9 @@
 //! etcd's range reads, executed in bounded slices.
 //!
 //! A range is read at a fixed position in history, so concurrent writes and compactions do not
-//! affect it. A slow reader must pin its revision, or it gets `Compacted` once GC reaches that
-//! revision. A cursor tracks the progress, and at most one slice of rows is in memory.
+//! affect it. Garbage collection deletes compacted history later, so a slow reader must protect its
+//! revision with `Store::pin`, or it may get `Compacted`. A cursor tracks the progress, and at most
+//! one slice of rows is in memory.
 //!
 //! This file has the cursor, which chooses how to scan the range, and the point lookups `get`,
 //! `get_pinned` and `record`. `slice_reader` reads the rows of each slice.
@@ -164,7 +165,7 @@ impl Store {
     /// The next slice of a range.
     ///
     /// Errors: `Compacted` if the revision was not pinned and has since been removed; `NotReady`,
-    /// like all reads.
+    /// like all reads, while the store receives a copy from another member.
     pub fn range(
         &self,
         cursor: &mut RangeCursor,

@@ -70,10 +70,12 @@ impl Store {
     /// send from.
     ///
     /// The cursor is the start of history if the existing records cannot be extended. If an entry
-    /// is partly applied here, the cursor lies within that entry's revision. Pending changes are
-    /// dropped, since the WAL has them. No flush or defragmentation job may be running.
+    /// is partly applied here, the cursor lies within that entry's revision. Changes that are not
+    /// flushed to the database are dropped, since the WAL has them. No flush or defragmentation job
+    /// may be running.
     pub fn receive_begin(&mut self, sender: TransferBase) -> Result<KeyRev, StoreError> {
         assert_eq!(self.job, None, "a transfer began during a job");
+        // Delete the rows that an interrupted flush has left, before their revisions are reused.
         self.remove_orphans()?;
 
         let before = self.receive_mark.unwrap_or_else(|| self.initial_mark());

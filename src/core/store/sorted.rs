@@ -31,8 +31,8 @@ const ROW_OVERHEAD_BYTES: u64 = 160;
 pub(super) struct SortState {
     /// The keys that this pass has not walked yet.
     bounds: Bounds,
-    /// The second part of a range that was split to skip the cluster's private keys. Each pass
-    /// reads it after the first.
+    /// The second part of a range that was split to skip the keys that are hidden from clients.
+    /// Each pass reads it after the first.
     second: Option<KeyRange>,
     /// This pass has reached `second`.
     in_second: bool,

@@ -8,6 +8,10 @@
 //! The `revs` table holds one record, with the value, per change. The `keys` table lists each key's
 //! versions, newest first. Its row key is the encoded user key (the *prefix*), followed by a
 //! revision. A row in the database may pack several versions, none older than that revision.
+//!
+//! A position in history is a `KeyRev`: a revision, and the index of a change within it. A
+//! *tombstone* is a version that records the deletion of a user's key. Unlike a deletion marker, it
+//! is an ordinary part of history.
 
 use solder_base::types::{KeyRev, LeaseId};
 
@@ -163,9 +167,9 @@ impl<'a> View<'a> {
         versions: &[u8],
         at: KeyRev,
     ) -> Result<Option<KeyVersion>, StoreError> {
-        // An interrupted flush may have added versions after `last_visible` to a database row. They
-        // must be ignored. The limit must not apply to the rows of pending layers, which all start
-        // after `last_visible`.
+        // An interrupted flush may have added versions to a database row. They come after
+        // `last_visible`, the last change that was completely flushed, and must be ignored. The
+        // limit must not apply to the rows of pending layers, which all start after it.
         let last_visible = self.base.state();
         let is_from_database = first <= last_visible;
         let at = if is_from_database { at.min(last_visible) } else { at };

@@ -44,7 +44,7 @@ const IDS_MAX: usize = 400;
 /// The header of a segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// The format's version: see `VERSION`.
+    /// The format version in which the segment was written.
     pub version: u32,
     pub sequence: u64,
     pub first_batch: u64,

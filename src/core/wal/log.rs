@@ -9,7 +9,7 @@
 //! - A batch is only written once the previous batch is durable. A segment's header is durable
 //!   before its first batch.
 //! - After an error other than `Full`, every call fails: the state of the disk is unknown.
-//! - `Full` means that nothing was written.
+//! - `Full` means that there was no space, and that nothing was written.
 //!
 //! Opening and reading the WAL is in `recovery`.
 //!

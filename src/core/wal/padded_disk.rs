@@ -1,8 +1,9 @@
 //! A view of a `Disk` on which truncated WAL files appear complete, with zeros for the missing
 //! parts.
 //!
-//! The WAL's readers reject a file (a *slot*) that is shorter than its segment header says. Salvage
-//! reads through this view instead, so that it can keep the batches before the missing part.
+//! The WAL's readers reject a file (a *slot*) that is shorter than its segment header says.
+//! `solder wal salvage`, which cuts a damaged WAL at the damage, reads through this view instead.
+//! It can then keep the records before the missing part.
 
 use std::io;
 

@@ -3,6 +3,8 @@
 //!
 //! A service is *flapping* if it fails again soon after it has recovered. It is then on
 //! *probation*: it must pass its checks for some time before it counts as healthy again.
+//!
+//! Points in time, such as `now`, are durations since an origin that the caller chooses.
 
 use std::time::Duration;
 

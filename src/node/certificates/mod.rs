@@ -119,6 +119,8 @@ impl Certificates {
             .await;
     }
 
+    /// Reloads the state of CA replacement and key renewal. Members coordinate both through hidden
+    /// keys that are stored with the access tokens, and that arrive as `AccessRows`.
     pub(crate) fn handle_event(&self, event: &EngineEvent) {
         let EngineEvent::AccessRows { rows, cluster_ids } = event else { return };
 
@@ -204,6 +206,7 @@ impl Certificates {
     }
 
     fn set_board_tls(&self, tls: TlsIdentity) {
+        // The leader delays a learner's automatic promotion for the CA key only if it can send it.
         self.engine.set_can_send_key(tls.has_ca_key());
         self.board_tls.replace(Some(tls));
     }

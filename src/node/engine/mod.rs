@@ -86,22 +86,24 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// at a time suffice.
 const EVENTS_BYTES_MAX: usize = 8 << 20;
 
-/// The limit on concurrent measurements, so that hundreds of watchers cannot fill the store's
-/// queue.
+/// The limit on concurrent queries that measure a large watch response before it is sent, so that
+/// hundreds of watchers cannot fill the store's queue.
 #[cfg(feature = "grpc")]
 const MEASUREMENTS_MAX: usize = 2;
 
 /// The state that the event loop shares with the other tasks on the main thread.
 pub(crate) struct Engine {
     options: Options,
-    /// The identity at startup. See `saved_identity` for fields that can change later.
+    /// This member's IDs and name at startup. `saved_identity` has any later changes.
     identity: Identity,
     /// The current contents of `member.toml`.
     saved_identity: RefCell<Identity>,
+    /// The Raft state machine, and the requests, leases and watches that depend on it.
     core: RefCell<Core>,
     /// The requests for the next turn, which is one iteration of the event loop.
     queue: RefCell<Vec<EngineRequest>>,
-    /// Set while the handler of a traced call is being polled.
+    /// Set while the handler of a *traced* call, whose stages are being timed, is polled. `submit`
+    /// attaches it to that handler's requests.
     polled_trace: RefCell<Option<SharedTimeline>>,
     wakeups: Wakeups,
     budgets: Budgets,

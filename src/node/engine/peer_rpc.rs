@@ -62,7 +62,8 @@ impl PeerRpcs {
                 }
             }
             PeerEvent::Received(PeerMessage::Response { number, response, .. }) => {
-                // Take the response without a copy. The caller discards the event.
+                // Take the response without a copy. `NotLeading` is only a placeholder, since the
+                // caller discards the event.
                 let response = mem::replace(response, PeerResponse::NotLeading);
                 if let Some(slot) = self.outgoing.remove(number) {
                     slot.put(response);

@@ -111,7 +111,8 @@ impl Health {
     }
 
     fn no_leader_condition(&self) -> Option<Condition> {
-        // If a member was recovered into a new cluster, that is the more useful explanation.
+        // If an operator has made a new cluster from another member's data (`solder recover`), that
+        // is the more useful explanation.
         if let Some(departure) = self.split.borrow().departure_condition(&self.engine) {
             return Some(departure);
         }

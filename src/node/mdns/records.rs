@@ -15,8 +15,8 @@ use super::{LABEL_BYTES_MAX, SERVICE_TYPE};
 const HOST_TTL_S: u32 = 120;
 const OTHER_TTL_S: u32 = 4500;
 
-/// The TTL of a shared name. Caches forget a board after this time if it goes offline without a
-/// goodbye packet.
+/// The TTL of a name that several boards publish. Caches forget a board after this time if it goes
+/// offline without a goodbye packet.
 pub(super) const SHARED_NAME_TTL_S: u32 = 10;
 
 /// The name under which tools list all service types (RFC 6763, 9).

@@ -168,6 +168,7 @@ async fn publish_via_avahi(avahi: &mut Avahi, names: &SharedNames) -> Result<(),
     }
 }
 
+/// Waits until avahi's D-Bus name changes its owner, which counts as an exit of the running avahi.
 async fn wait_for_exit(bus: &mut Bus) -> Result<Interruption, Error> {
     loop {
         let signal = bus.next_signal().await?;

@@ -18,7 +18,7 @@ use crate::engine::internal_keys::expect_txn;
 /// The id of the single watch on a stream returned by `Cluster::follow`.
 const WATCH_ID: WatchId = WatchId(0);
 
-/// Methods that only forward a call are documented on [`Member`] and its handles.
+/// A handle to the local member. Methods without a comment forward to `Member` or its handles.
 #[derive(Clone)]
 pub struct Cluster {
     member: Member,
@@ -66,7 +66,8 @@ impl Cluster {
         self.member.engine.identity().incarnation
     }
 
-    /// Returns whether all device state saved from this data directory carries its incarnation.
+    /// Returns whether all device state saved from this data directory carries its incarnation. If
+    /// so, state without an incarnation was inherited. Versions before 0.3 do not record it.
     pub fn has_always_stamped(&self) -> bool {
         self.member.engine.identity().has_always_stamped
     }
@@ -168,6 +169,8 @@ impl Cluster {
         self.member.engine.wait_until(|| self.member.engine.has_leader() != had_leader).await;
     }
 
+    /// Returns whether this member receives and applies the cluster's changes. Knowing a leader is
+    /// not enough.
     pub fn is_current(&self) -> bool {
         self.member.health().is_current()
     }
@@ -187,18 +190,22 @@ impl Cluster {
         self.member.engine.wait_until(|| self.alarm() != known).await;
     }
 
+    /// Reports a problem of this board to operators. It replaces any problem with the same code.
     pub fn report(&self, condition: Condition) {
         self.member.health().report(condition);
     }
 
+    /// Like `report`, but also logs the problem.
     pub fn warn(&self, condition: Condition) {
         self.member.health().warn(condition);
     }
 
+    /// Withdraws the problem that was reported with this code.
     pub fn clear(&self, code: Code) {
         self.member.health().clear(code);
     }
 
+    /// Reads from the local store, including keys that are hidden from clients.
     pub async fn read_hidden(&self, range: KeyRange) -> Result<Vec<RevRecord>, Error> {
         self.member.engine.read_hidden(range).await
     }
@@ -208,6 +215,7 @@ impl Cluster {
         self.member.engine.internal_write(operations).await
     }
 
+    /// Waits until the entries that were known to be committed at startup are applied.
     pub async fn wait_replayed(&self) {
         self.member.wait_replayed().await;
     }
@@ -250,7 +258,8 @@ impl Cluster {
         Ok(Committed::from_outcome(applied.outcome))
     }
 
-    /// Like `txn`, but uses a bounded reserve if the store is full. It is meant for device keys.
+    /// Like `txn`, but after `NoSpace` it tries again with a limited allowance beyond the store's
+    /// quota. Each `purpose` has its own allowance. It is meant for device keys.
     pub async fn txn_with_reserve(
         &self,
         request: TxnRequest,
@@ -270,7 +279,8 @@ impl Cluster {
         Ok(self.member.engine.lease_remaining_s(lease).await? > 0)
     }
 
-    /// Renews a lease, or grants a new one.
+    /// Renews `lease`, or grants a new lease if it is `None`. An expired lease is not replaced: the
+    /// call fails with `LeaseNotFound`.
     pub async fn ensure_lease(
         &self,
         lease: Option<LeaseId>,
@@ -286,6 +296,7 @@ impl Cluster {
         Ok(id)
     }
 
+    /// Returns a tracker for a lease that the caller keeps alive. Nothing is granted yet.
     pub fn own_lease(&self, ttl: Duration) -> OwnLease {
         OwnLease::new(self.clone(), ttl)
     }

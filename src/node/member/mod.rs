@@ -106,7 +106,8 @@ impl Member {
         MaintenanceHandle { member: self }
     }
 
-    /// A handle for one client's requests. Its writes are rejected until `authorize` is called.
+    /// A handle for one client's requests. If authentication is enabled, its writes are rejected
+    /// until `authorize` is called, because auth revision 0 is never valid.
     pub fn for_client(&self) -> Member {
         Member { auth_revision: Cell::new(Some(0)), ..self.clone() }
     }
@@ -144,6 +145,8 @@ impl Member {
     /// Shuts down gracefully: rejects new requests, finishes those in progress, and flushes pending
     /// changes to the database. The member's future then completes.
     pub async fn stop(&self) {
+        // A leader saves the remaining lifetimes of access tokens, for the next leader to count
+        // from.
         self.auth().checkpoint_token_leases().await;
         self.engine.stop().await;
     }

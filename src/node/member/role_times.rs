@@ -114,7 +114,8 @@ fn correct_founding_time(engine: &Engine, issued_s: u64, corrected_s: u64) {
 
 /// Publishes a correction if a member's row has this timestamp, and deletes unused corrections.
 async fn publish(member: &Member, issued_s: u64, corrected_s: u64) -> Result<(), Error> {
-    // Roles are shown only with autopilot. Any other cluster must keep etcd's revisions.
+    // Roles are shown only with autopilot, which chooses the voters automatically. Any other
+    // cluster must have the same revisions as etcd would, and this write would add a revision.
     if !member.membership().has_autopilot() {
         return Ok(());
     }
@@ -146,6 +147,7 @@ fn timestamps_in_use(engine: &Engine) -> Vec<u64> {
     engine.membership().members().filter_map(|id| table.row(id)).map(|row| row.since_s).collect()
 }
 
+/// Corrections share the prefix of access tokens, whose keys every member reloads on each change.
 fn correction_key(issued_s: u64) -> String {
     format!("{ACCESS_PREFIX}{ROLE_TIME_PREFIX}{issued_s}")
 }

@@ -24,7 +24,9 @@ use crate::peer::PeerUrl;
 #[derive(Clone, Copy)]
 pub struct MembershipHandle<'a> {
     engine: &'a Engine,
-    /// The auth revision at which the client was authorized, or `None` for Solder's own requests.
+    /// The version of the users and roles against which the client was authorized, or `None` for
+    /// Solder's own requests. With authentication enabled, the store rejects a command if that
+    /// version is out of date.
     auth_revision: Option<u64>,
 }
 

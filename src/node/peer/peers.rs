@@ -219,7 +219,7 @@ impl Peers {
     }
 
     /// Sets the first entry of the term in which this board leads. Call it before sending that
-    /// entry. See `PeerMemory::observe`.
+    /// entry. `PeerMemory` uses it to record whether a peer has acknowledged an entry of this term.
     pub fn set_term_start(&self, start: EntryId) {
         self.shared.raft.term_start.set(Some(start));
     }

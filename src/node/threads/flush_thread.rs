@@ -85,6 +85,7 @@ fn run_flush(job: FlushJob, backend: &dyn Backend, is_urgent: &AtomicBool) -> St
 
     let result = job.run_with_pauses(backend, &mut pause);
     if job.ends_within_command() {
+        // Tests can hold the process here, with only a part of a large command flushed.
         pause_point("within a command");
     }
 
@@ -209,8 +210,8 @@ impl FlushScheduler {
         self.mailbox.send(task);
     }
 
-    /// Starts a defragmentation. Returns false if another job is running or the store is
-    /// incomplete.
+    /// Starts a defragmentation. Returns false if another job is running or the store is unusable,
+    /// as it is while it receives a copy from another member.
     pub(crate) fn start_defragment(&mut self, store: &mut Store) -> bool {
         if self.is_running() {
             return false;

@@ -3,6 +3,9 @@
 //!
 //! Tokens are ordinary keys that are hidden from clients. Reading them once after each change lets
 //! the engine check a credential without querying the store.
+//!
+//! Names that start with `~` hold internal state, such as key renewal requests. This module treats
+//! them like tokens, so they reach the engine in the same way.
 
 use std::collections::BTreeSet;
 

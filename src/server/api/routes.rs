@@ -86,7 +86,7 @@ impl ProbeCheck {
     }
 }
 
-/// The paths of all calls.
+/// The HTTP paths of all calls. A gRPC-only call has an empty path, and is left out.
 pub fn paths() -> impl Iterator<Item = &'static str> {
     let mut paths = Vec::new();
     for call in calls() {

@@ -1,4 +1,6 @@
 //! Command-line flags for settings. Generates clap's arguments from the table in `keys.rs`.
+//!
+//! A `Key` describes one setting. A *switch* is a boolean setting whose flag needs no value.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};

@@ -18,7 +18,8 @@ use super::HostInfo;
 use super::error::ConfigError;
 use super::reader::SettingsReader;
 
-/// The longest token lifetime. A longer one would give no protection against a leaked token.
+/// The largest `--auth-token-ttl`. A longer lifetime would give no protection against a leaked
+/// token. This limit does not apply to `ttl=`.
 const TTL_S_MAX: i64 = 30 * 86_400;
 
 /// etcd's default for `ttl=`.

@@ -1,4 +1,6 @@
 //! Resolves the member's name and data directory.
+//!
+//! The `record` calls note each value and its origin for `solder check-config`.
 
 use std::path::PathBuf;
 

@@ -42,6 +42,7 @@ pub(super) fn settings(
         }
     }
 
+    // A board with an administrator's certificate files does not use invitations.
     let network = match peer_tls {
         Some(_) => None,
         None => Some(network(&listen_peer, &advertise_peer_urls, discovery)),

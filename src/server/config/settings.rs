@@ -80,7 +80,7 @@ pub struct PeerSettings {
     pub initial_cluster: BTreeMap<String, Vec<String>>,
     /// For https peer URLs.
     pub peer_tls: Option<TlsFiles>,
-    /// How other boards reach this one once they are invited.
+    /// How other boards reach this one once they are invited. `None` if `peer_tls` is set.
     pub network: Option<PeerNetwork>,
     pub heartbeat_interval: Duration,
     pub election_timeout: Duration,
@@ -109,17 +109,20 @@ pub struct ClusterSettings {
     /// The config file line or environment variable that sets `force_new_cluster`. `None` if a flag
     /// or nothing does.
     pub force_new_cluster_source: Option<SettingLocation>,
+    /// `--initial-cluster-token`, an input for deriving the cluster's IDs. It is not a credential.
     pub cluster_token: String,
+    /// Reject membership changes that would lose the quorum.
     pub strict_reconfig_check: bool,
 }
 
 /// How much data and history the store keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreSettings {
-    /// `None`: writes continue until the disk or the map is full.
+    /// `None`: writes continue until the disk or the database's memory map is full.
     pub quota_bytes: Option<u64>,
     pub auto_compaction: Option<AutoCompaction>,
-    /// The user has set the retention. A retention of 0 then also keeps followers from compacting.
+    /// The user has set `auto-compaction-retention`. A leader's explicit 0 keeps all history,
+    /// whereas a leader without the setting lets followers compact by their own settings.
     pub is_retention_explicit: bool,
 }
 
@@ -132,7 +135,7 @@ pub struct ApiSettings {
     pub auth: auth::Options,
     /// Allowed web origins besides our own; `*`: all.
     pub cors: Vec<String>,
-    /// Allowed host names on loopback besides our own; `*`: all.
+    /// Allowed values of the `Host` header besides this board's own names; `*`: all.
     pub host_whitelist: Vec<String>,
     pub watch_progress_interval: Duration,
     /// If true, clients on other boards may create discovery tokens.
@@ -146,7 +149,7 @@ pub struct ApiSettings {
 /// The hardware that the member runs on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BoardSettings {
-    /// The profile's name.
+    /// The name of the *profile*, a set of default settings for one kind of board.
     pub profile: Option<String>,
     /// The operator has set `board`, even if the value selects no profile.
     pub is_explicit: bool,

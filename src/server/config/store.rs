@@ -1,4 +1,7 @@
 //! Resolves the size and history of the store, and the board's resource limits.
+//!
+//! A *profile* is a set of default settings for one kind of board. A value is *explicit* if the
+//! user has set it. The `record` calls feed the report that `solder check-config` prints.
 
 use std::ops::RangeInclusive;
 use std::path::Path;

@@ -204,8 +204,8 @@ impl ServerState {
         Some(interval_ms.max(1))
     }
 
-    /// Sets the socket's phase, and wakes the sweeper if its next pass would be too late for that
-    /// phase's timeout.
+    /// Sets the socket's phase, which says what the connection waits for. Wakes the sweeper if its
+    /// next pass would be too late for that phase's timeout.
     pub(super) fn set_phase(&self, socket: &ClientSocket, phase: Phase) {
         socket.set_phase(phase);
         if let Some(timeout) = phase.timeout(&self.limits) {

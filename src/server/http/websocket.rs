@@ -205,7 +205,8 @@ impl WebSocket<'_> {
         self.stream.send(Message::Frame(frame)).await.map_err(|_| Closed)
     }
 
-    /// See [`Exchange::hold_memory`].
+    /// Keeps `share`, a reservation in a memory budget, in place of the previous one. While it is
+    /// held, the caller must not wait for another reservation.
     pub(crate) fn hold_memory(&self, share: Option<BudgetPermit>) {
         self.stream.get_ref().connection.socket.hold_memory(share);
     }
@@ -242,7 +243,8 @@ impl WebSocket<'_> {
 /// Adapts a `Connection` to the I/O traits that tungstenite needs.
 struct WebSocketIo<'a> {
     connection: &'a mut Connection,
-    /// The phase in which to wait while there is nothing to read.
+    /// The connection's phase while there is nothing to read, which selects its timeout. `Waiting`
+    /// has no timeout. `Linger` limits how long the client may take to close its side.
     idle_phase: Phase,
     /// The bytes received since the last message.
     received: usize,
@@ -278,6 +280,7 @@ impl AsyncRead for WebSocketIo<'_> {
     ) -> Poll<io::Result<usize>> {
         loop {
             if self.is_stopping() {
+                // `poll_receive` turns this into the end of the stream, so no waker is needed.
                 return Poll::Pending;
             }
 

@@ -82,18 +82,21 @@ pub fn serve(settings: &Settings) -> Result<(), ServeError> {
     signals::init();
     logging::init(settings.log);
 
+    // This process may have been started by `reexec_to_wait` below.
     if let Some((pause, reason)) = needs_operator::inherited_error() {
         return needs_operator::report_and_wait(settings, pause, &reason);
     }
 
     let Err(error) = try_serve(settings) else { return Ok(()) };
 
-    // A startup error may follow a power cut that left outputs on. But a second server that was
-    // started by mistake must not touch the outputs of the first.
+    // A startup error may follow a power cut that left device outputs, such as a heater, on. But a
+    // second server that was started by mistake must not touch the outputs of the first.
     if board::has_data(&settings.data_dir) && !board::is_in_use(&settings.data_dir) {
         async_io::block_on(devices::make_outputs_safe(settings));
     }
 
+    // A service manager would restart the server every few seconds. So if only an operator can fix
+    // the error, this call replaces the process with one that reports the error and waits.
     needs_operator::reexec_to_wait(&error);
     Err(error)
 }
@@ -105,6 +108,7 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
 
     let sockets = Listeners::bind(settings)?;
     let cert = ProvidedCert::load(settings)?;
+    // While this value lives, commands on this board find the server without --endpoints.
     let _published = sockets.publish_addresses();
     notify::extend_startup(START_TIMEOUT);
 
@@ -184,6 +188,9 @@ fn prepare_process(settings: &Settings) {
 }
 
 /// Runs the engine until the member may serve. Makes the outputs safe if that fails.
+///
+/// A board waits here if it has yet to take over the name of a member that it replaces, or if it
+/// has devices and its cluster rejected it in an earlier run.
 fn wait_for_admission(
     engine: impl Future<Output = Result<(), FatalError>>,
     member: &Member,

@@ -1,5 +1,5 @@
 //! Runs while this board cannot serve: tells clients and the service manager why, and makes sure
-//! that no output is left on.
+//! that no device output, such as a heater, is left on.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,5 +1,9 @@
 //! `endpoint health|status|hashkv` and `defrag`: commands that send a separate request to each
 //! endpoint.
+//!
+//! With `--cluster`, the endpoints are the members' published URLs. Such a URL can be *misrouted*:
+//! `localhost`, for example, may lead to another member. `Target::verify` detects that from the
+//! member ID in the response.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -142,7 +146,8 @@ async fn health(targets: &[Target], session: &Session) -> CliResult {
 /// An endpoint is healthy if the expected member completes a linearizable read, no alarm is active,
 /// and the cluster no longer waits for its founding boards.
 async fn check_health(client: Client, target: &Target) -> EndpointHealth {
-    // A member without a leader is unhealthy now, even if it gets one soon.
+    // A member without a leader is unhealthy now, even if it gets one soon. An `impatient` client
+    // fails immediately in that case.
     let request = RangeRequest { key: b"health".into(), ..RangeRequest::default() };
     let started = Instant::now();
     let read = client.impatient().range(&request).await;

@@ -58,7 +58,7 @@ fn parse_id(text: &str) -> Option<u64> {
 /// case. `text` is tried both as a name and as a hexadecimal ID. It is an error if that matches
 /// several members.
 fn match_member(text: &str, members: &[Member]) -> Result<u64, LookupError> {
-    // A member that has never served has no name.
+    // A member that was added but has never started has no name.
     let filter_by = |is_match: &dyn Fn(&str) -> bool| {
         let named = members.iter().filter(|member| !member.name.is_empty());
         named.filter(|member| is_match(&member.name)).cloned().collect::<Vec<_>>()

@@ -1,4 +1,11 @@
 //! `solder copy-config`: makes root's copy of the configuration before the service starts.
+//!
+//! Device programs and `solder fail-safe`, which drives outputs to their safe level, run outside
+//! the server. They read this copy, because someone may be editing the config file. Root writes it,
+//! so that the server's user cannot choose which programs run.
+//!
+//! `activate` writes the copy that is in use, under `/run`, and labels it with systemd's ID for
+//! this start (the *invocation*). `persist` writes the copy that survives a power cut.
 
 use clap::Args;
 use solder_server::config::{HostInfo, ProgramSettings, Sources};
@@ -66,6 +73,7 @@ fn check() -> CliResult {
 }
 
 fn read_configuration() -> CliResult<(ConfigCopy, ProgramSettings)> {
+    // The server's flags come from the unit's `ExecStart`. They are unknown if a script starts it.
     let flags = exec_start::flags();
     let is_complete = flags.is_some();
     let sources = Sources::read(&flags.unwrap_or_default(), &HostInfo::detect()?, None)?;
@@ -78,7 +86,8 @@ fn read_configuration() -> CliResult<(ConfigCopy, ProgramSettings)> {
 fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
     use solder_server::run::abandoned_outputs;
 
-    // Without the socket, the programs would run as root.
+    // The socket leads to the systemd unit that runs device programs. Without it, they would be
+    // children of this process, and run as root.
     let Some(devices) = old.devices.filter(|devices| devices.command_socket.is_some()) else {
         return;
     };

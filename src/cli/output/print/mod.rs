@@ -1,5 +1,6 @@
-//! Formats responses, with one module for each of etcdctl's output formats. The output matches
-//! etcdctl's exactly.
+//! Formats responses, with one module for each of etcdctl's output formats. The output follows
+//! etcdctl's, with additions for Solder's own features. In *etcdctl mode*, the binary was invoked
+//! as `etcdctl`.
 //!
 //! This module only produces bytes. It sends no requests, parses no flags and does not write to
 //! standard output.

@@ -138,7 +138,9 @@ impl Node {
         self.tree_on_handshake(peer);
     }
 
-    /// This peer's process has ended.
+    /// Handles the end of a peer's process. A leader resumes sending entries to that peer and to
+    /// the learners that it fed. A learner ends its subscription if the peer was its source or its
+    /// leader.
     pub(super) fn relay_on_peer_lost(&mut self, id: NodeId) {
         self.relay.subscribers.remove(&id);
         self.recall_with_subscribers(id);
@@ -181,7 +183,8 @@ impl Node {
     }
 
     /// Returns whether this member is healthy enough to be a source or a subscriber. If not, it
-    /// deals only with the leader.
+    /// deals only with the leader. Storage is not trusted while it may have lost synced data, and a
+    /// member is catching up while it receives a copy of the store.
     fn may_relay(&self) -> bool {
         let follows = self.leader.is_some_and(|leader| leader != self.options.id);
         let is_healthy =

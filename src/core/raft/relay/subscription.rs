@@ -178,6 +178,7 @@ impl Node {
         }
 
         self.election.elapsed_ticks = self.election.elapsed_ticks.min(silent_ticks);
+        // This learner may itself be the source of other learners.
         self.forward_heartbeat();
 
         if let Subscribed { responses, .. } = &mut self.relay.subscription.stage {

@@ -57,7 +57,7 @@ pub struct LmdbOptions {
     /// The largest size of the map. On a 32-bit board it is at most `MAP_BYTES_MAX`.
     pub map_bytes_max: u64,
     /// The disk space to preallocate beyond the pages in use. It should be at least twice the
-    /// pending limit.
+    /// store's limit on unflushed changes (`pending_bytes_max`).
     pub headroom_bytes: u64,
 }
 

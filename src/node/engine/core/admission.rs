@@ -3,8 +3,8 @@
 //! concurrently.
 //!
 //! Nothing can slip in between this check and the append: membership changes happen one at a time,
-//! and a row counts as soon as its entry is appended (`MemberTable::latest_row`). Raft makes its
-//! own checks separately.
+//! and a member's record (its *row*) counts as soon as its entry is appended
+//! (`MemberTable::latest_row`). Raft makes its own checks separately.
 
 use solder_base::types::{MemberRow, MembershipChange, NodeId};
 use solder_core::raft::{Envelope, Message, RejectReason};
@@ -47,7 +47,8 @@ impl Core {
             return None;
         };
 
-        // Members at feature level 1 do not understand these rejections.
+        // The cluster's feature level is one that the versions of all members support. Members at
+        // level 1 do not understand these rejections. A known ID is left for Raft to reject.
         let is_supported = self.member_table.cluster.level >= autopilot::LEVEL;
         let is_known_id = self.membership().contains(id) || self.membership().removed.contains(&id);
         if !is_supported || !self.is_leader() || is_known_id {

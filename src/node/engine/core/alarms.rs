@@ -133,7 +133,8 @@ impl Core {
         self.apply_corrupt_alarm(&before);
         self.log_alarm_changes(&before);
 
-        // Refill the reserve for device commands once the store accepts ordinary writes again.
+        // The reserve is an allowance for device commands beyond the quota. Refill it once the
+        // store accepts ordinary writes again.
         if self.alarms.active.is_empty() && self.storage.quota.allows(0) {
             self.storage.quota.reserve = Reserve::default();
         }
@@ -239,6 +240,7 @@ impl Core {
         [AlarmKind::Corrupt, AlarmKind::NoSpace].into_iter().find(|kind| self.has_alarm(*kind))
     }
 
+    /// Returns whether this member has a NOSPACE alarm. A CORRUPT alarm does not count.
     fn has_own_alarm(&self) -> bool {
         self.has_no_space_alarm(self.id())
     }

@@ -1,7 +1,8 @@
 //! The engine's work that no client requests. It is driven by the event loop:
 //!
 //! - Expiring leases. The *lessor* tracks their deadlines, and issues commands to revoke them. It
-//!   does so only while it is *promoted*, which it is on a confirmed leader.
+//!   does so only while it is *promoted*: on a leader that has completed a linearizable read in its
+//!   term.
 //! - Reading history for watchers that have fallen behind.
 //! - Noting when each revision was created, because the store has no timestamps.
 
@@ -63,6 +64,7 @@ impl Core {
         }
     }
 
+    /// Wakes the watch streams that have a message, and queues the next read of history, if any.
     pub(super) fn drive_watches(&mut self) {
         if let Some(scan) = self.watches.turn(self.leases.now()) {
             self.outbox.to_store.push(StoreJob::Query(Box::new(ScanQuery(scan))));

@@ -62,7 +62,8 @@ impl WatchStream {
         request.range.visible()?;
 
         if request.progress_notify.is_some() {
-            // The first interval starts now, not at the engine's last turn.
+            // Update the hub's clock, so that the first interval starts now and not at the last
+            // iteration (*turn*) of the engine's event loop.
             self.engine.with_core(|core| core.watches.hub.advance(core.leases.now()));
             self.engine.schedule_turn();
         }

@@ -203,7 +203,9 @@ fn remove_key_dir(dir: &Path) -> io::Result<()> {
     fs::remove_dir(dir)
 }
 
-/// Returns the hardware ID in hexadecimal. It does not depend on the peer port.
+/// Returns a hash of the hardware ID, in hexadecimal, or an empty string if the board has no ID.
+/// The hash also covers a peer port. Passing 0 keeps a changed port from looking like other
+/// hardware.
 fn hardware_id(hardware: &Hardware) -> String {
     hex(hardware.fingerprint(0))
 }

@@ -42,8 +42,8 @@ const STAGGER: Duration = Duration::from_millis(250);
 /// The most candidates in one search. It bounds chains of redirects, and is enough for a cluster.
 const CANDIDATES_MAX: usize = 64;
 
-/// The most member URLs to keep as hints. A few are enough, because the first member that responds
-/// lists the others.
+/// The most member URLs to keep as *hints*, at which the new member looks for its cluster. A few
+/// are enough, because the first member that responds lists the others.
 const HINTS_MAX: usize = 16;
 
 /// The error if members redirect to each other and none of them can sign a certificate.

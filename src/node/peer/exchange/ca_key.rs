@@ -13,7 +13,8 @@
 //!
 //! The requester must present the key that the member table lists for it, and must be a voter or
 //! about to become one. Only the leader marks members as about to be promoted, in its own table,
-//! one or two at a time. So other learners, guests and members on plain TCP never get the key.
+//! one or two at a time. So other learners, unlisted callers and members on plain TCP never get the
+//! key.
 //!
 //! The requester verifies the received key against `ca.crt` (`TlsIdentity::install_ca_key`).
 

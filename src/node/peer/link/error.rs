@@ -12,17 +12,17 @@ use crate::peer::protocol::Refusal;
 pub(crate) enum DialError {
     #[from]
     Io(io::Error),
-    /// The greetings were not exchanged in time.
+    /// The greetings, the first message of each side, were not exchanged in time.
     TimedOut,
-    /// The peer's data directory has changed. The peer learns this from its own connection
-    /// attempts.
+    /// The peer has the member's ID, but not the data directory recorded for that member. The peer
+    /// learns this from its own connection attempts.
     WipedDisk,
     /// The other board did not present the member's key, so nothing that it sends is trusted, not
     /// even a refusal.
     WrongKey,
     /// Like `WrongKey`, but the presented key belongs to this other member.
     OtherMember(NodeId),
-    /// The member was recovered, and now belongs to another cluster.
+    /// The member was *recovered*: an operator has made a new cluster from its data.
     LeftCluster,
     /// The other board says that it was restored from a backup of this cluster.
     Restored,

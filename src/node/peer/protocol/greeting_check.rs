@@ -31,8 +31,9 @@ pub(crate) struct CallerInfo<'a> {
     /// The caller presented a certificate, or this board does not require one.
     pub(crate) has_certificate: bool,
     pub(crate) removed: &'a BTreeSet<NodeId>,
-    /// See `PeerTable::accepts_guests`.
+    /// Non-leaders accept guests, because their member table may be out of date.
     pub(crate) accepts_guests: bool,
+    /// The limit on the number of guests is not reached.
     pub(crate) has_guest_slot: bool,
 }
 

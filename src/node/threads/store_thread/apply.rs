@@ -59,6 +59,7 @@ impl StoreThread {
         queued_at: Instant,
     ) -> Result<Option<OrderedJob>, StoreError> {
         if entries.front().is_some_and(|entry| entry.index() <= self.options.replay_until) {
+            // Tests can hold the process here, while it replays the WAL at startup.
             pause_point("replay");
         }
 
@@ -160,7 +161,7 @@ impl StoreThread {
         }
     }
 
-    /// Reports the store's full state again after a transfer has replaced it.
+    /// Reports the store's whole state again after a copy from another member has replaced it.
     pub(super) fn report_replaced(&mut self) -> Result<(), StoreError> {
         let now = Instant::now();
         let batch = AppliedBatch {
@@ -212,6 +213,8 @@ impl StoreThread {
         Ok(())
     }
 
+    /// Tells the engine when entries start or stop waiting. While they wait, a leader accepts no
+    /// proposals.
     fn set_waits_for_flush(&mut self, waits: bool) {
         if self.work.waits_for_flush != waits {
             self.work.waits_for_flush = waits;

@@ -48,7 +48,8 @@ use crate::http::Closed;
 
 /// The handler of a unary call.
 trait UnaryHandler: Call {
-    /// The permissions that the request needs. By default, only operators may make a call.
+    /// The permissions that the request needs. By default, a client that needs a credential must
+    /// have an unrestricted access token or the root role.
     fn needs(&self) -> Needs {
         Needs::manage()
     }
@@ -104,7 +105,8 @@ pub(crate) struct Endpoint {
     needs: fn() -> Needs,
     request_schema: fn() -> Schema,
     response_schema: fn() -> Schema,
-    /// A learner also serves this call, although its data may be stale.
+    /// A learner also serves this call, although its data may be stale. If the cluster chooses its
+    /// voters automatically, learners serve all calls regardless.
     serves_on_learners: bool,
     /// Permissions are checked once at the start, not for as long as the call runs. Writes are
     /// checked again on apply.

@@ -142,8 +142,8 @@ impl PendingCall<'_> {
                 self.run_unary(serve, body, Responder::http(exchange)).await
             }
             (HandlerFn::Stream(serve), Ok(body)) => {
-                // Release the body's memory share: the requests are decoded soon, but the stream
-                // may last forever.
+                // Release the memory reserved for the body: the requests are decoded soon, but the
+                // stream may last forever.
                 exchange.hold_memory(None);
                 self.run_stream(serve, StreamingCall::http(exchange, body)).await
             }
@@ -207,7 +207,7 @@ impl PendingCall<'_> {
     }
 
     /// Rejects calls that a learner does not serve. Its data may be stale, so clients should not
-    /// depend on it.
+    /// depend on it. If the cluster chooses its voters automatically, learners serve all calls.
     fn check_learner(&self) -> Result<(), Error> {
         if !self.endpoint.serves_on_learners && self.api.member.rejects_clients() {
             return Err(Error::IsLearner);
@@ -250,7 +250,8 @@ impl PendingCall<'_> {
         responder.finish(result).await
     }
 
-    /// Runs a stream handler. If the handler fails, ends the stream with its error.
+    /// Runs a stream handler. If the handler fails, ends the stream with its error. The metrics
+    /// count the call as `Ok` even then, unless the connection was closed.
     async fn run_stream(
         self,
         serve: StreamFn,

@@ -1,5 +1,9 @@
-//! RPC handlers for users, roles and logins, under `/v3/auth/`. A handler without `needs` is for
-//! operators only.
+//! RPC handlers for users, roles and logins, under `/v3/auth/`.
+//!
+//! A client can authenticate either with a Solder access token or as an etcd user. In `needs`,
+//! `Needs::of` gives the rule for tokens, and `for_users` the rule for users. A handler without
+//! `needs` accepts only unrestricted tokens, users with the root role, and clients that need no
+//! credential.
 //!
 //! Enabling authentication revokes all existing invitations. Otherwise their URLs could still be
 //! used to add a board, and every board holds all data.

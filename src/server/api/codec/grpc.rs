@@ -86,7 +86,8 @@ impl<'s> GrpcCall<'s> {
         self.stream.hold_memory(share.map(Rc::new));
     }
 
-    /// See [`Stream::check_limits`].
+    /// Fails if the server has too many gRPC connections or calls. `is_long` marks a call that can
+    /// stay open indefinitely, for which the limit is lower.
     pub(crate) fn check_limits(&self, is_long: bool) -> ApiResult {
         self.stream
             .check_limits(is_long)
@@ -223,14 +224,15 @@ impl<'s> GrpcCall<'s> {
         message[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
     }
 
-    /// Returns a buffer that starts with a blank prefix. See [`GrpcCall::set_length`].
+    /// Returns a buffer that starts with a blank prefix, for `set_length` to fill in.
     pub(crate) fn new_message() -> Vec<u8> {
         let mut message = Vec::with_capacity(RESPONSE_CAPACITY_BYTES);
         message.resize(PREFIX_BYTES, 0);
         message
     }
 
-    /// Sends a part of a message. See [`Stream::send`].
+    /// Sends a part of a message, after the response headers if it is the first. Waits for the
+    /// client's flow-control window. Borrowed bytes must be covered by the share that is held.
     pub(crate) async fn send(&mut self, bytes: impl Into<Cow<'_, [u8]>>) -> Result<(), Closed> {
         if !self.stream.is_started() {
             self.stream.start(status::OK, &[CONTENT_TYPE])?;

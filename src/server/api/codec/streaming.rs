@@ -102,7 +102,8 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
         #[cfg(feature = "grpc")]
         if let StreamTransport::Grpc { grpc, received } = &mut self.transport {
             let message = received.take()?;
-            // Release the memory share, because the stream may stay open for a long time.
+            // Release the memory reserved for the request, because the stream may stay open for a
+            // long time.
             grpc.hold_share(None);
             let request = message.and_then(|bytes| decode_bounded(|| rpc::proto::decode(&bytes)));
             return Some(request);

@@ -99,6 +99,7 @@ pub(super) async fn handle(
     let is_open_path = matches!(path, DiscoveryPath::Token(..)) || api.options.discovery.public;
     let is_plain_anonymous = matches!(caller, Caller::Unauthenticated(_)) && !exchange.is_tls();
     if is_open_path && is_plain_anonymous {
+        // `None` exempts this request's writes from the store's authentication check.
         api.member.authorize(None);
     } else if let Err(error) = api.require(caller, Need::Admin).await {
         return send_error(exchange, &error).await;

@@ -5,7 +5,7 @@
 //! - `PUT /services/web` with `port=8080&check=/health`, or the same as JSON, registers the service
 //!   on this board.
 //! - `DELETE /services/web` removes the service. With `?temporary`, it removes only a temporary
-//!   service.
+//!   service, which is a service that is not saved across restarts.
 //! - `PUT /services/web/pass`, and `PUT /services/web/fail` with a reason, report the service's
 //!   health.
 

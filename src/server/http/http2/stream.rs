@@ -64,7 +64,8 @@ pub struct Stream {
     /// Set once the response has begun.
     output: Option<SendStream<Bytes>>,
     session: Rc<Http2Session>,
-    /// `None`: there are too many streams.
+    /// This stream's reservation in the server's budget for open streams. `None`: there are too
+    /// many streams, so `check_limits` fails.
     slot: Option<BudgetPermit>,
     /// The memory reservation for a large message.
     share: RefCell<Option<Rc<BudgetPermit>>>,
@@ -319,6 +320,7 @@ impl Stream {
             progress.record(&session.sending, progress_bytes);
 
             output.send_data(chunk.into(), false).map_err(|_| Closed)?;
+            // The session keeps the reservation until h2 has written the chunk.
             session.queued.borrow_mut().push(queued);
         }
         Ok(())

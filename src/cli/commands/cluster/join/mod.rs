@@ -68,6 +68,7 @@ pub(crate) fn run(args: JoinArgs) -> CliResult {
     match join(&unit, &settings, args.fresh, &mut backup) {
         Ok(Joined { message, replace_error }) => {
             Output::new().line(&message);
+            // `commit` deletes the backup, and returns `None`, if no client ever used that data.
             if let Some(old) = backup.and_then(Replacement::commit) {
                 let old = old.display();
                 errln!("This board's old data is in {old}. Delete it when you no longer need it");
@@ -132,6 +133,7 @@ fn join(
     match prompt::confirm(&question) {
         Some(true) => *backup = Some(back_up_data(unit, dir)?),
         Some(false) => return Err(JoinError::Declined),
+        // There is no terminal on which to ask.
         None => return Err(conflict),
     }
 

@@ -6,9 +6,11 @@
 //!        +----------- history was compacted, or the cluster restored -----+
 //! ```
 //!
-//! The command remembers the revision at which it last handled each key, so no change is missed or
-//! handled twice. This also lets it detect deleted keys after the board was offline for longer than
-//! history is kept.
+//! To *handle* a change is to print it and pass it to the user's command (the *hook*), if any.
+//!
+//! This process remembers the revision at which it last handled each key, so that after a new read
+//! it handles only the keys that differ. This also lets it detect deleted keys after the board was
+//! offline for longer than history is kept.
 
 use std::collections::BTreeMap;
 

@@ -22,6 +22,8 @@ struct WatchLine {
     basic: WatchOpArgs,
 }
 
+/// Runs until an error occurs. The end of the input counts as an error. `defaults` is the range
+/// from the environment, for a `watch` line without a key.
 pub(super) async fn run(session: &Session, defaults: &DefaultRange) -> CliResult {
     let executor = LocalExecutor::new();
     let (errors, failures) = bounded(1);

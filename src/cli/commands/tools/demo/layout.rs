@@ -167,6 +167,7 @@ impl DemoLayout {
                 command.env_remove(name);
             }
         }
+        // This makes the member exit with the demo process.
         command.env(PARENT_PID_VAR, process::id().to_string());
         command
     }

@@ -2,6 +2,7 @@
 //! the target. The mirror renews them itself until the copy is complete.
 //!
 //! The source is the cluster that is read, and the target is the cluster that is written.
+//! `.on(cluster)` adds the cluster's name to an error, and classifies it as retryable or fatal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -187,6 +188,8 @@ impl<'a> LeaseCopier<'a> {
         Ok(batch.len())
     }
 
+    /// Sends all renewals in one request. The stream of responses ends if the member that serves it
+    /// loses its leader.
     async fn send_renewals(&self, ids: &[i64], timeout: Duration) -> MirrorResult<Stream> {
         let mut body = Vec::new();
         for &id in ids {

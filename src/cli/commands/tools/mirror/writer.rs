@@ -5,6 +5,8 @@
 //!
 //! The transaction succeeds only if the stored checkpoint is unchanged. So the keys and the
 //! checkpoint stay in step, even after a crash, a lost response, or the start of a second mirror.
+//!
+//! `.on(target)` adds the cluster's name to an error, and classifies it as retryable or fatal.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

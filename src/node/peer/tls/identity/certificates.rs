@@ -99,8 +99,8 @@ impl CaSigner<'_> {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
 
-        // A founder has no ID yet, so it gets a wildcard. That grants nothing extra, because it
-        // holds the CA key.
+        // The board that founds the cluster has no ID yet, so it gets a wildcard. That grants
+        // nothing extra, because it holds the CA key.
         let name = match id {
             Some(id) => member_name(id),
             None => format!("*.{MEMBER_NAME}"),

@@ -106,8 +106,8 @@ impl TlsIdentity {
         Some(Bytes::from(key.serialized_der()))
     }
 
-    /// Verifies and stores the HTTPS CA key from another voter. If it belongs to a CA that this
-    /// board does not know yet, the key is not stored, and the board learns of that CA soon.
+    /// Verifies and stores the HTTPS CA key from another voter. Does nothing if this board has no
+    /// HTTPS CA certificate yet, and fails if the key does not match that certificate.
     pub fn install_https_ca_key(&mut self, key: &[u8]) -> Result<(), IdentityError> {
         let Some(https) = &mut self.https else { return Ok(()) };
         https.key = Some(store_ca_key(&self.dir, KEY_FILE, &https.ca, key)?);
