@@ -160,6 +160,8 @@ fn parse_and_run() -> CliResult {
     let as_etcdctl = Path::new(&name).file_name().is_some_and(|name| name == "etcdctl");
 
     let command = values::use_config_parsers(command(as_etcdctl));
+    // Rewrite what clap would not accept: `@FILE`, typographic dashes, Go's `-flag` and
+    // `--switch=true`.
     let args = argument_file::expand(std::env::args_os().collect())?;
     let args = flags::normalize_dashes(args.into_iter(), &command);
     let args = config::normalize_args(args).into_iter().skip(1);
@@ -221,6 +223,7 @@ fn hide_global_flags(mut command: clap::Command) -> clap::Command {
     command.mut_subcommand("discovery", |discovery| discovery.mut_subcommand("serve", hide))
 }
 
+/// Runs a command outside etcdctl mode. `CliError::daemon` gives an error the prefix `solder:`.
 fn run(args: Cli) -> CliResult {
     match args.command {
         Command::Serve(flags) => serve::run(&flags).map_err(CliError::daemon),

@@ -52,7 +52,7 @@ pub struct Bus {
     received: Vec<u8>,
     /// Signals that arrived during a call.
     signals: VecDeque<Message>,
-    /// The number of the last call.
+    /// The serial number of the last call. A reply carries the serial of its call.
     serial: u32,
 }
 

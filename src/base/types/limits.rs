@@ -61,8 +61,9 @@ pub const ELECTION_MS_MAX: u32 = 50_000;
 /// two heartbeats may be lost.
 pub const ELECTION_HEARTBEATS_MIN: u32 = 5;
 
-/// The maximum number of voters that the autopilot chooses. Nine voters tolerate four failures.
-/// More would only make each write wait for more disks. etcd recommends seven.
+/// The maximum number of voters under *autopilot*, where the leader chooses the voters. Nine voters
+/// tolerate four failures. More would only make each write wait for more disks. etcd recommends
+/// seven.
 pub const VOTERS_MAX: u32 = 9;
 
 /// The shortest time before an unreachable voter is replaced. A cut link must be detected first,
@@ -79,9 +80,9 @@ pub const LEARNERS_MAX: u32 = 1000;
 /// The default limit on learners when the autopilot chooses the voters.
 pub const LEARNERS_WITH_AUTOPILOT: u32 = 100;
 
-/// The maximum number of discovery tokens. A token with all its members takes at most 25 KB, so
-/// anonymous users can make a public service store 25 MB. Further tokens are rejected until one
-/// expires.
+/// The maximum number of discovery tokens, under which the boards of a new cluster register to find
+/// each other. A token with all its members takes at most 25 KB, so anonymous users can make a
+/// public service store 25 MB. Further tokens are rejected until one expires.
 pub const DISCOVERY_TOKENS_MAX: u64 = 1000;
 
 /// The lifetime of a discovery token, as with etcd's public service: boards that have not found

@@ -117,8 +117,8 @@ impl ErrorKind {
         find_phrase(SERVER_PHRASES, &[message])
     }
 
-    /// Classifies a server's reason for canceling a watch. A reason that the server has already
-    /// explained is `Other`.
+    /// Classifies a server's reason for canceling a watch by the fixed text at its end. If the
+    /// server has appended an explanation, the result is `Other`.
     pub fn of_cancel_reason(reason: &str) -> ErrorKind {
         for (error, kind) in fixed_errors() {
             if reason.ends_with(&error.to_string()) {

@@ -95,7 +95,8 @@ impl Transport {
         chain.iter().map(|der| der.to_vec()).collect()
     }
 
-    /// Returns true if no data is waiting and the server has not closed the connection.
+    /// Returns true if no data is waiting and the server has not closed the connection. With TLS, a
+    /// false result may have consumed a byte, so the connection must not be reused.
     pub(super) fn is_idle(&mut self) -> bool {
         match self {
             Transport::Plain(socket) => {
@@ -111,7 +112,8 @@ impl Transport {
     }
 }
 
-/// Replaces common TLS handshake errors with a plain explanation.
+/// Replaces common TLS handshake errors with a plain explanation. `ErrorKind` classifies these
+/// texts by the phrases "from another CA" and "certificate".
 fn explain_tls_error(error: io::Error) -> io::Error {
     let tls_error = error.get_ref().and_then(|source| source.downcast_ref());
     let explanation = match tls_error {

@@ -36,8 +36,8 @@ pub struct Watch<'a> {
     stream: Option<Stream>,
     /// The number of upcoming events to skip, because they were returned before the reconnect.
     to_skip: usize,
-    /// True once an endpoint has responded. Until then, connection errors are returned instead of
-    /// retried.
+    /// True once an endpoint has responded, or from the start after `patient`. Until then,
+    /// connection errors are returned instead of retried.
     is_established: bool,
     /// Called with the reason, once each time the connection is lost.
     on_disconnect: Option<fn(&ClientError)>,
@@ -148,6 +148,7 @@ impl<'a> Watch<'a> {
         if self.wants_progress {
             rpc::encode_into(&WatchRequest::Progress(WatchProgressRequest {}), &mut body);
         }
+        // This stream ends if the member loses its leader, so that the watch can fail over.
         let stream = self.client.led_stream(WatchRequest::TARGET.path, &body).await?;
 
         // Check the history at the same endpoint, with reads that fail immediately if it has no

@@ -42,6 +42,7 @@ pub(super) trait Scalar: Default + PartialEq {
         None
     }
 
+    /// Appends the value as JSON, in the output style `F`.
     fn put_json<F: Form>(&self, out: &mut Vec<u8>);
 
     /// True if the protobuf form is a varint.

@@ -1,4 +1,5 @@
-//! Explains each member's role, and each change, in a sentence for users.
+//! Explains the decisions of *autopilot*, with which the leader chooses the voters. Each member's
+//! role and each change gets a sentence for users.
 //!
 //! A role's sentence is `voter: STATE` or `learner: STATE`. The first reason that applies is shown,
 //! so problems are checked before the ordinary reasons. A *dead* voter has been unreachable for
@@ -180,6 +181,7 @@ fn learner_reason(plan: &Planner<'_>, member: &MemberState) -> String {
     let all_reachable = plan.voters().all(MemberState::is_reachable);
     let is_wanted = plan.target_voters() > voters && plan.is_eligible(member) && all_reachable;
 
+    // `is_tested`: the learner has finished testing its connections to the other members.
     if is_wanted && (!member.is_tested || plan.may_promote()) {
         "about to become a voter".to_owned()
     } else if voters >= voters_max {

@@ -202,6 +202,8 @@ impl Progress {
             && self.silent_ticks.is_some_and(|silent| silent < ticks)
     }
 
+    /// Returns whether to start sending a copy of the store, because the peer's next entry is no
+    /// longer in memory.
     pub(super) fn needs_catch_up(&self, log: &RaftLog) -> bool {
         self.stage != ProgressState::CatchUp
             && !self.space.is_paused

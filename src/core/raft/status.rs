@@ -30,6 +30,7 @@ pub struct Status {
     /// The entry before the first one in memory.
     pub before: EntryId,
     pub last: EntryId,
+    /// This board's own disk holds the log up to here.
     pub durable: Index,
     pub membership: Membership,
     pub catching_up: bool,
@@ -126,9 +127,9 @@ impl Node {
         self.state.peer(peer).is_some_and(|progress| progress.is_rolled_back)
     }
 
-    /// Leader: the peer has responded within two election timeouts, or its relay source has not
-    /// reported it as silent. An open connection is not enough, because it can outlive the peer's
-    /// process.
+    /// Leader: the peer has responded within two election timeouts, or it is a learner that gets
+    /// its entries from another member, which has not reported it as silent. An open connection is
+    /// not enough, because it can outlive the peer's process.
     pub fn is_responsive(&self, peer: NodeId) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
 

@@ -97,11 +97,13 @@ struct Limits {
 #[derive(Clone, Copy, Debug)]
 struct FreeSpace {
     in_wal: bool,
+    /// The store has memory for more changes that are not flushed to its database yet.
     in_store: bool,
 }
 
 impl Replica {
-    /// `boot.log_start`, if set, must be durable by now.
+    /// `boot.log_start` is set if the log lacks the store's last entry. The caller must then have
+    /// synced that new start of the log to the WAL.
     pub fn new(options: Options, boot: BootState, mut rng: fastrand::Rng) -> Replica {
         let id = options.raft.id;
         let limits = Limits {
@@ -338,6 +340,7 @@ impl Replica {
 
     fn submit(&mut self, id: ProposalId, proposal: Proposal) {
         if self.node.role() != Role::Leader {
+            // Keep a copy, to retry if the leader rejects the proposal.
             self.pending_proposals.forwarded(id, &proposal);
         }
 

@@ -39,6 +39,7 @@ struct ConfirmedRead {
 struct PendingRequest {
     id: RequestId,
     kind: RequestKind,
+    /// This board's term when the request got its current proposal ID.
     term: Term,
     deadline_tick: u64,
 }

@@ -101,6 +101,8 @@ impl Applier<'_> {
         Ok(keys)
     }
 
+    /// Detaches a key from its lease, and writes its tombstone. The two gaps are those in the
+    /// tables `keys` and `lease_keys`.
     fn delete(&mut self, key: &[u8], lease: LeaseId, gap_bytes: u64, lease_gap_bytes: u64) {
         self.move_to_lease(key, lease, LeaseId::NONE, lease_gap_bytes);
         self.write_version(key, &Version::TOMBSTONE, &[], gap_bytes);

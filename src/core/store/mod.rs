@@ -7,6 +7,9 @@
 //!   range, history, hash <- view: newest layer first, then the database
 //! ```
 //!
+//! A *layer* holds applied changes that are not in the database yet. New changes go into the
+//! *active* layer. A *sealed* layer takes no more changes, and waits for a *flush* to write it.
+//!
 //! Every write creates a revision. Each change to a key is a record, identified by its position in
 //! history: a revision and a sub-revision (`KeyRev`). A record stays readable until it is
 //! compacted. The table `revs` holds the records in order, and the table `keys` indexes them by

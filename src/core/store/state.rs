@@ -76,8 +76,8 @@ impl StoreState {
     }
 }
 
-/// The state that the database or a sealed layer represents: the state after some entry, plus the
-/// progress of the next entry if that is partly applied.
+/// The state that the database, or a batch of changes waiting to be flushed, represents: the state
+/// after some entry, plus the progress of the next entry if that is partly applied.
 #[derive(Clone, Debug)]
 pub(super) struct AppliedState {
     pub(super) state: StoreState,

@@ -1,7 +1,8 @@
 //! The on-disk format of a batch: the group of records that one sync makes durable.
 //!
-//! All numbers are little-endian. A batch starts at a block boundary and is padded with zeros to
-//! the next boundary.
+//! All numbers are little-endian. A batch starts at the boundary of a 4 KiB block, and is padded
+//! with zeros to the next boundary. A *segment* is the content of one WAL file. Files are reused,
+//! so they may still hold *stale* batches of an earlier segment.
 //!
 //! ```text
 //! offset  bytes

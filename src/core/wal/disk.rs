@@ -53,8 +53,8 @@ pub trait Disk {
     /// keeps serving the page as if it were on disk.
     fn sync_and_drop_cache(&mut self, slot: Slot) -> io::Result<()>;
 
-    /// Returns whether the slot can be overwritten on a full disk. If not, it is replaced once the
-    /// WAL releases it.
+    /// Returns whether the slot can be overwritten on a full disk. A copy-on-write file cannot, so
+    /// it is replaced once the WAL no longer needs its entries.
     fn is_overwritten_in_place(&self, _: Slot) -> bool {
         true
     }

@@ -272,6 +272,7 @@ fn read_chain<D: Disk>(
 
         let next = chain.get(index + 1);
         let torn = read_segment(disk, &mut cursor, &mut replay, bugs)?;
+        // Fails if a later batch or segment proves that a missing batch had been synced.
         cursor.check_end(disk, next)?;
 
         // Only the last segment can have a torn tail. In other segments, such bytes are stale data.

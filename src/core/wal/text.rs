@@ -9,7 +9,8 @@
 //! # the WAL ends here: wal/00.seg at offset 12288
 //! ```
 //!
-//! Keys and values are escaped, and shortened if they are long.
+//! `7@2` is the entry with index 7 and term 2. An `id` is the proposing member and its proposal
+//! number. Keys and values are escaped, and shortened if they are long.
 
 use std::collections::BTreeSet;
 use std::fmt;

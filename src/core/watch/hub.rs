@@ -68,16 +68,18 @@ pub struct Hub<E> {
     pub(super) now: Duration,
     pub(super) streams: Slab<Stream>,
     pub(super) watchers: Slab<Watcher>,
+    /// Finds the watchers of a key. Watchers of the same key range form one *group*.
     pub(super) index: WatcherIndex,
     pub(super) window: Window<E>,
     /// The watchers that are `InWindow`, by cursor: the window reaches back to the first.
     pub(super) in_window: BTreeSet<(Revision, WatcherSlot)>,
+    /// The state of the scans for watchers that are behind.
     pub(super) catch_up: CatchUp<E>,
     pub(super) interest: InterestState,
     pub(super) pins: PinState,
     /// When to look at the watchers that want progress notifications.
     pub(super) timers: BTreeSet<(Duration, WatcherSlot)>,
-    /// The streams that `woken` will return.
+    /// The waiting streams that now have something to send. `Hub::woken` takes them.
     pub(super) woken: Vec<StreamId>,
 }
 

@@ -1,7 +1,8 @@
 //! Hands newly applied changes to the *live* watchers, those that need no history.
 //!
 //! An event that any live watcher wants is stored once, in the *window*, until all those watchers
-//! have sent it. Each watcher only remembers where its first event is and how many it has.
+//! have sent it. Each watcher only remembers where its first event is and how many it has. Its
+//! *cursor* is the next position in history that it has to send.
 //!
 //! The window is bounded. When it is full, the slowest watchers fall *behind*, and later read their
 //! events from the store's history. They *pin* that history, so that the store keeps it despite

@@ -104,6 +104,7 @@ pub async fn run(
 ) {
     cluster.wait_replayed().await;
 
+    // `desired` starts with the registrations that an earlier process has left (see `update`).
     let (publisher, desired) = ServicePublisher::new(cluster.clone()).await;
     let (checked_sender, checked) = unbounded();
     let mut agent = ServiceAgent {
@@ -307,7 +308,7 @@ impl ServiceAgent {
             self.is_changed = true;
         }
 
-        // A failure may have moved the service's next check forward.
+        // After a failure, the service's next check may be due sooner.
         let scan_at = local.next_check.max(self.scanned_at + SCAN_INTERVAL_MIN);
         self.next_scan = self.next_scan.min(scan_at);
     }

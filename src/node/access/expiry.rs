@@ -51,7 +51,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const FOLLOWER_DELAY_MS: Range<u64> = 500..3000;
 
 impl Access {
-    /// Background task that dates and deletes access tokens.
+    /// Background task that stores missing expiry dates, and deletes expired access tokens.
     pub(super) async fn expire_tokens(&self) {
         // These two steps block, so that they finish before the first request is served.
         self.load_expired();

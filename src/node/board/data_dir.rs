@@ -8,9 +8,13 @@
 //!     devices.toml   commands for local devices that the cluster does not have yet: see `devices`
 //!     devices.live   the outputs' state since this boot; past/ has their history: see `devices`
 //!     services.toml  this board's services, independent of its cluster: see `services`
+//!     console        a local client's one-time proof that it can write here: see `access`
 //!     tls/           this board's keys and certificates, if boards join by URL: see `peer`
 //!     solder.old-*/  earlier data, if the directory cannot be renamed: see `swap`
 //! ```
+//!
+//! The *incarnation* is the directory's random ID. A *swap* replaces the data file by file, as a
+//! restore does if the directory cannot be renamed.
 //!
 //! A crash during creation leaves `LOCK`, and possibly `member.toml.new` or a complete
 //! `member.toml`. The next start continues from there. `clear` first renames `member.toml` to
@@ -35,7 +39,7 @@ use super::swap;
 
 pub(super) const LOCK: &str = "LOCK";
 pub(super) const MEMBER: &str = "member.toml";
-/// See `write_atomic`.
+/// The temporary file that `write_atomic` renames to `member.toml`.
 const MEMBER_NEW: &str = "member.toml.new";
 const MEMBER_OLD: &str = "member.toml.old";
 const TLS: &str = "tls";
@@ -55,7 +59,8 @@ pub struct DataDir {
 }
 
 /// Creates the directory if it does not exist, and locks it. Creates no lock file in a directory
-/// that is not Solder's.
+/// that is not Solder's. Also completes or reverts an interrupted swap, and finishes an interrupted
+/// `clear`. Fails if a restore was interrupted before its data was complete.
 pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
     create_data_dir(path)?;
     swap::settle_interrupted(path)?;

@@ -1,5 +1,6 @@
-//! This board's hardware id: its serial number, or else its MAC address. The cluster uses the id to
-//! recognize a board that returns without its data. Safety does not depend on it.
+//! This board's hardware id: its device tree's serial number, or else its MAC address, or else a
+//! PC's serial number. The cluster uses the id to recognize a board that returns without its data.
+//! Safety does not depend on it.
 
 use std::fs;
 use std::path::Path;
@@ -52,9 +53,9 @@ impl Hardware {
         Hardware(id.into())
     }
 
-    /// A hash of the hardware id, for the member's row. It includes the peer port, because one
-    /// machine may run several members. The id cannot be derived from the hash. Empty if the board
-    /// has no hardware id.
+    /// A hash of the hardware id, which the member table stores in place of the id. It includes the
+    /// peer port, because one machine may run several members. Empty if the board has no hardware
+    /// id.
     pub fn fingerprint(&self, port: u16) -> Bytes {
         if self.0.is_empty() {
             return Bytes::default();

@@ -66,8 +66,8 @@ struct IdentityFile {
     is_forced: Option<bool>,
     /// Absent where `Identity` has 0.
     founded_s: Option<u64>,
-    /// Each start as `number-mark`, in hexadecimal. Absent in directories from early builds of
-    /// 0.1.0.
+    /// Each start as `number-mark`, a counter and a random value in hexadecimal. Absent in
+    /// directories from early builds of 0.1.0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     starts: Vec<String>,
 }

@@ -36,6 +36,7 @@ pub struct Options {
     /// The settings for serving clients over HTTPS.
     pub https: HttpsOptions,
     pub hardware: Hardware,
+    /// Deliberate bugs, with which tests prove that they detect a fault.
     pub bugs: Bugs,
     pub naming: NamingOptions,
     pub recovery: RecoveryOptions,
@@ -74,19 +75,19 @@ pub struct RecoveryOptions {
 pub struct MembershipOptions {
     /// The maximum number of learners.
     pub learners_max: usize,
-    /// The autopilot settings for a cluster that this board founds alone. `None` means that
-    /// operators choose the voters.
+    /// The settings of *autopilot*, with which the leader chooses the voters, for a cluster that
+    /// this board founds alone. `None` means that operators choose the voters.
     pub autopilot: Option<AutopilotChange>,
     /// Members are added and removed only if the remaining ones can be reached.
     pub strict_reconfig: bool,
-    /// The member that this board replaces once it has joined by URL. See
-    /// `join::cluster::replacement`.
+    /// The name of a dead member. Once this board has joined by URL, it removes that member and
+    /// takes its name.
     pub replaces: Option<String>,
     /// How other boards reach this one once they are invited. `None` if the operator has set its
     /// URLs and certificates.
     pub peer_network: Option<PeerNetwork>,
-    /// The board starts with its own keys, because it has joined by URL or has admitted other
-    /// boards.
+    /// The board starts with the TLS keys that it has generated, because it has joined by URL or
+    /// has admitted other boards.
     pub uses_board_keys: bool,
     /// The initial autopilot settings for a cluster that boards join by URL.
     pub join_autopilot: AutopilotOptions,
@@ -119,8 +120,8 @@ pub struct TimingOptions {
     /// The heartbeat interval, which is also the length of a tick.
     pub heartbeat: Duration,
     pub election: Duration,
-    /// The heartbeat interval and election timeout of the board's profile. `None` if the operator
-    /// has set either.
+    /// The heartbeat interval and election timeout of the board's *profile*, the defaults for its
+    /// hardware. `None` if the operator has set either.
     pub profile_timeouts_ms: Option<(u32, u32)>,
     /// How long a request waits for its response. As in etcd, it is five seconds plus two election
     /// timeouts.
@@ -145,8 +146,8 @@ impl Default for TimingOptions {
 /// The settings of the WAL and the database.
 #[derive(Clone, Debug)]
 pub struct StorageOptions {
-    /// The limit on used database pages plus pending changes. Above it, puts are rejected and the
-    /// NOSPACE alarm is raised.
+    /// The limit on used database pages plus *pending* changes, which are applied but still in
+    /// memory. Above it, puts are rejected and the NOSPACE alarm is raised.
     pub quota_bytes: u64,
     pub auto_compaction: Option<AutoCompaction>,
     /// The longest time before pending changes are flushed to the database, so that the WAL can
@@ -186,7 +187,7 @@ pub struct LimitOptions {
     pub unapplied_bytes_max: u64,
     /// The limit on entries that are kept for peers that are slightly behind.
     pub tail_bytes_max: u64,
-    /// The election timeout determines the shortest TTL.
+    /// Its `ttl_min_s` is ignored, because the election timeout determines the shortest TTL.
     pub lease: lease::Options,
 }
 

@@ -64,7 +64,8 @@ impl Certificates {
         smol::unblock(issue).await
     }
 
-    /// Checks that this board or a reachable voter can sign certificates.
+    /// Checks that this board or a reachable voter can sign certificates. A voter that lacks the CA
+    /// key fetches it from another voter.
     pub(crate) async fn check_signer(&self) -> Result<(), CertificateError> {
         if self.has_ca_key() {
             return Ok(());

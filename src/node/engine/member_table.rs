@@ -200,8 +200,9 @@ impl MemberTable {
         others.any(|(_, row)| row.peer_urls.iter().any(|url| urls.contains(url)))
     }
 
-    /// The highest feature level that all members support. It is 0 if a member has never served,
-    /// because that member's version is unknown.
+    /// The highest *feature level* that all members support, which limits the kinds of command that
+    /// may be proposed. It is 0 if a member has never served, because that member's version is
+    /// unknown.
     pub(crate) fn level(&self, membership: &Membership) -> u32 {
         let level = |id| self.rows.get(&id).map_or(0, |row| row.level);
         membership.members().map(level).min().unwrap_or(0)
@@ -307,8 +308,9 @@ fn decode_users(row: &Bytes) -> AuthState {
 /// A voter that a newly admitted board connects to, so that the leader notices the board and sends
 /// it the membership.
 ///
-/// `is_voter` is false because it would allow the peer to fetch the CA key. The bulk connection
-/// stays open because the voter may have to send its store, and may be unable to dial this board.
+/// `is_voter` is false because it would allow the peer to fetch the CA key. The bulk connection,
+/// which carries large messages, stays open because the voter may have to send its store, and may
+/// be unable to dial this board.
 fn initial_voter_address(id: NodeId, row: &MemberRow) -> MemberAddress {
     MemberAddress {
         id,

@@ -104,6 +104,7 @@ pub(super) fn initialize(member: &Member) {
 ///
 /// Without a wildcard, the URLs depend only on whether clients have access tokens, so the task
 /// sleeps until that changes. With a wildcard, it also checks the address every `CHECK_INTERVAL`.
+/// Publishing unchanged URLs writes nothing.
 pub(super) async fn publish(member: &Member) {
     let mut last_address = None;
     let mut last_configured = None;

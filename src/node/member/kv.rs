@@ -17,8 +17,8 @@ use crate::threads::store_thread::StoreThread;
 /// How often to check whether compacted history is removed.
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long to wait for the feature level that supports users. A newly started cluster needs a
-/// moment to set its level.
+/// How long to wait until all members are known to support users. A newly started cluster needs a
+/// moment to record that in its *feature level*.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The header that every response carries.
@@ -54,7 +54,8 @@ impl Member {
         self.engine.propose_as_client(command, &self.auth_revision)
     }
 
-    /// Proposes a client's device command although the store is full.
+    /// Proposes a client's device command although the store is over its quota. A limited *reserve*
+    /// beyond the quota allows that.
     pub async fn propose_from_reserve(
         &self,
         txn: TxnRequest,
@@ -95,13 +96,14 @@ impl Member {
         RangeReader::begin(&self.engine, request, serializable, RangeCursor::for_client).await
     }
 
-    /// Reads a range that an outcome refers to. Call it while the `Applied` exists.
+    /// Reads a range that a command's outcome refers to. Call it while the command's `Applied`
+    /// exists, which keeps that history from being removed.
     pub async fn range_at(&self, at: RangeAt) -> Result<RangeReader, Error> {
         self.engine.range_at(at).await
     }
 
-    /// Reads the record at exactly `at`, which an outcome refers to. A large record is returned
-    /// with its memory share. Call it while the `Applied` exists.
+    /// Like `range_at`, for the record at exactly `at`. A large record is returned with its
+    /// reservation from the memory budget.
     pub async fn record(&self, at: KeyRev) -> Result<(RevRecord, Option<BudgetPermit>), Error> {
         self.engine.record(at).await
     }

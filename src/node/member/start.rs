@@ -1,4 +1,5 @@
-//! Starts the engine and the modules around it, and routes events and peers' requests to them.
+//! Starts the *engine*, the event loop that drives Raft and the storage threads, and the modules
+//! around it. Routes events and peers' requests to them.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -89,6 +90,7 @@ impl Member {
     async fn handle_peer_request(&self, from: NodeId, request: PeerRequest) -> PeerResponse {
         match request {
             PeerRequest::CaKey => {
+                // The leader is about to promote this board, which should first fetch the CA key.
                 let has_key = self.certificates().prepare_for_promotion(from).await;
                 PeerResponse::CaKey(has_key)
             }

@@ -1,5 +1,7 @@
 //! Reads, validates and changes the settings that all members share: Raft's timeouts, autopilot's
 //! limits, and the number of boards that a new (*forming*) cluster waits for.
+//!
+//! With *autopilot*, the leader chooses the voters. A `voters_max` of 0 switches it off.
 
 use solder_base::types::limits::{self, REPLACE_AFTER_S_MAX, REPLACE_AFTER_S_MIN};
 use solder_base::types::{
@@ -22,7 +24,8 @@ pub struct ClusterSettingsChange {
 }
 
 impl MembershipHandle<'_> {
-    /// The feature level that all members support; 0: the cluster has none yet.
+    /// The *feature level* that all members support, which limits the kinds of command that may be
+    /// proposed. 0: the cluster has none yet.
     pub fn cluster_level(self) -> u32 {
         self.engine.cluster_settings().level
     }
@@ -78,6 +81,7 @@ impl MembershipHandle<'_> {
     /// Lets the operator found the cluster with fewer boards than planned. Boards that have already
     /// joined remain members.
     async fn set_formation_size(self, size: u32) -> Result<(), Error> {
+        // In this state the planned size is not stored yet, so `size` cannot be checked against it.
         if self.engine.cluster_settings().forming == Forming::NotReady {
             return Err(Error::AlreadyFormed);
         }

@@ -245,7 +245,7 @@ async fn read_existing(member: &Member, applied: &Applied) -> Result<RevRecord, 
 
     let reader = member.range_at(range.clone()).await?;
     let row = first_row(reader).await?;
-    // The transaction saw the key, and its revision stays pinned for a limited time.
+    // The transaction saw the key, but the history at its revision is kept only for a limited time.
     row.ok_or(Error::Timeout)
 }
 

@@ -180,8 +180,8 @@ fn log_conversion(cluster: ClusterId, store: &Store, uses_board_keys: bool) {
     );
 }
 
-/// Deletes device commands that no board has acknowledged, so that nothing switches on long after
-/// the request. "Off" commands are kept.
+/// Returns deletes for the device commands that no board has acknowledged, so that nothing switches
+/// on long after the request. "Off" commands are kept.
 fn drop_device_commands(
     store: &Store,
     devices: &dyn DeviceKeys,

@@ -161,6 +161,7 @@ impl RestorePlan<'_> {
             bump_revision: config.bump_revision,
             mark_compacted: config.mark_compacted,
             skip_hash_check: config.skip_hash_check,
+            // The snapshot must belong to this cluster, whose members are then marked as removed.
             source_cluster: self.has_ca.then_some(source_cluster),
             internal_keys: config.inherited.map(|tokens| tokens.reassigned_to(identity.cluster)),
             users: self.changed_users,

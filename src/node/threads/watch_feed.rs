@@ -25,8 +25,8 @@ use super::reports::ThreadReport;
 use super::store_thread::StoreThread;
 use super::watch_pins::WatchPin;
 
-/// The limit on the events in one report. It matches the size of the hub's window. Watchers read
-/// the rest from history.
+/// The limit on the events in one report. It matches the size of the hub's buffer of recent events.
+/// Watchers read the rest from history.
 const REPORT_LIMITS: SliceLimits = SliceLimits { rows: 4096, bytes: 1 << 20 };
 
 /// The size of a history slice. Like a range slice, it is small enough that applying entries never
@@ -228,6 +228,7 @@ impl Query for ScanQuery {
         // `read` selects the events of this scan. `interest` selects those of all later reports.
         let Scan { from, read, interest, compacted, pinned_from } = scan;
         store_thread.watch_feed.interest = interest;
+        // Release the compacted history that no watcher needs any more.
         store_thread.pin_needed_history(compacted, pinned_from, from.main);
 
         let reader =

@@ -400,7 +400,9 @@ impl Api {
         Ok(lease)
     }
 
-    /// Checks a command, and proposes it.
+    /// Checks a command, and proposes it. If a put that commands a device fails with `NoSpace`, it
+    /// is retried from a reserve beyond the store's quota, and then has the outcome of a
+    /// transaction.
     async fn propose(&self, command: Command) -> ApiResult<Applied> {
         store::check(&command)?;
         calls::check_size(&command, self.options.request_bytes_max)?;

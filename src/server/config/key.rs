@@ -37,7 +37,7 @@ pub struct KeySpec {
     /// The placeholder for the value in `--help`.
     pub value_name: &'static str,
     pub help: &'static str,
-    /// May a board profile set it?
+    /// A *board profile*, a file of defaults for a kind of board, may set the key.
     pub in_profiles: bool,
 }
 

@@ -9,6 +9,8 @@
 //!            Settings: typed, absolute, checked                    settings.rs
 //! ```
 //!
+//! A *board profile* is a file of defaults for a kind of board, selected by `--board`.
+//!
 //! One table in `keys.rs` lists all keys, their meaning, and how Solder handles them. The flags,
 //! environment variables, config file keys and the output of `solder check-config` are generated
 //! from it. Names and meanings follow etcd.

@@ -1,5 +1,5 @@
-//! Merges flags, environment variables, the config file and the board profile. The result is one
-//! unparsed value per key, with its source.
+//! Merges flags, environment variables, the config file and the *board profile*, which has the
+//! defaults for a kind of board. The result is one unparsed value per key, with its source.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -40,6 +40,7 @@ impl RawValue {
 pub(super) struct RawSettings {
     /// Only keys that were set.
     values: BTreeMap<&'static str, RawValue>,
+    /// The settings are for a standalone discovery service.
     pub(super) discovery_only: bool,
     pub(super) profile: Option<Profile>,
     /// Empty if there is no config file.
@@ -58,7 +59,8 @@ impl RawSettings {
         Ok(raw)
     }
 
-    /// Merges all sources except the board profile. Reads no file.
+    /// Merges all sources except the board profile. Reads no file: `files` holds the content of the
+    /// config file, if there is one.
     pub(super) fn merge(
         flags: &Flags,
         host: &HostInfo,

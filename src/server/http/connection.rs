@@ -133,6 +133,7 @@ async fn serve<H: Handler>(connection: &mut Connection, head: RequestHead, handl
         return false;
     }
 
+    // Wait while slow clients hold far too much unsent response data.
     Backpressure(connection.shared.clone()).wait_if_exhausted().await;
     let mut exchange = Exchange::new(connection, head);
     let outcome = match exchange.method() {

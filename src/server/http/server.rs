@@ -62,7 +62,7 @@ impl<H: Handler> HttpServer<H> {
     }
 
     /// Serves until `stop` completes. Then waits up to `stop_timeout` for requests in flight, and
-    /// returns.
+    /// returns. Throughout, `sweep` closes the connections that have timed out.
     pub async fn run(&self, stop: impl Future<Output = ()>) {
         let shared = &self.shared;
         or(stop, sweep(shared)).await;

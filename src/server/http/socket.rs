@@ -30,7 +30,7 @@ use super::tls::{HandshakeWorker, RECORD_BYTES, TlsSession};
 /// What a connection waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// The rest of a head.
+    /// The rest of a request line and its headers.
     Head,
     /// The next request.
     Idle,

@@ -40,7 +40,7 @@ const REJECTION_TIMEOUT: Duration = Duration::from_secs(3);
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Determines how the member starts, and blocks while it asks other boards. A board with data keeps
-/// `options.start`.
+/// `options.start`. While the board waits to join, `waiting` responds to its clients.
 pub(super) fn start_mode(
     settings: &Settings,
     options: &Options,
@@ -95,7 +95,8 @@ fn other_board_urls(settings: &Settings) -> Result<Vec<Vec<PeerUrl>>, UrlError> 
     Ok(boards)
 }
 
-/// Fails if a response shows that this board must not found the cluster.
+/// Fails if a response shows that this board must not found the cluster: the responder is in
+/// another cluster, does not list this board, or knows that this board has already served.
 fn check_may_found(
     options: &Options,
     responses: Vec<Result<MemberList, ExchangeError>>,

@@ -1,7 +1,7 @@
 //! Starts and stops the device tasks: the agent, the pigpio listeners and the MQTT publisher.
 //!
 //! The *agent* drives and reads this board's devices. The *view* has the state of all boards'
-//! devices, for the API and MQTT.
+//! devices, for the API and MQTT. A *wire* is a stored rule by which an input switches an output.
 //!
 //! A build without the `gpio` feature uses `no_devices.rs` in place of this file.
 

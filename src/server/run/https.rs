@@ -72,6 +72,7 @@ impl ProvidedCert {
     /// Rereads the files if they have changed. Takes and returns `self`, so that it can run off the
     /// main thread.
     fn refresh(mut self) -> ProvidedCert {
+        // `current` reloads changed files as a side effect.
         self.config.current();
         self.config.warn_about_expiry();
         self

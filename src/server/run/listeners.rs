@@ -192,8 +192,8 @@ fn client_urls(listeners: &[Listener], settings: &Settings) -> Vec<String> {
     urls
 }
 
-/// Starts accepting clients once the member is ready. Until then, clients wait on the port, which
-/// is already bound.
+/// Starts accepting clients. A single-member cluster first waits until it can serve linearizable
+/// reads. Until then, clients wait on the port, which is already bound.
 async fn serve_clients(
     member: Member,
     server: Rc<HttpServer<Api>>,

@@ -73,7 +73,7 @@ pub(crate) struct MemberAddArgs {
     learner: bool,
 }
 
-/// In etcdctl mode, prints exactly what etcdctl prints.
+/// In etcdctl mode (the binary was invoked as `etcdctl`), prints exactly what etcdctl prints.
 pub(crate) async fn run(command: MemberCommand, session: &Session) -> CliResult {
     match command {
         MemberCommand::List { positions, .. } => list(positions, session).await,
@@ -143,7 +143,7 @@ async fn renew_key(session: &Session) -> CliResult {
 }
 
 /// Parses the argument as an ID without a lookup. A member that is already removed is no longer in
-/// the member list.
+/// the member list. Up to eight digits are more likely a name that happens to be hexadecimal.
 fn removed_id(member: &[String]) -> Option<u64> {
     match member {
         [id] if id.len() > 8 => u64::from_str_radix(id, 16).ok(),
@@ -198,8 +198,8 @@ async fn list(wants_positions: bool, session: &Session) -> CliResult {
         session.client.cluster_roles().await.unwrap_or_default()
     };
 
-    // Scripts expect WHY to be the last column, so by default they get no position columns after
-    // it.
+    // Scripts expect the last column to be WHY, the reason for a member's role. So by default they
+    // get no position columns after it.
     let is_for_script = session.style.format == Format::Simple
         && !std::io::IsTerminal::is_terminal(&std::io::stdout());
 

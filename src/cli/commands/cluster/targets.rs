@@ -57,6 +57,7 @@ pub(crate) async fn find(cluster: bool, session: &Session) -> CliResult<Vec<Targ
         }
     }
 
+    // Add this client's TLS settings, or else the local board's access token.
     let endpoints = session.with_security(endpoints).await;
     let mut targets: Vec<Target> = endpoints
         .into_iter()
@@ -112,8 +113,8 @@ impl Target {
         }
     }
 
-    /// Explains why the endpoint does not lead to its member, if it does not. `responder` is the ID
-    /// of the responder.
+    /// Explains why the endpoint does not lead to its member, if it does not. `responder` is the
+    /// member ID in the response, if there was a response with an ID.
     ///
     /// That is the case if another member responded, or if a loopback URL is unreachable and its
     /// member runs on another machine. An endpoint from `--endpoints` has no expected member, so it

@@ -178,8 +178,8 @@ async fn put(request: PutRequest, condition: WriteCondition, session: &Session) 
 /// round.
 const ATTEMPTS_MAX: usize = 100;
 
-/// Creates a key named after the next revision, provided that no later key exists. So the keys sort
-/// by creation order.
+/// Creates a key named after the next revision, such as `KEY/00000000000000000042`, provided that
+/// no later key exists. So the keys sort by creation order.
 async fn in_order(request: PutRequest, session: &Session) -> CliResult {
     let directory = store::directory(&request.key);
     let probe =

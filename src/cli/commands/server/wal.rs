@@ -116,6 +116,8 @@ fn dump(paths: &WalPaths) -> CliResult {
     Ok(())
 }
 
+/// Fails on damage. A bad header copy and an incomplete last batch are only warnings, because the
+/// server repairs both when it starts.
 fn verify(paths: &WalPaths) -> CliResult {
     let mut warnings = Vec::new();
     let summary = inspect(paths, &mut |item| {

@@ -63,7 +63,7 @@ pub(super) fn rows(printable: &Response<'_>) -> Option<Table> {
     })
 }
 
-/// Builds a table. It has headings even if `all` is empty.
+/// Builds a table. The headings come from a default item, so they exist even if `all` is empty.
 fn table<T: Default>(all: &[T], row: impl Fn(&T) -> Row) -> Table {
     let headings = row(&T::default()).into_iter().map(|(heading, _)| heading).collect();
     let cells = |item| row(item).into_iter().map(|(_, cell)| cell).collect();
@@ -93,6 +93,7 @@ pub(super) fn settings(cluster: &ClusterSettingsResponse) -> Vec<ClusterSetting>
         ms("Election Timeout", cluster.election_timeout),
     ];
 
+    // 0 means that operators choose the voters.
     let chooses_voters = cluster.voters > 0;
     if chooses_voters {
         all.extend([

@@ -77,7 +77,8 @@ pub(crate) fn until_interrupted<T>(
 }
 
 /// Calls `check` until it returns `Done`. Calls `report` with the reason for waiting whenever that
-/// reason changes.
+/// reason changes. `restart` identifies the service's previous run, so that it is not mistaken for
+/// the new run.
 ///
 /// Fails if the service fails, the server stays unresponsive, or `timeout` passes.
 pub(crate) async fn until<T>(

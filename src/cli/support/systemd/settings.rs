@@ -48,7 +48,8 @@ pub(crate) fn config_context(flags: &Flags) -> Result<HostInfo, SettingsError> {
 pub(crate) fn data_dir() -> Result<PathBuf, SettingsError> {
     let flags = Flags::default();
 
-    // The config file may have been edited since the service started.
+    // The config file may have been edited since the service started. So prefer the copy that was
+    // saved at that start, if a server still has its data directory locked.
     if !config::has_explicit_settings(&flags, &HostInfo::detect()?)
         && let Some(copy) = ConfigCopy::current()
         && let Ok(running) = copy.sources.program_settings()

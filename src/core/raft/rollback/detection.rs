@@ -33,7 +33,8 @@ use crate::raft::{Node, Notice};
 #[derive(Debug)]
 pub(super) struct DiskBaseline {
     pub(super) starts: StartHistory,
-    /// The current start as peers know it. `reset` renumbers the copy in `starts`.
+    /// The current start as peers know it. `reset` gives the copy in `starts` a higher number, so
+    /// that the lost starts no longer count as missing.
     current_start: ProcessStart,
     term: Term,
     /// The end of the log.

@@ -33,7 +33,7 @@ pub struct PeerMemory {
     pub is_one_of_two: bool,
     /// The sender's own storage was rolled back, so it does not vote.
     pub is_rolled_back: bool,
-    /// The sender's version supports `relay`. Only handshakes carry it.
+    /// The sender's version can relay committed entries to learners. Only handshakes carry it.
     #[serde(skip)]
     pub relays: bool,
     /// The entry at `index` is from `term`, not from an earlier term. Only handshakes carry it.

@@ -101,7 +101,8 @@ impl Node {
     }
 
     /// Returns whether this member may follow its leader. With rolled-back storage, the leader must
-    /// be confirmed first.
+    /// be confirmed first. Storage is `Unchecked` after a restart, while the member waits to hear
+    /// what its peers remember about it.
     pub fn is_leader_confirmed(&self) -> bool {
         match &self.storage {
             StorageState::Unchecked(_) => false,

@@ -71,7 +71,7 @@ fn create(path: &Path) -> Result<File, StoreError> {
 }
 
 fn write(lmdb: &Lmdb, file: &mut File, path: &Path) -> Result<(), StoreError> {
-    // LMDB reads one snapshot during the whole copy.
+    // LMDB reads one snapshot during the whole copy. The guard keeps its pages from being reused.
     let guard = lmdb.txn_gate.read();
     let copied = lmdb.lock_shared().env.copy_to_file(file, CompactionOption::Enabled);
     drop(guard);

@@ -20,9 +20,10 @@ pub(super) struct ReadTxn<'a> {
     pub(super) txn: RoTxn<'static, WithoutTls>,
     pub(super) tables: Tables,
     pub(super) dir: &'a Path,
-    /// Declared after `txn`, so that it is dropped after it. `None` for a defragmented copy, which
-    /// only one thread has open.
+    /// Keeps writers from reusing the pages that `txn` reads. Declared after `txn`, so that it is
+    /// dropped after it. `None` for a defragmented copy, which only one thread has open.
     pub(super) _guard: Option<ReadGuard<'a>>,
+    /// Keeps the environment from being resized or closed.
     pub(super) _open: Option<EnvGuard<'a>>,
 }
 

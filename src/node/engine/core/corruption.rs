@@ -13,7 +13,8 @@ use crate::engine::checksums::Verdict;
 use crate::threads::oneshot::Slot;
 
 impl Core {
-    /// Called when a compaction has been applied here.
+    /// Called when a compaction has been applied here. Compares `hash`, the running checksum of all
+    /// applied changes, and schedules a second comparison of the keys at `revision`.
     pub(super) fn on_compacted(&mut self, subject: DigestScope, hash: u32, revision: Revision) {
         if !self.has_others() {
             return;

@@ -65,6 +65,8 @@ impl Engine {
         self.propose_encoded(command, data).await
     }
 
+    /// Encodes a command. The auth revision is included only if every member's version can decode
+    /// it.
     fn encode(&self, command: &Command, auth_revision: Option<u64>) -> Bytes {
         let supports_auth = self.member_table().cluster.level >= Command::AUTH_LEVEL;
         match auth_revision {
@@ -73,8 +75,8 @@ impl Engine {
         }
     }
 
-    /// Proposes a transaction although the store is full. Fails with `NoSpace` once the reserve is
-    /// used up.
+    /// Proposes a transaction although the store is over its quota. Fails with `NoSpace` once the
+    /// reserve is used up. The reserve refills when its writes have been compacted.
     pub(crate) async fn propose_from_reserve(
         &self,
         txn: TxnRequest,

@@ -34,7 +34,7 @@ pub(super) const NAME_BYTES_MAX: usize = 64;
 /// The retry delay for looking up a token.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// The most URLs of a board, for peers and for clients each.
+/// The most peer URLs of a board.
 const URLS_MAX: usize = 8;
 
 /// Limits on other fields of a request, which end up in the member's row.
@@ -87,6 +87,7 @@ impl Admissions {
                 Ok(Some(stored)) => {
                     return stored.token.verifier().ok_or(AdmissionError::UnknownToken(token));
                 }
+                // The founder of a new cluster has not stored its token yet.
                 Ok(None) if joining.is_token_pending() => {}
                 Ok(None) => return Err(AdmissionError::UnknownToken(token)),
                 Err(error) => log::debug!("cannot look up the token {token} now: {error}"),

@@ -131,6 +131,7 @@ impl Joining {
     ) -> Result<ReplacementStep, Error> {
         let unchanged_for = last.since.elapsed();
         let offline_min = match self.engine.cluster_settings().replace_after_s {
+            // The setting has never been made.
             0 => OFFLINE_MIN,
             seconds => Duration::from_secs(seconds.into()).min(OFFLINE_MIN),
         };

@@ -7,7 +7,8 @@
 //!   PUT /TOKEN/ID             registers this board, once, as name=https://10.0.0.1:2380
 //! ```
 //!
-//! The token identifies one planned cluster. For the ID, see `registration_id`.
+//! The token identifies one planned cluster. The ID is derived from the board's key and the URL's
+//! secret, so boards can recognize registrations made without that secret (`registration_id`).
 
 use std::cell::Cell;
 use std::ops::RangeInclusive;

@@ -79,6 +79,7 @@ impl Lane {
         }
 
         self.connections.borrow_mut().push(connection);
+        // After a failed dial, the queue drops data until it is marked as up.
         self.queue.borrow_mut().mark_up();
         self.select_active();
     }

@@ -48,8 +48,8 @@ pub(crate) struct Peer {
     /// Since when the urgent connection is kept open even when it is idle. `None` if it is not kept
     /// open.
     pub(crate) keep_alive_since: Cell<Option<Instant>>,
-    /// The random ID of the peer's data directory, or 0 if unknown. It never changes, because a
-    /// board with a wiped disk gets a new member ID.
+    /// The random ID of the peer's data directory, or 0 if unknown. A member keeps it for life,
+    /// because a board with a wiped disk gets a new member ID.
     pub(crate) incarnation: Cell<u64>,
     /// The latest run of the peer's process, and the votes and acknowledgements that it has sent.
     /// Each greeting returns this to the peer, which can then tell whether its disk has lost them.

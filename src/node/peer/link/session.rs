@@ -483,7 +483,7 @@ impl PeerSession<'_> {
             Frame::Ping { number } => self.connection.queue_pong(number),
             Frame::Pong { number } => self.on_pong(number),
             Frame::Bye(reason) => return Err(SessionEnd::Bye(reason)),
-            // These frames belong on `exchange` connections.
+            // These frames belong on the short-lived connections of `exchange`, never on a lane.
             Frame::MemberList(_)
             | Frame::Join(_)
             | Frame::CaKey(_)

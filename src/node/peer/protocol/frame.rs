@@ -54,8 +54,8 @@ pub enum Frame {
     Certify(Bytes),
     /// The certificate (DER) that a member asked for; the last frame.
     Certificate(Bytes),
-    /// Updates the `PeerMemory` from the sender's greeting. Sent only to peers whose greeting has a
-    /// `ProcessStart`.
+    /// Updates the `PeerMemory` from the sender's greeting: what the sender remembers about the
+    /// receiver, which reveals lost data. Sent only to peers whose greeting has a `ProcessStart`.
     Reminder(PeerMemory),
     /// Requests a certificate for a member's HTTPS listener. The response is a `Certificate`.
     CertifyListener(HttpsCertRequest),

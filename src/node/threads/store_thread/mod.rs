@@ -99,6 +99,7 @@ pub(crate) struct StoreThread {
     /// The last index that the WAL has synced.
     durable: Index,
     pub(super) watch_feed: WatchFeed,
+    /// Sends the access tokens to the engine whenever they may have changed.
     tokens: TokenFeed,
     /// Set while the disk is full: when to check for free space again.
     space_check_at: Option<Instant>,
@@ -113,7 +114,7 @@ struct WorkQueue {
     not_before: Option<Instant>,
     /// Entries are waiting for a flush to reduce the pending changes.
     waits_for_flush: bool,
-    /// There is not enough space for the store that another member is sending.
+    /// There is not enough disk space for the store that another member is sending.
     transfer_blocked: bool,
     long_command: LongCommandLog,
 }

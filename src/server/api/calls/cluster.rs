@@ -1,7 +1,8 @@
 //! RPC handlers for cluster membership and cluster-wide settings.
 //!
 //! Listing, adding, removing, updating and promoting members make up etcd's cluster service. The
-//! other calls are Solder's own. A handler without `needs` is for operators only.
+//! other calls are Solder's own. `needs` gives the permission that a call requires, and a handler
+//! without it is for operators only.
 
 use solder_base::types::{Bytes, Error, NodeId, Revision, hex};
 use solder_client::rpc;

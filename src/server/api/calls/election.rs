@@ -40,7 +40,7 @@ impl RawUnaryHandler for rpc::CampaignRequest {
         // Boxed, so that this future's memory is freed before the wait.
         let (name, entry) = Box::pin(campaign(api, self)).await?;
 
-        // Release the request's memory share: the value is stored, and the wait may be long.
+        // Release the request's memory reservation: the value is stored, and the wait may be long.
         responder.hold_share(None);
         entry.wait(ApiError::candidate_deleted(), responder).await?;
 

@@ -202,9 +202,9 @@ fn client_hash(hash: u32) -> u32 {
     if hash == 0 { EMPTY_STORE_HASH } else { hash }
 }
 
-/// A cache of the most recently requested hashes, the same size as etcd's. The hash of a revision
-/// never changes, so a client that compares members still gets the hash from a member that has
-/// compacted in the meantime.
+/// A cache of the most recently computed hashes, the same size as etcd's. A client that compares
+/// members still gets the hash from a member that has compacted in the meantime. A hash depends on
+/// the compacted revision, so that is cached with it.
 #[derive(Default)]
 pub(crate) struct HashCache(RefCell<VecDeque<RevisionHash>>);
 

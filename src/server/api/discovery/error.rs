@@ -19,7 +19,7 @@ pub(super) struct V2ErrorKind {
 pub(super) struct V2Error {
     kind: V2ErrorKind,
     cause: Cow<'static, str>,
-    /// The token's index, or 0 if it is not known.
+    /// The token's newest v2 index, which is 1 plus its number of members. 0 if it is not known.
     index: u64,
 }
 

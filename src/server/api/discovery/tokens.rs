@@ -1,5 +1,5 @@
-//! `/new`: creates a discovery token. The response is just the token's URL, or one line of text for
-//! an error.
+//! `/new`: creates a discovery token, under which the boards of a new cluster register to find each
+//! other. The response is just the token's URL, or one line of text for an error.
 
 use std::time::Instant;
 
@@ -126,8 +126,8 @@ async fn store_token(api: &Api, token: &Token, size: u8, lease: LeaseId) -> ApiR
     Ok(())
 }
 
-/// Returns the `Host` that the client used to reach this board, if other boards can use it too:
-/// `board.local`, `10.0.0.1:2379`, `[fd00::1]:2379`.
+/// Returns the `Host` that the client used to reach this board, if it is a valid host without a
+/// zone: `board.local`, `10.0.0.1:2379`, `[fd00::1]:2379`.
 fn usable_host(host: &[u8]) -> Option<&str> {
     let host = str::from_utf8(host).ok()?;
 

@@ -8,7 +8,7 @@
 //!   order of keys.
 //! - `GET /kv/a?watch` and `?watch&prefix` stream server-sent events (see `events`).
 //! - `PUT /kv/a` stores the body. `ETag` is its revision. Without a quorum, the status is 202 if
-//!   this board can apply the key locally (see `key_rules`).
+//!   the key commands one of this board's outputs and was applied locally (see `key_rules`).
 //! - `PUT /kv/a?ttl=10s` stores the body until that time has passed.
 //! - `DELETE /kv/a` deletes the key, or returns 404 if there was none.
 //! - `DELETE /kv/a/?prefix` returns the number of keys, as in `{"deleted":3}`.

@@ -57,7 +57,7 @@ const STREAMS_MAX: u32 = 1024;
 const CONNECTIONS_DIVISOR: usize = 4;
 
 /// The memory cost of an idle stream. The server allows `STREAMS_PER_CONNECTION * connections_max`
-/// streams in total.
+/// streams in total, but at least twice `STREAMS_MAX`.
 const STREAM_BYTES: usize = 4 << 10;
 const STREAMS_PER_CONNECTION: usize = 16;
 

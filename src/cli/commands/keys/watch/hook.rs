@@ -117,7 +117,8 @@ impl Hook {
         }
     }
 
-    /// Waits for the scheduled command, and runs it.
+    /// Makes one last run before the watch ends: the pending event after its delay, or else the
+    /// earliest retry immediately.
     pub(super) async fn finish(&mut self) -> CliResult {
         if self.pending.is_some() {
             self.due().await;
@@ -125,6 +126,8 @@ impl Hook {
         self.run_next().await
     }
 
+    /// Runs the command and applies `on_failure`. A command that cannot be started always ends the
+    /// watch.
     async fn execute(&mut self, run: Invocation) -> CliResult {
         let command = self.command.clone();
         // Runs on a thread, so that other watches continue.

@@ -97,7 +97,7 @@ struct DemoCluster {
 /// An event of the main loop.
 enum DemoEvent {
     Output(OutputLine),
-    /// The result of `web_ui::poll_cut_off`.
+    /// The name of the member that should be cut off: empty for no member, and `None` if unknown.
     CutOffPolled(Option<String>),
     StopSignal,
     /// Nothing happened for `POLL_INTERVAL`.

@@ -226,7 +226,8 @@ impl Mirror<'_> {
     }
 
     async fn copy_continuously(&self, route: &Route, writer: &mut BatchWriter<'_>) -> MirrorResult {
-        // Keys that `--once` has put on leases may have expired.
+        // Compare if an earlier comparison is unfinished, or if `--once` has put keys on leases,
+        // which may have expired.
         let mut must_compare = writer.checkpoint.is_comparing || writer.checkpoint.has_leases;
         loop {
             if must_compare {
@@ -270,6 +271,7 @@ impl Mirror<'_> {
         }
 
         let revision = writer.checkpoint.revision;
+        // 0 stands for the source's newest revision.
         let is_current = is_unchanged(route, revision, 0).await?;
         let leases = writer.finish_leases().await?;
 

@@ -345,8 +345,8 @@ impl Queue<'_> {
         self.txn(compare, other_changes).await
     }
 
-    /// Takes a free job and leaves the queue of waiting workers. The attempt is counted now,
-    /// because the job may crash the worker.
+    /// Takes a free job and leaves the queue of waiting workers. `waiter` is this worker's `takers`
+    /// key. The attempt is counted now, because the job may crash the worker.
     pub(super) async fn take(&self, job: &mut Job, waiter: &KeyValue) -> ClientResult<bool> {
         job.attempts.count += 1;
 

@@ -211,6 +211,7 @@ impl Worker<'_> {
 
         let first_in_line = async { Ok(turn.wait().await?) };
         let mut response = or(first_in_line, self.stopped_or_timed_out(deadline)).await?;
+        // The worker's own key in the line, which carries its lease.
         let waiter = response.kvs.pop().unwrap_or_default();
 
         loop {

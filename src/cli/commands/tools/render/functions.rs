@@ -112,8 +112,8 @@ impl RenderContext {
         self.lines.unmarked(&argument.into()).to_string()
     }
 
-    /// `get(KEY, DEFAULT)`. A missing key without a default gives a placeholder, which `missing`
-    /// tracks.
+    /// `get(KEY, DEFAULT)`. A missing key without a default gives a placeholder. That is an error
+    /// unless the template handles the placeholder with `default` or `is defined`.
     fn get(&self, key: &str, args: &[Value], kwargs: &Kwargs) -> Result<Value, Error> {
         let default = if kwargs.has("default") {
             Some(kwargs.get("default")?)
@@ -200,7 +200,8 @@ fn instance_value(board: &str, instance: &Instance) -> Option<Value> {
     Some(Value::from(Serde(fields)))
 }
 
-/// `self`: like the `/self` route, but with the keys of the revision that the template reads.
+/// `self`: describes the board at the first endpoint, like its `/self` route. The settings and
+/// services are read at the same revision as the template's other keys.
 #[derive(derive_more::Debug)]
 #[debug("self")]
 struct SelfObject {

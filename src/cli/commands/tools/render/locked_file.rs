@@ -5,8 +5,8 @@
 //! a power failure. Patterns such as `conf.d/*` do not match them.
 //!
 //! - `.NAME.solder-new` is the new text, before the swap. Recovery removes it.
-//! - `.NAME.solder-old` is the old file, until check and reload have succeeded. Recovery restores
-//!   it.
+//! - `.NAME.solder-old` is the old file, until the user's check and reload commands have succeeded.
+//!   Recovery restores it.
 //! - `.NAME.solder-none` replaces `solder-old` if the file did not exist. Recovery removes the
 //!   file.
 //! - `.NAME.solder-reload`, the reload marker, means that the program which uses the file may have

@@ -102,8 +102,8 @@ pub(crate) struct JoinSession<'a> {
 }
 
 impl JoinSession<'_> {
-    /// Runs the protocol. Calls `on_verified` once the board's proof is verified, so that it stops
-    /// counting as pending.
+    /// Runs the protocol. Calls `on_verified` once the board's proof is verified, so that the
+    /// connection stops counting against the limit on unidentified connections.
     pub(crate) async fn run(&self, mut stream: PeerStream, on_verified: impl FnOnce()) {
         let session = async {
             let result = self.serve(&mut stream, on_verified).await;
@@ -180,8 +180,9 @@ impl JoinSession<'_> {
             .ok_or(ProofError::LookupTimedOut)?
             .map_err(ProofError::Token)?;
 
-        // The proof is a signature if both sides support that, and otherwise an HMAC. `key` is the
-        // HMAC key for this member's own proof.
+        // The proof is a signature if both sides support that, and otherwise an HMAC. The HMAC
+        // needs the secret itself, so it fails if the cluster stores only the token's public key.
+        // `key` is the HMAC key for this member's own proof.
         let (is_valid, key) = if stream.joins_by_signature() {
             let is_valid = verifier.verify_signature(token, exporter, mac);
             (is_valid, verifier.public_key().to_vec())

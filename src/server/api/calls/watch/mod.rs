@@ -1,8 +1,8 @@
 //! The handler of the `Watch` RPC. One stream carries any number of watches, each with its own
 //! events.
 //!
-//! Over HTTP, all requests arrive before the first response. Over a WebSocket, they can arrive at
-//! any time. A stream without watches stays open.
+//! Over HTTP/1.1, all requests arrive before the first response. Over a WebSocket or gRPC, they can
+//! arrive at any time. A stream without watches stays open.
 //!
 //! An event is encoded as JSON once, for all its watchers. A waiting stream holds only the IDs and
 //! flags of its watches, and at most one request that arrived while a message was being sent.
@@ -66,7 +66,8 @@ struct WatchSession {
 
 struct ActiveWatch {
     flags: WatchFlags,
-    /// Kept so that `sender` can measure a message in the store.
+    /// Kept for gRPC, where a message starts with its length. `sender` uses the request to measure
+    /// the events that are still in the store.
     request: Box<member::WatchRequest>,
 }
 
@@ -194,7 +195,8 @@ impl WatchSession {
     }
 
     /// Handles the requests that have arrived. Fails if the first request is invalid. As in etcd,
-    /// an invalid request after a valid one is ignored, along with everything after it.
+    /// an invalid request after a valid one is ignored. `next_request` discards everything after
+    /// it.
     async fn handle_requests(
         &mut self,
         api: &Api,
