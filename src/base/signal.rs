@@ -85,7 +85,8 @@ pub async fn join_all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F:
 /// A boxed future that a task polls alongside its other work.
 pub type Job<T> = Pin<Box<dyn Future<Output = T>>>;
 
-/// Waits for a job, if there is one, and removes it when it is done. Cancel-safe.
+/// Waits for a job, and removes it when it is done. Never completes if there is no job.
+/// Cancel-safe.
 pub async fn finished<F: Future + Unpin>(job: &mut Option<F>) -> F::Output {
     let output = match job {
         Some(job) => job.await,

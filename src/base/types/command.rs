@@ -22,8 +22,8 @@
 //! | version | postcard(Command) | postcard(u64) |     version = 2
 //! ```
 //!
-//! A *level* is a protocol version. Each kind of command belongs to a level, and is only proposed
-//! once all members support that level.
+//! A *level*, or *feature level*, is a protocol version. Each kind of command belongs to a level,
+//! and is only proposed once all members support that level.
 
 use serde::{Deserialize, Serialize};
 
@@ -78,28 +78,29 @@ pub enum Command {
         name: String,
         client_urls: Vec<String>,
         level: u32,
+        /// The random ID of the member's data directory.
         incarnation: u64,
     },
-    /// A member's peer URLs, changed by an operator.
+    /// A member's peer URLs, changed by an operator or by the member after an address change.
     UpdateMember {
         member: NodeId,
         peer_urls: Vec<String>,
     },
     UpdateCluster(ClusterChange),
-    /// The key that identifies a member, and its hardware. Since level 2.
+    /// Sets the hash of a member's public key, and its hardware id (`board`). Since level 2.
     Identify {
         member: NodeId,
         key: Bytes,
         board: Bytes,
     },
-    /// Since level 2.
+    /// Changes the settings for choosing voters automatically. Since level 2.
     Autopilot(AutopilotChange),
     /// Adds details to existing member rows. Removed members are skipped. Since level 2.
     Amend {
         members: Vec<NodeId>,
-        /// The `MemberRow::since_s` for those members that have none yet.
+        /// The Unix time at which the role began, for those members that have no such time yet.
         since_s: Option<u64>,
-        /// The new `MemberRow::board`. Empty if the hardware id does not distinguish these members
+        /// The new hardware id. Empty if the id does not distinguish these members
         /// from others.
         board: Option<Bytes>,
     },

@@ -9,7 +9,7 @@ use super::{AuthError, NodeId, Revision, limits};
 pub enum Error {
     #[error("etcdserver: key is not provided")]
     EmptyKey,
-    /// The keys belong to the cluster itself; see `private`.
+    /// The keys belong to the cluster itself, and are hidden from clients.
     #[error(
         "etcdserver: permission denied: keys under /_solder/ belong to the cluster itself: \
          `solder invite list` shows invitations, `solder invite remove ID` revokes them"
@@ -19,8 +19,10 @@ pub enum Error {
     KeyTooLong { bytes: usize },
     #[error("etcdserver: key not found")]
     KeyNotFound,
+    /// A put has both a value and `ignore_value`.
     #[error("etcdserver: value is provided")]
     ValueProvided,
+    /// A put has both a lease and `ignore_lease`.
     #[error("etcdserver: lease is provided")]
     LeaseProvided,
     #[error("etcdserver: too many operations in txn request")]
@@ -50,8 +52,8 @@ pub enum Error {
     TooManyRequests,
     #[error("etcdserver: request is too large")]
     RequestTooLarge,
-    /// This member is catching up, so its store is incomplete. Another member may respond (gRPC:
-    /// unavailable).
+    /// This member cannot serve the request yet, usually because it is still receiving a copy of
+    /// the leader's store. Another member may respond (gRPC: unavailable).
     #[error("etcdserver: not capable: this member is catching up: ask another one")]
     NotReady,
     /// This member is a learner. Its data may be stale, so clients must not rely on it.
@@ -114,7 +116,7 @@ pub enum Error {
     /// The cluster is being formed by `size` boards, and `missing` of them have not joined yet.
     #[error("etcdserver: not ready: waiting for {missing} more of {size} boards")]
     StillForming { missing: u32, size: u32 },
-    /// The change would leave no voter.
+    /// The change would leave no voter, or too few started voters for a quorum.
     #[error("etcdserver: re-configuration failed due to not enough started members")]
     NotEnoughStartedMembers,
     /// Authentication or authorization failed.

@@ -16,7 +16,9 @@ pub struct PutRequest {
     pub value: Bytes,
     pub lease: LeaseId,
     pub prev_kv: bool,
+    /// Keeps the key's current value.
     pub ignore_value: bool,
+    /// Keeps the key's current lease.
     pub ignore_lease: bool,
 }
 
@@ -105,7 +107,8 @@ impl TxnRequest {
         })
     }
 
-    /// Returns whether either branch contains an operation other than a range.
+    /// Returns whether either branch contains an operation other than a range. A nested transaction
+    /// counts even if it only reads.
     pub fn has_write(&self) -> bool {
         self.ops().any(|op| !matches!(op, TxnOp::Range(_)))
     }

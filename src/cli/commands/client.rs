@@ -154,6 +154,7 @@ pub(crate) fn run(command: ClientCommand, globals: GlobalArgs, as_etcdctl: bool)
 async fn dispatch(command: ClientCommand, session: &Session) -> CliResult {
     let advise = |error| if session.as_etcdctl { error } else { users::with_advice(error) };
 
+    // `args.start` starts tracing if `--trace` is set, and returns the command's own arguments.
     match command {
         ClientCommand::Status => status::run(session).await,
         ClientCommand::Get(args) => get::run(args.start(session), session).await,

@@ -410,7 +410,8 @@ impl Session {
 /// Finds the server on this board, which may listen on a non-default address or port.
 ///
 /// The default address wins if it accepts a connection, or if no server has announced an address.
-/// Otherwise there must be exactly one announced address.
+/// Otherwise there must be exactly one announced address. A server announces its address in the
+/// name of an abstract Unix socket.
 fn local_server() -> CliResult<Endpoint> {
     const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 

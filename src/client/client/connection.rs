@@ -75,7 +75,7 @@ pub(super) struct Connection {
     pub(super) endpoint: Endpoint,
     /// The `Retry-After` header of the last response, if it had one.
     pub(super) retry_after_s: Option<u32>,
-    /// The `Solder-Trace` header of the last response, if it had one.
+    /// The server's timeline of the last request, if the response had a `Solder-Trace` header.
     pub(super) trace: Option<String>,
     pub(super) transport: Transport,
     /// Overrides the endpoint's `Authorization` header.

@@ -22,7 +22,7 @@ pub(super) struct ResponseHead {
     pub(super) length_bytes: usize,
     pub(super) status: u16,
     pub(super) retry_after_s: Option<u32>,
-    /// The value of the `Solder-Trace` header.
+    /// The server's timeline of the request, from the `Solder-Trace` header.
     pub(super) trace: Option<String>,
     pub(super) framing: Framing,
     /// The server keeps the connection open after this response.

@@ -95,6 +95,7 @@ impl Leaders<'_> {
     async fn receive(&mut self) -> Result<LeaderResponse, ClientError> {
         if self.stream.is_none() {
             let path = <LeaderRequest as StreamCall>::TARGET.path;
+            // This stream ends if the member loses its Raft leader, so that the client fails over.
             self.stream = Some(self.client.led_stream(path, &self.request).await?);
         }
 

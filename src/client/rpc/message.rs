@@ -5,6 +5,8 @@
 //! - A `Value` is anything that a field can hold: a scalar, a list or another message.
 //! - A `Field` encodes a value together with its JSON name or its protobuf number.
 //! - A `Form` is a style of JSON output.
+//! - A `Wire` is the raw value of one protobuf field.
+//! - A `Schema` describes a type for `docs/openapi.json`.
 //!
 //! In method names, `read` decodes JSON, `merge` decodes protobuf, and `put` encodes either.
 
@@ -266,7 +268,8 @@ impl<T: Value + Default> Value for Vec<T> {
     }
 }
 
-/// Decodes one item from protobuf and appends it to `list`. It counts against the item limit.
+/// Decodes one item from protobuf and appends it to `list`. It counts against the limit on a
+/// request's list items, which bounds the memory for decoding.
 fn append_item<T: Value + Default>(list: &mut Vec<T>, wire: Wire<'_>) -> Result<(), Malformed> {
     count_item().map_err(|TooManyItems| Malformed::Overflow)?;
 

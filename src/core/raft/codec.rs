@@ -21,7 +21,8 @@ use solder_base::types::{Bytes, Entry, EntryId, Index, MembershipChange, Proposa
 
 use super::{Message, RejectReason, RelayMessage};
 
-/// All logs match at index 0, so only a member that is catching up rejects an Append there.
+/// All logs match at index 0, so only a member that is catching up (it needs a copy of the store
+/// instead of entries) rejects an Append there.
 const DISK_FULL_PREV: Index = Index(0);
 
 // No log reaches these indexes. Leaders of all versions probe a peer after a rejection beyond the
@@ -29,7 +30,7 @@ const DISK_FULL_PREV: Index = Index(0);
 const ROLLED_BACK_PREV: Index = Index(1 << 62);
 const PROBE_REQUEST_PREV: Index = Index((1 << 62) - 1);
 
-/// Real rounds are numbered from 1.
+/// The leader numbers its rounds of heartbeats from 1.
 const NO_ROUND: u64 = 0;
 
 /// The order of variants and fields is part of the wire format. Add new ones at the end, and never

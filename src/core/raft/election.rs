@@ -38,7 +38,8 @@ use super::{Envelope, Message, Node, quorum};
 /// Ordinary elections end sooner.
 const REJECTIONS_BEFORE_CAMPAIGN: u32 = 8;
 
-/// The time that each voter gets for an early campaign before the next voter starts its own.
+/// The time that each voter gets for an early campaign before the next voter starts its own. Voters
+/// campaign early, without the full timeout, at startup or when their leader has exited.
 const CAMPAIGN_TURN_TICKS: u32 = 2;
 
 #[derive(Debug)]
@@ -162,6 +163,7 @@ impl Node {
         if !pre {
             self.end_early_campaigns();
             self.hard_state = HardState { term, vote: Some(own_id) };
+            // Subscriptions, by which members pass entries on to learners, end with the term.
             self.relay.begin_term();
         }
 
@@ -281,6 +283,7 @@ impl Node {
         self.end_early_campaigns();
         self.reset_election_timer();
 
+        // A deliberate fault that only tests can enable.
         if self.options.bugs.has(Bug::VoteNotSynced) {
             self.out.send.push(envelope);
         } else {
@@ -346,6 +349,9 @@ impl Node {
     /// Becomes a follower in this or a later term, of `leader` if that is known.
     pub(super) fn become_follower(&mut self, term: Term, leader: Option<NodeId>) {
         if term > self.hard_state.term {
+            // Normally a term starts without a vote. A node that has lost synced data records a
+            // placeholder vote, so that it cannot vote, and must verify the new leader before
+            // following it.
             self.hard_state = HardState { term, vote: self.storage.initial_vote() };
             self.unconfirm_leader();
             self.relay.begin_term();

@@ -45,12 +45,14 @@ impl Node {
             }
         }
 
+        // Tell the learners that get their entries from this member that the leader is alive.
         self.forward_heartbeat();
         true
     }
 
     /// Accepts `from` as the leader, and returns whether its Appends and heartbeats may be
-    /// processed. A member with rolled-back storage must first confirm the leader.
+    /// processed. A member whose storage was rolled back (has lost synced data) must first
+    /// *confirm* the leader: learn that it has a quorum without this member.
     fn try_follow(&mut self, from: NodeId) -> bool {
         let is_leader = self.accept_leader(from);
         if !is_leader {
@@ -113,7 +115,8 @@ impl Node {
         still_in_log.max(self.log.commit())
     }
 
-    /// Records that the log equals the current leader's up to `index`.
+    /// Records that the log equals the current leader's up to `index`. This may complete the repair
+    /// of rolled-back storage.
     pub(super) fn record_match(&mut self, index: Index) {
         let matched = LogMatch { term: self.hard_state.term, index };
         self.follower.matched = self.follower.matched.max(matched);
@@ -248,7 +251,8 @@ impl Node {
             return true;
         }
 
-        // An entry of any size fits if nothing else counts against the limit.
+        // Pinned entries must stay in memory, because they are not applied or not durable yet. If
+        // there are none, an entry of any size fits.
         let used_bytes = self.log.pinned_bytes();
         used_bytes == 0
             || used_bytes.saturating_add(entry.weight_bytes()) <= self.pinned_bytes_max()

@@ -28,9 +28,10 @@ pub(super) struct LeaderTransfer {
 
 impl Node {
     /// Leader: transfers leadership to `to`, or to the voter with the longest log. Replaces a
-    /// transfer in progress.
+    /// transfer to another target. Does nothing if `to` is this leader.
     ///
-    /// Errors: `NotLeader`; `BadLeaderTransferee` if `to` is not another voter, or is catching up.
+    /// Errors: `NotLeader`; `BadLeaderTransferee` if `to` is not a voter, or is receiving a copy of
+    /// the store.
     pub fn transfer_leader(&mut self, to: Option<NodeId>) -> Result<(), Error> {
         if !self.state.is_leader() {
             return Err(Error::NotLeader);

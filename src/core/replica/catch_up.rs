@@ -30,10 +30,11 @@
 //! This module does no I/O. The store operations are in `jobs`.
 //!
 //! The *cursor* (`after`) is the position in the store's history up to which the receiver has all
-//! records. `base` describes the sender's store when the transfer opens. Only the last chunk has a
-//! `tail`, which holds the rest of the store's state. A receiver that needs no transfer, or has
-//! forgotten it, sends `Decline`. `Want` and `Decline` also name a committed entry, because a new
-//! leader may not know yet that it is committed.
+//! records. `base` describes the sender's store when the transfer opens. A *chunk* (or `piece`) is
+//! the content of one `Slice` message. Only the last chunk has a `tail`, which holds the rest of
+//! the store's state. A receiver that needs no transfer, or has forgotten it, sends `Decline`.
+//! `Want` and `Decline` also name a committed entry, because a new leader may not know yet that it
+//! is committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -250,7 +251,7 @@ impl TransferSender {
 
         let Some(chunk) = chunk else { return };
         if let Some(tail) = &chunk.tail {
-            // After the last chunk, the peer continues from the log.
+            // After the last chunk, the peer continues from the log, so keep the later entries.
             node.pin_log_for(peer, tail.at.index);
         }
 
@@ -374,7 +375,8 @@ impl TransferReceiver {
         effects: &mut Vec<Effect>,
     ) {
         if !node.is_leader_confirmed() {
-            // The offer may be an old message; the sender will repeat a valid one.
+            // This member may have lost synced data, so it cannot yet tell whether the offer is an
+            // old message. The sender will repeat a valid one.
             return;
         }
 

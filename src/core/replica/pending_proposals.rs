@@ -1,7 +1,7 @@
 //! Holds proposals that arrive while there is no leader, or during a leadership transfer. They wait
 //! for the next leader, as in etcd, so that clients see a short delay instead of an error.
 //!
-//! A forwarded proposal is retried only after a certain rejection, which means that no member has
+//! A forwarded proposal is retried only after a definite rejection, which means that no member has
 //! accepted it or ever will. A proposal with an unknown outcome is never retried.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -11,6 +11,7 @@ use solder_base::types::{Bytes, MembershipChange, ProposalId};
 #[derive(Clone, Debug)]
 pub(super) enum Proposal {
     Command(Bytes),
+    /// The bytes are stored with the change, for example a new member's URLs.
     Change(MembershipChange, Bytes),
 }
 

@@ -12,8 +12,9 @@
 //! - Later operations of a command see its earlier changes, because they read at `position()`.
 //!
 //! Changes go into the active layer, an in-memory buffer that is later sealed and flushed to the
-//! database. All changes of one command share one revision. The state hash is a running checksum,
-//! with which members can detect that they have diverged.
+//! database. The *pending* layers are those that are not flushed yet. All changes of one command
+//! share one revision. The state hash is a running checksum, with which members can detect that
+//! they have diverged.
 //!
 //! This file has the dispatch, puts, compaction, lease grants and checkpoints, and alarms. `txn`,
 //! `delete` and `members` have the other commands.
@@ -40,6 +41,7 @@ pub(super) struct Applier<'a> {
     pub(super) pending: &'a mut PendingLayers,
     pub(super) state: &'a mut StoreState,
     pub(super) caches: &'a mut Caches,
+    /// The command's progress, including the changes that it made before a pause.
     pub(super) execution: Execution,
     pub(super) limits: ApplyLimits,
     /// The state hash, including the changes so far.
@@ -66,7 +68,8 @@ pub(super) enum Executed {
 
 impl<'a> Applier<'a> {
     /// Executes a command. For a client's write, `auth_revision` is the auth revision at which it
-    /// was authorized.
+    /// was authorized. The auth revision counts changes to users and roles, and the write is
+    /// rejected if they have changed since.
     pub(super) fn command(
         &mut self,
         command: &Command,
@@ -145,6 +148,7 @@ impl<'a> Applier<'a> {
 
         let needs_space = match command {
             Command::Put(_) | Command::LeaseGrant { .. } => true,
+            // Version 0.1 applies nested puts despite the alarm, so all members must.
             Command::Txn(txn) => txn.has_top_level_put(),
             _ => false,
         };
@@ -167,6 +171,7 @@ impl<'a> Applier<'a> {
             Command::Alarm(alarm) => self.alarm(alarm),
             Command::Publish { member, name, client_urls, level, incarnation } => self
                 .change_member(*member, |row| {
+                    // Reject a member that has lost its data directory since it last published.
                     check_incarnation(row, *incarnation)?;
                     row.name.clone_from(name);
                     row.client_urls.clone_from(client_urls);
@@ -273,7 +278,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Moves a key from one lease to another (`NONE` means no lease). For `gap_bytes`, see
-    /// `Layer::set`.
+    /// `set_with_gap`.
     pub(super) fn move_to_lease(&mut self, key: &[u8], from: LeaseId, to: LeaseId, gap_bytes: u64) {
         if from == to {
             return;

@@ -58,7 +58,7 @@ impl Store {
     /// compacted.
     ///
     /// Errors: `Compacted` if the revision was not pinned and records still to be exported were
-    /// removed; `NotReady`.
+    /// removed; `NotReady` while this store is receiving a copy of the leader's store.
     pub fn export_slice(
         &self,
         cursor: &mut ExportCursor,

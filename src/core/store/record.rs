@@ -13,6 +13,7 @@ pub struct RevRecord {
     pub rev: KeyRev,
     pub key: Bytes,
     pub value: Bytes,
+    /// etcd's create_revision.
     pub create: Revision,
     pub version: i64,
     pub lease: LeaseId,
@@ -134,6 +135,7 @@ impl RecordBuffer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     pub ttl_s: i64,
-    /// The remaining time at the last checkpoint, or `None` if there was no checkpoint.
+    /// The remaining time at the last checkpoint, or `None` if there was no checkpoint. The leader
+    /// writes checkpoints so that the next leader need not restart the full TTL.
     pub remaining_s: Option<i64>,
 }

@@ -21,7 +21,8 @@
 //!
 //! A *record* is one change of a key, and the `revs` table holds them in order of revision. GC
 //! (garbage collection) deletes the records that a compaction has made unreachable. *Pinning* a
-//! transfer makes GC stop at its cursor.
+//! transfer makes GC stop at its cursor. The *tail* is the rest of the store's state, such as
+//! members and leases.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{
@@ -68,8 +69,10 @@ pub struct TransferTail {
     pub compacted: Revision,
     /// The last existing record. A receiver whose cursor is before it has missed a slice.
     pub last: KeyRev,
+    /// The running checksum of all applied changes, which members compare to detect divergence.
     pub state_hash: u32,
     pub membership: Membership,
+    /// The encoded rows of the `members` table.
     pub members: Vec<(NodeId, Bytes)>,
     pub alarms: Vec<(NodeId, AlarmKind)>,
     pub leases: Vec<(LeaseId, Lease)>,

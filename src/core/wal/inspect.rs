@@ -57,6 +57,7 @@ pub enum WalItem<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WalSummary {
     pub segments: u64,
+    /// The number of slots outside the chain.
     pub spares: u64,
     pub batches: u64,
     pub records: u64,

@@ -98,8 +98,9 @@ impl SegmentRing {
         self.live.push_back(live);
     }
 
-    /// Releases all segments before the newest one whose preceding entry is applied. They are not
-    /// needed, because every later entry that is still in the log was written after them.
+    /// Turns the segments that are no longer needed into spares. The store has flushed all entries
+    /// up to `applied`. The newest segment whose preceding entry is flushed stays live, and so do
+    /// later segments: together they hold every later entry that is still in the log.
     ///
     /// For example, three segments begin after entries 0, 100 and 200. With `applied` at 150, only
     /// the first is released.

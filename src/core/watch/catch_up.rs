@@ -19,10 +19,10 @@
 //! 3. `slice_message` builds a watcher's message when its stream is ready to send.
 //! 4. `leave_slice` drops the slice after the last watcher. `expire_slice` removes slow watchers.
 //!
-//! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the
-//! watches of one connection. A stream *waits* while its client is ready for a message. The
-//! *interest* is the key range whose new changes the store passes on to the hub. Watchers of the
-//! same key range form a *group*.
+//! A watcher's *cursor* is the next position in history that it has to send: a revision (`main`)
+//! and a change within that revision. A *stream* holds the watches of one connection. A stream
+//! *waits* while its client is ready for a message. The *interest* is the key range whose new
+//! changes the store passes on to the hub. Watchers of the same key range form a *group*.
 //!
 //! A slice may end inside a revision. The watcher then sends a *partial* message (`Fragment`), and
 //! is its stream's only sender until a later slice completes that revision.
@@ -362,6 +362,7 @@ impl<E: HubEvent> Hub<E> {
             self.release_stream(stream_id);
         }
 
+        // `update_state` takes the watcher out of the slice, and sets its state from its cursor.
         if resume_at.is_some() {
             self.enqueue(slot);
         } else {

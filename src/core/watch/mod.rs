@@ -85,7 +85,7 @@ pub struct WatchRequest {
 pub struct HubMessage<E> {
     pub watch: WatchId,
     /// With this message, the watch has been sent all its changes up to and including this
-    /// revision.
+    /// revision. A `Fragment` leaves this revision incomplete.
     pub revision: Revision,
     pub payload: HubPayload<E>,
 }

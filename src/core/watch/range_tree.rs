@@ -194,7 +194,8 @@ fn ends_after(range: &KeyRange, key: &[u8]) -> bool {
     }
 }
 
-/// Returns whether `a` ends later than `b`.
+/// Returns whether `a` ends later than `b`. Neither is a single key, because `index` keeps those
+/// outside the tree.
 fn ends_later(a: &KeyRange, b: &KeyRange) -> bool {
     match (a.end(), b.end()) {
         (_, RangeEnd::Open) => false,

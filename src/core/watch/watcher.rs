@@ -2,7 +2,8 @@
 //!
 //! A *live* watcher gets new events as the store publishes them. They wait in the *window*, a
 //! bounded buffer that all watchers share. A watcher that is *behind* needs history, which a *scan*
-//! of the store reads one *slice* at a time.
+//! of the store reads one *slice* at a time. The *hub* tracks all watchers, and a *stream* holds
+//! those of one connection.
 //!
 //! A watcher changes its state as follows:
 //!
@@ -40,7 +41,7 @@ pub(super) struct Watcher {
     /// first.
     pub(super) pending_events: u32,
     pub(super) first_pending: u64,
-    /// The watcher is in its stream's queue `ready`.
+    /// The watcher is in its stream's queue `ready`, where it waits for its turn to send.
     pub(super) queued: bool,
     /// The watcher's next message is a progress notification, unless it has events by then.
     pub(super) progress_due: bool,

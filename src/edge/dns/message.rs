@@ -47,7 +47,7 @@ const SRV_PRIORITY: u16 = 1;
 /// The buffer of a response that is being built. It compresses repeated names into pointers.
 type Buffer = StaticCompressor<Vec<u8>>;
 
-/// A valid query for this board's zone.
+/// A valid query for a name in the zone `solder.internal`.
 pub(super) struct Query<'a> {
     message: &'a Message<[u8]>,
     question: Question<ParsedName<&'a [u8]>>,
@@ -191,8 +191,8 @@ impl Query<'_> {
         finish(response.additional(), self.edns, OptRcode::SERVFAIL)
     }
 
-    /// Builds the response. Over TCP all records fit. Over UDP, it includes the records that fit,
-    /// and sets the truncation flag if some are missing, so that the client retries over TCP.
+    /// Builds the response. It includes the records that fit,
+    /// and sets the truncation flag if some are missing, so that a UDP client retries over TCP.
     pub(super) fn response(&self, records: &Records, is_tcp: bool) -> Vec<u8> {
         let code = if records.exists { Rcode::NOERROR } else { Rcode::NXDOMAIN };
         let mut answer = start_response(self.message, code);

@@ -206,7 +206,8 @@ impl DnsServer {
         })
     }
 
-    /// Looks up the usable instances of a service, optionally only those with a tag or protocol.
+    /// Looks up the usable (healthy and reachable) instances of a service, optionally only those
+    /// with a tag or protocol.
     async fn service_records(
         &self,
         name: &str,

@@ -105,7 +105,7 @@ impl ServicePublisher {
         (publisher, registered)
     }
 
-    /// Returns whether nothing is published, wanted or being written.
+    /// Returns whether nothing is published, desired or being written.
     pub(super) fn is_idle(&self, desired: &ServiceValues) -> bool {
         desired.is_empty() && self.published.is_empty() && self.writing.is_none()
     }

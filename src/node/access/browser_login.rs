@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Both are stored like access tokens. Early builds of 0.1.0 grant no rights to a name that starts
-//! with `~`, unless a member ID follows.
+//! with `~`, unless a member ID follows, so they do not accept these records as tokens.
 
 use std::time::Duration;
 

@@ -106,8 +106,9 @@ fn describe_process(pid: Option<u32>) -> String {
     }
 }
 
-/// Fails if the cluster's feature level is too new for this version. The member would otherwise
-/// fail on the first entry that it does not support.
+/// Fails if the cluster's feature level, which says what kinds of log entries it may use, is too
+/// new for this version. The member would otherwise fail on the first entry that it does not
+/// support.
 pub(crate) fn check_level(cluster_level: u32) -> Result<(), OpenError> {
     let supported = Command::supported_level();
     if cluster_level <= supported {

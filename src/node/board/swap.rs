@@ -9,9 +9,9 @@
 //!   5. the new files move to DIR                            the swap continues
 //! ```
 //!
-//! `member.toml` leaves first and arrives last. A version that does not know these steps therefore
-//! rejects a half-swapped directory. `LOCK`, `lost+found`, backups and files that are not Solder's
-//! stay where they are.
+//! `member.toml`, which holds the member's identity, leaves first and arrives last. A version that
+//! does not know these steps therefore rejects a half-swapped directory. `LOCK`, `lost+found`,
+//! backups and files that are not Solder's stay where they are.
 //!
 //! Root runs these steps in a directory that the service's user can write. So the progress is
 //! recorded only in fixed directory names, and no step follows a symbolic link.

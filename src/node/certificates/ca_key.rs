@@ -35,7 +35,7 @@ const WARN_AFTER: Duration = Duration::from_secs(10);
 
 impl Certificates {
     /// Background task that fetches the key when this member needs it. It also finishes interrupted
-    /// key renewals.
+    /// renewals of this board's own key (`key_renewal`).
     pub(super) async fn fetch_when_needed(&self) {
         let mut warnings = None;
         loop {

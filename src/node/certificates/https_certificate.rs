@@ -177,6 +177,7 @@ impl Certificates {
     }
 
     /// Records the key of `https` as this board's HTTPS key, and builds the server configuration.
+    /// `access::board_token` publishes the key's hash, by which clients recognize the board.
     fn activate_certificate(
         &self,
         https: &HttpsIdentity,

@@ -89,6 +89,7 @@ impl Leases {
         }
     }
 
+    /// Takes the revocations and checkpoints that the leader has to propose now.
     pub(crate) fn due_commands(&mut self) -> Vec<Command> {
         self.lessor.take_due(self.now())
     }

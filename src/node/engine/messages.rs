@@ -30,7 +30,7 @@ pub(crate) enum EngineRequest {
     ChangeMembers(MembershipChange, Bytes, Proposer),
     /// Transfers leadership. `None` means to any other voter.
     TransferLeader(Option<NodeId>, ResultSlot<()>),
-    /// A command issued by the lessor.
+    /// A command issued by the lessor, which tracks the leases' deadlines.
     Lease(Command, ResultSlot<()>),
     Store(StoreJob),
     /// Sends a non-Raft message to another member.
@@ -53,8 +53,8 @@ impl Proposer {
     }
 }
 
-/// The result of an applied command. While it exists, it pins the history that `outcome` refers to.
-/// The pin expires after a minute without a read.
+/// The result of an applied command. While it exists, it pins the history that `outcome` refers to,
+/// which stays readable despite a compaction. The pin expires after a minute without a read.
 pub struct Applied {
     pub outcome: Outcome,
     /// Shared by all commands that were applied together.
@@ -74,13 +74,15 @@ pub(crate) enum EngineEvent {
     Tick(Instant),
     /// The WAL was synced, which took this long.
     Synced(Duration),
+    /// Raft's report about storage that has lost acknowledged writes, or was repaired.
     Notice(Notice),
     /// The membership, the member table or the users may have changed.
     MembersChanged,
-    /// All rows under `ACCESS_PREFIX`. They are reported at startup and after each change.
+    /// All stored access tokens. They are reported at startup and after each change.
     AccessRows {
         rows: Vec<TokenRow>,
-        /// The clusters whose rows are valid here. See `Engine::own_cluster_ids`.
+        /// The clusters whose rows are valid here: this cluster, and the cluster that it was
+        /// restored from (0 if there is none).
         cluster_ids: [ClusterId; 2],
     },
     PeerConnected(NodeId),

@@ -1,4 +1,7 @@
 //! Lets tasks on the main thread wait until a condition holds.
+//!
+//! A *turn* is one iteration of the engine's event loop. A *tick* is Raft's unit of time: one
+//! heartbeat interval.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -103,6 +103,7 @@ impl Watches {
         revision: Revision,
         compacted: Revision,
     ) {
+        // If the batch was too large, watchers read the events after `complete_to` from history.
         self.hub.publish(into_shared(batch.events), batch.complete_to, revision);
         if compacted > self.hub.compacted() {
             self.hub.compact(compacted);
@@ -118,8 +119,8 @@ impl Watches {
         self.hub.on_scan_result(slice);
     }
 
-    /// Called at the end of a turn: wakes the streams that have a message, and returns the next
-    /// scan for the store.
+    /// Called after each iteration of the event loop: wakes the streams that have a message, and
+    /// returns the next scan for the store.
     pub(crate) fn turn(&mut self, now: Duration) -> Option<Scan> {
         self.hub.advance(now);
 

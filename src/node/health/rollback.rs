@@ -131,7 +131,8 @@ impl RollbackLog {
     }
 }
 
-/// `reporter` is the member that knows that this board's WAL once went beyond `last`.
+/// `reporter` is the member that knows that this board's WAL once went beyond `last`. `still_votes`
+/// is true for one of exactly two voters, because the other voter has every committed entry.
 fn log_own_rollback(reporter: &str, last: EntryId, still_votes: bool) {
     let consequence = if still_votes {
         "The other voter will send the missing data"

@@ -1,5 +1,5 @@
-//! Announces this board by mDNS: through avahi if it is running, otherwise with a built-in
-//! responder.
+//! Announces this board by mDNS: through avahi, the system's mDNS daemon, if it is running,
+//! otherwise with a built-in responder.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -32,6 +32,7 @@ pub async fn announce<T>(service: &MdnsService) -> T {
     let logger = DedupLog::default();
 
     loop {
+        // This returns only when avahi is not running or has failed.
         let stopped = avahi.publish(service, &logger).await;
 
         let pause = if stopped.was_published { RESTART_GRACE } else { Duration::ZERO };

@@ -1,7 +1,8 @@
 //! The background task for automatic compaction. `compactor` decides what to compact.
 //!
-//! The leader's setting applies, including an explicit 0. If the leader has no setting, or runs a
-//! version that cannot report it, each follower that has a setting compacts instead.
+//! The leader's setting applies, including an explicit 0, which disables compaction. If the leader
+//! has no setting, or runs a version that cannot report it, each follower that has a setting
+//! compacts instead.
 //!
 //! The ages of revisions survive restarts in `db/compaction.toml`. The file is in `db/` so that
 //! every version of Solder removes it together with the store.
@@ -30,7 +31,8 @@ const FILE_NAME: &str = "compaction.toml";
 
 #[derive(Deserialize, Serialize)]
 struct SavedSamples {
-    /// Identifies the store to which the revisions belong.
+    /// Identifies the store to which the revisions belong: the cluster ID and the *incarnation*,
+    /// the random ID of the data directory.
     store: String,
     samples: Vec<Sample>,
 }
@@ -136,7 +138,7 @@ async fn try_compact(engine: &Engine, revision: Revision) -> bool {
     }
 }
 
-/// Returns whether this member's setting applies. See the module comment.
+/// Returns whether this member's setting applies: it is the leader, or the leader has no setting.
 async fn is_responsible(engine: &Engine) -> bool {
     let Some(leader) = engine.leader() else { return false };
     if leader == engine.id() {

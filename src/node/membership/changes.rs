@@ -93,7 +93,8 @@ impl MembershipHandle<'_> {
         }
     }
 
-    /// Waits until the founder's settings are applied. No other board may join before that.
+    /// If this board has created the cluster, waits until its initial cluster settings are applied.
+    /// No other board may join before that.
     pub(crate) async fn wait_founder_settings(self) -> Result<(), Error> {
         let stored = self.engine.wait_until(|| !self.engine.has_pending_settings());
         within(self.engine.request_timeout(), stored).await.ok_or(Error::NotReady)

@@ -1,5 +1,6 @@
 //! Accepts incoming connections and dispatches them by purpose. A connection is *pending* until the
-//! other side has completed the TLS handshake and sent its greeting.
+//! other side has completed the TLS handshake and sent its greeting. Some purposes stay pending for
+//! longer (see `serve`).
 //!
 //! A pending connection that sends invalid data is closed without a response. If a valid greeting
 //! is rejected, the response gives the reason.
@@ -191,8 +192,8 @@ async fn serve_member(
 
 /// Returns the reason for rejecting a member's connection, or `None` to accept it.
 fn check_member(shared: &Shared, stream: &PeerStream, theirs: &Greeting) -> Option<PeerRejection> {
-    // A board with its own keys trusts only its own CA, so any certificate that passed the
-    // handshake is from that CA.
+    // A board that has generated its keys, instead of using configured files, trusts only its own
+    // CA, so any certificate that passed the handshake is from that CA.
     let has_same_ca = shared.key_dir().is_some() && stream.peer_keys().is_some();
     // If this board was restored from a backup, members of the old cluster may still call it. Tell
     // them that, instead of only that the cluster ID differs.

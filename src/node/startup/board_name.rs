@@ -9,7 +9,8 @@
 //! The name is part of every device key, so only the operator can rename a board that has devices.
 //! The keys are moved once there is a quorum. Until then, `former_name` records where they are.
 //!
-//! The cluster learns of a new name through `Publish`. Ids never change.
+//! The cluster learns of a new name when the running member proposes `Command::Publish`. Ids never
+//! change.
 
 use crate::board::data_dir::DataDir;
 use crate::board::identity::Identity;

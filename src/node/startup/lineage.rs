@@ -5,9 +5,9 @@
 //! but only within one cluster, and each restore starts a new cluster.
 //!
 //! A cluster is identified by a set of *incarnations*, the random IDs of its boards' data
-//! directories. A store's *lineage* covers its own cluster and its *ancestors*, the clusters that
-//! it was restored from. It maps each of their incarnations to a log index. The store has that
-//! cluster's changes to users and tokens up to this index.
+//! directories, which `identity()` returns. A store's *lineage* covers its own cluster and its
+//! *ancestors*, the clusters that it was restored from. It maps each of their incarnations to a log
+//! index. The store has that cluster's changes to users and tokens up to this index.
 //!
 //! For example, cluster {7} was backed up at index 100 and restored as cluster {9}, which has now
 //! reached index 150. Its lineage is {7: 100, 9: 150}:

@@ -4,6 +4,10 @@
 //!   lock -> identity -> database -> WAL -> reconcile
 //! ```
 //!
+//! The *identity* is the content of `member.toml`, such as the member's name and IDs. The database
+//! and the WAL are written separately, so either may be ahead. *Reconciling* them gives the initial
+//! state of the *replica*, the Raft state machine.
+//!
 //! If power fails at any step, the next start resumes from the files on disk.
 
 use std::path::Path;
@@ -38,8 +42,8 @@ pub fn open(options: Options) -> Result<OpenedMember, OpenError> {
 
 impl DataDir {
     /// Runs `--force-new-cluster` if it is set, or finishes an interrupted run. `open` does this
-    /// too, but the conversion can replace this board's keys, and the caller may need the new keys
-    /// before `open`. Blocks. The directory must contain a member.
+    /// too, but the conversion to a one-member cluster can replace this board's keys, and the
+    /// caller may need the new keys before `open`. Blocks. The directory must contain a member.
     pub fn force_new_cluster(&self, options: &Options) -> Result<(), OpenError> {
         let identity = self.ensure_identity(|| initial_identity(options))?;
         maybe_convert(options, self, identity)?;
@@ -59,6 +63,7 @@ pub(super) fn open_disk(path: &Path) -> Result<WalDirectory, OpenError> {
     WalDirectory::open(path).map_err(|error| OpenError::io(path, "cannot be opened", error))
 }
 
+/// Reads or creates `member.toml`, and runs or resumes `--force-new-cluster` if necessary.
 fn load_identity(options: &Options, dir: &DataDir) -> Result<Identity, OpenError> {
     if options.recovery.force_new_cluster && !has_data(dir.path()) {
         return Err(OpenError::no_store(dir.path(), UnusableStore::MissingForNewCluster));
@@ -190,6 +195,7 @@ pub(super) fn open_wal<D: Disk>(
     let wal_options = options.wal(identity.cluster, identity.member);
     let checkpoint = wal::StoreCheckpoint {
         applied: store.applied().index,
+        // The mark is set while a copy of the leader's store is only partly received.
         catching_up: store.receive_mark().is_some(),
         members: store.membership(),
     };

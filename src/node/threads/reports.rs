@@ -1,6 +1,8 @@
 //! Reports from the worker threads to the main thread, through a single inbox.
 //!
 //! The main thread is woken only if the inbox was empty, so a burst of reports costs one wakeup.
+//!
+//! *Pending* changes are applied in memory, but not yet *flushed* to the database.
 
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +24,8 @@ use super::token_feed::TokenRow;
 use super::watch_feed::{EventBatch, ScanResult};
 
 pub(crate) enum ThreadReport {
-    /// The WAL has synced all entries up to this ticket. `took` is `None` if that needed no sync.
+    /// The WAL has synced all writes up to this ticket, Raft's sequence number for a write. `took`
+    /// is `None` if that needed no sync.
     Persisted {
         ticket: WriteTicket,
         took: Option<Duration>,
@@ -31,9 +34,10 @@ pub(crate) enum ThreadReport {
     WalSpace(bool),
     /// Whether the store can apply more entries. False while pending changes are at their limit.
     StoreSpace(bool),
-    /// Whether the database has enough free space for the maximum amount of pending changes.
+    /// Whether the database has enough free disk space for the maximum amount of pending changes.
     DatabaseSpace(bool),
     Applied(Box<AppliedReport>),
+    /// The store has finished a step of sending or receiving a copy of its contents.
     Transfer(TransferDone),
     /// There is not enough space for the store that the leader is sending. Holds the error. The
     /// transfer is retried.
@@ -47,7 +51,7 @@ pub(crate) enum ThreadReport {
     Flushed {
         index: Index,
         usage: Usage,
-        /// What is still to be written.
+        /// The size of the changes that are still pending.
         pending_bytes: u64,
         took: Option<Duration>,
     },

@@ -40,6 +40,7 @@ pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed>
         // Boxed, like every rare path, because a call reserves the memory for its whole future when
         // it starts.
         return Box::pin(async move {
+            // This handle has the client's permissions checked again when its writes are applied.
             let api = api.for_client(grpc.stream.requester().peer());
             let caller = api.authenticate(&route, &grpc.stream.requester()).await;
             serve_until_revoked(&api, endpoint, &caller, &mut grpc).await
@@ -48,6 +49,7 @@ pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed>
     }
 
     match api.identify_caller(&route, &grpc.stream.requester()) {
+        // A trusted client needs no credential, so there is none to revoke.
         Ok(Caller::Trusted) => api.serve_grpc_call(endpoint, &Caller::Trusted, &mut grpc).await,
         Ok(caller) => Box::pin(serve_until_revoked(api, endpoint, &caller, &mut grpc)).await,
         // On "invalid auth token", etcd clients retry a hundred times, even if they have no

@@ -1,4 +1,7 @@
 //! Resolves where clients connect, and what the API allows them to do.
+//!
+//! `record` and `record_derived` note a key's effective value and origin for `solder check-config`.
+//! `discovery_only` is set if the process is a standalone discovery service instead of a member.
 
 use std::net::SocketAddr;
 use std::time::Duration;

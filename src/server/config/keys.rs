@@ -2,6 +2,12 @@
 //!
 //! A key is a flag (`--data-dir`), an environment variable (`SOLDER_DATA_DIR`) and a key of the
 //! configuration file (`data-dir`). Defaults are etcd's unless a comment says why not.
+//!
+//! - `supported` takes the key's section in the help, its name, and a placeholder for its value.
+//! - `rejected` takes the name, the harmless values that are accepted anyway, and the reason.
+//! - `ignored` takes the name, and the reason that the warning gives.
+//! - `switch` makes `--key` alone mean `--key=true`.
+//! - `in_profiles` lets a board profile, a file of defaults for a kind of board, set the key.
 
 use super::Key;
 

@@ -26,6 +26,7 @@ pub struct Sources {
     current_dir: PathBuf,
     /// Where the config file is expected. The default file does not have to exist.
     config_path: Option<PathBuf>,
+    /// The config file as it was read. Empty if there was none.
     files: Vec<ConfigFile>,
 }
 

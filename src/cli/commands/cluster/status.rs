@@ -15,6 +15,7 @@ use crate::{CliError, CliResult, Format, Output, Session, Status};
 #[serde(default)]
 struct StatusOverview {
     summary: String,
+    /// The problems that the server has found.
     conditions: Vec<Condition>,
     boards: Vec<BoardStatus>,
     devices: Option<Vec<Value>>,
@@ -80,6 +81,7 @@ impl StatusOverview {
         });
         output.list(&Vec::from_iter(self.boards.iter().map(BoardStatus::row)), Format::Simple);
 
+        // `device` holds the device's state, and is null if the device was removed.
         let devices: Vec<&Value> =
             self.devices.iter().flatten().filter(|item| !item["device"].is_null()).collect();
         // The last reports of an offline board stay valid for another minute, so also check the
@@ -137,7 +139,7 @@ pub(crate) async fn run(session: &Session) -> CliResult {
     let invalid =
         |error| CliError::other(format_args!("the server's response is invalid: {error}"));
     let mut json = Value::Object(serde_json::from_str(&text).map_err(invalid)?);
-    // A server of early 0.2.0 sends no conditions.
+    // A server of early 0.2.0 sends no conditions, so derive them from the other fields.
     if json["conditions"].is_null() {
         summarize(&mut json);
     }
@@ -156,6 +158,7 @@ pub(crate) async fn run(session: &Session) -> CliResult {
 /// If the server is down, the JSON format still prints a result, with that condition.
 async fn fetch_overview(session: &Session) -> CliResult<String> {
     let timeout = session.client.options().command_timeout;
+    // `page_of_led` tries the next endpoint after an error such as a missing leader.
     let error = match session.client.page_of_led("GET", "/page/overview", timeout).await {
         Ok(text) => return Ok(text),
         Err(error) => error,

@@ -17,6 +17,7 @@ use crate::{CliError, CliResult, Session, go, os_bytes};
 pub(crate) struct WriteCondition {
     pub(crate) absent: bool,
     pub(crate) value: Option<OsString>,
+    /// The mod revision that the key must have.
     pub(crate) revision: Option<i64>,
     pub(crate) lock: Option<HeldLock>,
 }

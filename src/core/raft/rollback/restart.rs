@@ -84,7 +84,8 @@ impl Node {
     }
 
     /// Prompts the voters with the longest log to campaign, twice per election timeout, while this
-    /// member waits for them.
+    /// member waits for them. It prompts only once its own storage is trusted, that is, neither
+    /// unchecked nor known to be rolled back.
     fn prompt_longest_logs(&mut self) {
         let interval_ticks = (self.options.election_ticks / 2).max(1);
         let is_due = self.election.restart_wait_ticks.is_multiple_of(interval_ticks);

@@ -26,9 +26,10 @@ pub(super) struct OpenEnv {
     pub(super) env: Env<WithoutTls>,
     pub(super) tables: Tables,
     pub(super) page_bytes: u32,
-    /// `data.mdb`, to allocate its blocks.
+    /// A handle to `data.mdb`, for reserving disk space ahead of writes.
     pub(super) data: File,
-    /// The end of the allocated blocks.
+    /// The file offset up to which space is reserved. It is 0 until the first reservation, and
+    /// `u64::MAX` if the file system does not support reservations.
     pub(super) allocated_bytes: AtomicU64,
 }
 
@@ -76,6 +77,7 @@ pub(super) fn data_path(dir: &Path) -> PathBuf {
 }
 
 fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutTls>, StoreError> {
+    // Here, TLS means thread-local storage.
     let mut env = EnvOpenOptions::new().read_txn_without_tls();
     env.map_size(map_size(map_bytes, MAP_UNIT_BYTES)?);
     env.max_dbs(Table::ALL.len() as u32);

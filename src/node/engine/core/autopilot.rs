@@ -30,7 +30,7 @@ use crate::engine::role_times::issue_stamp;
 /// CPU time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The default for the cluster setting `replace_after_s`.
+/// How long a voter may be unreachable before it is replaced, unless the cluster sets a time.
 pub(crate) const REPLACE_AFTER_S: u32 = 600;
 
 /// The feature level that introduced autopilot. A cluster reaches a level once the versions of all
@@ -199,10 +199,12 @@ impl Core {
         Observation {
             id,
             is_voter: self.is_voter(id),
+            // Here, a replica is a member that holds the data but must never vote.
             is_replica: row.is_some_and(|row| row.is_replica),
             hardware_id: row.map(|row| row.board.clone()).unwrap_or_default(),
             is_reachable,
             is_caught_up,
+            // This and `is_tested` also become true when the wait for them times out.
             has_ca_key: self.is_key_wait_over(id, now),
             is_tested: self.is_test_done(id, now),
             unreachable_peers: self.disconnected_from(id),

@@ -1,8 +1,8 @@
-//! Tracks cluster formation. A new cluster is *forming*, and accepts no writes, until all its
-//! founding boards have joined. Until then, the cluster setting `forming` has their number.
+//! Tracks cluster formation. A new cluster is *forming*, and accepts no writes from clients, until
+//! all its founding boards have joined. Until then, the cluster setting `forming` has their number.
 //!
 //! A *row* is a record in the member table. A member *has served* once it has run and published its
-//! name and the id of its data in its row.
+//! name and the id of its data directory in its row. The row's `board` is the hardware id.
 
 use std::collections::BTreeMap;
 

@@ -28,12 +28,14 @@ pub(super) struct PeerState {
     pub(super) exited: BTreeSet<NodeId>,
     /// The `peer` module's member table needs an update.
     pub(super) table_dirty: bool,
+    /// Tracks the proposals that update this member's record and the cluster settings.
     pub(super) published: PublishState,
     pub(super) connection_test: ConnectionTest,
+    /// On the leader: the other members' reports of peers that they cannot reach.
     pub(super) link_reports: LinkReports,
     /// Set if this member was removed from the cluster.
     pub(super) removal: Option<Removal>,
-    /// The origin of the times at which autopilot observes the members.
+    /// Time zero for the clock of autopilot, which chooses the voters.
     pub(super) started_at: Instant,
 }
 
@@ -126,8 +128,8 @@ impl Core {
         }
     }
 
-    /// Records that a member was found at a URL other than the one in its row. Returns false if
-    /// nothing changed.
+    /// Records that a member was found at a URL other than the one in the member table. Returns
+    /// false if nothing changed.
     pub(crate) fn add_url_hint(&mut self, id: NodeId, url: PeerUrl) -> bool {
         let changed = self.member_table.add_url_hint(id, url);
         if changed {

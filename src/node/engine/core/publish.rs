@@ -40,7 +40,8 @@ pub(super) struct PublishState {
 }
 
 impl Core {
-    /// Proposes the next update, if any. Further updates wait until that one is applied.
+    /// Proposes the next update, if any. Further updates normally wait until that one is applied,
+    /// or `RETRY_DELAY` has passed.
     pub(super) fn publish_updates(&mut self, now: Instant) {
         let can_propose = self.leader().is_some() && !self.replica.node().is_catching_up();
         if !can_propose || !is_due(self.peers.published.proposed_at, RETRY_DELAY, now) {

@@ -25,8 +25,9 @@ pub(super) enum RequestWaiter {
     Proposal(Proposer),
     /// A linearizable read, and when it was submitted.
     Read(Box<dyn Query>, Instant),
+    /// A command of the lessor, which tracks the leases' deadlines, and any task that waits for it.
     Lease(Command, Option<ResultSlot<()>>),
-    /// The read that confirms leadership before the lessor is promoted.
+    /// The read that confirms leadership before the lessor starts to renew and expire leases.
     LeaseBarrier,
     /// A membership change that autopilot has proposed, and its reason.
     Autopilot(MembershipStep, String),
@@ -41,7 +42,8 @@ pub(super) struct Requests {
     pub(super) last_id: u64,
     /// Proposals that are waiting until the store can accept more pending changes.
     pub(super) deferred: VecDeque<EngineRequest>,
-    /// Pins the history that the `AppliedReport` being processed refers to.
+    /// Keeps the history that the current batch of outcomes refers to readable despite a
+    /// compaction.
     pub(super) pin: Option<Rc<HistoryPin>>,
     pub(super) timings: RequestTimings,
     pub(super) traces: Vec<SharedTimeline>,

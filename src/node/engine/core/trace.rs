@@ -260,8 +260,8 @@ impl Timeline {
         self.progress = progress;
     }
 
-    /// Records what one step of the replica did for the request. The step's event has ended
-    /// `stage`.
+    /// Records what one step of the replica did for the request. `stage` is the wait that the
+    /// step's event has ended, so a milestone in this step normally counts towards `stage`.
     pub(super) fn observe(&mut self, core: &Core, effects: &[Effect], stage: Stage) {
         self.observe_leader(core);
 

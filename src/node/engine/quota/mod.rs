@@ -8,8 +8,8 @@ pub(super) use self::reserve::Reserve;
 /// The quota usage, in percent, above which Solder logs a warning.
 const WARN_PERCENT: u64 = 80;
 
-/// The percentage of the quota that restricted clients may fill. The rest is reserved for other
-/// clients and for device commands.
+/// The percentage of the quota that clients with a restricted access token may fill. The rest is
+/// reserved for other clients and for device commands.
 const RESTRICTED_PERCENT: u64 = 90;
 
 pub(crate) struct Quota {
@@ -18,9 +18,10 @@ pub(crate) struct Quota {
     used_bytes: u64,
     /// The changes that are applied in memory, but not flushed to the database yet.
     pending_bytes: u64,
-    /// The database has enough free space for the maximum amount of pending changes.
+    /// The database has enough free disk space for the maximum amount of pending changes.
     has_disk_space: bool,
     warned: bool,
+    /// Counts the device writes that are allowed beyond the quota.
     pub(crate) reserve: Reserve,
 }
 

@@ -16,7 +16,7 @@
 //! 3), the token stores `secret` instead. The leader replaces it once no member needs it.
 //!
 //! Tokens that came with the data of another cluster are ignored, because one URL must not lead to
-//! two clusters.
+//! two clusters. The exception is the cluster that this cluster was restored from.
 //!
 //! `admission` decides which boards to admit, and `invitations` builds the URLs.
 
@@ -43,7 +43,8 @@ pub(super) const TOKENS_MAX: usize = 1000;
 /// The most attempts to count a use. Transactions conflict when boards use one token concurrently.
 const ATTEMPTS_MAX: usize = 100;
 
-/// The feature level from which all members can verify a proof with the public key alone.
+/// The feature level (cluster-wide protocol version) from which all members can verify a proof with
+/// the public key alone.
 const PUBLIC_KEY_LEVEL: u32 = 3;
 
 /// The retry delay after a failed write.
@@ -63,10 +64,10 @@ pub enum JoinRole {
 /// A token as it is stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct JoinToken {
-    /// 32 hexadecimal digits, or empty.
+    /// The URL's secret as 32 hexadecimal digits. Empty once `public` has replaced it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) secret: String,
-    /// 64 hexadecimal digits, or empty.
+    /// The public key derived from the secret, as 64 hexadecimal digits, or empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) public: String,
     pub(super) role: JoinRole,
@@ -150,8 +151,9 @@ impl Joining {
         self.read_tokens(KeyRange::prefix(TOKEN_PREFIX.as_bytes())).await
     }
 
-    /// Returns whether a token can still admit a board. This needs no quorum, because voters that
-    /// have all moved must find each other too.
+    /// Returns whether a token can still admit a board. Voters announce themselves by mDNS while
+    /// that is so. This needs no quorum, because voters whose addresses have all changed must find
+    /// each other too.
     pub(super) async fn has_open_token(&self) -> Result<bool, Error> {
         let rows = self.engine.read_hidden(KeyRange::prefix(TOKEN_PREFIX.as_bytes())).await?;
         let mut tokens =

@@ -3,8 +3,8 @@
 //!
 //! webpki checks the chain, the name and the key usage, at a time that `solder_base::tls` chooses.
 //! The dialling side also checks that the certificate matches the URL's host. The accepting side
-//! cannot know the caller's host, so it identifies the member from the greeting and the member
-//! table.
+//! cannot know the caller's host, so it identifies the member from the greeting (its first message)
+//! and the member table.
 //!
 //! Boards without configured certificate files (`identity`) use certificates that share one name
 //! and never expire. The checks are the same but need no clock, and the member table holds the hash

@@ -31,7 +31,8 @@ impl RawUnaryHandler for rpc::RangeRequest {
         _: &Caller,
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult {
-        // A learner that rejects clients still serves reads that allow stale data.
+        // As in etcd, a learner serves only reads that allow stale data. This does not apply if
+        // Solder chooses the voters automatically.
         let serializable = self.serializable;
         if api.member.rejects_clients() && !serializable {
             return Err(Error::IsLearner.into());

@@ -1,7 +1,8 @@
 //! RPC handlers for etcd's lease service: grant, revoke, keep-alive, time to live and list.
 //!
-//! `Need::Mutate` is the permission to change something other than a key. A call that affects when
-//! a lease's keys are deleted also needs write permission for those keys.
+//! The server checks a handler's `needs`, the permissions for the request, before it serves the
+//! request. `Need::Mutate` is the permission to change something other than a key. A call that
+//! affects when a lease's keys are deleted also needs write permission for those keys.
 //!
 //! Those rules are for access tokens. `for_users` gives etcd's rule for users with passwords, where
 //! it differs.
@@ -18,6 +19,7 @@ use super::{
 
 impl UnaryHandler for rpc::LeaseGrantRequest {
     fn needs(&self) -> Needs {
+        // `using_quota` rejects restricted access tokens once the store is close to its quota.
         Needs::of(Need::Mutate).using_quota()
     }
 

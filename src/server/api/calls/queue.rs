@@ -141,7 +141,7 @@ impl QueueEntry<'_> {
             WaitOutcome::Failed(AcquireError::KeyDeleted) => Err(deleted_error.into()),
             WaitOutcome::Failed(AcquireError::Error(error)) => Err(error.into()),
             // Keep the entry, so that the client can retry on another member with the same lease
-            // and keep its position.
+            // and keep its position. `wait` still revokes a lease that the server granted.
             WaitOutcome::Interrupted(Interruption::Shutdown) => Err(ApiError::stopped().into()),
             WaitOutcome::Expired(error) => {
                 // Leaving the queue is a write, which needs a leader.

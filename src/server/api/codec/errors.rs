@@ -1,5 +1,4 @@
-//! API errors. This file maps each error to its gRPC code, its HTTP status and etcd's message. No
-//! other file contains numeric status codes.
+//! API errors. This file maps each error to its gRPC code, its HTTP status and etcd's message.
 
 use std::borrow::Cow;
 use std::fmt::Display;

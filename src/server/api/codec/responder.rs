@@ -136,7 +136,7 @@ impl<'w, 'x> Responder<'w, 'x> {
     }
 
     /// Sends the buffer if it holds at least one slice. Call this regularly while writing a large
-    /// response.
+    /// JSON response. It must not be used for gRPC, which sends a message's length first.
     pub(crate) async fn flush_if_full(&mut self) -> HandlerResult {
         if self.out.len() < SLICE_BYTES {
             return Ok(());

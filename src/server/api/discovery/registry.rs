@@ -1,8 +1,9 @@
 //! The contents of a discovery token, and the transaction that adds a member. This file does no
 //! I/O, so that `tests/joining/simulation` can try every order of events.
 //!
-//! Each entry has an index, as in etcd's v2 API: 1 for the cluster size, then 2, 3 and so on for
-//! the members in the order of registration.
+//! A *token* is the ID in a discovery URL. The boards of a new cluster register under it to find
+//! each other. Each entry has an index, as in etcd's v2 API: 1 for the cluster size, then 2, 3 and
+//! so on for the members in the order of registration.
 
 use solder_base::types::{
     Compare, CompareResult, CompareValue, KeyRange, LeaseId, Revision, TxnRequest, limits,
@@ -81,7 +82,7 @@ impl Registry {
     }
 
     /// Returns whether the token has all its members, plus the allowed number of late
-    /// registrations.
+    /// registrations. A late board learns from its position in the list that it came too late.
     pub fn is_full(&self) -> bool {
         let size = self.size.parse::<u8>().unwrap_or(0).min(limits::DISCOVERY_SIZE_MAX);
         self.members.len() >= size as usize + limits::DISCOVERY_LATE_MAX

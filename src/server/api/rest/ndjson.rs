@@ -20,6 +20,7 @@ pub(crate) fn write(record: &RecordRef<'_>, out: &mut Vec<u8>) {
     if !record.tombstone {
         write_bytes(out, record.value, "\"value\":", "\"value_b64\":");
     }
+    // `rpc::key` writes a JSON field name, after a comma if one is needed.
     rpc::key(out, "\"rev\":");
     write_revision(record, out);
     out.push(b'}');

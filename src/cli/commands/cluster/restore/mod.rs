@@ -181,7 +181,8 @@ struct RestoreAttempt<'a> {
 
 impl<'a> RestoreAttempt<'a> {
     /// Stops the service, builds and swaps in the new data directory, and waits for the server.
-    /// Sets `self.replacement` as soon as there is something to roll back.
+    /// Sets `self.replacement` as soon as there is something to roll back. `choice` names the
+    /// access tokens to keep, if the operator has chosen already.
     fn run(
         &mut self,
         choice: Option<String>,
@@ -303,7 +304,7 @@ async fn poll_serving(
 }
 
 /// Rolls back to the old data, and returns an error that reports both the failure and the result of
-/// the rollback.
+/// the rollback. `verb` completes the sentence "Nothing was ...".
 fn roll_back(
     unit: &Unit,
     replacement: Option<Replacement>,

@@ -1,4 +1,4 @@
-//! `watch`: prints changes, or runs a command for them.
+//! `watch`: prints changes, or runs a command (the *hook*) for them.
 
 mod hook;
 mod initial_sync;

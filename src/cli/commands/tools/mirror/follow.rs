@@ -121,7 +121,8 @@ async fn next_update(
 ) -> MirrorResult<WatchUpdate> {
     let mut message = poll_once(changes.next()).await;
     if message.is_none() {
-        // `stored_at` changes only if the flush had something to write.
+        // `stored_at`, the mod revision of the target's checkpoint key, changes only if the flush
+        // had something to write.
         let stored_before = writer.checkpoint.stored_at;
         writer.flush().await?;
         if writer.checkpoint.stored_at != stored_before {
@@ -198,10 +199,12 @@ impl Change {
     }
 
     async fn write(&self, writer: &mut BatchWriter<'_>) -> MirrorResult {
+        // Keys that describe the source cluster itself, such as its alerts, are not mirrored.
         if !is_copied(&self.kv.key) {
             return Ok(());
         }
 
+        // `lease_of` returns the key's lease at the target, where `Some(0)` means no lease.
         match writer.lease_of(&self.kv).await? {
             Some(lease) if self.kind != EventType::Delete => {
                 writer.put(self.kv.clone(), lease).await

@@ -1,4 +1,8 @@
 //! `queue list`: prints the jobs of one queue, or the job counts of all queues.
+//!
+//! Keys have the form `queues/NAME/KIND/ID`. A job keeps its `jobs` key while a worker has it, and
+//! gets a `taken` key too. Its `tries` key counts the attempts. After its last attempt has failed,
+//! the job moves to a `failed` key.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +21,7 @@ struct KeyCounts {
     jobs: u64,
     taken: u64,
     failed: u64,
+    /// The workers that wait for a job.
     workers: u64,
 }
 
@@ -114,7 +119,8 @@ struct ListedJob {
     has_failed_key: bool,
     create_revision: i64,
     preview: String,
-    /// The value of the job's `taken` key.
+    /// The value of the job's `taken` key: the worker's name, an empty string during a retry delay,
+    /// or `UNMOVABLE` for a failed job that is too large to move.
     worker: Option<String>,
     attempts: Attempts,
 }

@@ -34,7 +34,7 @@ use super::marks::{
 const ALLOWING_FILTERS: [&str; 8] =
     ["raw", "indent", "shell", "json", "to_json", "tojson", "yaml", "pprint"];
 
-/// The filters that would treat a mark differently from a line break.
+/// The filters that would treat a mark differently from a line break ("inspecting filters").
 const INSPECTING_FILTERS: [&str; 16] = [
     "trim",
     "split",

@@ -1,8 +1,9 @@
 //! Makes a missing key an error, unless the template handles that specific key.
 //!
-//! The engine's undefined values have no identity, and some filters treat them as empty strings. So
-//! `get` returns a placeholder instead. The placeholder counts as a problem until it reaches
-//! `default` or `is defined`. Each other use of it counts as another problem.
+//! The template engine's undefined values have no identity, and some filters treat them as empty
+//! strings. So the template function `get` returns a placeholder instead. The placeholder counts as
+//! a problem until it reaches `default` or `is defined`. Each other use of it counts as another
+//! problem.
 
 use std::collections::BTreeMap;
 use std::fmt;

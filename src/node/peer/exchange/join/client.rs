@@ -40,6 +40,7 @@ const UNTRUSTED_CHARS_MAX: usize = 300;
 /// Connects to members and sends join requests. It owns a thread, and is usually short-lived.
 pub struct JoinClient {
     thread: HandshakeThread,
+    /// Limits the number of concurrent host name lookups.
     lookups: Arc<Semaphore>,
 }
 
@@ -50,7 +51,7 @@ pub struct JoinConnection {
 }
 
 impl JoinConnection {
-    /// This board's address, as the other side sees it.
+    /// The local address from which this board reaches the member.
     pub fn local_ip(&self) -> Option<IpAddr> {
         let address = self.socket.get_ref().local_addr().ok()?;
         Some(address.ip().to_canonical())
@@ -60,6 +61,7 @@ impl JoinConnection {
 impl JoinClient {
     /// Fails if the handshake thread cannot be started.
     pub fn new() -> Result<JoinClient, PeerTlsError> {
+        // The argument is the thread's background task, which this client does not need.
         let thread = HandshakeThread::start(future::pending())?;
         Ok(JoinClient { thread, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)) })
     }
@@ -72,6 +74,7 @@ impl JoinClient {
 
         let unreachable = |error| JoinError { url: url.clone(), cause: Cause::Connect(error) };
         let addresses = tcp::resolve(&self.lookups, url).await.map_err(unreachable)?;
+        // Here `HANDSHAKE_TIMEOUT` limits how long sent data may stay unacknowledged.
         let connecting = tcp::connect_tcp(&addresses, HANDSHAKE_TIMEOUT);
         let socket = connect_within(CONNECT_TIMEOUT, connecting).await.map_err(unreachable)?;
         Ok(JoinConnection { url: url.clone(), socket })
@@ -172,9 +175,11 @@ impl JoinAttempt<'_> {
         stream: &mut PeerStream,
     ) -> Result<Option<JoinResponse>, Cause> {
         let JoinCredentials { token, secret, .. } = self.credentials;
+        // Keying material of this TLS session. It makes a proof useless on any other connection.
         let exporter = stream.exporter(join_proof::EXPORTER_LABEL)?;
 
-        // `key` is the HMAC key for the member's proof.
+        // `key` is the HMAC key for the member's proof. A member that did not agree to signatures
+        // in the TLS handshake expects an HMAC from this board too.
         let (our_proof, key) = if stream.joins_by_signature() {
             let signature = join_proof::sign(secret, token, &exporter);
             let public_key = JoinVerifier::Secret(*secret).public_key();

@@ -21,8 +21,9 @@
 //! - All files are PEM with mode 0600. They are written atomically: write a temporary file, sync
 //!   it, rename it, and sync the directory. An interrupted step is simply repeated.
 //! - Certificates never expire. Each has two names: `member.solder.internal`, and that name
-//!   prefixed with the member's ID. A member is identified by the hash of its public key in the
-//!   member table, not by a host or a date. So removing a member from that table revokes it.
+//!   prefixed with the member's ID (`*` for the founder, which has no ID yet). A member is
+//!   identified by the hash of its public key in the member table, not by a host or a date. So
+//!   removing a member from that table revokes it.
 //! - The certificate proves that a key was admitted, and under which ID. Members with a stale table
 //!   rely on it to authenticate members that they do not know yet. Otherwise a removed board could
 //!   return under an unused ID. A removed voter still can, because the CA key lets it impersonate
@@ -71,6 +72,7 @@ pub struct TlsIdentity {
     /// Certificates by which each earlier key names its successor, the newest first.
     handovers: Vec<CertificateDer<'static>>,
     ca_key: Option<KeyPair>,
+    /// The separate CA for HTTPS. If there is none, `ca` also signs HTTPS certificates.
     https: Option<HttpsAuthority>,
 }
 
@@ -101,7 +103,7 @@ impl TlsIdentity {
             return Ok(None);
         };
 
-        // After an interrupted renewal, the chain for this key may still be staged.
+        // After an interrupted renewal, the chain for this key may still be in `next.crt`.
         let chain = match renewal::committed_chain(&dir)? {
             Some(chain) => chain,
             None => dir.read_certificates(MEMBER_CERTIFICATE)?.unwrap_or_default(),

@@ -100,7 +100,8 @@ trait Encoder {
     /// Reads and writes the rows that a delete has removed.
     async fn prev_rows(&mut self, api: &Api, field: Field, range: &RangeAt) -> HandlerResult;
 
-    /// Releases the memory share of the rows that were written last, before more rows are read.
+    /// Releases the memory budget that is reserved for the rows that were written last, before more
+    /// rows are read.
     fn release_rows(&mut self) {}
 
     /// Starts the response to an operation of a transaction. Later fields belong to it, until
