@@ -1,5 +1,5 @@
-//! `lock` at a board that stops answering at any step, but still accepts connections and does what
-//! it is asked.
+//! Commands at a board that stops answering at any step, but still accepts connections and does
+//! what it is asked.
 
 use std::io::{self, Read, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -98,4 +98,15 @@ fn a_lock_at_a_board_that_hangs_at_any_step() {
         assert!(waiting.line().starts_with(&below), "{path}: {:?}", waiting.end());
         assert!(begun.elapsed() < Duration::from_secs(30), "{path}: after {:?}", begun.elapsed());
     }
+}
+
+#[test]
+fn put_with_a_ttl_keeps_the_key_after_a_timeout() {
+    let board = Board::new();
+    let endpoints = [hanging_at("/v3/kv/put", board.0.address()).to_string()];
+
+    let put = solder(&endpoints, &["put", "key", "value", "--ttl=1h"]).output().expect("run put");
+
+    assert!(!put.status.success(), "{put:?}");
+    assert_eq!(board.ok(&["get", "key", "--print-value-only"]), "value\n");
 }

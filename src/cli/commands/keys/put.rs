@@ -81,17 +81,44 @@ pub(crate) async fn run(args: PutArgs, session: &Session) -> CliResult {
     request.lease = lease.unwrap_or(request.lease);
 
     let bytes = request.value.len();
-    let done = if args.in_order {
+    let result = if args.in_order {
         in_order(request, session).await
     } else {
         put(request, condition, session).await
     };
 
-    if let (Some(id), Err(_)) = (lease, &done) {
-        // The put failed, so revoke the unused lease.
+    // Revoking the lease would delete a key that was written. If in doubt, let the lease expire.
+    if let Some(id) = lease
+        && result.as_ref().is_err_and(is_rejection)
+    {
         let _ = session.client.lease_revoke(&LeaseRevokeRequest { id }).await;
     }
-    done.map_err(|error| explain_too_large(error, bytes))
+
+    match result.map_err(|error| explain_too_large(error, bytes))? {
+        Written::Put(response) => session.print(&Response::Put(&response)),
+        Written::InOrder { key, response } => print_created(&key, response, session),
+    }
+}
+
+/// The response to a successful write.
+enum Written {
+    Put(PutResponse),
+    InOrder { key: Bytes, response: TxnResponse },
+}
+
+/// Whether an error from `put` or `in_order` proves that the key was not written.
+fn is_rejection(error: &CliError) -> bool {
+    const INVALID_ARGUMENT: u32 = 3;
+
+    match error.cause() {
+        // The server responded that a condition does not hold.
+        None => true,
+        Some(ClientError::Refused { code, .. }) => matches!(
+            *code,
+            INVALID_ARGUMENT | ClientError::PERMISSION_DENIED | ClientError::RESOURCE_EXHAUSTED
+        ),
+        Some(_) => false,
+    }
 }
 
 /// Gives an oversized value a clear error. The server may close the connection before it reports
@@ -159,10 +186,14 @@ pub(crate) fn read_value(input: &mut dyn std::io::Read) -> CliResult<Bytes> {
     Ok(value.into())
 }
 
-async fn put(request: PutRequest, condition: WriteCondition, session: &Session) -> CliResult {
+async fn put(
+    request: PutRequest,
+    condition: WriteCondition,
+    session: &Session,
+) -> CliResult<Written> {
     if condition.compares(&request.key).is_empty() {
         let response = session.client.put(&request).await?;
-        return session.print(&Response::Put(&response));
+        return Ok(Written::Put(response));
     }
 
     let key = request.key.clone();
@@ -171,7 +202,7 @@ async fn put(request: PutRequest, condition: WriteCondition, session: &Session) 
         Some(ResponseOp::Put(put)) => put.prev_kv,
         _ => None,
     };
-    session.print(&Response::Put(&PutResponse { header: response.header, prev_kv }))
+    Ok(Written::Put(PutResponse { header: response.header, prev_kv }))
 }
 
 /// The attempt limit for `--in-order`. Other clients may compete, and one client succeeds in each
@@ -180,7 +211,7 @@ const ATTEMPTS_MAX: usize = 100;
 
 /// Creates a key named after the next revision, such as `KEY/00000000000000000042`, provided that
 /// no later key exists. So the keys sort by creation order.
-async fn in_order(request: PutRequest, session: &Session) -> CliResult {
+async fn in_order(request: PutRequest, session: &Session) -> CliResult<Written> {
     let directory = store::directory(&request.key);
     let probe =
         RangeRequest { key: directory[..].into(), count_only: true, ..RangeRequest::default() };
@@ -191,7 +222,7 @@ async fn in_order(request: PutRequest, session: &Session) -> CliResult {
         let key = Bytes::from([&directory[..], name.as_bytes()].concat());
         let response = session.client.txn(&create_last(&directory, key.clone(), &request)).await?;
         if response.succeeded {
-            return print_created(&key, response, session);
+            return Ok(Written::InOrder { key, response });
         }
 
         let seen = store::revision_of(&response.header);

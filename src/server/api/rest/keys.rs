@@ -37,7 +37,7 @@ use solder_node::auth::Need;
 
 use crate::api::auth::{Caller, Needs};
 use crate::api::codec::text::{self, NO_SNIFF, bad_request, text_head};
-use crate::api::codec::{ApiError, ApiResult, HandlerError, HandlerResult, query, status};
+use crate::api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, query, status};
 use crate::api::rest::precondition::{Precondition, etag, matches_etag};
 use crate::api::rest::{events, ndjson};
 use crate::api::{Api, LARGE_VALUE_BYTES, key_rules};
@@ -273,8 +273,7 @@ async fn propose_put(
     };
     let result = propose(api, condition, range, ops).await;
 
-    let is_stored = matches!(result, Ok(Some(_)));
-    if !is_stored && !lease.is_none() {
+    if !may_be_stored(&result) && !lease.is_none() {
         // No key uses the lease. If it cannot be revoked now, it expires.
         let _ = api.member.leases().revoke(lease).await;
     }
@@ -283,6 +282,18 @@ async fn propose_put(
         Some(OpOutcome::Put(put)) => Ok(Some(put.revision)),
         Some(outcome) => panic!("unexpected result of a put: {outcome:?}"),
         None => Ok(None),
+    }
+}
+
+/// Whether a put has taken effect or still may, as after a timeout. Revoking its lease would then
+/// delete the key.
+fn may_be_stored(result: &ApiResult<Option<OpOutcome>>) -> bool {
+    match result {
+        Ok(outcome) => outcome.is_some(),
+        Err(error) => !matches!(
+            error.code,
+            Code::InvalidArgument | Code::PermissionDenied | Code::ResourceExhausted
+        ),
     }
 }
 
@@ -392,7 +403,6 @@ fn parse_ttl(text: &str) -> ApiResult<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::codec::Code;
 
     #[test]
     fn parses_a_ttl_into_whole_seconds() {
@@ -409,5 +419,14 @@ mod tests {
         }
 
         assert_eq!(parse_ttl("9000000001"), Err(Error::LeaseTtlTooLarge.into()));
+    }
+
+    #[test]
+    fn a_put_with_an_unknown_outcome_may_be_stored() {
+        assert!(may_be_stored(&Err(Error::Timeout.into())));
+        assert!(may_be_stored(&Err(Error::LeaderChanged.into())));
+
+        assert!(!may_be_stored(&Err(Error::NoSpace.into())));
+        assert!(!may_be_stored(&Ok(None)));
     }
 }
