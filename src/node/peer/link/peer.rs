@@ -128,7 +128,7 @@ impl Peer {
         // Connections that greeted with another incarnation are not from this member.
         let previous = self.incarnation.replace(listed);
         if previous != 0 {
-            self.disconnect(CloseReason::NotMember);
+            self.close_connections(CloseReason::NotMember);
         }
     }
 
@@ -278,6 +278,10 @@ impl Peer {
     /// Closes all connections and cancels the dial tasks.
     pub(crate) fn disconnect(&self, reason: CloseReason) {
         self.dial_tasks.borrow_mut().clear();
+        self.close_connections(reason);
+    }
+
+    fn close_connections(&self, reason: CloseReason) {
         for connection in self.connections() {
             connection.close(reason);
         }
@@ -358,5 +362,18 @@ mod tests {
         peer.lane(Purpose::Bulk).queue.borrow_mut().mark_down();
         assert_eq!(peer.choose_lane(&append(large)), Purpose::Bulk);
         assert_eq!(peer.choose_lane(&append(10)), Purpose::Urgent);
+    }
+
+    #[test]
+    fn keeps_dialling_after_the_incarnation_is_corrected() {
+        let executor = smol::LocalExecutor::new();
+        let peer = Peer::new(NodeId(2), NodeId(1), 1 << 20);
+        peer.dial_tasks.borrow_mut().push(executor.spawn(std::future::pending()));
+        assert!(peer.check_incarnation(7));
+
+        peer.set_incarnation(8);
+
+        assert!(!peer.check_incarnation(7));
+        assert_eq!(peer.dial_tasks.borrow().len(), 1);
     }
 }
