@@ -57,6 +57,8 @@ pub enum IdentityError {
     UnsupportedKey,
     #[error("invalid names in the certificate request: {0:?}")]
     InvalidNames(Vec<String>),
+    #[error("invalid Unix time in the certificate request: {0}. Set the requesting board's clock")]
+    InvalidTime(u64),
     #[error(transparent)]
     Sign(#[from] rcgen::Error),
 

@@ -45,6 +45,9 @@ const BACKDATE_S: u64 = DAY_S;
 /// board was offline for months.
 const RENEW_BEFORE_S: u64 = 275 * DAY_S;
 
+/// The end of the year 9999, which is the latest time that a certificate can hold.
+const NOT_AFTER_MAX_S: u64 = 253_402_300_799;
+
 /// The longest name that DNS allows.
 const NAME_BYTES_MAX: usize = 253;
 
@@ -68,9 +71,14 @@ impl TlsIdentity {
 
         // The validity period includes its last second.
         let start_s = now_s.saturating_sub(BACKDATE_S);
+        let end_s = start_s.saturating_add(VALIDITY_DAYS * DAY_S - 1);
+        if end_s > NOT_AFTER_MAX_S {
+            return Err(IdentityError::InvalidTime(*now_s));
+        }
+
         let epoch = date_time_ymd(1970, 1, 1);
         params.not_before = epoch + Duration::from_secs(start_s);
-        params.not_after = epoch + Duration::from_secs(start_s + VALIDITY_DAYS * DAY_S - 1);
+        params.not_after = epoch + Duration::from_secs(end_s);
 
         let mut names = names.clone();
         names.push(BOARD_NAME.to_owned());
@@ -250,5 +258,19 @@ mod tests {
         let request =
             HttpsCertRequest { public_key: b"no key".into(), names: names(&["a"]), now_s: NOW_S };
         assert!(board.issue_https_certificate(&request).is_err());
+    }
+
+    #[test]
+    fn rejects_requests_that_end_after_the_year_9999() {
+        let dir = TempDir::new().expect("create a directory");
+        let board = create_founder(dir.path());
+        let listener = HttpsIdentity::open(dir.path()).expect("open");
+        let issue = |now_s| board.issue_https_certificate(&listener.request(names(&["a"]), now_s));
+
+        let latest_s = NOT_AFTER_MAX_S + 1 + BACKDATE_S - VALIDITY_DAYS * DAY_S;
+        assert!(issue(latest_s).is_ok());
+        for now_s in [latest_s + 1, u64::MAX] {
+            assert!(matches!(issue(now_s), Err(IdentityError::InvalidTime(_))), "{now_s}");
+        }
     }
 }
