@@ -11,6 +11,7 @@ use solder_base::types::{AutopilotChange, Bytes, Command, Forming};
 use solder_client::rpc::{Condition, conditions};
 
 use super::Core;
+use crate::board::options::Bootstrap;
 
 impl Core {
     /// The number of missing founding boards, and their total number. Returns `None` once the
@@ -24,8 +25,12 @@ impl Core {
 
         let size = match forming {
             Forming::Done => return None,
-            // The size is not stored yet, so no number of boards is enough.
-            Forming::NotReady => u32::MAX,
+            // The size is not stored yet, but the founder knows it.
+            Forming::NotReady => match &self.options.start {
+                Bootstrap::Discovery(formation) => formation.size,
+                // Without a known size, no number of boards is enough.
+                _ => u32::MAX,
+            },
             Forming::Boards(size) => size,
         };
         Some((size.saturating_sub(self.count_boards()), size))

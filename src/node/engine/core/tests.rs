@@ -3,11 +3,11 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 
-use solder_base::types::{Entry, Index, MemberRow, Revision};
+use solder_base::types::{Entry, Forming, Index, MemberRow, Revision};
 use solder_core::raft::{Envelope, Message};
 
 use super::*;
-use crate::board::options::Bootstrap;
+use crate::board::options::{Bootstrap, Formation};
 use crate::engine::opened::OpenedMember;
 use crate::peer::PeerReachability;
 use crate::startup::open::open;
@@ -258,4 +258,20 @@ fn applied_entries_are_flushed_while_the_wal_lacks_space() {
 
     assert!(!starts_flush(&mut core, ThreadReport::WalSpace(true)));
     assert!(!starts_flush(&mut core, applied_report()));
+}
+
+#[test]
+fn a_founder_reports_the_planned_size_before_it_is_stored() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut core, _) = one_of_three(dir.path());
+    core.member_table.cluster.forming = Forming::NotReady;
+    core.options.start = Bootstrap::Discovery(Formation {
+        token: String::new(),
+        size: 5,
+        key: Default::default(),
+        hardware_id: Default::default(),
+    });
+
+    let note = core.formation_note().expect("the cluster is forming");
+    assert!(note.ends_with("more of 5 boards"), "{note}");
 }
