@@ -246,3 +246,19 @@ fn a_login_shows_its_secret_to_no_removed_board() {
     assert_eq!(asked.load(Ordering::Relaxed), 0);
     assert!(laptop("", &["put", "a", "1"]).0);
 }
+
+#[test]
+fn the_certificate_warning_clears_after_a_transient_error() {
+    let board = kitchen();
+    let url = new_access(&board, &[]);
+    until("HTTPS works", || board.run(&["--endpoints", &url, "get", "key"]).0 == 0);
+    let has_warning = || board.condition("https-no-certificate").is_some();
+
+    let ca = board.0.data_dir().join("tls/ca.crt");
+    let moved = ca.with_extension("moved");
+    fs::rename(&ca, &moved).expect("move the CA certificate");
+    until("the warning appears", has_warning);
+
+    fs::rename(&moved, &ca).expect("restore the CA certificate");
+    until("the warning clears", || !has_warning());
+}

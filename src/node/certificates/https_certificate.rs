@@ -68,12 +68,14 @@ impl Certificates {
             let is_installed = installed_names.as_ref() == Some(&names);
 
             match self.refresh_certificate(&names, now_s, is_installed, &mut requested_at).await {
-                Ok(Some(config)) => {
-                    install(config);
-                    installed_names = Some(names);
+                Ok(config) => {
+                    if let Some(config) = config {
+                        install(config);
+                        installed_names = Some(names);
+                    }
                     self.health.clear(HTTPS_NO_CERTIFICATE);
+                    last_warning = None;
                 }
-                Ok(None) => {}
                 Err(error) => self.report_missing_certificate(&error, &mut last_warning),
             }
 
