@@ -142,3 +142,30 @@ fn a_command_leaves_a_service_of_the_same_name() {
     running.wait().expect("it ends");
     assert!(board.ok(&["service", "resolve", "web"]).ends_with(":4711\n"));
 }
+
+#[test]
+fn repeating_a_request_retries_a_failed_save() {
+    let board = Board::new();
+    let file = board.0.data_dir().join("services.toml");
+    let is_saved = || std::fs::read_to_string(&file).expect("read the file").contains("web");
+    let add = ["service", "add", "web", "--port=8080", "--check=off"];
+    let remove = ["service", "remove", "web"];
+
+    // A file cannot replace a directory.
+    std::fs::create_dir(&file).expect("block the file");
+    assert!(board.refused(&add).contains("services.toml"));
+    assert!(board.refused(&add).contains("services.toml"));
+
+    std::fs::remove_dir(&file).expect("unblock the file");
+    board.ok(&add);
+    assert!(is_saved());
+
+    std::fs::remove_file(&file).expect("delete the file");
+    std::fs::create_dir(&file).expect("block the file");
+    assert!(board.refused(&remove).contains("services.toml"));
+
+    // The service is no longer registered, but the file is written.
+    std::fs::remove_dir(&file).expect("unblock the file");
+    board.refused(&remove);
+    assert!(!is_saved());
+}

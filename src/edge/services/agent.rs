@@ -84,6 +84,8 @@ struct ServiceAgent {
     is_changed: bool,
     /// The services that were added by requests, in the form stored in `services.toml`.
     saved: ServiceDefinitions,
+    /// The last attempt to write `saved` has failed, so a repeated request must write it again.
+    needs_save: bool,
     addresses: BoardAddresses,
     /// The Unix time of the boot, from which the published times count.
     booted_at_s: u64,
@@ -119,6 +121,7 @@ pub async fn run(
         next_scan: Duration::ZERO,
         is_changed: true,
         saved: ServiceDefinitions::new(),
+        needs_save: false,
         addresses: BoardAddresses::default(),
         booted_at_s: clock::booted_at_s(),
         desired,
@@ -368,6 +371,10 @@ impl ServiceAgent {
     /// Removes a service at a client's request.
     async fn remove(&mut self, name: String, removal: Removal) -> Result<(), ServiceError> {
         let Some(local) = self.services.get(&name) else {
+            // An earlier removal may have left the service in the file.
+            if self.needs_save && removal == Removal::Any {
+                self.save().await?;
+            }
             return Err(ServiceError::NotFound { board: self.cluster.name(), name });
         };
         if local.service.is_trusted {
@@ -418,7 +425,12 @@ impl ServiceAgent {
             Some(existing) if existing.service.is_trusted => {
                 return Err(ServiceError::ChangeConfigured { name });
             }
-            Some(existing) if existing.service == service => return Ok(()),
+            Some(existing) if existing.service == service => {
+                if self.needs_save && !service.is_temporary {
+                    self.save().await?;
+                }
+                return Ok(());
+            }
             // A temporary service must not replace a permanent one, which would be lost when the
             // command exits.
             Some(existing) if service.is_temporary && !existing.service.is_temporary => {
@@ -452,10 +464,12 @@ impl ServiceAgent {
     }
 
     /// Writes `services.toml`.
-    async fn save(&self) -> Result<(), ServicesFileError> {
+    async fn save(&mut self) -> Result<(), ServicesFileError> {
         let data_dir = self.data_dir.clone();
         let saved = self.saved.clone();
-        smol::unblock(move || saved::write(&data_dir, &saved)).await?;
+        let result = smol::unblock(move || saved::write(&data_dir, &saved)).await;
+        self.needs_save = result.is_err();
+        result?;
 
         self.cluster.clear(SERVICES_MISSING);
         Ok(())
