@@ -110,6 +110,8 @@ pub enum InvalidCommand {
     IsInput,
     #[error("its config makes it an output")]
     IsOutput,
+    #[error("it has a limit, `off --for` or `off --keep`. Remove that to make it an input")]
+    IsGuarded,
     #[error("it can only be on or off, not {0}")]
     NotDimmable(Level),
     #[error("it has no `pulse` in its config. Use `solder gpio set ... on --for 500ms` instead")]

@@ -27,6 +27,10 @@ pub(super) const SENSOR: &str = "sensor";
 pub struct Report {
     /// The state of the hardware: `on`, `off`, a percentage, a measurement, or `unknown`.
     pub state: String,
+    /// Since 0.3.0: the hardware may no longer have this level, so limits do not rely on it. Either
+    /// the output's program has failed since, or the report shows a press that has already ended.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub uncertain: bool,
     #[serde(flatten)]
     pub device: ListedDevice,
     /// How often an input has come on since its board started. Since 0.3.0: also an output.

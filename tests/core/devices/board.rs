@@ -96,6 +96,7 @@ pub(super) struct Process {
     /// Since when the controller knows that it has no quorum.
     pub(super) cut_off_since: Option<Duration>,
     pub(super) has_had_quorum: bool,
+    has_alarm: bool,
     /// The watch has delivered this many revisions.
     watched: Option<usize>,
     syncs: u64,
@@ -213,6 +214,7 @@ impl World {
             started,
             cut_off_since,
             has_had_quorum: false,
+            has_alarm: false,
             watched,
             syncs,
             wakeup,
@@ -273,8 +275,12 @@ impl World {
     pub(super) fn update_quorums(&mut self) {
         for at in 0..self.boards.len() {
             let (is_connected, now) = (self.is_connected(at), self.now);
-            if is_connected {
-                let has_alarm = self.has_alarm();
+            let has_alarm = self.has_alarm();
+            if let Some(process) = &mut self.boards[at].process
+                && is_connected
+                && process.has_alarm != has_alarm
+            {
+                process.has_alarm = has_alarm;
                 self.observe(at, Observation::Alarm(has_alarm));
                 self.call(at, |controller, now| controller.set_alarm(now, has_alarm));
             }
@@ -304,8 +310,10 @@ impl World {
             self.boards[at].process.as_mut().and_then(|process| process.watched.as_mut())
         {
             let rows = self.store.history[std::mem::replace(watched, newest)..].concat();
-            self.observe(at, Observation::KeysChanged(&rows));
-            self.call(at, |controller, now| controller.keys_changed(now, &rows));
+            if self.observers.get(at).is_none_or(|observer| observer.is_concerned(&rows)) {
+                self.observe(at, Observation::KeysChanged(&rows));
+                self.call(at, |controller, now| controller.keys_changed(now, &rows));
+            }
         }
         self.deliver_answers(at, applied);
     }
@@ -351,19 +359,20 @@ impl World {
         let process = self.boards[at].process.as_mut()?;
         if let Some(down) = process.restart_after.filter(|_| process.controller.has_stopped()) {
             self.end_process(at, End::Stop, down);
-        } else if let Some(wakeup) = process
-            .controller
-            .next_wakeup()
-            .filter(|at| process.wakeup.is_none_or(|known| *at < known || known <= now))
+        } else if let Some(wakeup) =
+            process.controller.next_wakeup().filter(|at| process.wakeup != Some(*at))
         {
             process.wakeup = Some(wakeup);
-            self.wake_after(at, started + wakeup - self.now);
+            self.later(at, wakeup - now, move |world| world.wake(at, wakeup));
         }
         Some(result)
     }
 
-    fn wake_after(&mut self, at: usize, delay: Duration) {
-        self.later(at, delay, move |world| _ = world.call(at, |_, _| ()));
+    /// Polls the controller, unless it has asked for another time since.
+    fn wake(&mut self, at: usize, wakeup: Duration) {
+        if self.controller(at).next_wakeup() == Some(wakeup) {
+            self.call(at, |_, _| ());
+        }
     }
 
     pub(super) fn controller(&mut self, at: usize) -> &mut Controller {
@@ -433,6 +442,11 @@ impl World {
                     _ = world.call(at, |controller, now| controller.written(now, &devices, result))
                 },
             ),
+            // Most writes without a sync finish before the next event.
+            Effect::Save { all, durable: None } if self.has_model() && self.rng.u8(..8) > 0 => {
+                self.boards[at].live_file = all;
+                self.controller(at).saved(now, Ok(()));
+            }
             Effect::Save { all, durable } => self.save(at, all, durable),
             Effect::SaveGuards(guards) => self.save_guards(at, guards),
             Effect::Reply { id, outcome, is_replicated, .. } => {

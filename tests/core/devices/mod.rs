@@ -16,6 +16,7 @@ mod checks;
 mod clients;
 mod full_store;
 mod installations;
+mod limits;
 mod outputs;
 mod pair;
 mod priorities;

@@ -1,7 +1,7 @@
 //! Details of output control that the random simulation leaves open.
 
 use solder_control::device::controller::{CounterSpec, Role};
-use solder_control::device::{Bias, Blocked, Failsafe, Interlock, Level, OutputRules};
+use solder_control::device::{Bias, Blocked, Failsafe, Interlock, Level, OutputRules, Priority};
 
 use super::pair::{HALL, Pair, SHED, calendar, sensor, unix_s};
 use super::world::{ms, s};
@@ -223,4 +223,101 @@ fn a_condition_that_becomes_true_with_the_release_starts_no_hold() {
     pair.put("shed/relay/wire/shed/button", "hold 10m while shed/button off");
     press(&mut pair, "button");
     assert_eq!(pair.starts["relay"], 0);
+}
+
+#[test]
+fn a_command_of_unknown_age_does_not_end_off_keep() {
+    for pending in ["on", "auto", "off", "off for 1s"] {
+        let mut pair = start(OutputRules::default());
+        pair.put(THERMOSTAT, "below 20 until 21");
+        pair.connect(SHED, false);
+        pair.put("shed/relay/set", pending);
+        pair.wait(s(60));
+        pair.command(SHED, "relay", "off keep");
+
+        pair.connect(SHED, true);
+        pair.wait(s(3700));
+        assert!(!pair.is_on("relay"), "{pending}");
+    }
+}
+
+#[test]
+fn off_keep_survives_a_start_without_its_output() {
+    let mut pair = start(OutputRules::default());
+    pair.put(THERMOSTAT, "below 20 until 21");
+    pair.command(SHED, "relay", "off keep");
+    pair.stop(SHED);
+
+    let relay = pair.boards[SHED].devices.remove("relay").expect("an output");
+    pair.start(SHED);
+    pair.wait(s(10));
+    pair.stop(SHED);
+
+    pair.boards[SHED].devices.insert("relay".into(), relay);
+    pair.start(SHED);
+    pair.wait(s(10));
+    assert_eq!(pair.starts["relay"], 1);
+}
+
+#[test]
+fn a_threshold_waits_for_min_on_before_it_takes_over() {
+    for is_by_wire in [true, false] {
+        let mut pair = start(OutputRules::default());
+        pair.put(THERMOSTAT, "below 5 until 6 min-on 2h");
+        if is_by_wire {
+            pair.put("shed/relay/wire/shed/button", "follow");
+            pair.set_input(SHED, "button", true);
+        } else {
+            pair.command(SHED, "relay", "on");
+        }
+
+        pair.wait(s(7199));
+        assert!(pair.is_on("relay"), "by a wire: {is_by_wire}");
+        pair.wait(s(1));
+        assert!(!pair.is_on("relay"), "by a wire: {is_by_wire}");
+    }
+}
+
+/// A wire has just switched off a relay with `longest-on`, although its threshold wants it on.
+fn start_with_waiting_threshold() -> Pair {
+    let mut pair = start(OutputRules { longest_on: Some(s(600)), ..failsafe(Level::OFF) });
+    pair.put(THERMOSTAT, "below 20 until 21");
+    pair.put("shed/relay/wire/shed/button", "follow");
+    press(&mut pair, "button");
+    assert!(!pair.is_on("relay"));
+    pair
+}
+
+#[test]
+fn a_threshold_takes_over_after_a_failsafe_that_changed_nothing() {
+    let mut pair = start_with_waiting_threshold();
+    pair.connect(SHED, false);
+    pair.wait(s(10));
+    pair.connect(SHED, true);
+
+    pair.wait(s(3600));
+    assert!(pair.is_on("relay"));
+}
+
+#[test]
+fn a_takeover_that_longest_on_cancels_is_reported() {
+    let mut pair = start_with_waiting_threshold();
+    pair.command(SHED, "relay", "on");
+    pair.wait(s(3700));
+
+    let control = pair.report("shed/relay").control.expect("a priority table");
+    assert_eq!(control.blocked, Some(Blocked::LongestOn));
+    assert!(!pair.is_on("relay"));
+}
+
+#[test]
+fn an_override_names_longest_on_if_that_ends_it_first() {
+    for (command, is_named) in [("on keep", true), ("on for 1h", true), ("on for 1s", false)] {
+        let mut pair = start(OutputRules { longest_on: Some(s(4)), ..OutputRules::default() });
+        pair.command(SHED, "relay", command);
+
+        let control = pair.report("shed/relay").control.expect("a priority table");
+        let end = control.row(Priority::Override).expect("an override").end();
+        assert_eq!(end.contains("4s (longest-on)"), is_named, "{command}: {end}");
+    }
 }

@@ -30,8 +30,8 @@ pub(super) struct Board {
     controller: Option<Controller>,
     started: Duration,
     starts: u64,
-    is_connected: bool,
-    has_lost_keys: bool,
+    pub(super) is_connected: bool,
+    pub(super) has_lost_keys: bool,
     watched: usize,
     lease: LeaseId,
     live_file: SavedOutputs,
@@ -54,6 +54,8 @@ pub(super) struct Pair {
     /// How often each output has come on.
     pub(super) starts: BTreeMap<String, u64>,
     pub(super) wakeups: u64,
+    /// The output whose driver fails.
+    pub(super) broken: Option<&'static str>,
     last_reply: Option<Outcome>,
 }
 
@@ -100,6 +102,7 @@ impl Pair {
             levels,
             starts,
             wakeups,
+            broken: None,
             last_reply: None,
         }
     }
@@ -241,7 +244,7 @@ impl Pair {
         self.now = end;
     }
 
-    fn with(&mut self, at: usize, event: impl FnOnce(&mut Controller, Duration)) {
+    pub(super) fn with(&mut self, at: usize, event: impl FnOnce(&mut Controller, Duration)) {
         let now = self.now - self.boards[at].started;
         self.boards[at]
             .controller
@@ -273,6 +276,9 @@ impl Pair {
         let is_busy = !effects.is_empty();
         for effect in effects {
             match effect {
+                Effect::Drive(name, _) if self.broken == Some(&name) => {
+                    controller.driven(now, &name, Err(EffectError::new("it is broken")));
+                }
                 Effect::Drive(name, level) => {
                     let was_on = self.levels.insert(name.clone(), level.is_on()) == Some(true);
                     *self.starts.entry(name.clone()).or_default() +=

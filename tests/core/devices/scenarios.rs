@@ -560,3 +560,28 @@ fn rules_that_contradict_each_other() {
         assert_eq!(rules.validate().is_ok(), is_good, "{rules:?}");
     }
 }
+
+#[test]
+fn a_guarded_free_line_goes_off_instead_of_becoming_an_input() {
+    for (key, value) in [("hall/GPIO5/limit", "hall/button off"), ("hall/GPIO5/set", "off keep")] {
+        let mut hall = Hall::started(OutputRules::default());
+        hall.put("hall/GPIO5/set", "on");
+        hall.put(key, value);
+
+        hall.put("hall/GPIO5/set", "input");
+        let report = hall.report("GPIO5");
+        assert!(report.device.is_output() && report.state == "off", "{report:?}");
+        assert!(report.error.contains("to make it an input"), "{report:?}");
+    }
+}
+
+#[test]
+fn a_limit_does_not_run_a_momentary_program_at_startup() {
+    let rules =
+        OutputRules { pulse: Some(ms(500)), runs_at_startup: false, ..OutputRules::default() };
+    let mut hall = Hall::started(rules);
+    hall.put("hall/lamp/limit", "hall/button off");
+
+    hall.start(SavedOutputs::new());
+    assert_eq!(hall.calls(), "");
+}

@@ -48,7 +48,7 @@ impl Cause {
             Cause::AutomationEnded => "the end of an automation".to_owned(),
             Cause::Deadline => "timer".to_owned(),
             Cause::Limit => "a limit".to_owned(),
-            Cause::Rest => "rule rest".to_owned(),
+            Cause::Rest => "its `rest` setting".to_owned(),
             Cause::NoCatchUp => "its safety settings".to_owned(),
             Cause::LongestOn => "rule longest-on".to_owned(),
             Cause::Interlock(other) => format!("interlock with {other}"),

@@ -222,7 +222,8 @@ impl Device {
         if let Some(measurement) = &self.status.measurement {
             Some(Reading::parse(measurement))
         } else if let Some(level) = self.status.level {
-            Some(Reading::Level(level))
+            let has_failed = self.status.fault.is_some();
+            Some(if has_failed { Reading::Uncertain(level) } else { Reading::Level(level) })
         } else if self.status.fault.is_some() || !self.exists() {
             Some(Reading::Unknown)
         } else {
@@ -351,6 +352,7 @@ impl Device {
         Report {
             since: if state.is_some() { clock.utc(status.since) } else { String::new() },
             state: state.unwrap_or_else(|| UNKNOWN.to_owned()),
+            uncertain: status.level.is_some() && status.fault.is_some(),
             device: self.to_listed(),
             presses: status.presses,
             late: self.input.late_reports,

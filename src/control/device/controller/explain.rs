@@ -20,6 +20,15 @@ fn opinion(priority: Priority, level: Level, reason: String) -> Opinion {
     Opinion { priority, level: level.to_string(), reason, ..Opinion::default() }
 }
 
+/// Explains the level that remains without rules or an override. Its cause may have ended since.
+fn describe_base(cause: &Cause) -> String {
+    match cause {
+        Cause::Limit => "a limit cancelled the last command".to_owned(),
+        Cause::LongestOn => "longest-on ended the last command".to_owned(),
+        cause => cause.name(),
+    }
+}
+
 impl Output {
     /// Returns `None` if only plain commands and pulses control the output. `durable_limit` is the
     /// limit that would survive a power cut.
@@ -47,7 +56,8 @@ impl Output {
             sources.tripped_limit.map(|cause| self.limit_row(cause)),
             self.override_row(clock),
             self.rules_row(),
-            is_base_used.then(|| opinion(Priority::Command, base.level, base.cause.name())),
+            is_base_used
+                .then(|| opinion(Priority::Command, base.level, describe_base(&base.cause))),
         ];
 
         let decision = decide(&sources);
@@ -113,6 +123,9 @@ impl Output {
         };
         let until = match cause {
             Cause::Interlock(_) if self.rules.catches_up() => "the interlock is free",
+            Cause::NoCatchUp | Cause::Deadline if self.automations.takeover_at.is_some() => {
+                "a command, the rules' next change, or a threshold takes over within an hour"
+            }
             _ => "a command or the rules' next change",
         };
         Some(Opinion { until: until.to_owned(), ..opinion(Priority::Safety, Level::OFF, reason) })
@@ -136,7 +149,7 @@ impl Output {
         }
 
         let current = self.manual.current.as_ref()?;
-        let deadline = current.deadline(self.automations.has_threshold());
+        let deadline = self.override_deadline();
         let until_time = deadline.and_then(|at| clock.format(at));
 
         let mut ends = Vec::new();
@@ -146,7 +159,7 @@ impl Output {
                     ends.push("the rules change to off".to_owned());
                 }
                 if until_time.is_none() {
-                    ends.push(format!("{} of running time have passed", write_duration(time)));
+                    ends.push(format!("its board has run for {}", write_duration(time)));
                 }
             }
             Action::Level(_) => {
@@ -156,6 +169,12 @@ impl Output {
                 }
             }
             _ => ends.push("the next command".to_owned()),
+        }
+
+        if let Some(longest) = self.rules.longest_on.filter(|_| current.action.level().is_on())
+            && deadline.zip(self.driver.on_since).is_none_or(|(at, since)| since + longest < at)
+        {
+            ends.push(format!("it has been on for {} (longest-on)", write_duration(longest)));
         }
 
         Some(Opinion {

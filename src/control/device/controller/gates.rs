@@ -42,6 +42,8 @@ pub(super) struct Gates {
     states: Vec<GateState>,
     /// The last change of a gate has an unknown age.
     pub(super) is_late: bool,
+    /// An uncertain level cannot make a gate true.
+    pub(super) needs_certainty: bool,
 }
 
 impl Gates {
@@ -83,7 +85,7 @@ impl Gates {
         let mut is_late = inputs.is_late;
         for state in &mut self.states {
             let previous = state.truth;
-            state.evaluate(inputs, timer);
+            state.evaluate(inputs, self.needs_certainty, timer);
             if state.truth != previous {
                 has_changed = true;
                 is_late |= state.is_late;
@@ -99,6 +101,12 @@ impl Gates {
     /// The result of the last evaluation.
     pub(super) fn truth(&self) -> Truth {
         self.states.iter().map(|state| state.truth).min().unwrap_or(Truth::True)
+    }
+
+    /// Tells whether some gates have not been read yet, and all others are true.
+    pub(super) fn is_only_unread(&self) -> bool {
+        self.truth() == Truth::Unread
+            && self.states.iter().all(|state| matches!(state.truth, Truth::Unread | Truth::True))
     }
 
     /// The gate that keeps the result from being true, and why.
@@ -146,13 +154,18 @@ fn saved_name(rule_id: &str, gate: &Gate) -> String {
 }
 
 impl GateState {
-    fn evaluate(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
+    fn evaluate(
+        &mut self,
+        inputs: &AutomationInputs,
+        needs_certainty: bool,
+        timer: &mut Deadlines,
+    ) {
         let is_read = match self.gate.device() {
             Some(device) => inputs.readings.contains_key(device),
             None => !matches!(inputs.clock, WallClock::Unchecked),
         };
 
-        match self.test(inputs, timer) {
+        match self.test(inputs, needs_certainty, timer) {
             Ok(is_true) => {
                 self.was_true = is_true;
                 self.truth = if is_true { Truth::True } else { Truth::False };
@@ -166,10 +179,17 @@ impl GateState {
     }
 
     /// Returns whether the condition holds, or why that is unknown.
-    fn test(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) -> Result<bool, Note> {
+    fn test(
+        &mut self,
+        inputs: &AutomationInputs,
+        needs_certainty: bool,
+        timer: &mut Deadlines,
+    ) -> Result<bool, Note> {
         match &self.gate {
             Gate::Level { device, is_on } => match inputs.readings.get(device) {
                 Some(Reading::Level(level)) => Ok(level.is_on() == *is_on),
+                Some(Reading::Uncertain(level)) if level.is_on() != *is_on => Ok(false),
+                Some(Reading::Uncertain(_)) if !needs_certainty => Ok(true),
                 _ => Err(Note::UnknownInput(device.clone())),
             },
             Gate::Value { device, is_below, start, end } => {

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use solder_base::types::Bug;
 
 use super::device::Device;
+use super::link::SyncState;
 use super::saved::SavedState;
 use super::timer::Deadlines;
 use super::{Config, Controller, Effect};
@@ -163,6 +164,12 @@ impl GuardFile {
 }
 
 impl Controller {
+    /// Tells whether this is an output with a limit, `off for` or `off keep`.
+    pub fn is_guarded(&self, name: &str) -> bool {
+        self.output(name)
+            .is_some_and(|output| output.limit.exists() || output.manual.lasting_off().is_some())
+    }
+
     /// Gives an output its limit: from its key, or before the sync from its guard if that is newer.
     pub(super) fn load_limit(&mut self, name: &str) {
         let Some(output) = self.devices.get_mut(name).and_then(|it| it.output.as_mut()) else {
@@ -188,7 +195,7 @@ impl Controller {
             if limit.is_none() {
                 log::warn!("device {name}: its limit has been removed");
             }
-            output.limit.set(limit);
+            output.limit.set(limit, self.link.sync == SyncState::Done);
         }
     }
 
@@ -232,13 +239,22 @@ impl Controller {
     /// Drops the guards that are no longer needed. An empty guard records the end of an override
     /// until the cluster has that too.
     pub(super) fn prune_guards(&mut self) {
-        if self.link.has_synced {
-            self.guards.wanted.retain(|name, guard| {
-                let is_output = self.devices.get(name).is_some_and(|it| it.output.is_some());
-                let is_unreplicated = guard.version > self.keys.device(name).saved_version();
-                is_output && (guard.limit.is_some() || guard.off.is_some() || is_unreplicated)
-            });
+        if !self.link.has_synced {
+            return;
         }
+
+        self.guards.wanted.retain(|name, guard| {
+            let keys = self.keys.device(name);
+            if self.devices.get(name).is_some_and(|device| device.output.is_some()) {
+                let is_unreplicated = guard.version > keys.saved_version();
+                return guard.limit.is_some() || guard.off.is_some() || is_unreplicated;
+            }
+
+            // If the output returns to the config, its limit and its rules return from their keys.
+            guard.limit = None;
+            guard.limit_revision = 0;
+            guard.off.is_some() && keys.rows.keys().any(KeyPart::is_automation)
+        });
     }
 
     /// Starts to write the file if it is out of date.

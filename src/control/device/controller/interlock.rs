@@ -76,7 +76,7 @@ impl Controller {
         let mut is_clear = true;
         for other in self.interlocked_with(name) {
             if other.requested().level.is_on() {
-                other.lose_interlock(name);
+                other.lose_interlock(timer.now, name);
             }
             // The level of an idle output is only assumed, so it must be driven now.
             other.is_idle = false;
@@ -91,12 +91,12 @@ impl Controller {
 
     /// Drops the requests that an output blocks because it could not be switched off. Otherwise the
     /// other outputs would switch on unexpectedly when this one recovers.
-    pub(super) fn drop_blocked_requests(&mut self, name: &str, error: EffectError) {
+    pub(super) fn drop_blocked_requests(&mut self, now: Duration, name: &str, error: EffectError) {
         let reason = Failure::Interlocked { other: name.to_owned(), error };
         for other in self.interlocked_with(name) {
             if other.requested().level.is_on() && other.driver.on_since.is_none() {
                 other.abort_attempt(reason.clone());
-                other.lose_interlock(name);
+                other.lose_interlock(now, name);
             }
         }
     }
@@ -113,10 +113,14 @@ impl Controller {
 }
 
 impl Output {
-    fn lose_interlock(&mut self, winner: &str) {
+    fn lose_interlock(&mut self, now: Duration, winner: &str) {
         let cause = Cause::Interlock(winner.to_owned());
         self.abort_attempt(Failure::Overridden { by: cause.name() });
         self.cancel_manual_on(cause.clone());
+
+        if !self.rules.catches_up() {
+            self.automations.cancel_takeover(now);
+        }
         self.block(cause);
     }
 }

@@ -19,8 +19,8 @@ use super::cause::{ANONYMOUS_CLIENT, StoredCause};
 use super::device::Urgency;
 use super::saved::SavedState;
 use crate::device::{
-    Action, ActionError, Automation, BoardList, DeviceName, KeyPart, KeyRow, Rule, StoredCommand,
-    inputs_of,
+    Action, ActionError, Automation, BoardList, DeviceName, Gate, KeyPart, KeyRow, Limit, Rule,
+    StoredCommand, inputs_of,
 };
 
 /// The maximum number of unknown device names whose keys are tracked.
@@ -42,6 +42,8 @@ struct InputConsumer {
     is_remote: bool,
     /// The input whose long and double presses it needs.
     gesture_input: Option<String>,
+    /// The values at which a limit trips or clears, each with the name of its sensor.
+    bounds: Vec<(String, f64)>,
 }
 
 /// The keys of one device.
@@ -79,6 +81,12 @@ impl KeyCache {
         self.consumers.values().any(|consumer| consumer.gesture_input.as_deref() == Some(input))
     }
 
+    /// The values of this sensor at which a limit trips or clears.
+    pub(super) fn limit_bounds(&self, sensor: &str) -> impl Iterator<Item = f64> {
+        let bounds = self.consumers.values().flat_map(|consumer| &consumer.bounds);
+        bounds.filter(move |(name, _)| name == sensor).map(|(_, bound)| *bound)
+    }
+
     fn consumers_of(&self, input: &str) -> impl Iterator<Item = &InputConsumer> {
         self.consumers
             .values()
@@ -105,7 +113,8 @@ impl KeyCache {
         };
         let gesture_input = part.input().filter(|_| needs_gestures).and_then(local_name);
         let is_remote = output.board != board;
-        self.consumers.insert(key, InputConsumer { inputs, is_remote, gesture_input });
+        let bounds = if *part == KeyPart::Limit { parse_bounds(board, &value) } else { Vec::new() };
+        self.consumers.insert(key, InputConsumer { inputs, is_remote, gesture_input, bounds });
     }
 
     /// Stores or deletes a key of one of this board's devices.
@@ -116,6 +125,21 @@ impl KeyCache {
             self.devices.remove(name);
         }
     }
+}
+
+/// Returns the values with which a limit compares the sensors of `board`.
+fn parse_bounds(board: &str, limit: &str) -> Vec<(String, f64)> {
+    let Ok(limit) = Limit::parse(limit) else { return Vec::new() };
+
+    let mut bounds = Vec::new();
+    for gate in limit.gates {
+        if let Gate::Value { device, start, end, .. } = gate
+            && device.board == board
+        {
+            bounds.extend([(device.name.clone(), start), (device.name, end)]);
+        }
+    }
+    bounds
 }
 
 impl DeviceKeys {

@@ -19,13 +19,23 @@ pub(super) struct LimitState {
     pub(super) gates: Gates,
     /// The result when the output last acted on it.
     applied: Truth,
+    /// A client has changed the limit while the board was running.
+    is_edited: bool,
 }
 
 impl LimitState {
-    pub(super) fn set(&mut self, text: Option<String>) {
+    pub(super) fn set(&mut self, text: Option<String>, is_edited: bool) {
         let limit = text.as_deref().and_then(|text| Limit::parse(text).ok());
         self.gates.replace(&limit.map(|limit| limit.gates).unwrap_or_default());
+        self.gates.needs_certainty = true;
         self.text = text;
+        self.is_edited = is_edited;
+    }
+
+    /// Tells whether only the first readings for an edit are missing. The output is off meanwhile,
+    /// but continues as before if the conditions turn out to hold.
+    fn is_loading(&self) -> bool {
+        self.is_edited && self.gates.is_only_unread()
     }
 
     pub(super) fn exists(&self) -> bool {
@@ -83,6 +93,10 @@ impl Output {
         if self.is_attempting_on() {
             self.abort_attempt(self.limit.failure(inputs));
         }
+        if self.limit.is_loading() && !self.is_momentary() {
+            return;
+        }
+
         if self.manual.is_timed_on() {
             self.replies.answer_pulse_waiters(Outcome::Unknown(self.limit.failure(inputs)));
         }
@@ -91,6 +105,10 @@ impl Output {
 
     /// Returns control to the rules if the limit has cleared since the last call.
     pub(super) fn resume_after_limit(&mut self, now: Duration) {
+        if self.limit.is_loading() {
+            return;
+        }
+
         let truth = self.limit.truth();
         let previous = std::mem::replace(&mut self.limit.applied, truth);
 

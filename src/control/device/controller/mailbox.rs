@@ -25,8 +25,8 @@ use super::device::{Device, DeviceSpec, Dimming, PendingClaim, Role, Urgency};
 use super::wire::Timing;
 use super::{Controller, Effect, MAX_EVENT_AGE};
 use crate::device::{
-    Action, DeviceName, EffectError, Failure, InvalidCommand, KeyPart, Level, LineMode, Outcome,
-    OutputRules, StoredCommand, parse_level,
+    Action, Bias, DeviceName, EffectError, Failure, InvalidCommand, KeyPart, Level, LineMode,
+    Outcome, OutputRules, StoredCommand, parse_level,
 };
 
 /// Clients can invent any number of device names. At most this many unknown names get an error
@@ -97,10 +97,12 @@ impl Controller {
         }
 
         let is_too_old = timing == Timing::Late || now > received_at + MAX_EVENT_AGE;
+        let may_switch_on =
+            action.level().is_on() || action == Action::Auto || self.ends_lasting_off(name, action);
         for revision in revisions {
             let started = if !is_claimed {
                 Err(Outcome::Failed(Failure::Replaced))
-            } else if is_too_old && (action.level().is_on() || action == Action::Auto) {
+            } else if is_too_old && may_switch_on {
                 Err(Outcome::Late)
             } else {
                 let waiter = Some(Waiter::Remote(revision));
@@ -126,7 +128,7 @@ impl Controller {
         let parsed = match self.keys.device(name).command.clone()? {
             Ok(StoredCommand::Action(action)) => Ok(action),
             Ok(StoredCommand::Input(bias)) => {
-                return Some(self.use_free_line(now, name, LineMode::Input(bias)).into());
+                return Some(self.make_input(now, name, bias).into());
             }
             Err(error) => Err(InvalidCommand::MalformedSet(error)),
         };
@@ -148,6 +150,20 @@ impl Controller {
         }
     }
 
+    /// Executes the command `input`. Programs use it to switch a line off when they exit, so a line
+    /// that must stay an output goes off instead.
+    fn make_input(&mut self, now: Duration, name: &str, bias: Bias) -> Result<(), Failure> {
+        let result = self.use_free_line(now, name, LineMode::Input(bias));
+
+        let is_on = self.output(name).is_some_and(|output| output.wanted().is_on());
+        if result == Err(InvalidCommand::IsGuarded) && is_on {
+            let keys = self.keys.device(name);
+            let cause = Cause::Command(keys.client(), Some(keys.revision(KeyPart::Set)));
+            self.start_command(now, name, Action::Level(Level::OFF), cause, None)?;
+        }
+        Ok(result?)
+    }
+
     /// Tells whether the command in `set` may run although its age is unknown.
     fn may_run_late(&self, name: &str) -> bool {
         // Leases do not expire while the cluster is down, so the client of such a command may have
@@ -157,11 +173,22 @@ impl Controller {
             return false;
         }
 
+        // The command may be older than an `off keep` that someone has given on this board.
+        if keys.action().is_some_and(|action| self.ends_lasting_off(name, action)) {
+            return false;
+        }
+
         // A command that was pending when a backup was made must not run after the restore.
         match self.safe_level_if_inherited(name) {
             Some(safe_level) => keys.action() == Some(Action::Level(safe_level)),
             None => true,
         }
+    }
+
+    /// Tells whether this command could end the output's `off for` or `off keep` early.
+    fn ends_lasting_off(&self, name: &str, action: Action) -> bool {
+        action != Action::Keep(Level::OFF)
+            && self.output(name).is_some_and(|output| output.manual.lasting_off().is_some())
     }
 
     /// Starts the valid command in `set` if it needs no claim. Otherwise the next report claims it.
@@ -301,6 +328,10 @@ impl Controller {
             LineMode::Output => Role::Output(OutputRules::default()),
         };
         if self.devices.get(name).is_none_or(|device| device.spec.role != role) {
+            if self.is_guarded(name) {
+                return Err(InvalidCommand::IsGuarded);
+            }
+
             self.effects.push(Effect::Configure(name.to_owned(), mode));
             self.add(now, name, DeviceSpec::new(name, role, Dimming::Unsupported));
         }

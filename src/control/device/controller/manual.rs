@@ -62,7 +62,7 @@ impl Override {
     }
 
     /// The time at which it ends at the latest.
-    pub(super) fn deadline(&self, has_threshold: bool) -> Option<Duration> {
+    fn deadline(&self, has_threshold: bool) -> Option<Duration> {
         match self.action {
             Action::Timed(_, time) => Some(self.since + time),
             Action::Level(_) if has_threshold => Some(self.since + OVERRIDE_MAX),
@@ -231,13 +231,25 @@ impl Output {
         });
     }
 
+    /// The time at which the override ends at the latest. A threshold that ends a plain "on" waits
+    /// for its `min-on`.
+    pub(super) fn override_deadline(&self) -> Option<Duration> {
+        let current = self.manual.current.as_ref()?;
+        let deadline = current.deadline(self.automations.has_threshold())?;
+
+        if current.is_plain() && current.action.level().is_on() {
+            return Some(deadline.max(self.automations.min_on_ends_at(&self.driver)));
+        }
+        Some(deadline)
+    }
+
     /// Ends the override when its time is up.
     pub(super) fn poll_override(&mut self, clock: &WallClock, timer: &mut Deadlines) {
-        let has_threshold = self.automations.has_threshold();
-        let expired = self.manual.current.take_if(|current| {
-            current.follow_clock(clock);
-            current.deadline(has_threshold).is_some_and(|at| timer.is_due(at))
-        });
+        let Some(current) = &mut self.manual.current else { return };
+        current.follow_clock(clock);
+
+        let is_due = self.override_deadline().is_some_and(|at| timer.is_due(at));
+        let expired = self.manual.current.take_if(|_| is_due);
         let Some(expired) = expired else { return };
 
         self.decisions += 1;
@@ -251,7 +263,7 @@ impl Output {
             self.resume_rules(timer.now, true);
         } else if !expired.is_joined_by_rules && !self.is_momentary() {
             self.automations.end_timer(timer.now, Cause::Deadline);
-            self.block_catching_up(Cause::Deadline);
+            self.block_after_timer(timer.now);
         }
     }
 }

@@ -124,7 +124,7 @@ impl Controller {
         let trusted = row.filter(|row| self.admit_report(input, row.lease));
         let report = trusted.and_then(KeyRow::live_value).and_then(Report::parse);
 
-        let reading = report.as_ref().map_or(Reading::Unknown, |it| Reading::parse(&it.state));
+        let reading = report.as_ref().map_or(Reading::Unknown, Reading::from_report);
         self.inputs.record(input, reading, timing);
         report
     }

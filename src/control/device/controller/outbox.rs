@@ -178,6 +178,7 @@ impl Device {
         let is_timely = !is_late && !report.throttled;
         if is_missed && report.state == "off" && is_timely && self.outbox.last_sent.is_some() {
             report.state = "on".to_owned();
+            report.uncertain = true;
             // Another report follows with the real state.
             self.outbox.due = self.outbox.in_flight;
         }

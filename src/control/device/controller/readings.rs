@@ -8,7 +8,7 @@ use super::Controller;
 use super::output::Output;
 use super::timer::Deadlines;
 use super::wire::Timing;
-use crate::device::{Calendar, DeviceName, Level};
+use crate::device::{Calendar, DeviceName, Level, Report};
 
 /// Smaller differences between two readings of the clock are noise, which could undo a change that
 /// has just happened.
@@ -63,10 +63,20 @@ pub(super) enum Reading {
     #[display("unknown")]
     Unknown,
     Level(Level),
+    /// See `Report::uncertain`.
+    #[display("not confirmed to be {_0}")]
+    Uncertain(Level),
     Number(f64),
 }
 
 impl Reading {
+    pub(super) fn from_report(report: &Report) -> Reading {
+        match Reading::parse(&report.state) {
+            Reading::Level(level) if report.uncertain => Reading::Uncertain(level),
+            reading => reading,
+        }
+    }
+
     pub(super) fn parse(state: &str) -> Reading {
         if let Some(level) = Level::parse(state) {
             return Reading::Level(level);

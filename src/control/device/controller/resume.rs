@@ -104,7 +104,7 @@ impl Output {
             self.restore_result(rules, saved.level());
         }
         if !self.automations.is_latest() {
-            self.automations.merge(Duration::ZERO, &[], self.manual.base.level);
+            self.automations.merge(Duration::ZERO, &[], self.manual.base.level, |_| false);
         }
     }
 

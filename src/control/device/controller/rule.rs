@@ -104,6 +104,21 @@ impl RunningAutomation {
         self.level().is_some_and(Level::is_on)
     }
 
+    /// Tells whether it is a threshold or a schedule that lacks one of its inputs.
+    pub(super) fn is_falling_back(&self) -> bool {
+        matches!(&self.runner, Runner::Polled(runner) if !runner.was_known)
+    }
+
+    /// How long the output must have been on before this rule switches it off. A failed sensor and
+    /// a condition do not wait.
+    pub(super) fn min_on(&self) -> Duration {
+        let is_forced_off = self.is_falling_back() || self.gates.truth() != Truth::True;
+        match &self.definition.rule {
+            Rule::Threshold(threshold) if !is_forced_off => threshold.min_on,
+            _ => Duration::ZERO,
+        }
+    }
+
     /// The cause of its levels, if it is stored in this key.
     pub(super) fn cause(&self, part: &KeyPart) -> Cause {
         match (self.wire(), part.input()) {

@@ -41,7 +41,14 @@ impl Output {
         match runner.observe(now, observation, timing, gate) {
             Some(WireRequest::Level(level, origin)) => {
                 let change = RuleChange { part: part.clone(), level, origin };
+                let ends_hold =
+                    self.automations.ends_hold(&change) && self.automations.active_hold().is_none();
                 self.apply_changes(now, vec![change], &inputs.clock);
+
+                // The rule that takes over ties with the changes from the same snapshot.
+                if ends_hold && timing == Timing::Late && self.rules.resumes_level() {
+                    self.automations.repeat_source();
+                }
             }
             Some(WireRequest::Set(level, origin)) => self.press(now, level, cause, origin),
             Some(WireRequest::Toggle(origin)) => {
@@ -92,22 +99,25 @@ impl Output {
     }
 
     fn is_fresh(&self, origin: Origin) -> bool {
-        match origin {
-            Origin::Live => true,
-            Origin::CatchUp | Origin::Superseded => false,
-            Origin::Timely | Origin::Fallback => !self.is_in_failsafe(),
-        }
+        origin.is_fresh(self.is_in_failsafe())
     }
 
     /// Merges changes that have happened together, and acts on the result.
     fn apply_changes(&mut self, now: Duration, mut changes: Vec<RuleChange>, clock: &WallClock) {
         let was_on = self.is_meant_to_be_on();
+        let is_in_failsafe = self.is_in_failsafe();
+        let is_ignored = |change: &RuleChange| {
+            !self.rules.catches_up()
+                && change.level.is_on()
+                && !change.origin.is_fresh(is_in_failsafe)
+        };
+
         let rules = &mut self.automations;
         changes.retain(|change| !rules.ends_hold(change) || rules.active_hold().is_none());
 
         let previous = rules.level();
         let is_edited = std::mem::take(&mut rules.is_edited);
-        rules.merge(now, &changes, self.manual.base.level);
+        rules.merge(now, &changes, self.manual.base.level, is_ignored);
 
         let has_new_level = rules.level() != previous;
         if changes.is_empty() && !has_new_level {
@@ -169,33 +179,46 @@ impl Output {
         is_request: bool,
         was_on: bool,
     ) -> bool {
-        if !self.automations.wants_on() {
+        let wants_on = self.automations.wants_on();
+        if !wants_on {
             self.safety.block = None;
-            return true;
         }
 
         let is_fresh = (is_request && !self.is_in_failsafe())
             || changes.iter().any(|change| change.level.is_on() && self.is_fresh(change.origin));
-        if is_fresh {
+        if wants_on && is_fresh {
             self.safety.block = None;
             self.safety.requested_at = Some(now);
             return true;
         }
 
         if changes.iter().any(|change| self.automations.ends_hold(change)) {
-            // A hold ends in "off" as promised. If the output was off already, the rules take over.
-            if was_on {
-                self.block_catching_up(Cause::Deadline);
-            } else {
-                self.resume_rules(now, true);
-            }
+            self.end_hold(now, was_on);
             return true;
         }
 
         if !was_on {
             self.block_catching_up(Cause::NoCatchUp);
         }
-        self.rules.catches_up()
+        !wants_on || self.rules.catches_up()
+    }
+
+    /// Hands over to the other rules at the end of a hold. If the output was off already, that
+    /// counts as a new request.
+    fn end_hold(&mut self, now: Duration, was_on: bool) {
+        if self.automations.wants_on() {
+            if was_on {
+                self.block_after_timer(now);
+            } else {
+                self.safety.block.take_if(|_| !self.safety.is_overdue);
+                self.resume_rules(now, true);
+            }
+        }
+
+        let stays_off = self.safety.block.is_some() || self.automations.source.is_none();
+        if stays_off && !self.rules.catches_up() {
+            self.automations.schedule_takeover_after_hold(now);
+        }
     }
 
     /// The rules wanted `previous`, and have been withdrawn. Only an override keeps the output on.
@@ -237,13 +260,26 @@ impl Output {
             return;
         }
 
-        // These overrides hand over to the thresholds when they end, and a block needs a change.
-        let is_plain = self.manual.current.as_ref().is_some_and(Override::is_plain);
-        let is_suspended = is_plain || self.manual.is_timed_on() || self.safety.block.is_some();
-        if !is_suspended && timer.take_due(&mut self.automations.takeover_at) {
-            self.automations.return_to_thresholds(timer.now, self.automations.wants_on());
-            self.resume_rules(timer.now, true);
-            self.decisions += 1;
+        // These overrides hand over to the thresholds when they end, and these blocks need a
+        // change.
+        let is_suspended = self.manual.current.as_ref().is_some_and(Override::is_plain)
+            || self.manual.is_timed_on()
+            || matches!(self.safety.block, Some(Cause::LongestOn | Cause::Interlock(_)));
+
+        let rules = &mut self.automations;
+        if let Some(at) = rules.takeover_at
+            && !is_suspended
+            && timer.is_due(at.max(rules.min_on_ends_at(&self.driver)))
+        {
+            rules.takeover_at = None;
+            if rules.has_threshold() {
+                rules.return_to_thresholds(
+                    timer.now,
+                    rules.wants_on() && self.safety.block.is_none(),
+                );
+                self.resume_rules(timer.now, true);
+                self.decisions += 1;
+            }
         }
 
         if !self.automations.wants_on() {

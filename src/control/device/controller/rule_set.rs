@@ -14,7 +14,7 @@ use super::cause::Cause;
 use super::decision::Demand;
 use super::driver::DriverState;
 use super::manual::OVERRIDE_MAX;
-use super::rule::{RuleChange, RunningAutomation};
+use super::rule::{RuleChange, Runner, RunningAutomation};
 use super::timer::Deadlines;
 use crate::device::{Combine, DeviceName, KeyPart, Level};
 
@@ -126,6 +126,45 @@ impl RuleSet {
         self.takeover_at = needs_takeover.then_some(now + OVERRIDE_MAX);
     }
 
+    /// Starts that hour at the end of a hold, for thresholds that could not take over immediately.
+    pub(super) fn schedule_takeover_after_hold(&mut self, now: Duration) {
+        self.takeover_at = self.has_threshold().then_some(now + OVERRIDE_MAX);
+    }
+
+    /// Keeps thresholds from undoing a safety measure later. A threshold that was waiting to switch
+    /// the output on becomes the result, so that the caller's block is reported.
+    pub(super) fn cancel_takeover(&mut self, now: Duration) {
+        if self.takeover_at.take().is_some()
+            && !self.wants_on()
+            && let Some(part) = self.find(|rule| rule.is_threshold() && rule.wants_on())
+        {
+            self.follow(now, part);
+        }
+    }
+
+    /// When `min-on` first lets a threshold switch the output off.
+    pub(super) fn min_on_ends_at(&self, driver: &DriverState) -> Duration {
+        let Some(on_since) = driver.on_since else { return Duration::ZERO };
+        let stopping = self.members.values().filter(|rule| rule.is_threshold() && !rule.wants_on());
+        stopping.map(|rule| on_since + rule.min_on()).min().unwrap_or_default()
+    }
+
+    /// Tells whether a threshold wants "on" because of its `if-unknown`.
+    pub(super) fn has_fallback_on(&self) -> bool {
+        self.members
+            .values()
+            .any(|rule| rule.is_threshold() && rule.is_falling_back() && rule.wants_on())
+    }
+
+    /// Lets the threshold or schedule that has the result report its level again in the next poll.
+    pub(super) fn repeat_source(&mut self) {
+        if let Some(rule) = self.source.as_ref().and_then(|part| self.members.get_mut(part))
+            && let Runner::Polled(runner) = &mut rule.runner
+        {
+            runner.must_report = true;
+        }
+    }
+
     /// Sets a result that comes from no rule.
     pub(super) fn set_result(&mut self, result: Option<Demand>) {
         self.result = result;
@@ -152,10 +191,17 @@ impl RuleSet {
     }
 
     /// Brings the result up to date. `current` is the level that the output has without rules.
-    pub(super) fn merge(&mut self, now: Duration, changes: &[RuleChange], current: Level) {
+    /// `is_ignored` selects the changes that the output will not act on.
+    pub(super) fn merge(
+        &mut self,
+        now: Duration,
+        changes: &[RuleChange],
+        current: Level,
+        is_ignored: impl Fn(&RuleChange) -> bool,
+    ) {
         match self.combine {
             _ if !self.has_rules() => self.set_result(None),
-            Combine::Latest => self.merge_latest(now, changes, current),
+            Combine::Latest => self.merge_latest(now, changes, current, is_ignored),
             Combine::All if self.has_invalid => {
                 self.set_result(Some(Demand::off(Cause::AutomationEnded)));
             }
@@ -179,23 +225,42 @@ impl RuleSet {
         self.follow_or_off(now, part, Cause::AutomationEnded);
     }
 
-    fn merge_latest(&mut self, now: Duration, changes: &[RuleChange], current: Level) {
+    fn merge_latest(
+        &mut self,
+        now: Duration,
+        changes: &[RuleChange],
+        current: Level,
+        is_ignored: impl Fn(&RuleChange) -> bool,
+    ) {
         for change in changes {
+            let takeover_at = self.takeover_at;
             self.follow(now, change.part.clone());
-            if self.ends_hold(change) {
+
+            if is_ignored(change) {
+                self.takeover_at = takeover_at;
+            } else if self.ends_hold(change) {
                 self.end_timer(now, self.members[&change.part].cause(&change.part));
             }
         }
 
         if self.result.is_none() {
-            // No rule is known to have changed last. Prefer a rule that explains the level.
-            let agreeing = self.find(|rule| rule.level() == Some(current));
-            if let Some(part) = agreeing.or_else(|| self.find(|rule| rule.level().is_some())) {
+            if let Some(part) = self.infer_source(current) {
                 self.follow(now, part);
             }
         } else if self.source.is_some() {
             self.replace_lost_source(now);
         }
+    }
+
+    /// Chooses a source when no rule is known to have changed last, preferably one that explains
+    /// the `current` level. A restored "on" comes from a plain wire or a command, because other
+    /// rules end their "on" when Solder stops.
+    fn infer_source(&self, current: Level) -> Option<KeyPart> {
+        let known = self.rules().filter(|(_, rule)| rule.level().is_some());
+        let (part, _) = known.max_by_key(|(_, rule)| {
+            (current.is_on() && !rule.needs_process(), rule.level() == Some(current))
+        })?;
+        Some(part.clone())
     }
 
     /// Finds another source if the current source was withdrawn, or no longer wants its "on".

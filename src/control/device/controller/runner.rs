@@ -66,7 +66,7 @@ pub(super) struct AutomationRunner {
     /// The level that the runner last reported.
     pub(super) last_level: Option<bool>,
     /// The next level counts as a change, even if it equals `last_level`.
-    must_report: bool,
+    pub(super) must_report: bool,
     /// The inputs were known at the last poll.
     pub(super) was_known: bool,
     /// A client has just requested this automation, so its next change does not count as catching

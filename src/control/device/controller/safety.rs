@@ -66,12 +66,6 @@ impl Output {
 
     /// Blocks the output if its rules want it on. An existing block stays as it is.
     pub(super) fn block(&mut self, cause: Cause) {
-        // Thresholds must not undo a safety measure by taking over later.
-        let is_final = cause == Cause::LongestOn || !self.rules.catches_up();
-        if is_final && (cause != Cause::NoCatchUp || self.automations.wants_on()) {
-            self.automations.takeover_at = None;
-        }
-
         if self.automations.wants_on() && !self.is_momentary() {
             self.safety.block.get_or_insert(cause);
         }
@@ -92,9 +86,22 @@ impl Output {
                 self.automations.schedule_takeover(now);
             }
             self.safety.requested_at.get_or_insert(now);
-        } else {
-            self.block_catching_up(Cause::NoCatchUp);
+        } else if !self.rules.catches_up() && self.automations.wants_on() {
+            self.automations.cancel_takeover(now);
+            self.block(Cause::NoCatchUp);
         }
+    }
+
+    /// Lets a hold or `on for` end in "off" as promised, if the output must not catch up. With
+    /// `latest`, a threshold's `if-unknown on` keeps it on, because a fallback has no age.
+    pub(super) fn block_after_timer(&mut self, now: Duration) {
+        let has_fallback = self.automations.is_latest() && self.automations.has_fallback_on();
+        if self.rules.catches_up() || (has_fallback && !self.is_in_failsafe()) {
+            return;
+        }
+
+        self.automations.cancel_takeover(now);
+        self.block(Cause::Deadline);
     }
 
     /// Switches the output off when the hardware has been on for `longest-on`.
@@ -109,6 +116,7 @@ impl Output {
             if self.rules.rest.is_some() {
                 self.start_rest();
             } else {
+                self.automations.cancel_takeover(timer.now);
                 self.block(Cause::LongestOn);
             }
         }
@@ -150,6 +158,9 @@ impl Output {
         let unattended_since = since.max(self.safety.commanded_at);
         if is_pending && timer.is_due(unattended_since + after) {
             self.abort_attempt(Failure::Failsafe);
+            if !self.rules.catches_up() && self.requested().level.is_on() {
+                self.automations.cancel_takeover(timer.now);
+            }
             if !self.rules.resumes_level() {
                 self.cancel_manual_on(Cause::Failsafe);
             }

@@ -37,7 +37,7 @@ pub struct SensorSpec {
     pub interval: Duration,
     /// How long one read may take.
     pub time_limit: Duration,
-    /// Smaller changes are not published.
+    /// Smaller changes are not published, unless a limit depends on them.
     pub min_change: f64,
     /// How often a failed read is repeated before the sensor counts as failed.
     pub retries: u32,
@@ -72,15 +72,22 @@ impl SensorState {
         self.last_success + lifetime
     }
 
-    /// Records a successful read, and returns whether to publish the value: if it is the first, or
-    /// if it differs from the published value by at least `min_change`.
-    fn record_value(&mut self, now: Duration, value: f64) -> bool {
+    /// Records a successful read, and returns whether to publish the value: if it is the first, if
+    /// it differs from the published value by at least `min_change`, or if it has crossed a bound.
+    fn record_value(
+        &mut self,
+        now: Duration,
+        value: f64,
+        mut bounds: impl Iterator<Item = f64>,
+    ) -> bool {
         self.last_success = now;
         self.failures = 0;
 
         let is_significant = self.published.is_none_or(|published| {
             let change = rounded((value - published).abs());
-            change > 0.0 && change >= self.spec.min_change
+            let has_crossed =
+                bounds.any(|bound| value.partial_cmp(&bound) != published.partial_cmp(&bound));
+            has_crossed || (change > 0.0 && change >= self.spec.min_change)
         });
         if is_significant {
             self.published = Some(value);
@@ -173,7 +180,7 @@ impl Controller {
 
         match checked_value(result) {
             Ok(value) => {
-                let must_publish = sensor.record_value(now, value);
+                let must_publish = sensor.record_value(now, value, self.keys.limit_bounds(name));
                 if must_publish {
                     device.status.measurement = Some(value.to_string());
                     device.status.since = now;

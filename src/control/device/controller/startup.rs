@@ -115,11 +115,8 @@ impl Controller {
         let set_revision = keys.revision(KeyPart::Set).0;
         let valid_action =
             keys.action().filter(|action| self.devices[name].interpret(*action).is_ok());
-        let is_guarded = self
-            .output(name)
-            .is_some_and(|output| output.limit.exists() || output.manual.lasting_off().is_some());
         if let Some(Action::Level(level)) = valid_action
-            && !is_guarded
+            && !self.is_guarded(name)
             && self.resumes_level(name)
         {
             state.millionths = level.as_millionths();
@@ -198,7 +195,10 @@ impl Controller {
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(output) = &mut device.output else { return };
         let level = output.wanted();
-        let may_be_on = device.saved.timed || device.saved.limited || output.limit.exists();
+
+        // A momentary output rests at "off", and an extra run could trigger it.
+        let is_limited = device.saved.limited || output.limit.exists();
+        let may_be_on = device.saved.timed || (is_limited && !output.is_momentary());
         if output.rules.runs_at_startup || may_be_on || device.saved.level() != level {
             return;
         }
@@ -227,7 +227,10 @@ impl Controller {
             // was an output.
             let was_output =
                 if keys.is_leased() { keys.saved.is_some() } else { keys.action().is_some() };
+            let was_guarded =
+                keys.saved.as_ref().is_some_and(|saved| saved.limited || saved.off.is_some());
             let mode = match keys.command {
+                _ if was_guarded && keys.has_new_command() => LineMode::Output,
                 Some(Ok(StoredCommand::Input(bias))) => LineMode::Input(bias),
                 _ if was_output => LineMode::Output,
                 _ => continue,

@@ -22,7 +22,7 @@ use super::{Controller, Effect};
 use crate::device::{Action, DeviceName, EffectError, Failure, InvalidCommand, Level};
 
 /// A pigpio client may blink an output. The level is published only after this long without a
-/// write.
+/// write, unless another board depends on it.
 const BLINK_QUIET: Duration = Duration::from_secs(2);
 
 /// A program usually ends within this time. Waiting for it avoids an extra report that only says it
@@ -69,7 +69,10 @@ impl Controller {
 
     /// Sets a level for a pigpio client, which does not wait for the result.
     pub fn write_pin(&mut self, now: Duration, name: &str, level: Level) -> Result<(), Failure> {
-        let action = self.prepare_local(now, name, Action::Level(level), now + BLINK_QUIET)?;
+        let is_read_remotely = self.keys.urgency_of(name) == Urgency::Control;
+        let quiet_until = if is_read_remotely { now } else { now + BLINK_QUIET };
+
+        let action = self.prepare_local(now, name, Action::Level(level), quiet_until)?;
         let cause = Cause::Command("a program, by pigpio's protocol".into(), None);
         self.start_command(now, name, action, cause, None)
     }
@@ -166,6 +169,16 @@ impl Controller {
         self.inputs.is_late = false;
     }
 
+    /// Applies the limits between two polls, so that even a short trip cancels a manual "on". The
+    /// next poll schedules the wakeups.
+    pub(super) fn enforce_limits(&mut self, now: Duration) {
+        self.read_inputs();
+
+        for output in self.devices.values_mut().filter_map(|device| device.output.as_mut()) {
+            output.enforce_limit(&self.inputs, &mut Deadlines::new(now));
+        }
+    }
+
     /// `cleared` names the outputs that their interlock allows to be on.
     fn start_drivers(&mut self, timer: &mut Deadlines, cleared: &[String]) {
         for (name, device) in &mut self.devices {
@@ -212,7 +225,7 @@ impl Controller {
                 output.drive_failed(level, &error);
                 device.fail(Fault::Driver(error.clone()));
                 if !level.is_on() {
-                    self.drop_blocked_requests(name, error);
+                    self.drop_blocked_requests(now, name, error);
                 }
             }
         }

@@ -138,6 +138,7 @@ impl Controller {
             let is_input = self.outputs().flat_map(Output::inputs).any(|input| *input == device);
             if is_input {
                 self.observe_remote(now, &device, row, Timing::Live);
+                self.enforce_limits(now);
             }
             return;
         }

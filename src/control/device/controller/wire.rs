@@ -100,6 +100,18 @@ pub(super) enum Origin {
     Superseded,
 }
 
+impl Origin {
+    /// Tells whether the change is known to have happened just now. During a failsafe, only a press
+    /// counts.
+    pub(super) fn is_fresh(self, is_in_failsafe: bool) -> bool {
+        match self {
+            Origin::Live => true,
+            Origin::CatchUp | Origin::Superseded => false,
+            Origin::Timely | Origin::Fallback => !is_in_failsafe,
+        }
+    }
+}
+
 /// A new level of a follow or hold wire.
 type Change = (Level, Origin);
 

@@ -142,7 +142,8 @@ impl DeviceRegistry {
             }
         }
 
-        unknown_condition(state.control.as_ref()?).map(ControlProblem::LimitUnknown)
+        unknown_condition(state.control.as_ref()?, state.momentary)
+            .map(ControlProblem::LimitUnknown)
     }
 
     fn check_stored_limit(&self, output: &DeviceName, value: &str) -> Result<(), BrokenAutomation> {
@@ -209,11 +210,14 @@ impl DeviceRegistry {
     }
 }
 
-/// Returns an unknown condition of the limit, if the rules want the output on.
-fn unknown_condition(control: &Control) -> Option<String> {
-    let wanted = Level::parse(&control.row(Priority::Rules)?.level)?;
+/// Returns an unknown condition of the limit, if the rules want the output on. The rules of a
+/// momentary output may want a pulse at any time.
+fn unknown_condition(control: &Control, is_momentary: bool) -> Option<String> {
+    let rules = control.row(Priority::Rules)?;
+    let is_needed = is_momentary || Level::parse(&rules.level).is_some_and(Level::is_on);
+
     let unknown = control.limits.iter().find(|gate| gate.holds.is_none())?;
-    wanted.is_on().then(|| unknown.condition.clone())
+    is_needed.then(|| unknown.condition.clone())
 }
 
 impl Inventory for DeviceRegistry {

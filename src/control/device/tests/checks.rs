@@ -185,3 +185,19 @@ fn problems_from_a_report_count_only_while_it_is_current() {
     registry.set_cut_off(true);
     assert_eq!(problems(&registry), []);
 }
+
+#[test]
+fn an_unknown_limit_is_a_problem_for_a_momentary_output_with_rules() {
+    let control =
+        json!({"rows": [{"priority": "rules"}], "limits": [{"condition": "old/door off"}]});
+    let report = json!({
+        "state": "off",
+        "direction": "output",
+        "line": "GPIO17",
+        "momentary": true,
+        "control": control,
+    });
+
+    let registry = cluster(&[("new/a/info", &report.to_string())]);
+    assert_eq!(problems(&registry), [ControlProblem::LimitUnknown("old/door off".into())]);
+}

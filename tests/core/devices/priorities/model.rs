@@ -122,7 +122,7 @@ impl Model {
         self.is_tripped = match view.limit() {
             _ if view.is_limit_in_doubt => Maybe,
             Some(Setting::UnreadableLimit) => Yes,
-            _ => !self.limit.iter().map(Gate::is_true).min().unwrap_or(Yes),
+            _ => !self.limit.iter().map(|gate| gate.satisfies_limit(view)).min().unwrap_or(Yes),
         };
         self.update_failsafe(view);
 
@@ -133,14 +133,26 @@ impl Model {
         self.is_latched &=
             self.rules.is_quiet && !self.overrides.is_command_running() && !view.has_edge;
 
+        // An edited limit cancels nothing until its devices have been read.
+        let is_loading = view.has_synced && self.limit.iter().any(Gate::is_unread);
+        let trips = if is_loading { self.is_tripped.min(Maybe) } else { self.is_tripped };
+
         // A command may follow the expiry before the hardware is off.
         let expires = if has_just_expired { Yes } else { is_overdue.min(Maybe) };
-        let mut cancels_on = self.is_tripped.max(expires).max(view.is_contested);
+        let mut cancels_on = expires.max(view.is_contested);
         if self.is_guarded() {
             cancels_on = cancels_on.max(self.is_in_failsafe.min(Maybe));
         }
-        self.base = self.base.min(!self.is_tripped);
-        self.update_commands(view, has_changed, cancels_on);
+
+        // A safety setting that cancels a manual "on" reports a waiting threshold as blocked.
+        let is_manual_on =
+            self.overrides.candidates.iter().any(|command| command.is_on() && command.holds != No);
+        if self.is_cautious() && is_manual_on && cancels_on != No {
+            self.rules.allow_takeover();
+        }
+
+        self.base = self.base.min(!trips);
+        self.update_commands(view, has_changed, cancels_on.max(trips));
     }
 
     fn update_commands(&mut self, view: &View, has_changed: Fact, cancels_on: Fact) {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use solder_base::types::{Bytes, LeaseId};
+use solder_control::device::controller::is_relevant;
 use solder_control::device::{KeyRow, OutputRules, Report};
 
 use super::logic::{Maybe, No, Yes};
@@ -184,6 +185,17 @@ impl Observer {
         self.read_reports(rows, false);
     }
 
+    /// Tells whether the board needs any of these changes. Skipping the others saves time.
+    pub(in crate::devices) fn is_concerned(&self, rows: &[KeyRow]) -> bool {
+        let board = format!("b{}", self.at);
+        let is_read = |row: &KeyRow| {
+            self.remotes.iter().any(|remote| {
+                remote.key == row.key && self.view.readings.contains_key(&remote.source)
+            })
+        };
+        rows.iter().any(|row| is_read(row) || is_relevant(&board, &row.key))
+    }
+
     pub(super) fn keys_changed(&mut self, rows: &[KeyRow]) {
         let mut is_edited = false;
         for row in rows {
@@ -222,8 +234,14 @@ impl Observer {
             remote.lease = row.lease;
             remote.presses = report.presses;
 
+            let has_new_certainty = if report.uncertain {
+                self.view.uncertain.insert(remote.source)
+            } else {
+                self.view.uncertain.remove(&remote.source)
+            };
+
             is_ambiguous |= has_hidden_press;
-            if has_hidden_press || reading != old || !changes.is_empty() {
+            if has_hidden_press || has_new_certainty || reading != old || !changes.is_empty() {
                 changes.push((remote.source, reading));
             }
         }

@@ -50,6 +50,17 @@ impl Gate {
         self.is_known.min(self.state)
     }
 
+    /// A limit does not accept an uncertain level.
+    pub(super) fn satisfies_limit(&self, view: &View) -> Fact {
+        let is_uncertain =
+            self.condition.source().is_some_and(|source| view.uncertain.contains(&source));
+        if is_uncertain && self.is_known == Yes { No } else { self.is_true() }
+    }
+
+    pub(super) fn is_unread(&self) -> bool {
+        matches!(self.reading, Reading::Unread | Reading::Fetching)
+    }
+
     fn is_false(&self) -> Fact {
         self.is_known.min(!self.state)
     }
@@ -84,7 +95,7 @@ impl RuleState {
         let mut is_unread = false;
         for gate in self.gates.iter_mut().chain([&mut self.trigger]) {
             gate.update(view);
-            is_unread |= matches!(gate.reading, Reading::Unread | Reading::Fetching);
+            is_unread |= gate.is_unread();
         }
         if is_unread {
             self.trigger.state = Maybe;
@@ -162,6 +173,16 @@ impl Rules {
 
     pub(super) fn len(&self) -> usize {
         self.states.len()
+    }
+
+    /// Under `latest`, a threshold that wants "on" may take over before its hour has passed.
+    pub(super) fn allow_takeover(&mut self) {
+        let is_waiting = |state: &RuleState| {
+            matches!(state.rule.kind, Kind::Threshold { .. }) && state.wants != No
+        };
+        if self.mode == Mode::Latest && self.states.iter().any(is_waiting) {
+            self.level = self.level.max(Maybe);
+        }
     }
 
     /// Replaces the rules. Unchanged rules keep their state.

@@ -1,7 +1,7 @@
 //! What one board can know: the keys, readings and driver results that the simulation has delivered
 //! to it. None of this is read from the board's controller.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use solder_control::device::OutputRules;
@@ -35,6 +35,8 @@ pub(super) struct View {
     /// The board has restarted before it could save a change of its limit, and has not synced yet.
     pub(super) is_limit_in_doubt: bool,
     pub(super) readings: BTreeMap<Source, Reading>,
+    /// The devices whose last report does not vouch for its level.
+    pub(super) uncertain: BTreeSet<Source>,
     /// The input of a wire has just changed.
     pub(super) has_edge: bool,
     /// The input of a toggle or set wire has just changed.
