@@ -126,7 +126,7 @@ impl DeviceAgent {
     /// Restores the state of the devices from this board's store and files. This needs no quorum.
     async fn start(cluster: Cluster, settings: DeviceSettings, data_dir: PathBuf) -> DeviceAgent {
         cluster.wait_replayed().await;
-        let (plan, migration) = key_migration::begin(&cluster, &settings.devices).await;
+        let (plan, migration) = key_migration::begin(&cluster, &settings.devices, &data_dir).await;
 
         let files = StateFiles::new(&data_dir, &cluster.id().to_string());
         let guard_file = GuardFile::new(&data_dir, &settings);

@@ -35,6 +35,8 @@ pub(super) struct ClockMonitor {
     is_trusted: bool,
     /// `None`: the first check has not finished.
     zone: Option<TimeZone>,
+    /// Outlasts `stop`, because each timed command starts the checks again.
+    logged_zone: Option<TimeZone>,
     /// The condition `clock-not-set` is raised.
     is_warning: bool,
     /// When the next check is due. `None`: a check is running.
@@ -47,6 +49,7 @@ impl ClockMonitor {
             location: settings.location,
             is_trusted: settings.trusts_clock,
             zone: None,
+            logged_zone: None,
             is_warning: false,
             check_at: Some(Duration::ZERO),
         }
@@ -90,8 +93,9 @@ impl ClockMonitor {
 
     /// Applies the result of a check, and schedules the next check.
     pub(super) fn finish_check(&mut self, now: Duration, check: ClockCheck) {
-        if self.zone.as_ref() != Some(&check.zone) {
+        if self.logged_zone.as_ref() != Some(&check.zone) {
             log_time_zone(&check.zone);
+            self.logged_zone = Some(check.zone.clone());
         }
         self.is_trusted = check.is_trusted;
         self.zone = Some(check.zone);

@@ -10,16 +10,17 @@
 //!    that is recorded at its safe level and has not failed.
 //!
 //! An output with a limit, or with a running `off --for` or `off --keep`, is *guarded*. Whatever
-//! its config says, it is treated as having `failsafe = "off"`, and the exception does not apply.
+//! its config says, it is treated as having `failsafe = "off"`, and the exception applies only
+//! if it has `pulse`.
 //!
 //! All other outputs are left alone. After a power cut the file is missing, so only rule 2 applies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use solder_control::device::controller::{Guards, SavedState};
+use solder_control::device::controller::SavedState;
 use solder_control::device::{Failsafe, Level, LineMode};
 
 use super::guard_file::GuardFile;
@@ -111,11 +112,15 @@ fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String
     }
     devices.extend(settings.devices.clone());
 
-    let guards = GuardFile::new(data_dir, settings).read().ok();
+    let guarded = GuardFile::new(data_dir, settings).guarded_outputs().ok();
     for (name, device) in &mut devices {
-        if is_guarded(name, guards.as_ref(), recorded.outputs.get(name)) {
+        if is_guarded(name, guarded.as_ref(), recorded.outputs.get(name)) {
             device.rules.failsafe = Some(Failsafe { level: Level::OFF, after: None });
-            device.rules.runs_at_startup = true;
+
+            // An extra run of its program could trigger a momentary output.
+            if device.rules.pulse.is_none() {
+                device.rules.runs_at_startup = true;
+            }
         }
     }
 
@@ -124,17 +129,15 @@ fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String
     devices
 }
 
-/// Asks both files, because a crash may come between their writes. `guards` is `None` if its file
+/// Asks both files, because a crash may come between their writes. `guarded` is `None` if its file
 /// is unreadable.
-fn is_guarded(name: &str, guards: Option<&Guards>, saved: Option<&SavedState>) -> bool {
+fn is_guarded(name: &str, guarded: Option<&BTreeSet<String>>, saved: Option<&SavedState>) -> bool {
     if saved.is_some_and(|saved| saved.limited || saved.off.is_some()) {
         return true;
     }
 
-    match guards {
-        Some(guards) => {
-            guards.get(name).is_some_and(|guard| guard.limit.is_some() || guard.off.is_some())
-        }
+    match guarded {
+        Some(guarded) => guarded.contains(name),
         // Without any record, the output may have a limit.
         None => saved.is_none(),
     }

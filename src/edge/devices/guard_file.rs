@@ -10,7 +10,7 @@
 //! The file is replaced atomically, and exists only while there are guards. It is in the history
 //! directory, because that is the only place where older versions accept files they do not know.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -22,6 +22,7 @@ use solder_control::device::controller::{Guard, Guards};
 use solder_control::device::{DeviceName, KeyPart, KeyRow};
 
 use super::history::HISTORY_DIR;
+use super::program_file::argument_checksums;
 use super::rename::RenamePlan;
 use super::settings::DeviceSettings;
 
@@ -53,19 +54,47 @@ type Entries = BTreeMap<String, Entry>;
 #[derive(Clone)]
 pub struct GuardFile {
     dir: PathBuf,
-    /// The line of each configured device.
+    /// The line of each configured device. For a program, it includes a checksum of the arguments.
     lines: BTreeMap<String, String>,
 }
 
 impl GuardFile {
     pub fn new(data_dir: &Path, settings: &DeviceSettings) -> GuardFile {
-        let lines =
-            settings.devices.iter().map(|(name, device)| (name.clone(), device.line.clone()));
-        GuardFile { dir: data_dir.join(HISTORY_DIR), lines: lines.collect() }
+        let checksums = argument_checksums(&settings.devices);
+        let mut lines = BTreeMap::new();
+        for (name, device) in &settings.devices {
+            let line = match checksums.get(name) {
+                Some(checksum) => format!("{} {checksum}", device.line),
+                None => device.line.clone(),
+            };
+            lines.insert(name.clone(), line);
+        }
+
+        GuardFile { dir: data_dir.join(HISTORY_DIR), lines }
     }
 
     pub fn read(&self) -> Result<Guards, GuardFileError> {
         Ok(guards_of(&self.read_entries()?))
+    }
+
+    /// Returns the outputs that may have a limit or an override. Without the store, it is unknown
+    /// whether a guard follows its name or its line after a rename, so both count.
+    pub(super) fn guarded_outputs(&self) -> Result<BTreeSet<String>, GuardFileError> {
+        let mut guarded = BTreeSet::new();
+        for (name, Entry { line, guard }) in self.read_entries()? {
+            if guard.limit.is_none() && guard.off.is_none() {
+                continue;
+            }
+
+            // An output that was not in the config is named after its line.
+            let old_line = line.as_ref().unwrap_or(&name);
+            if self.lines.get(&name) != Some(old_line) {
+                let successors = self.lines.iter().filter(|(_, line)| *line == old_line);
+                guarded.extend(successors.map(|(name, _)| name.clone()));
+            }
+            guarded.insert(name);
+        }
+        Ok(guarded)
     }
 
     /// Reads the guards when `board` starts, and applies the renames in `plan` to them.

@@ -7,12 +7,14 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use solder_base::types::{Error, KeyRange, ReservePurpose, Revision};
 use solder_control::device::{DEVICES, DeviceName, KeyPart, KeyRow};
 use solder_node::member::Cluster;
 
+use super::program_file::{self, Checksums, argument_checksums};
 use super::rename::{BoardIdentity, RenamePlan, plan_renames};
 use super::settings::DeviceConfig;
 use super::sync::{LATEST_REVISION, key_row};
@@ -21,15 +23,20 @@ use super::sync::{LATEST_REVISION, key_row};
 #[derive(Clone)]
 pub(super) struct KeyMigration {
     devices: Rc<BTreeMap<String, DeviceConfig>>,
+    data_dir: PathBuf,
+    /// The content of the program file at startup.
+    programs: Checksums,
     /// The revision of this board's store when it started.
     revision: Revision,
     is_done: Rc<Cell<bool>>,
+    is_stuck: Rc<Cell<bool>>,
 }
 
 /// Returns what was renamed according to this board's own store.
 pub(super) async fn begin(
     cluster: &Cluster,
     devices: &BTreeMap<String, DeviceConfig>,
+    data_dir: &Path,
 ) -> (RenamePlan, KeyMigration) {
     let (rows, revision) = match read_keys(cluster).await {
         Ok(keys) => keys,
@@ -40,8 +47,17 @@ pub(super) async fn begin(
         }
     };
 
-    let migration =
-        KeyMigration { devices: Rc::new(devices.clone()), revision, is_done: Rc::default() };
+    let dir = data_dir.to_owned();
+    let programs = smol::unblock(move || program_file::read(&dir)).await;
+
+    let migration = KeyMigration {
+        data_dir: data_dir.to_owned(),
+        programs,
+        devices: Rc::new(devices.clone()),
+        revision,
+        is_done: Rc::default(),
+        is_stuck: Rc::default(),
+    };
     let plan = migration.plan(cluster, &rows);
 
     for message in &plan.messages {
@@ -84,6 +100,7 @@ impl KeyMigration {
             former_name: former_name.as_deref(),
             others: &other_member_names(cluster),
             devices: &self.devices,
+            programs: &self.programs,
             revision: self.revision,
         };
         plan_renames(&identity, rows)
@@ -96,8 +113,15 @@ impl KeyMigration {
         Ok(self.plan(cluster, &rows))
     }
 
+    /// Returns whether the last call of `finish` failed because the move is too large.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.is_stuck.get()
+    }
+
     /// Returns once the cluster has all keys under their current names.
     pub(super) async fn finish(&self, cluster: &Cluster) -> Result<(), Error> {
+        self.is_stuck.set(false);
+
         // The transaction fails only if a client has changed one of the keys since they were read.
         while !self.is_done.get() {
             let plan = self.current_plan(cluster).await?;
@@ -105,9 +129,15 @@ impl KeyMigration {
 
             match cluster.txn_with_reserve(request, ReservePurpose::Report).await {
                 Ok(committed) => self.is_done.set(committed.succeeded),
-                // Giving up would leave an output without its limit.
-                Err(error) if plan.moves_limit => return Err(error),
-                Err(Error::TooManyOps | Error::KeyTooLong { .. } | Error::RequestTooLarge) => {
+                Err(
+                    error @ (Error::TooManyOps | Error::KeyTooLong { .. } | Error::RequestTooLarge),
+                ) => {
+                    // Giving up would leave an output without its limit.
+                    if plan.moves_limit {
+                        self.is_stuck.set(true);
+                        return Err(error);
+                    }
+
                     log::warn!(
                         "the commands and wires of renamed devices keep their old names, because \
                          they are too many or too long to move"
@@ -120,6 +150,23 @@ impl KeyMigration {
 
         cluster.forget_former_name();
         self.is_done.set(true);
+        self.record_programs().await;
         Ok(())
+    }
+
+    /// Must follow the move, because a restart before the move still needs the old names.
+    async fn record_programs(&self) {
+        let checksums = argument_checksums(&self.devices);
+        if checksums == self.programs {
+            return;
+        }
+
+        let dir = self.data_dir.clone();
+        if let Err(error) = smol::unblock(move || program_file::update(&dir, &checksums)).await {
+            log::warn!(
+                "cannot record the programs of this board's devices: {error}. A device that \
+                 shares its program loses its rules and its limit if you rename it"
+            );
+        }
     }
 }

@@ -30,6 +30,7 @@ mod markers;
 mod names;
 mod pigpio_calls;
 mod pigpio_pwm;
+mod program_file;
 mod rename;
 mod restore;
 mod settings;

@@ -53,7 +53,7 @@ impl DeviceAgent {
         match call {
             PinCall::IsOutput(line) => Ok(self.is_output(line).into()),
             PinCall::MakeInput(line) => {
-                self.make_input(line)?;
+                self.make_input(now, line)?;
                 Ok(self.is_output(line).into())
             }
             PinCall::MakeOutput(line) => {
@@ -95,7 +95,16 @@ impl DeviceAgent {
         self.device_on_line(line).is_some_and(|name| self.devices[&name].is_output())
     }
 
-    fn make_input(&mut self, line: u32) -> Result<(), PinError> {
+    fn make_input(&mut self, now: Duration, line: u32) -> Result<(), PinError> {
+        // Scripts rely on this call to switch a free line off when they exit.
+        if let Some(name) = self.device_on_line(line)
+            && !self.configured.contains(&name)
+            && self.controller.is_guarded(&name)
+            && self.controller.level(&name).is_some_and(Level::is_on)
+        {
+            self.write_level(now, &name, Level::OFF)?;
+        }
+
         self.configure_line(line, |device| {
             if device.is_output() {
                 device.kind = HardwareKind::Input(Duration::ZERO);
@@ -154,14 +163,15 @@ impl DeviceAgent {
     }
 
     /// Creates an input device if the line has no device. Then applies `change` to the device,
-    /// unless the config defines the device.
+    /// unless the config defines the device, or it has a limit, `off --for` or `off --keep`.
+    /// Reopening such an output would end its override, and an input cannot be held off.
     fn configure_line(
         &mut self,
         line: u32,
         change: impl FnOnce(&mut DeviceConfig),
     ) -> Result<(), PinError> {
         let name = self.device_on_line(line).unwrap_or_else(|| format!("GPIO{line}"));
-        if self.configured.contains(&name) {
+        if self.configured.contains(&name) || self.controller.is_guarded(&name) {
             return Ok(());
         }
 

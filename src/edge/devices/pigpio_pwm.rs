@@ -157,7 +157,12 @@ impl DeviceAgent {
         // The line has a duty cycle only while PWM is running.
         let duty = self.duty_cycle(line);
         self.set_pulse_config(now, line, config)?;
-        if let Ok(duty) = duty {
+
+        // A write is a command, which ends a timer or an override. Only a servo needs it, because
+        // its level stands for a pulse width.
+        if let Ok(duty) = duty
+            && self.duty_cycle(line)? != duty
+        {
             self.set_duty_cycle(now, line, Level::from_millionths(duty))?;
         }
 

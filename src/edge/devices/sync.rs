@@ -48,6 +48,7 @@ pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySn
     loop {
         // Wait until this board receives the cluster's changes.
         cluster.wait_current(true).await;
+        let was_stuck = migration.is_stuck();
         let error = match read(&cluster, &migration).await {
             Ok(snapshot) => {
                 cluster.clear(DEVICES_NOT_RUNNING);
@@ -56,14 +57,21 @@ pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySn
             Err(error) => error,
         };
 
+        // A stuck rename does not resolve itself, so its first warning is not delayed.
+        let became_stuck = migration.is_stuck() && !was_stuck;
         let warning_permit = warnings.try_acquire_for(error.clone(), Instant::now());
-        if warning_permit.is_some() {
+        if warning_permit.is_some() || became_stuck {
             let details = format!(
                 "remote commands and wires do not work, because Solder cannot read their keys: \
                  {error}"
             );
-            let fix = "Solder keeps retrying. If the keys are too large, delete unrelated keys \
-                       under `devices/`";
+            let fix = if migration.is_stuck() {
+                "undo the rename of this board or its devices. Their keys include a limit, and are \
+                 too many or too long to move"
+            } else {
+                "Solder keeps retrying. If the keys are too large, delete unrelated keys under \
+                 `devices/`"
+            };
             cluster.warn(DEVICES_NOT_RUNNING.with(details, fix));
         }
 

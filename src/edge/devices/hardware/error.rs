@@ -102,6 +102,8 @@ pub(in crate::devices) enum FileProblem {
     Empty,
     #[error("is older than `max-age`. Check that the program that updates it is running")]
     Outdated,
+    #[error("is dated in the future, so it fails `max-age` until it is updated. Check the clock")]
+    FutureDate,
     #[error("contains {0}")]
     InvalidNumber(#[from] InvalidNumber),
     #[error("has a wrong checksum. Check the cable and the pull-up resistor of the 1-Wire bus")]

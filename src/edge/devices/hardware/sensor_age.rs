@@ -2,7 +2,8 @@
 //!
 //! A file's age normally follows from its modification time. But a board without a real-time clock
 //! may boot with a date in the past, which makes an old file look new. So the file also ages while
-//! this process sees the same modification time.
+//! this process sees the same modification time. A file that is dated in the future at the first
+//! read may have any age, so it fails until it changes.
 
 use std::fs;
 use std::path::Path;
@@ -10,11 +11,16 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::error::FileProblem;
 
+/// File systems round modification times, by up to 2 s on FAT.
+const DATE_TOLERANCE: Duration = Duration::from_secs(2);
+
 /// What earlier reads have seen of one file.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FileAge {
     /// The latest modification time, and when this process first saw it.
     seen: Option<(SystemTime, Instant)>,
+    /// The modification time at the first read, if it was in the future.
+    future_date: Option<SystemTime>,
 }
 
 impl FileAge {
@@ -28,7 +34,16 @@ impl FileAge {
         let modified = smol::unblock(move || fs::metadata(path)?.modified()).await;
         let modified = modified.map_err(FileProblem::Unreadable)?;
 
-        if self.observe(modified, SystemTime::now(), Instant::now()) > max_age {
+        let wall_clock = SystemTime::now();
+        if self.seen.is_none() && modified > wall_clock + DATE_TOLERANCE {
+            self.future_date = Some(modified);
+        }
+
+        let age = self.observe(modified, wall_clock, Instant::now());
+        if self.future_date == Some(modified) {
+            return Err(FileProblem::FutureDate);
+        }
+        if age > max_age {
             return Err(FileProblem::Outdated);
         }
         Ok(())

@@ -10,6 +10,7 @@ use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart, KeyRow, in
 
 use super::{BoardIdentity, NameMapping, RenamePlan, StoredList, has_count};
 use crate::devices::locations::{DeviceLocation, line_address, locate_all};
+use crate::devices::program_file::{Checksums, argument_checksums};
 
 /// The location of each device, by name.
 type Locations = BTreeMap<String, DeviceLocation>;
@@ -132,6 +133,12 @@ fn renames_in_list(
     let configured = configured_locations(identity, list);
     let mut renames = match_by_location(&stored, &configured);
 
+    // Devices that share a program differ in its arguments. A name that stays in use keeps its
+    // keys, because arguments are also edited for other reasons.
+    let removed = programs_missing_from(&configured, &stored, identity.programs);
+    let added = programs_missing_from(&stored, &configured, &argument_checksums(identity.devices));
+    renames.extend(match_by_location(&removed, &added));
+
     for old in ambiguous_names(&renames, &stored, &configured) {
         let Some(new) = renames.remove(&old) else { continue };
         if with_keys.contains(&old) {
@@ -165,6 +172,25 @@ fn configured_locations(identity: &BoardIdentity<'_>, list: &BoardList) -> Locat
         locations.insert(name.clone(), DeviceLocation { address, is_output: device.is_output() });
     }
     locations
+}
+
+/// Returns the programs in `locations` whose names `other` lacks. Each address includes the
+/// checksum of the program's arguments.
+fn programs_missing_from(
+    other: &Locations,
+    locations: &Locations,
+    checksums: &Checksums,
+) -> Locations {
+    let mut programs = Locations::new();
+    for (name, location) in locations {
+        if !other.contains_key(name)
+            && let Some(checksum) = checksums.get(name)
+        {
+            let address = format!("{} {checksum}", location.address);
+            programs.insert(name.clone(), DeviceLocation { address, ..*location });
+        }
+    }
+    programs
 }
 
 /// Maps each stored name to the name that its line has now, if that is a different name.

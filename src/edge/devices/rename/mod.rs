@@ -39,6 +39,7 @@ use solder_base::types::{Bytes, NodeId, Revision, TxnRequest};
 use solder_control::device::controller::SavedState;
 use solder_control::device::{BoardList, DeviceName, KeyPart, KeyRow, ListedDevice, direction};
 
+use super::program_file::Checksums;
 use super::settings::DeviceConfig;
 
 /// This board's identity and devices at startup.
@@ -51,6 +52,8 @@ pub(super) struct BoardIdentity<'a> {
     /// The names of the other members.
     pub(super) others: &'a BTreeSet<String>,
     pub(super) devices: &'a BTreeMap<String, DeviceConfig>,
+    /// The programs of the devices, under their names before any rename.
+    pub(super) programs: &'a Checksums,
     /// The newest revision that this board had when it started. Later commands refer to the devices
     /// by their current names.
     pub(super) revision: Revision,

@@ -174,6 +174,7 @@ fn plan_at(case: &Case<'_>, rows: &[KeyRow], start_revision: i64) -> RenamePlan 
         former_name: case.former_name,
         others: &others,
         devices: &devices(case.devices),
+        programs: &Checksums::new(),
         revision: Revision(start_revision),
     };
     plan_renames(&identity, rows)

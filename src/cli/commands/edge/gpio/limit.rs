@@ -15,7 +15,7 @@ use solder_control::device::{
 };
 
 use super::automations::{LIMIT_SOURCE, ORPHAN_STATUS};
-use super::output_key::OutputKey;
+use super::output_key::{OutputKey, conflict};
 use super::{
     conditions, is_current_server, is_orphan, lookup, lookup_stored, output_state,
     overview_with_notes, requests, require_current_server,
@@ -25,6 +25,9 @@ use crate::{CliError, CliResult, Format, Output, Session, print_line};
 /// Long enough for a board to save the limit on a slow SD card, and to report that over Wi-Fi.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// In each round one client wins, so this many clients can add conditions at the same time.
+const ADD_ATTEMPTS_MAX: usize = 16;
 
 #[derive(Args)]
 pub(crate) struct LimitArgs {
@@ -70,17 +73,25 @@ async fn add_conditions(
     overview: &Overview,
     session: &Session,
 ) -> CliResult {
-    let key = OutputKey::read(lookup(name, overview)?, KeyPart::Limit, session).await?;
+    let output = lookup(name, overview)?;
     let added = conditions::resolve(&args.gates, |name| lookup(name, overview))?;
 
-    let starts_empty = args.replace || key.value.is_none();
-    let mut gates = if starts_empty { Vec::new() } else { stored_conditions(&key)? };
-    gates.retain(|stored| !added.iter().any(|gate| gate.same_subject(stored)));
-    gates.extend(added);
+    // Another attempt at --replace would erase what the other client has just written.
+    let attempts = if args.replace { 1 } else { ADD_ATTEMPTS_MAX };
+    for _ in 0..attempts {
+        let key = OutputKey::read(output.clone(), KeyPart::Limit, session).await?;
+        let starts_empty = args.replace || key.value.is_none();
+        let mut gates = if starts_empty { Vec::new() } else { stored_conditions(&key)? };
+        gates.retain(|stored| !added.iter().any(|gate| gate.same_subject(stored)));
+        gates.extend_from_slice(&added);
 
-    let limit = Limit { gates };
-    overview.check_limit(&key.output, &limit)?;
-    write(&key, &limit, overview, session).await
+        let limit = Limit { gates };
+        overview.check_limit(&output, &limit)?;
+        if key.try_commit(vec![key.put_op(&encode(&limit)?)], session).await? {
+            return confirm(&key, &limit, overview, session).await;
+        }
+    }
+    Err(conflict())
 }
 
 /// Removes the `typed` conditions, or the whole limit if there are none.
@@ -109,7 +120,8 @@ async fn remove_conditions(
     if limit.gates.is_empty() {
         remove(&key, overview, session).await
     } else {
-        write(&key, &limit, overview, session).await
+        key.put(&encode(&limit)?, session).await?;
+        confirm(&key, &limit, overview, session).await
     }
 }
 
@@ -122,8 +134,15 @@ fn stored_conditions(key: &OutputKey) -> CliResult<Vec<Gate>> {
     }
 }
 
-/// Stores the limit, waits for the board, and prints the result.
-async fn write(
+/// Returns the text to store. The board will parse it, so it must pass the parser's checks.
+fn encode(limit: &Limit) -> CliResult<String> {
+    let text = limit.to_string();
+    Limit::parse(&text).map_err(CliError::usage)?;
+    Ok(text)
+}
+
+/// Waits until the board enforces the newly stored `limit`, and prints the result.
+async fn confirm(
     key: &OutputKey,
     limit: &Limit,
     overview: &Overview,
@@ -131,17 +150,17 @@ async fn write(
 ) -> CliResult {
     let output = &key.output;
     let text = limit.to_string();
+    let previous = stored_conditions(key).unwrap_or_default();
 
-    // The board will parse the stored text, so it must pass its checks.
-    Limit::parse(&text).map_err(CliError::usage)?;
-    key.put(&text, session).await?;
-    conditions::warn_about_changes(&stored_conditions(key).unwrap_or_default(), &limit.gates);
+    conditions::warn_about_changes(&previous, &limit.gates);
     if !can_confirm(output, overview) {
         return print_line(format!("the stored limit of {output} is now: {text}"));
     }
 
-    let Some(control) = wait_for_report(output, |control| control.limit == text, session).await
-    else {
+    let is_confirmed = |control: &Control| {
+        control.limit == text || extends_edit(&control.limit, &previous, &limit.gates)
+    };
+    let Some(control) = wait_for_report(output, is_confirmed, session).await else {
         return Err(CliError::other(format!(
             "the limit is stored, but {} has not confirmed it, so it may not apply yet. Check \
              with `solder gpio limit {output}`",
@@ -149,7 +168,7 @@ async fn write(
         )));
     };
 
-    outln!("{output} may be on only {text}");
+    outln!("{output} may be on only {}", control.limit);
     for GateStatus { condition, holds } in &control.limits {
         match holds {
             Some(true) => {}
@@ -158,6 +177,15 @@ async fn write(
         }
     }
     Ok(())
+}
+
+/// Whether the `reported` limit has the edit from `previous` to `written`, possibly with conditions
+/// that another client has added since.
+fn extends_edit(reported: &str, previous: &[Gate], written: &[Gate]) -> bool {
+    let Ok(Limit { gates }) = Limit::parse(reported) else { return false };
+    let is_dropped = |gate| previous.contains(gate) && !written.contains(gate);
+
+    written.iter().all(|gate| gates.contains(gate)) && !gates.iter().any(is_dropped)
 }
 
 /// Deletes the limit, waits for the board, and prints the result.

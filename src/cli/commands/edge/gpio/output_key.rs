@@ -57,20 +57,28 @@ impl OutputKey {
 
     /// Runs `ops` in one transaction, unless this key has changed since `read`.
     pub(super) async fn commit(&self, ops: Vec<RequestOp>, session: &Session) -> CliResult {
+        if self.try_commit(ops, session).await? { Ok(()) } else { Err(conflict()) }
+    }
+
+    /// Like `commit`, but returns `false` if the key has changed.
+    pub(super) async fn try_commit(
+        &self,
+        ops: Vec<RequestOp>,
+        session: &Session,
+    ) -> CliResult<bool> {
         let request = TxnRequest {
             compare: vec![store::mod_revision_is(&self.key(), self.mod_revision)],
             success: ops,
             failure: Vec::new(),
         };
-        if !session.client.txn(&request).await?.succeeded {
-            return Err(CliError::other(
-                "another client has just changed this automation. Check it, and try again",
-            ));
-        }
-        Ok(())
+        Ok(session.client.txn(&request).await?.succeeded)
     }
 
     fn key(&self) -> Bytes {
         self.output.key(&self.part)
     }
+}
+
+pub(super) fn conflict() -> CliError {
+    CliError::other("another client has just changed this automation. Check it, and try again")
 }
