@@ -114,6 +114,9 @@ pub(crate) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> C
             "check the log with `sudo journalctl -u solder`, fix the problem, then run \
              `sudo systemctl restart solder`",
         )
+    } else if unit.property("ActiveState") == "deactivating" {
+        SERVER_DOWN
+            .with("the solder service is stopping or restarting", "see `systemctl status solder`")
     } else if unit.is_running {
         SERVER_DOWN.with(
             format!("the solder service is starting, or listens on another address{last}"),

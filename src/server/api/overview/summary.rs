@@ -179,7 +179,7 @@ fn hardware_condition(item: &Value, has_alarm: bool) -> Option<Condition> {
     let condition = if health == "failed" && has_alarm {
         conditions::DEVICE_FAILED.with(reason, "clear the cluster's alarm first")
     } else if health == "failed" || is_stuck {
-        let fix = "check its wiring, and its entry in the board's config file";
+        let fix = "check its wiring or its program, and its entry in the board's config file";
         conditions::DEVICE_FAILED.with(reason, fix)
     } else if device["throttled"] == true {
         let details = "throttled: it changes too often, so its reports or wires are delayed";

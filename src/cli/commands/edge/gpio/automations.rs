@@ -97,7 +97,7 @@ async fn remove(args: &RemoveArgs, session: &Session) -> CliResult {
     match key.part {
         KeyPart::Limit => limit::remove(&key, overview, session).await,
         KeyPart::Combine => combine::remove(&key, session).await,
-        _ => rule::remove(&key, session).await,
+        _ => rule::remove(&key, overview, session).await,
     }
 }
 

@@ -7,7 +7,7 @@ use clap::Args;
 use solder_control::device::{Automation, DeviceName, Gate, KeyPart, Overview, Rule, Trigger};
 
 use super::output_key::OutputKey;
-use super::{combine, conditions, lookup, lookup_stored};
+use super::{combine, conditions, lookup, lookup_stored, output_state};
 use crate::{CliError, CliResult, Session, store};
 
 #[derive(Args)]
@@ -48,7 +48,7 @@ pub(super) fn stored_conditions(key: &OutputKey) -> Vec<Gate> {
 }
 
 /// Deletes the rule, and prints the result.
-pub(super) async fn remove(key: &OutputKey, session: &Session) -> CliResult {
+pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Session) -> CliResult {
     key.delete(session).await?;
 
     let output = &key.output;
@@ -56,8 +56,10 @@ pub(super) async fn remove(key: &OutputKey, session: &Session) -> CliResult {
 
     // Other rules release the output. For a follow wire, that depends on the board's config file.
     let Ok(Automation { rule: Rule::Wire(wire), .. }) = stored(key) else { return Ok(()) };
+    let has_limit = output_state(output, overview).is_ok_and(|state| state.limit.is_some());
     let verb = match wire.trigger {
         Trigger::Toggle | Trigger::Set(_) => "keeps",
+        Trigger::Follow if has_limit => return Ok(()),
         Trigger::Follow => "may keep",
         Trigger::Hold(_) => return Ok(()),
     };

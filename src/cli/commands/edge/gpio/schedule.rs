@@ -77,7 +77,7 @@ pub(super) async fn run(args: ScheduleArgs, session: &Session) -> CliResult {
     let output = args.change.lookup(&args.output, overview)?;
     let key = OutputKey::read(output, KeyPart::Schedule, session).await?;
     if removes_all {
-        return rule::remove(&key, session).await;
+        return rule::remove(&key, overview, session).await;
     }
     if pause || resume {
         return rule::set_paused(&key, pause, overview, session).await;
@@ -96,7 +96,7 @@ pub(super) async fn run(args: ScheduleArgs, session: &Session) -> CliResult {
     {
         args.edit_windows(windows, window)?;
         if windows.is_empty() {
-            return rule::remove(&key, session).await;
+            return rule::remove(&key, overview, session).await;
         }
     }
     rule::write(&key, &automation, overview, session).await

@@ -91,6 +91,7 @@ impl Explanation<'_> {
         let output = self.output;
         let DeviceState { state: level, reason, health, .. } = self.state;
         if !self.state.is_known() {
+            let reason = if reason.is_empty() { "its board has not set it yet" } else { reason };
             return format!("{output} has no state: {reason}");
         }
         if *health == Health::Away {
@@ -214,6 +215,14 @@ impl Explanation<'_> {
         }
         if let Some(wanted) = &self.state.wanted {
             notes.push(format!("'{}' was requested: {}", wanted.level, wanted.why));
+        }
+
+        for input in self.state.wires.keys() {
+            if let Some(state) = self.overview.devices.get(input)
+                && state.health != Health::Healthy
+            {
+                notes.push(format!("{input} is unknown: {}", state.reason));
+            }
         }
 
         let Some(control) = &self.control else { return notes };

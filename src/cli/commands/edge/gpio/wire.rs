@@ -178,7 +178,7 @@ pub(super) async fn run(args: WireArgs, session: &Session) -> CliResult {
     let output = args.change.lookup(&args.output, overview)?;
     let key = OutputKey::read(output, part, session).await?;
     if remove {
-        return rule::remove(&key, session).await;
+        return rule::remove(&key, overview, session).await;
     }
     if pause || resume {
         return rule::set_paused(&key, pause, overview, session).await;
