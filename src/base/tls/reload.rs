@@ -61,7 +61,8 @@ pub struct Reloadable<T> {
 }
 
 impl<T: Clone> Reloadable<T> {
-    /// Builds the initial value with `load`, which is called again whenever one of `paths` changes.
+    /// Builds the initial value with `load`. `current` calls `load` again if one of `paths` has
+    /// changed. Nothing watches the files in between.
     pub fn load<E: Error + 'static>(
         description: &'static str,
         paths: Vec<PathBuf>,
@@ -107,8 +108,8 @@ impl<T: Clone> Reloadable<T> {
         }
     }
 
-    /// Warns about expiry once for each step of `WARN_BEFORE_S`. Does nothing while the clock is
-    /// implausible.
+    /// Warns about expiry once for each step of `WARN_BEFORE_S`. Does nothing while the clock shows
+    /// a date before this release, which must be wrong.
     pub fn warn_about_expiry(&mut self) {
         let Some(now) = self.clock.plausible_time() else { return };
         let Some((expiry_s, file)) = &self.expiry else { return };

@@ -20,7 +20,8 @@ pub struct ServerTlsSettings {
     /// The server's certificate, followed by any intermediates.
     pub chain: Vec<CertificateDer<'static>>,
     pub key: PrivateKeyDer<'static>,
-    /// The CAs whose client certificates are accepted.
+    /// The CAs whose client certificates are accepted. If empty, clients are not asked for a
+    /// certificate, whatever `policy` says.
     pub client_authorities: Vec<CertificateDer<'static>>,
     pub policy: ClientPolicy,
 }
@@ -83,8 +84,8 @@ pub fn server_config(
     Ok(config)
 }
 
-/// Verifies client certificates against a set of roots. Accepts certificates that are not yet valid
-/// (see `clock`).
+/// Verifies client certificates against a set of roots. Accepts certificates that are not yet
+/// valid, because a board's clock may be far behind after a power cut.
 #[derive(Debug)]
 pub struct ClientVerifier {
     webpki: Arc<dyn ClientCertVerifier>,

@@ -3,8 +3,8 @@
 //! The *leaf* is the server's own certificate, and the *chain* is the other certificates that it
 //! sends. A *pin* is the SHA-256 hash of a certificate, from an invite or login URL.
 //!
-//! webpki checks signatures, names and key usage. `clock` chooses the time, so a certificate is
-//! never rejected for not being valid *yet*.
+//! webpki checks signatures, names and key usage. A board's clock may be far behind after a power
+//! cut, so a certificate is never rejected for not being valid *yet* (`verification_time`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,10 +40,11 @@ pub(super) enum TrustRule {
     /// A server with a CA-signed certificate for its host, even if it is not yet valid. Also a
     /// server whose own certificate has a `listed` SHA-256 hash, regardless of names and dates.
     Signed { webpki: Arc<WebPkiServerVerifier>, listed: Vec<[u8; 32]> },
-    /// A server whose own certificate or CA certificate has this SHA-256. The wall clock is not
-    /// used.
+    /// A server whose own certificate or CA certificate has this SHA-256. `Trust` pairs this rule
+    /// with a fixed clock, so the wall clock is not used.
     Pinned([u8; 32]),
-    /// See `Trust::Known`.
+    /// A server whose public key has one of these SHA-256 hashes, regardless of issuer, names and
+    /// dates.
     Keys(Vec<[u8; 32]>),
 }
 
@@ -222,7 +223,7 @@ pub fn roots(
     Ok(Arc::new(roots))
 }
 
-/// The error for a server whose key is not in `Trust::Known`.
+/// The error for a server whose public key has none of the trusted hashes.
 #[derive(Debug, thiserror::Error)]
 #[error("the server's key matches no board that this login knows")]
 pub struct UnknownBoard;

@@ -97,7 +97,8 @@ pub(crate) fn error_kind(error: &ClientError) -> ErrorKind {
     }
 }
 
-/// Whether a retry can succeed, on another member or at a newer revision.
+/// Whether a retry can succeed, on another member or at a newer revision. `OUT_OF_RANGE` means that
+/// the requested revision is compacted or does not exist yet.
 pub(crate) fn is_retryable(error: &ClientError) -> bool {
     error.is_transient()
         || has_code(error, ClientError::OUT_OF_RANGE)

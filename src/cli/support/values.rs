@@ -54,8 +54,8 @@ pub(crate) fn integer<T: TryFrom<i64>>(
     }
 }
 
-/// Parses paths and numbers of `command` in the same way as settings, and ignores empty variables
-/// as they do.
+/// Makes `command` parse paths and numbers in the same way as the server's settings, and treat an
+/// empty environment variable as unset.
 pub(crate) fn use_config_parsers(command: Command) -> Command {
     command
         .mut_args(ignore_empty_variable)

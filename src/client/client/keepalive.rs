@@ -105,6 +105,7 @@ impl<'a> KeepAlive<'a> {
     pub async fn once(&self) -> Result<LeaseKeepAliveResponse, ClientError> {
         let request = rpc::encode(&LeaseKeepAliveRequest { id: self.lease });
         let exchange = async {
+            // `led_stream` asks the member to end the stream when it has no leader.
             let mut stream =
                 self.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &request).await?;
             stream.next_or_fail("the server did not respond").await

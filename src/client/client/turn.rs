@@ -228,6 +228,7 @@ impl Turn<'_> {
         loop {
             let response = match watch.next().await {
                 Ok(response) => response,
+                // The cluster was restored from a backup or replaced.
                 Err(ClientError::Refused { code: ClientError::HISTORY_CHANGED, .. }) => {
                     return Ok(());
                 }

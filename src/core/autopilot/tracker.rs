@@ -23,7 +23,8 @@ use solder_base::types::NodeId;
 use super::plan::Planner;
 use super::{Advice, AutopilotSettings, MemberState, Observation, STABILIZATION_TIME, explain};
 
-/// Autopilot's observations. One instance lives as long as the process.
+/// The observations of autopilot, which chooses the cluster's voters automatically. One instance
+/// lives as long as the process.
 #[derive(Clone, Debug, Default)]
 pub struct Autopilot {
     presence: BTreeMap<NodeId, Presence>,
@@ -143,7 +144,8 @@ impl Autopilot {
         }
     }
 
-    /// The members that are marked as distinct and still have a hardware ID.
+    /// The members that are marked as distinct and still have a hardware ID. The caller of `advise`
+    /// should clear that ID.
     fn distinct_members(&self, members: &[Observation]) -> Vec<NodeId> {
         let timers = &self.leader_view.timers;
         members
@@ -292,7 +294,7 @@ impl MemberTimers {
 }
 
 /// Two members that are both reachable for longer than this cannot be one board before and after it
-/// lost its data.
+/// lost its data. A dead member appears reachable for at most `detection_delay`.
 fn overlap_max(settings: &AutopilotSettings) -> Duration {
     settings.detection_delay + STABILIZATION_TIME
 }

@@ -1,7 +1,8 @@
 //! The messages between nodes. `codec` defines their wire format.
 //!
-//! Heartbeats go out in numbered *rounds*, which confirm reads (see `reads`). A member is *catching
-//! up* while it receives a copy of the store (Raft's snapshot).
+//! Heartbeats go out in numbered *rounds*. A quorum that acknowledges a round confirms that the
+//! sender still leads, which a linearizable read requires. A member is *catching up* while it
+//! receives a copy of the store (Raft's snapshot).
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{
@@ -57,13 +58,14 @@ pub enum Message {
     },
     /// The sender's disk is nearly full (see `disk_space`).
     DiskFull,
-    /// The sender's storage was rolled back, and its log ends at `last` (see `rollback`). It needs
-    /// Appends or, with `catching_up`, a copy of the store.
+    /// The sender's storage has lost synced data, and its log ends at `last` (see `rollback`). It
+    /// needs Appends or, with `catching_up`, a copy of the store.
     RolledBack {
         last: EntryId,
         catching_up: bool,
     },
-    /// Asks the leader to compare logs. The sender's log ends at `last`.
+    /// Asks the leader to compare logs, because the sender does not know that its log matches up to
+    /// a heartbeat's `commit`. The sender's log ends at `last`.
     ProbeRequest {
         last: EntryId,
     },
@@ -92,7 +94,8 @@ pub enum Message {
         id: ProposalId,
         data: Bytes,
     },
-    /// A membership change that a follower forwards to the leader.
+    /// A membership change that a follower forwards to the leader. `info` holds the member's name
+    /// and URLs, and is opaque to Raft.
     ChangeMembers {
         id: ProposalId,
         change: MembershipChange,
@@ -116,7 +119,8 @@ pub enum Message {
     },
     /// Tells the receiver to start an election immediately (thesis 3.10).
     TimeoutNow,
-    /// Sent only to members that set `PeerMemory::relays` in their handshake.
+    /// Lets learners get committed entries from other members instead of the leader. Sent only to
+    /// members that announced support for it when they connected (`PeerMemory::relays`).
     Relay(RelayMessage),
 }
 
@@ -136,8 +140,8 @@ pub enum RejectReason {
     MembershipBusy,
     LastVoter,
     NoSpace,
-    /// This variant and the following ones come from the member table, not from Raft. They exist
-    /// since level 2.
+    /// This variant and the following ones come from the member table, not from Raft. Only versions
+    /// with feature level 2 or higher know them.
     NameTaken,
     PeerUrlExists,
     TooManyLearners,

@@ -19,8 +19,8 @@ use std::collections::{BTreeMap, VecDeque};
 use solder_base::types::{NodeId, ProposalId};
 
 /// How many runs of a member are remembered, at 150 bytes each. A late message from a forgotten run
-/// would be accepted as new, but no member restarts eight times while one of its messages is in
-/// flight.
+/// would be accepted as new, so this assumes that no member restarts eight times while one of its
+/// messages is in flight.
 const RUNS_MAX: usize = 8;
 
 /// How many proposals of one run may arrive out of order and still be told apart.
@@ -45,7 +45,7 @@ struct Run {
 #[derive(Debug)]
 struct SeenWindow {
     newest: u32,
-    /// A circular bitmap: see `bit_position`.
+    /// A circular bitmap, in which each count has the bit `count % WINDOW`.
     seen: [u64; WORDS],
 }
 

@@ -1,10 +1,10 @@
 //! Saves a snapshot without a server: from the data directory of a board that is not running, or no
 //! longer starts.
 //!
-//! The directory is not changed, so its disk may be mounted read-only. Entries that are only in the
-//! WAL are applied in memory, up to the limit for pending changes. A command that changes more than
-//! that was applied in parts, which are in the database. If such a command did not finish, its
-//! client never got a response, and it is left out.
+//! The directory is not changed, so its disk may be mounted read-only. Committed entries that are
+//! only in the WAL are applied in memory, up to `PENDING_BYTES_MAX`. The server applies a larger
+//! command in parts, which it writes to the database. If such a command did not finish, its client
+//! never got a response, and it is left out.
 //!
 //! A store is *catching up* while it receives a copy of another board's store. Such a store is
 //! incomplete and cannot be saved.
@@ -173,6 +173,8 @@ fn apply(store: &mut Store, entry: &Entry) -> Result<bool, StoreError> {
     loop {
         match store.apply(entry)? {
             ApplyStatus::Done(_) => return Ok(true),
+            // A large command pauses between parts. Nothing is flushed here, so memory that is used
+            // up never becomes free.
             ApplyStatus::Paused if store.pending_full() => return Ok(false),
             ApplyStatus::Paused => {}
         }

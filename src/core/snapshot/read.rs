@@ -35,7 +35,7 @@ pub enum Block {
 /// A summary of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotSummary {
-    /// Equal for equal states.
+    /// The CRC of the last block, which covers all blocks before it. It is not the file's SHA-256.
     pub hash: u32,
     pub cluster: ClusterId,
     pub applied: EntryId,
@@ -290,7 +290,8 @@ impl BlockReader {
     }
 }
 
-/// The rows of the snapshot's members; row 0 is the cluster's. Reads no further.
+/// Returns the encoded row of each member by ID. ID 0 holds the cluster's settings. Stops after the
+/// members, so the rest of the file is not verified.
 pub fn members(path: &Path) -> Result<Vec<(NodeId, Bytes)>, SnapshotError> {
     let skip_hash_check = false;
     let mut reader = BlockReader::open(path, skip_hash_check)?;

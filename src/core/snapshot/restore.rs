@@ -32,7 +32,7 @@ pub struct RestoreOptions {
     /// same members.
     pub cluster: ClusterId,
     pub membership: Membership,
-    /// The rows of the members.
+    /// The new cluster's member table: the encoded name, URLs and other details of each member.
     pub members: Vec<(NodeId, Bytes)>,
     /// The member that gets this directory.
     pub member: NodeId,
@@ -115,7 +115,8 @@ fn add_wal(
 }
 
 impl RestoreOptions {
-    /// Returns a copy of the options in which `source_cluster` has taken effect.
+    /// If `source_cluster` is set, checks that the snapshot belongs to it, and marks its members as
+    /// removed in the returned options, unless they are also members of the new cluster.
     fn with_old_members_removed(
         &self,
         head: &Head,

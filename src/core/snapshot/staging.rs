@@ -13,8 +13,8 @@
 //!
 //! ```text
 //!   DIR/restore.partial/..     as above; RESTORING lists the files that are about to move
-//!   DIR/db, wal, ..            moved there one by one, folders first; the file that makes it a
-//!                              data directory comes last
+//!   DIR/db, wal, ..            moved there one by one, folders first; `member.toml`, which makes
+//!                              it a data directory, comes last
 //! ```
 
 use std::fs::{self, DirBuilder, File};
@@ -35,7 +35,7 @@ const STAGING_DIR: &str = "restore.partial";
 /// Exists in the root of ext4 file systems.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// Left behind by a failed start.
+/// The data directory's lock file, which a failed start of the server leaves behind.
 const LOCK: &str = "LOCK";
 
 /// Returns whether the directory already exists. Fails if it is not empty. `lost+found`, `LOCK` and

@@ -1,5 +1,5 @@
-//! Flushing: writes the oldest sealed layer to the database, and runs one slice of garbage
-//! collection (`gc`).
+//! Flushing: writes the oldest sealed layer to the database, and runs one bounded *slice* of
+//! garbage collection (GC), which deletes compacted history.
 //!
 //! ```text
 //!   start_flush --FlushJob--> run, on another thread --FlushReport or error--> finish_flush
@@ -19,8 +19,9 @@
 //!   `orphans`). The next job repeats the work.
 //!
 //! A *layer* holds applied changes in memory. Once *sealed*, it takes no more changes and can be
-//! flushed. A *record* is one change with its value (table `revs`), and a *version* is its entry in
-//! the index by key (table `keys`).
+//! flushed. The *pending limit* bounds the memory of all layers together. A *record* is one change
+//! with its value (table `revs`), and a *version* is its entry in the index by key (table `keys`).
+//! The *state* records the last Raft entry and revision that the database holds.
 
 use std::iter::Peekable;
 use std::sync::Arc;
@@ -70,7 +71,8 @@ impl FlushJob {
     }
 
     /// Runs the flush as a series of synced transactions, calling `between` between them. After
-    /// `Full` the job may be retried. Any other error is fatal.
+    /// `StoreError::Full` (the database cannot grow), the job may be retried. Any other error is
+    /// fatal.
     pub fn run_with_pauses(
         &self,
         backend: &dyn Backend,
@@ -102,7 +104,8 @@ impl FlushJob {
         let writer = LayerWriter::new(layer, backend, self.pages_max)?;
         let mut rows = writer.rows();
         loop {
-            // The closure may run more than once, so each run starts from a clone of the iterator.
+            // The backend runs the closure again if it has to grow LMDB's memory map, so each run
+            // starts from a clone of the iterator.
             let mut rest = rows.clone();
             let mut progress = None;
             backend.write(&mut |txn| {
@@ -224,6 +227,7 @@ impl Store {
     /// there are records to remove. The other half of the limit is for changes that arrive during
     /// the flush.
     pub fn flush_due(&self) -> bool {
+        // `receive_mark` is set while a copy of another board's store is being received.
         if self.job.is_some() || self.receive_mark.is_some() {
             return false;
         }
@@ -313,7 +317,7 @@ impl Store {
     }
 
     /// Returns whether further flushes would advance garbage collection. They would not if it has
-    /// finished or has reached a pin.
+    /// finished, or has reached history that a reader or a transfer to another board still needs.
     pub fn is_gc_pending(&self) -> bool {
         let Some(flushed) = &self.flushed else { return false };
         let has_unflushed_compaction = flushed.state.compacted < self.compacted();

@@ -14,8 +14,9 @@
 //! meta        name  ->  | crc32 | postcard |
 //! ```
 //!
-//! `main` is a revision, and `sub` numbers the changes within it. A CRC covers the row's key and
-//! the rest of its value.
+//! `revs` has one record per change, with its value. `keys` indexes those changes by key: each row
+//! holds one or more `Version`s. `main` is a revision, and `sub` numbers the changes within it. A
+//! CRC covers the row's key and the rest of its value.
 //!
 //! Numbers are big-endian, so that byte order matches numeric order. Only the CRC is little-endian.
 //! A lease id is signed, so its top bit is inverted to preserve the order.
@@ -317,7 +318,7 @@ pub(super) fn decode_member_key(bytes: &[u8]) -> Result<NodeId, StoreError> {
     Ok(NodeId(u64::from_be_bytes(bytes)))
 }
 
-/// Encodes a row of a small table, without a checksum.
+/// Encodes a row's value without a checksum, as in `leases`.
 pub(super) fn encode_plain<T: Serialize>(value: &T) -> Vec<u8> {
     encode(value, Vec::with_capacity(32))
 }

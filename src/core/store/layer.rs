@@ -5,8 +5,8 @@
 //!            newest                   oldest
 //! ```
 //!
-//! - A sealed layer carries the store's state after its last entry, and the progress of a partly
-//!   applied command if there is one (see `partial_apply`).
+//! - A *sealed* layer takes no more changes. It carries the store's state after its last Raft
+//!   entry, and the progress of a partly applied command if there is one (see `partial_apply`).
 //! - A deleted row is stored as a marker, which hides that row in older layers.
 //! - Rows of `keys` and `revs` are only ever added. A new row is newer than all rows in older
 //!   layers.

@@ -20,8 +20,8 @@
 //!
 //! Records are written before versions, so every leftover version has its record in the database.
 //!
-//! `receive_mark` is set while a transfer is being received. Rows beyond the recorded state are
-//! then the received data, and must be kept.
+//! A *transfer* is a copy of another board's store, and `receive_mark` is set while one is being
+//! received. Rows beyond the recorded state are then the received data, and must be kept.
 
 use solder_base::types::KeyRev;
 
@@ -165,6 +165,8 @@ impl FilteredSnapshot<'_> {
     fn is_visible(&self, table: Table, key: &[u8]) -> bool {
         match table {
             Table::Revs => key < &format::rev_key(self.last_change.next())[..],
+            // A row may hold several versions, none older than the revision in its row key. So a
+            // visible row can contain orphans, which readers skip by comparing with `state`.
             Table::Keys => match format::split_version_key(key) {
                 Ok((_, first)) => first <= self.last_change,
                 Err(_) => true,

@@ -50,7 +50,7 @@ pub(super) struct PartialApply {
     pub(super) entry: EntryId,
     /// The number of keys changed so far.
     pub(super) changes: u32,
-    /// The running checksum, including these changes.
+    /// The state hash: the running checksum of all applied changes, including these changes.
     pub(super) hash: u32,
     /// Whether the compares succeeded, for the transaction and each nested transaction, in order of
     /// evaluation.
@@ -110,7 +110,7 @@ impl Execution {
         Execution { prior_changes: progress.changes, progress, next_branch: 0, next_delete: 0 }
     }
 
-    /// The checksum with which this execution continues.
+    /// The state hash with which this execution continues.
     pub(super) fn hash(&self) -> u32 {
         self.progress.hash
     }

@@ -38,13 +38,14 @@ use super::{RangeTotals, RecordBuffer, RecordRef, SliceLimits, StoreError, forma
 pub(super) struct SliceReader<'a> {
     pub(super) view: View<'a>,
     pub(super) request: &'a RangeRequest,
+    /// The position in history to read at. Later changes are invisible.
     pub(super) at: KeyRev,
     pub(super) limits: SliceLimits,
     pub(super) totals: &'a mut RangeTotals,
     /// The caches. They are only used for reads of the current revision.
     caches: Option<RefMut<'a, Caches>>,
     pub(super) rows: RecordBuffer,
-    /// The size of `rows` that counts against the limit.
+    /// The size of `rows`, which counts against `limits.bytes`.
     pub(super) bytes: u64,
     /// The number of keys examined so far.
     examined: u32,

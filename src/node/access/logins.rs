@@ -28,7 +28,7 @@ const SESSIONS_MAX: usize = 10_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
     pub user: String,
-    /// The auth revision under which the password was checked.
+    /// The revision of the users and roles at the time when the password was checked.
     pub auth_revision: u64,
 }
 
@@ -81,6 +81,7 @@ impl Logins {
 
 /// Generates a new token that is issued by `member`.
 pub(super) fn generate_token(member: NodeId) -> String {
+    // The first 12 letters are repeated to fill 64 entries.
     const LETTERS: &[u8; 64] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijkl";
 
     let letters = random_secret().map(|byte| char::from(LETTERS[usize::from(byte % 64)]));

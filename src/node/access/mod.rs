@@ -40,6 +40,7 @@ use crate::join::Joining;
 pub struct Access {
     engine: Rc<Engine>,
     certificates: Rc<Certificates>,
+    /// Creates the cluster's CA if the first access token needs one.
     joining: Rc<Joining>,
     cache: RefCell<TokenCache>,
     logins: RefCell<Logins>,

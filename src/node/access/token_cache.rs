@@ -47,8 +47,8 @@ pub(super) struct TokenRecord {
     /// The cluster that issued the token. Tokens that were copied along with another cluster's data
     /// are ignored, so that one secret never opens two clusters.
     cluster: String,
-    /// The expiry time in Unix seconds. 0 means that the token never expires, or that no board has
-    /// had a confirmed clock yet. `access::expiry` explains this limit and the next two.
+    /// The token's date: its expiry time in Unix seconds. 0 means that the token never expires, or
+    /// that no board has had a confirmed clock yet.
     #[serde(default, skip_serializing_if = "is_zero")]
     until_s: u64,
     /// The whole lifetime. 0 means that the token never expires, or is from an older version.
@@ -200,7 +200,8 @@ impl CachedToken {
 #[derive(Default)]
 pub(super) struct TokenCache {
     tokens: BTreeMap<String, CachedToken>,
-    /// The hashes of the tokens that this board has found expired, oldest first.
+    /// The hashes of the tokens that this board has found expired, oldest first. Loading such a
+    /// token again does not give it a new lifetime.
     expired: VecDeque<[u8; 32]>,
 }
 

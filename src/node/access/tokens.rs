@@ -102,7 +102,8 @@ impl Access {
         })
     }
 
-    /// Returns the fingerprint that clients must pin. Creates the cluster's CA if necessary.
+    /// Returns the fingerprint that clients must pin: `PIN` in the URL. Creates the cluster's CA if
+    /// necessary.
     async fn ensure_https_ca(&self) -> Result<String, AccessError> {
         // The option is set if the operator has configured a certificate for HTTPS.
         if let Some(pin) = self.engine.options().https.pin {
@@ -110,6 +111,8 @@ impl Access {
         }
 
         self.check_ca()?;
+        // Besides creating the CA, this makes the board listen for peers with TLS, and turns on
+        // autopilot (the automatic choice of voters).
         self.joining.enable_joining().await?;
         Ok(self.certificates.https_ca_fingerprint()?)
     }
@@ -249,8 +252,8 @@ impl Access {
         }
     }
 
-    /// Checkpoints the remaining lifetimes of access tokens before the leader stops. Boards without
-    /// a clock resume counting from the checkpoint.
+    /// Replicates the remaining time of the tokens' leases before the leader stops. The next leader
+    /// resumes counting from this checkpoint, even if it does not know the date.
     pub(crate) async fn checkpoint_token_leases(&self) {
         if !self.engine.is_leader() {
             return;

@@ -52,7 +52,7 @@ enum Method {
 #[derive(Serialize, Deserialize)]
 struct Claims {
     username: String,
-    /// The auth revision under which the password was checked.
+    /// The revision of the users and roles at the time when the password was checked.
     revision: u64,
     /// Unix seconds.
     exp: u64,

@@ -7,13 +7,13 @@
 //! 3. The key replaces the old key on disk. New connections use it from now on.
 //! 4. An `Identify` command stores the key in the member table, which revokes the old key.
 //!
-//! A renewal that is interrupted before the new key is installed changes nothing. After that point
-//! it always completes. A peer that does not know the new key yet accepts it because the old key
-//! signed it (`peer`), and `resume_renewal` retries until the member table is updated.
+//! A renewal that is interrupted before step 3 changes nothing. After that step it always
+//! completes. A peer that does not know the new key yet accepts it because the old key signed it,
+//! and `resume_renewal` retries until the member table is updated.
 //!
-//! To renew another member's key, a member writes an empty row under `renewal_key`. That member
-//! renews its key and deletes the row, or writes the reason for a failure into it. `Identify` is
-//! the command that stores a member's key hash and hardware id in the member table.
+//! To renew another member's key, a member writes an empty *renewal row* to the store (see
+//! `RENEWAL_PREFIX`). The other member renews its key and deletes the row, or writes the reason for
+//! a failure into it.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -108,6 +108,7 @@ impl Certificates {
 
         self.install_renewed_key();
         self.publish_key().await?;
+        // Tests can abort the process here.
         crash_point("renewal: told");
         Ok(self.own_key().unwrap_or_default())
     }
@@ -197,7 +198,8 @@ impl Certificates {
             return Err(RenewalError::StillForming);
         }
 
-        // Only the kind of command matters for this check, so the key is empty.
+        // Members that run an older version may not know this command. Only its kind matters for
+        // the check, so the key is empty.
         let command = self.identify_command(Bytes::new());
         if !self.engine.is_supported_by_all(&command) {
             return Err(Error::NotCapable.into());

@@ -89,6 +89,7 @@ impl Engine {
         Ref::map(self.raft(), Node::membership)
     }
 
+    /// The replicated record (*row*) of each member, and the cluster's settings.
     pub(crate) fn member_table(&self) -> Ref<'_, MemberTable> {
         Ref::map(self.core(), |core| &core.member_table)
     }
@@ -131,6 +132,7 @@ impl Engine {
         self.core().is_learner(id)
     }
 
+    /// Returns whether this is the cluster's only member.
     pub(crate) fn is_alone(&self) -> bool {
         self.core().is_alone()
     }
@@ -140,6 +142,7 @@ impl Engine {
         self.core().has_others()
     }
 
+    /// Returns whether all members are known to run a version that can apply `command`.
     pub(crate) fn is_supported_by_all(&self, command: &Command) -> bool {
         self.core().is_supported_by_all(command)
     }
@@ -169,7 +172,8 @@ impl Engine {
         self.core().awaiting_key().first().copied()
     }
 
-    /// The corrected Unix time for each timestamp in a member's row. See `role_times`.
+    /// The corrected Unix times of role changes that were recorded while a board's clock was wrong,
+    /// keyed by the timestamp in the member's row.
     pub(crate) fn role_time_corrections(&self) -> Ref<'_, BTreeMap<u64, u64>> {
         Ref::map(self.core(), |core| &core.role_time_corrections)
     }
@@ -203,6 +207,8 @@ impl Engine {
         self.core().storage.quota.has_disk_space()
     }
 
+    /// Returns whether clients with a restricted access token may still write. They may fill only
+    /// part of the quota.
     pub(crate) fn allows_restricted_writes(&self) -> bool {
         self.core().storage.quota.allows_restricted_writes()
     }
@@ -225,12 +231,14 @@ impl Engine {
         self.core().metrics()
     }
 
+    /// How long ago the engine, WAL and store threads were last active, to detect a hung thread.
     pub(crate) fn liveness(&self) -> Liveness {
         self.workers.liveness.snapshot()
     }
 }
 
-/// Descriptions of the engine's own work, for operators.
+/// Descriptions of the engine's own work, for operators. A `Condition` is a problem or notice in
+/// the member's status.
 impl Engine {
     /// A member's name for display. Includes the id if the name is missing or not unique.
     pub(crate) fn display_name(&self, id: NodeId) -> String {
@@ -263,6 +271,7 @@ impl Engine {
         self.core().transfer_conditions()
     }
 
+    /// Reports that the cluster's timeouts are shorter than recommended for this kind of board.
     pub(crate) fn profile_timeouts_condition(&self) -> Option<Condition> {
         self.core().profile_timeouts_condition()
     }

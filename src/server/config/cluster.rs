@@ -22,6 +22,8 @@ pub(super) fn settings(
     let replaces = reader.optional("replace", validate_name)?;
     let Roles { autopilot, starts_with_autopilot, learners_max } = roles(reader)?;
 
+    // A config file or environment variable will still set this at the next start. Its location is
+    // kept for a warning.
     let force_new_cluster = reader.parse_bool("force-new-cluster")?;
     let location = reader.location("force-new-cluster");
     let is_flag = matches!(location.origin, Origin::Flag { .. });
@@ -85,7 +87,7 @@ fn discovery_file(host: &HostInfo, name: &str) -> Result<Option<String>, ValueEr
     Ok(Some(url))
 }
 
-/// How the cluster assigns roles. The fields are those of [`ClusterSettings`].
+/// How the cluster chooses its voters, and how many learners it allows.
 struct Roles {
     autopilot: AutopilotOptions,
     starts_with_autopilot: bool,

@@ -27,7 +27,8 @@ use super::error::{ConfigError, TableError};
 use super::repair;
 use super::suggest::Hint;
 
-/// What is wrong with the content of a config file or board profile.
+/// What is wrong with the content of a config file, or of a board profile (a file of default
+/// settings for a kind of board).
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     #[error(transparent)]

@@ -14,7 +14,8 @@ use super::yaml;
 
 const COMMENT_MARKERS: [&str; 3] = ["#", ";", "//"];
 
-/// Rewrites `file` as TOML, as far as that is possible.
+/// Rewrites `file` as TOML, as far as that is possible. It may be in etcd's YAML format, so nested
+/// YAML keys are first moved to the top level.
 pub(super) fn to_toml(file: &str) -> String {
     let lines = yaml::flatten(file);
     let repaired: Vec<_> = lines.iter().map(|line| repair_line(line)).collect();

@@ -5,8 +5,8 @@
 //! it comes from the default or from the *profile*, a set of defaults for a kind of board. In
 //! general, an explicit value that does not fit is an error, while other values are adjusted.
 //!
-//! Reading a key through `SettingsReader` also records its value and source in the report.
-//! `record_derived` replaces that entry with a computed value.
+//! Reading a key through `SettingsReader` also records its value and source in the *report* that
+//! `solder check-config` prints. `record_derived` replaces that entry with a computed value.
 
 use solder_base::logging;
 use solder_edge::programs::{Program, alert};
@@ -86,7 +86,8 @@ fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigErro
     })
 }
 
-/// Like `settings`, but resolves only the settings for programs and outputs.
+/// Like `settings`, but resolves only what is needed to run the configured external programs and to
+/// drive the devices' outputs.
 pub(super) fn program_settings(
     raw: &RawSettings,
     host: &HostInfo,

@@ -43,7 +43,7 @@ pub(super) fn settings(
     Ok(ServiceSettings { services, command_socket, dns, dns_is_optional, mdns_enabled })
 }
 
-/// Returns the default address, and mentions it in the report.
+/// Returns the default address, and mentions it in the report of `solder check-config`.
 fn default_dns_address(reader: &mut SettingsReader<'_>) -> SocketAddr {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, DNS_PORT));
     let origin = format!("default: {address} on this board");

@@ -1,4 +1,8 @@
-//! Reads a complete request body into memory.
+//! Reads a complete HTTP/1 request body into memory.
+//!
+//! The *input* is the connection's read buffer: `fill` adds to it, `unread` returns its contents,
+//! and `consume` removes from it. The reads have no timers. Setting `Phase::Body` tells the
+//! server's sweeper task which timeout applies, and that task closes a stalled connection.
 
 use std::io;
 
@@ -36,7 +40,8 @@ impl Connection {
                 return Err(BodyError::TooLarge { bytes_max });
             }
 
-            // The total length is unknown, so reserve memory for the largest allowed body.
+            // All but small bodies must wait for a *share* of the server's memory budget. The total
+            // length is unknown, so reserve enough for the largest allowed body.
             let known_bytes = body.len() + incoming_bytes as usize;
             if !has_share && known_bytes > BODY_BYTES_EXEMPT {
                 Box::pin(self.reserve_body(bytes_max)).await?;

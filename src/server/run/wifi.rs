@@ -40,7 +40,8 @@ const NAME_BYTES_MAX: usize = 15;
 const MODE_FIELD: Range<usize> = 16..20;
 const POWER_DISABLED_FIELD: usize = 21;
 
-/// Keeps the condition up to date. Returns as soon as a check finds that the board has no Wi-Fi.
+/// Raises and clears the warning in the member's status. Returns as soon as a check finds that the
+/// board has no Wi-Fi.
 pub(super) async fn watch(member: Member) {
     loop {
         Timer::after(scaled_timeout(POLL_INTERVAL)).await;

@@ -347,6 +347,8 @@ async fn fetch_listing(service: Option<&str>, session: &Session) -> CliResult<Se
     // Without a leader, an `impatient` client fails immediately instead of waiting.
     let client = session.client.impatient();
     let stored = match client.range(&request).await {
+        // The read timed out, or the cluster lacks a leader or a quorum. The board can still list
+        // what it knows.
         Err(error) if needs_diagnosis(&error) => {
             session.warn_local_view("services").await;
             RangeResponse::default()
@@ -497,7 +499,8 @@ async fn run_command(
 
     let status = or(exit, board.keep_registered(&description.service, &body(&pairs))).await;
 
-    // Ignore errors: if the server has stopped, it has already dropped the temporary service.
+    // With `?temporary`, the board does not remove a permanent service of the same name. Ignore
+    // errors: if the server has stopped, it has already dropped the temporary service.
     let _ = board.request("DELETE", &description.service, "?temporary", "").await;
     match status {
         Ok(status) if status.success() => Ok(()),

@@ -176,7 +176,8 @@ fn operation(operation: &ResponseOp) -> String {
 }
 
 fn watch(response: &WatchResponse) -> String {
-    // For a rejected watch, etcd's client synthesizes the response.
+    // A watch that is both created and canceled was rejected. etcd's client then synthesizes the
+    // response, with an empty header and no events.
     let is_rejected = response.created && response.canceled;
     let header = response.header.clone().filter(|_| !is_rejected).unwrap_or_default();
     let events = if is_rejected { "null".into() } else { encode(&response.events) };
@@ -219,9 +220,9 @@ fn invitation(invite: &InviteStatus) -> String {
         .end()
 }
 
-/// With `--hex`, member IDs are hexadecimal. If there is no Solder-specific data to print, `--hex`
-/// also matches etcdctl in two more ways: the header IDs are hexadecimal, and `clientURLs` is
-/// spelled `clientURLS`.
+/// With `--hex`, member IDs are hexadecimal. If there is no Solder-specific data to print
+/// (`is_plain`), `--hex` also matches etcdctl in two more ways: the header IDs are hexadecimal, and
+/// `clientURLs` is spelled `clientURLS`.
 fn members(listing: &MemberListing, hex: bool) -> String {
     let response = &listing.list;
     if listing.is_plain() && !hex {

@@ -142,6 +142,7 @@ impl Core {
 
         self.storage.progress.flushed = index;
         self.storage.quota.on_flushed(usage.used_bytes, pending_bytes);
+        // The WAL may now reuse the segments that hold only flushed entries.
         self.outbox.to_wal.push(WalJob::Release(index));
     }
 
@@ -215,6 +216,7 @@ impl Core {
         if let Some(rows) = report.tokens {
             self.update_access_rows(rows);
         }
+        // At each compaction, members compare checksums to detect diverged data.
         for Compaction { entry, hash, revision } in report.compactions {
             self.on_compacted(DigestScope::Applied(entry), hash, revision);
         }

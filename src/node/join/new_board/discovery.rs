@@ -10,10 +10,11 @@
 //! The `decision` module decides which board founds the cluster, and `search` sends the join
 //! requests.
 //!
-//! In the join URL, the *token* identifies the planned cluster, and the *secret* authorizes a
-//! board. A *foreign* registration was made with the token but without the secret. `self.origin` is
-//! this board's record on disk of its registration and of the other boards. Throughout this file,
-//! a `JoinFailure` ends the join for good, and `AttemptResult::Retry` leads to another attempt.
+//! In the join URL, the *token* identifies the planned cluster, which has one *slot* for each
+//! expected board. The *secret* authorizes a board. A *foreign* registration was made with the
+//! token but without the secret. `self.origin` is this board's record on disk of its registration
+//! and of the other boards. Throughout this file, a `JoinFailure` ends the join for good, and
+//! `AttemptResult::Retry` leads to another attempt.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::ControlFlow;
@@ -332,7 +333,8 @@ impl JoinState<'_> {
         None
     }
 
-    /// This board registered first, so it founds the cluster.
+    /// This board registered first, so it founds the cluster: saves the founding parameters, and
+    /// creates the cluster's CA.
     fn found_cluster(
         &self,
         me: &RegisteredBoard,
@@ -371,7 +373,8 @@ fn foreign_note(foreign_count: usize) -> String {
 }
 
 /// Explains why this board does not found the cluster yet, although it was the first to register
-/// with its secret.
+/// with its secret. With foreign registrations, founding takes a majority of the expected boards,
+/// so that two groups with different secrets do not both found a cluster.
 fn explain_foreign(registrations: &Registrations) -> String {
     let Registrations { size, boards, foreign } = registrations;
     let needed = registrations.required_to_found();

@@ -17,7 +17,7 @@
 //!
 //! Members store only the public key, which can verify a joining board's proof but cannot create
 //! one. A member's proof shows only that it belongs to the cluster or has read the cluster's store.
-//! The fingerprint in a URL is a stronger check.
+//! The certificate fingerprint in an invite URL is a stronger check.
 //!
 //! Version 0.1 stores the secret and uses `HMAC-SHA256(secret, transcript)` in both directions: see
 //! `compat`.

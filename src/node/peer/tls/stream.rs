@@ -45,7 +45,8 @@ impl PeerStream {
         Some(state)
     }
 
-    /// The key that the other side has proven to hold, and its predecessors.
+    /// The hashes of the key that the other side has proven to hold, and of the keys that it had
+    /// before key renewals.
     pub(crate) fn peer_keys(&self) -> Option<&PresentedKeys> {
         self.tls()?.peer_keys.as_ref()
     }
@@ -89,8 +90,9 @@ impl PeerStream {
     }
 }
 
-/// Sets the socket's options; see `limits`. Frames are collected before a write, so Nagle's delay
-/// would gain nothing.
+/// Makes the connection fail if sent data is not acknowledged within `ack_timeout`, and limits the
+/// send buffer, in which heartbeats would be delayed. Frames are collected before a write, so
+/// Nagle's delay would gain nothing.
 pub(crate) fn configure_socket(socket: &Async<TcpStream>, ack_timeout: Duration) -> io::Result<()> {
     let ack_timeout_ms = u32::try_from(ack_timeout.as_millis()).unwrap_or(u32::MAX);
 
@@ -118,7 +120,8 @@ pub(crate) async fn send_and_close(mut stream: PeerStream, bytes: &[u8]) {
     }
 }
 
-/// Waits until the other side closes, so that what was sent is not lost in a reset.
+/// Closes this side, and discards input until the other side closes. Dropping a socket with unread
+/// input resets the connection, which can lose what was sent. This function has no timeout.
 pub(crate) async fn close_and_drain(mut stream: PeerStream) {
     if stream.close().await.is_err() {
         return;

@@ -43,6 +43,7 @@ impl StoreThread {
     /// removal, as these can last a long time.
     fn waits_for_removal(&self) -> bool {
         // The removal needs a flush, and a flush needs the WAL to have synced the applied entries.
+        // `durable` is the last synced index, and `space_check_at` is set while the disk is full.
         let is_low_on_space = self.space_check_at.is_some();
         let wal_is_full = is_low_on_space && self.durable < self.store.applied().index;
         let can_flush = !self.flush.is_disk_full() && !wal_is_full;
@@ -117,8 +118,9 @@ impl StoreThread {
         }
     }
 
-    /// Checks and reports whether the database has enough free space. Pages freed by compaction
-    /// count as free.
+    /// Reserves disk space for the database, and reports whether there is enough. On a full disk,
+    /// unused pages in the file, such as those freed by compaction, must add up to twice the memory
+    /// limit for unflushed changes.
     pub(super) fn check_space(&mut self) {
         let needed_bytes = 2 * self.options.pending_bytes_max;
         match self.store.reserve_space_for(needed_bytes) {

@@ -59,8 +59,8 @@ fn to_status(info: AccessTokenInfo) -> rpc::AccessStatus {
 }
 
 /// Revokes a token. If the token could write only under a prefix, the response lists the wires and
-/// schedules under that prefix, and `wires` also deletes them. `unaware` names the boards that miss
-/// the revocation for now.
+/// schedules under that prefix. If the request sets `wires`, they are also deleted. The response's
+/// `unaware` names the boards that may not have the revocation yet.
 impl UnaryHandler for rpc::AccessEndRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessEndResponse> {
         let name = &self.name;

@@ -57,7 +57,7 @@ impl MetricsWriter {
         self.buckets(name, "", histogram);
     }
 
-    /// Writes the samples of a histogram. `label` is empty, or ends with a comma.
+    /// Writes the samples of a histogram. `label` is empty, or ends with a comma: `method="Put",`.
     pub(crate) fn buckets<const FIRST_US: u64, const BUCKETS: usize>(
         &mut self,
         name: &str,
@@ -80,7 +80,8 @@ impl MetricsWriter {
         writeln!(self.0, "{name}_count{labels} {count}").expect(INFALLIBLE);
     }
 
-    /// Writes the samples of one metric, given as pairs of labels and value.
+    /// Writes the samples of one metric, given as pairs of labels and value. The labels must
+    /// already be formatted and escaped, without braces: `method="Put"`.
     pub(crate) fn samples(
         &mut self,
         name: &str,

@@ -43,8 +43,9 @@ impl ConfigFile<'_> {
         Ok(ConfigFile { unit, path, original })
     }
 
-    /// Sets `discovery` and `replace`, and returns the settings that the server will load. Leaves
-    /// the file unchanged if the server could not start with the result.
+    /// Sets `discovery` to the join URL, and `replace` to the name of the member that this board
+    /// replaces, if any. Returns the settings that the server will load. Leaves the file unchanged
+    /// if the server could not start with the result.
     pub(super) fn write_discovery(
         &self,
         url: &str,
@@ -67,7 +68,7 @@ impl ConfigFile<'_> {
     }
 
     /// Writes the temporary file with `key` set to `value`. Returns its text and the settings that
-    /// it results in.
+    /// it results in. Fails unless `is_set` finds the value in those settings.
     fn write_setting(
         &self,
         original: &[u8],

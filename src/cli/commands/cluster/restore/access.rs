@@ -31,14 +31,15 @@ use crate::{CliResult, progress};
 pub(crate) struct Backup {
     pub(crate) contents: SnapshotExtract,
     pub(crate) cluster: ClusterSummary,
-    /// Empty unless the snapshot was saved with `--with-authority`.
+    /// Empty unless the snapshot was saved together with the cluster's CA (`--with-authority`).
     pub(crate) tokens: InheritedTokens,
 }
 
 impl Backup {
     /// Reads and verifies the whole file.
     pub(crate) fn read(file: &Path, skip_hash_check: bool) -> CliResult<Backup> {
-        // Tokens and invitations are private keys. The services are for the final report.
+        // Tokens and invitations are under `/_solder/`, which `is_private` matches. The services
+        // are for the final report.
         let is_needed = |key: &[u8]| is_private(key) || key.starts_with(SERVICES_PREFIX.as_bytes());
         let extract = || snapshot::extract_with(file, skip_hash_check, is_needed);
         let contents = progress::during("verifying the snapshot", extract)?;

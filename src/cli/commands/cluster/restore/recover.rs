@@ -53,6 +53,8 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
     let prober = Prober::new(&settings)?;
 
     let probe = start_and_probe(&unit, &prober)?;
+    // The server reports this condition if another member has left for a new cluster. This board
+    // should join that cluster instead.
     let conditions = block_on(client.conditions()).unwrap_or_default();
     if let Some(replaced) = conditions.iter().find(|condition| condition.is(CLUSTER_REPLACED)) {
         return Err(CliError::other(replaced));
@@ -185,7 +187,8 @@ fn print_probe(ClusterProbe { own, others, .. }: &ClusterProbe) {
 }
 
 /// Stops the service, and replaces its data directory with a converted copy. Returns the access
-/// tokens that stay valid.
+/// tokens that stay valid, as selected by `choice` (`--accesses`). Sets `backup` to a handle with
+/// which the caller can undo the replacement.
 fn convert(
     unit: &Unit,
     settings: &Settings,
@@ -209,7 +212,8 @@ fn convert(
 }
 
 /// `tokens` are the access tokens that stay valid. `has_ca_key` tells whether this board had the
-/// key of the cluster's CA.
+/// key of the cluster's CA. It is `None` for a cluster that was set up with `--initial-cluster` and
+/// has no CA of its own.
 fn print_next_steps(probe: &ClusterProbe, tokens: &[String], has_ca_key: Option<bool>, dir: &Path) {
     if !tokens.is_empty() {
         errln!("These access tokens are still valid: {}.", tokens.join(", "));

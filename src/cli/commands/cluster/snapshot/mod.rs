@@ -212,8 +212,8 @@ fn restore(args: SnapshotRestoreArgs) -> CliResult {
     Ok(())
 }
 
-/// Downloads a snapshot. If `ca_proof` holds a proof of the CA key, the snapshot also includes the
-/// invitations.
+/// Downloads a snapshot. If `ca_proof` shows that the caller has the CA key, the snapshot also
+/// includes the invitations and access tokens.
 async fn download(
     file: &Path,
     ca_proof: Option<Bytes>,

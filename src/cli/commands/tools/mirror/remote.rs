@@ -38,7 +38,8 @@ pub(super) struct RemoteArgs {
     remote_user: Option<String>,
 }
 
-/// Returns advice for an error from the remote cluster.
+/// Returns advice for an error from the remote cluster. `has_responded` means that an earlier
+/// request to it has succeeded.
 pub(super) fn advice(kind: ErrorKind, has_responded: bool) -> Option<&'static str> {
     let advice = match kind {
         ErrorKind::UnknownAuthority => {
@@ -92,6 +93,7 @@ impl Remote {
     }
 
     /// Creates the client. With `--remote-user`, logs in first, because etcd accepts only tokens.
+    /// `role` is "source" or "target", and names the cluster in messages.
     pub(super) async fn connect(&self, role: &str) -> MirrorResult<Side> {
         let side = Side { is_remote: true, ..Side::new(role, self.options.clone()) };
         let Some(login) = &self.login else { return Ok(side) };

@@ -50,6 +50,8 @@ impl Validator {
         let lines = context.lines.clone();
         jinja.add_filter(self.name, move |value: &Value| self.validate(value, &context));
         jinja.add_test(self.name, move |value: &Value| {
+            // The line break check (`lines`) may render a second time, with stored line breaks
+            // replaced by marks. The test must give the same result both times.
             let text = lines.unmarked(value).to_string();
             (self.is_valid)(trim(&text))
         });
@@ -76,6 +78,7 @@ pub(super) fn add(jinja: &mut Environment<'_>, context: &RenderContext) {
         validator.add_to(jinja, context.clone());
     }
 
+    // `raw` changes nothing. The `lines` module wraps it to allow the value's line breaks.
     jinja.add_filter("raw", |value: &Value| require_defined(value).cloned());
     jinja.add_filter("int", to_int);
     jinja.add_filter("float", to_float);
@@ -156,6 +159,7 @@ fn check_defined(value: &Value, depth: usize) -> Result<(), Error> {
     if depth > DEPTH_MAX {
         return Err(template_error("a value is nested too deeply"));
     }
+    // For a missing key, `get` returns a placeholder that the template engine considers defined.
     let is_missing_key = missing::record_use(value);
     if is_missing_key {
         return Err(ErrorKind::UndefinedError.into());

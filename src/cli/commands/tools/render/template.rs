@@ -113,6 +113,8 @@ fn render_once(template: &str, context: &RenderContext) -> Result<String, Error>
     let mut output = BoundedBuffer { bytes: Vec::new() };
     jinja.template_from_str(template)?.render_captured_to((), &mut output)?;
 
+    // Reading a missing key does not fail immediately, because the template may still handle it
+    // with `default` or `is defined`.
     if !context.missing.unhandled().is_empty() {
         return Err(ErrorKind::UndefinedError.into());
     }
@@ -141,6 +143,7 @@ fn environment(context: &RenderContext) -> Result<Environment<'static>, Error> {
     context.add_functions(&mut jinja);
     filters::add(&mut jinja, context);
     missing::add_defaults(&mut jinja);
+    // This wraps existing filters for the line break check, so it must come last.
     context.lines.install(&mut jinja);
     Ok(jinja)
 }

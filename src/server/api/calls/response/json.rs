@@ -28,6 +28,7 @@ pub(super) fn begin(out: &mut Vec<u8>, header: &ResponseHeader) {
 }
 
 impl Encoder for Responder<'_, '_> {
+    /// JSON needs no saved state to continue a transaction after one of its operations.
     type Parent = ();
 
     fn scalar(&mut self, field: Field, value: impl Value + Into<u64>) {

@@ -35,7 +35,8 @@ pub(super) const SUFFIX: &[u8] = b"]}}";
 
 const EVENT_END: &[u8] = b"}";
 
-/// Returns the beginning of a response, up to its first event. `fragment` is etcd's flag.
+/// Returns the beginning of a response, up to its first event. `fragment` tells the client that the
+/// next response has more events of the same revision.
 pub(super) fn prefix(envelope: &Envelope, fragment: bool) -> Vec<u8> {
     let mut out = Vec::with_capacity(PREFIX_CAPACITY_BYTES);
     out.extend_from_slice(b"{\"result\":{");
@@ -156,6 +157,7 @@ fn json_bytes(event: &WatchEvent, prev_kv: bool) -> usize {
 /// Returns the JSON of a large event in chunks, which are encoded on demand.
 fn event_chunks(event: &WatchEvent, prev_kv: bool) -> impl Iterator<Item = Vec<u8>> {
     let fields = requested_fields(event, prev_kv).flat_map(|(field, record)| {
+        // The text before the record, such as `{"kv":` or `,"prev_kv":`.
         let opening = field.json.as_bytes().to_vec();
         once(opening).chain(row_chunks(record))
     });
