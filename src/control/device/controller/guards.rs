@@ -16,7 +16,7 @@ use super::link::SyncState;
 use super::saved::SavedState;
 use super::timer::Deadlines;
 use super::{Config, Controller, Effect};
-use crate::device::{EffectError, KeyPart};
+use crate::device::{EffectError, KeyPart, Level};
 
 /// How often the remaining time of `off for` is saved. A power cut can prolong it by this much.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(600);
@@ -233,6 +233,13 @@ impl Controller {
         let Some(output) = &mut device.output else { return };
         if !output.manual.is_commanded && stored.version > device.off_record.restored_version {
             output.manual.restore_off(stored.off.as_ref());
+
+            // An "on" override from an outdated store must end, even if the rules have acted since.
+            let has_ended = !stored.level().is_on() && stored.seen >= device.saved.seen;
+            if has_ended && output.manual.current.take_if(|it| it.action.level().is_on()).is_some()
+            {
+                output.manual.base.level = Level::OFF;
+            }
         }
     }
 

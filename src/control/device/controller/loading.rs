@@ -224,6 +224,11 @@ fn has_newer_command(keys: &DeviceKeys, input: &DeviceName, wire_revision: Revis
         Some(StoredCause::Other) | None => false,
     };
 
+    // A pending command on a lease may still fail, so only the command before it counts.
+    if keys.has_new_command() && keys.is_leased() {
+        return !only_shows_level && wire_revision < keys.revision(KeyPart::Reason);
+    }
+
     let is_command = keys.has_new_command() || !only_shows_level;
     is_command && wire_revision < keys.revision(KeyPart::Set)
 }

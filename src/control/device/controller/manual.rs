@@ -197,6 +197,7 @@ impl Output {
 
         let cancelled = self.manual.current.take_if(|current| current.action.level().is_on());
         if cancelled.is_some() || self.manual.base.level.is_on() {
+            self.automations.end_override_of_unread(cause == Cause::Limit);
             self.manual.base = Demand::off(cause);
             self.decisions += 1;
         }
@@ -256,6 +257,8 @@ impl Output {
         self.manual.base = Demand::off(Cause::Deadline);
 
         let was_on = expired.action.level().is_on();
+        self.automations.end_override_of_unread(!was_on && !expired.is_plain());
+
         if expired.is_plain() {
             self.automations.return_to_thresholds(timer.now, was_on);
             self.resume_rules(timer.now, true);

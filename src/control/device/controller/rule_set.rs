@@ -102,6 +102,16 @@ impl RuleSet {
         }
     }
 
+    /// An override has ended, so the first level of a threshold or a schedule counts again. That of
+    /// a wire counts only if `includes_wires`, because the end of `on for` also overrules wires.
+    pub(super) fn end_override_of_unread(&mut self, includes_wires: bool) {
+        for member in self.members.values_mut() {
+            if includes_wires || member.wire().is_none() {
+                member.set_overridden(false);
+            }
+        }
+    }
+
     /// The last rule in key order that matches.
     fn find(&self, matches: impl Fn(&RunningAutomation) -> bool) -> Option<KeyPart> {
         self.rules().filter(|(_, rule)| matches(rule)).last().map(|(part, _)| part.clone())

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use solder_base::types::LeaseId;
+use solder_control::device::controller::SavedState;
 use solder_control::device::{KeyRow, Level, Outcome};
 
 use super::logic::{Fact, Maybe, No, Yes};
@@ -37,6 +38,7 @@ pub(in crate::devices) enum Observation<'a> {
 
 impl World {
     pub(in crate::devices) fn observe(&mut self, at: usize, observation: Observation<'_>) {
+        let is_running = self.is_running(at);
         let now = self.now;
         let board = &self.boards[at];
         let Some(observer) = self.observers.get_mut(at) else { return };
@@ -47,6 +49,14 @@ impl World {
                 let saved_limit =
                     board.guard_file.get(BOILER).and_then(|guard| guard.limit.as_deref());
                 observer.start(now, rows, saved_limit, board.last_end.is_none());
+
+                let saved_key = format!("devices/b{at}/{BOILER}/saved");
+                if let Some(row) = rows.iter().find(|row| row.key[..] == *saved_key.as_bytes()) {
+                    let saved: SavedState = serde_json::from_slice(&row.value).expect("a state");
+                    observer.view.has_outdated_on =
+                        saved.level().is_on() && row.rev < self.store.rows[&row.key].rev;
+                }
+
                 for (name, input) in &board.inputs {
                     observer.read_local(name, Reading::Level(input.is_on));
                 }
@@ -64,6 +74,8 @@ impl World {
                 }
             }
             Observation::Syncing => _ = observer.unsynced_since.get_or_insert(now),
+            // A stopping board neither applies nor confirms new settings.
+            Observation::Synced(_) | Observation::KeysChanged(_) if !is_running => {}
             Observation::Synced(rows) => observer.synced(rows),
             Observation::KeysChanged(rows) => observer.keys_changed(rows),
             Observation::LeaseExpired(lease) => observer.lease_expired(lease),

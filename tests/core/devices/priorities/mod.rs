@@ -81,6 +81,15 @@ fn seeds() {
     assert!(percent("required on") >= 12, "the model rarely requires \"on\"");
 }
 
+/// A late command suppresses a wire, an outdated store restores an override, and `off for` ends
+/// before a threshold's first reading. The usual seeds lack these races.
+#[test]
+fn rare_races_at_startup_agree_with_the_model() {
+    for seed in [27_116, 32_304, 32_707, 34_017] {
+        assert_eq!(run(seed, Bugs::default()).err(), None, "seed {seed}");
+    }
+}
+
 #[test]
 fn bugs_are_found() {
     for (bug, symptom) in [

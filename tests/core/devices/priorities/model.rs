@@ -47,7 +47,7 @@ impl Model {
     }
 
     /// The name of each priority, whether it has an opinion, and whether that opinion is "on".
-    fn rows(&self, view: &View, command: &Candidate) -> [(&'static str, Fact, Fact); 9] {
+    fn rows(&self, view: &View, command: &Candidate) -> [(&'static str, Fact, Fact); 10] {
         let fails_on = self.safety.failsafe.is_some_and(|failsafe| failsafe.level.is_on());
         let rules = match self.rules.mode {
             Mode::Any => "any rule",
@@ -61,6 +61,11 @@ impl Model {
             ("a lasting off", command.holds.min(command.is_lasting_off().into()), No),
             ("the failsafe", self.is_in_failsafe, fails_on.into()),
             ("a command", command.holds, command.is_on().into()),
+            (
+                "an outdated store",
+                Maybe.min((view.has_outdated_on && !view.has_synced).into()),
+                Yes,
+            ),
             ("longest-on or min-off", (self.is_latched || self.awaits_min_off(view)).into(), No),
             (rules, self.rules_level().is_some().into(), self.rules.level),
             ("the lack of rules", Yes, self.base),
@@ -214,15 +219,18 @@ impl Model {
         }
     }
 
-    pub(super) fn edit_rules(&mut self, view: &View) {
+    /// Tells whether the view lacks a wire whose withdrawal may leave the level alone.
+    fn has_lost_plain_wire(&self, view: &View) -> bool {
         let rules = view.rules();
         let may_be_latest = self.rules.mode == Mode::Latest || view.mode() == Mode::Latest;
         let leaves_level = |rule: &Rule| {
             rule.kind == Kind::Follow && rule.if_unknown.is_none() && rule.gates.is_empty()
         };
-        if may_be_latest
-            && self.rules.iter().any(|rule| leaves_level(rule) && !rules.contains(&rule))
-        {
+        may_be_latest && self.rules.iter().any(|rule| leaves_level(rule) && !rules.contains(&rule))
+    }
+
+    pub(super) fn edit_rules(&mut self, view: &View) {
+        if self.has_lost_plain_wire(view) {
             self.base = Maybe;
         }
 
@@ -230,13 +238,14 @@ impl Model {
         self.has_lagged |= self.rules.may_lag;
         self.is_latched = false;
         self.rules.mode = view.mode();
-        self.rules.replace(&rules);
+        self.rules.replace(&view.rules());
         for command in &mut self.overrides.candidates {
             command.update(view.now, Some(Maybe), Maybe);
         }
     }
 
     pub(super) fn restart(&mut self, view: &View) {
+        self.has_lagged |= self.has_lost_plain_wire(view);
         self.rules = Rules::default();
         self.rules.mode = view.mode();
         self.rules.replace(&view.rules());

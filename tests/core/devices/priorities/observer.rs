@@ -204,7 +204,15 @@ impl Observer {
                 is_edited = true;
             }
         }
-        self.read_reports(rows, is_edited);
+
+        // The first report of a newly needed device comes from the next snapshot.
+        let is_fetching = |row: &KeyRow| {
+            self.remotes.iter().any(|remote| {
+                remote.key == row.key && self.view.reading(remote.source) == Reading::Fetching
+            })
+        };
+        let rows: Vec<_> = rows.iter().filter(|row| !is_fetching(row)).cloned().collect();
+        self.read_reports(&rows, is_edited);
     }
 
     /// A board may or may not act on the states in the middle of a batch, or on a press that ended

@@ -45,6 +45,8 @@ pub(super) struct View {
     pub(super) has_quorum: bool,
     pub(super) quorum_changed_at: Duration,
     pub(super) has_synced: bool,
+    /// The board has started with a saved "on" that the cluster had replaced already.
+    pub(super) has_outdated_on: bool,
 
     /// Whether the other member of the interlock keeps the output off.
     pub(super) is_contested: Fact,
@@ -126,6 +128,10 @@ impl View {
             return;
         }
         if !is_ok {
+            // The level is in doubt, so a running rest may start again at the next confirmation.
+            if self.rest.1.is_some_and(|end| self.now < end) {
+                self.rest = (self.rest.0.min(Maybe), None);
+            }
             return;
         }
 
