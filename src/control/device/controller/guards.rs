@@ -141,8 +141,12 @@ impl GuardFile {
         let checkpoint = record.checkpoint_at.take_if(|at| is_stopping || timer.is_due(*at));
         if has_changed || checkpoint.is_some() {
             let guard = self.entry(name);
+
+            // A restored override keeps its version, because the cluster may already have its end.
+            let is_restored = guard.off.is_none() && !output.manual.is_commanded;
+            let version = if is_restored { record.restored_version } else { device.saved.version };
             guard.off = output.manual.saved_off(timer.now);
-            guard.version = guard.version.max(device.saved.version);
+            guard.version = guard.version.max(version);
             record.checkpoint_at = None;
         }
 
@@ -231,7 +235,17 @@ impl Controller {
 
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(output) = &mut device.output else { return };
-        if !output.manual.is_commanded && stored.version > device.off_record.restored_version {
+        if output.manual.is_commanded {
+            return;
+        }
+
+        let is_guard_older = (1..stored.version).contains(&self.guards.version(name));
+        if is_guard_older && stored.off.is_none() {
+            output.manual.restore_off(None);
+        }
+
+        if stored.version > device.off_record.restored_version {
+            device.off_record.restored_version = stored.version;
             output.manual.restore_off(stored.off.as_ref());
 
             // An "on" override from an outdated store must end, even if the rules have acted since.

@@ -7,7 +7,7 @@ use solder_control::device::controller::SavedState;
 use solder_control::device::{KeyRow, Level, Outcome};
 
 use super::logic::{Fact, Maybe, No, Yes};
-use super::setup::{BOILER, MODE, RIVAL, SENSOR};
+use super::setup::{BOILER, MODE, RIVAL, SENSOR, Source};
 use super::view::Reading;
 use crate::devices::board::{LEASE_TTL, SENSOR_INTERVAL};
 use crate::devices::world::{REQUEST_TIMEOUT, World, s};
@@ -138,9 +138,12 @@ impl World {
         {
             observer.lose_remotes();
         }
+
+        let is_unread =
+            observer.view.reading(Source { board: at, name: SENSOR }) == Reading::Unread;
         if now > observer.measured_at + 3 * SENSOR_INTERVAL {
             observer.read_local(SENSOR, Reading::Unknown);
-        } else if now >= observer.measured_at + READING_GAP_MAX {
+        } else if now >= observer.measured_at + READING_GAP_MAX && !is_unread {
             observer.read_local(SENSOR, Reading::Ambiguous);
         }
 

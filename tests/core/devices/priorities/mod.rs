@@ -85,7 +85,7 @@ fn seeds() {
 /// before a threshold's first reading. The usual seeds lack these races.
 #[test]
 fn rare_races_at_startup_agree_with_the_model() {
-    for seed in [27_116, 32_304, 32_707, 34_017] {
+    for seed in [27_116, 32_304, 32_707, 34_017, 54_959] {
         assert_eq!(run(seed, Bugs::default()).err(), None, "seed {seed}");
     }
 }
