@@ -68,9 +68,7 @@ impl Controller {
     /// a quorum or without current keys for too long, the inputs of other boards become unknown.
     pub(super) fn poll_link(&mut self, timer: &mut Deadlines) {
         let link = &mut self.link;
-        if link.sync == SyncState::Done {
-            link.unsynced_since = None;
-        } else {
+        if link.sync != SyncState::Done {
             link.unsynced_since.get_or_insert(timer.now);
         }
 

@@ -55,6 +55,7 @@ impl Controller {
 
         self.replay_snapshot(now, rows, &previous_keys, timing);
         self.link.sync = SyncState::Done;
+        self.link.unsynced_since = None;
         self.retry_writes();
 
         for name in self.device_names() {

@@ -10,7 +10,7 @@ use solder_control::device::{KeyRow, OutputRules, Report};
 
 use super::logic::{Maybe, No, Yes};
 use super::model::Model;
-use super::setup::{BOILER, INPUTS, MODE, SENSOR, Setting, Source};
+use super::setup::{BOILER, INPUTS, Kind, MODE, SENSOR, Setting, Source};
 use super::view::{Reading, View};
 
 /// The last report of a device on the other board.
@@ -166,6 +166,17 @@ impl Observer {
         self.view.readings.retain(|source, _| source.board == self.at || needed.contains(source));
         for source in needed.into_iter().filter(|source| source.board != self.at) {
             self.view.readings.entry(source).or_insert(Reading::Fetching);
+        }
+
+        // A new wire needs its input's count of presses, so it always waits for a snapshot.
+        for setting in &self.view.settings {
+            if let Setting::Rule(rule) = setting
+                && matches!(rule.kind, Kind::Follow | Kind::Hold)
+                && !old_rules.contains(rule)
+                && let Some(source) = rule.trigger.source().filter(|source| source.board != self.at)
+            {
+                self.view.readings.insert(source, Reading::Fetching);
+            }
         }
     }
 
