@@ -170,7 +170,7 @@ mod tests {
         // For one day, every fourth check fails.
         while now < 86_400 * SECOND {
             now += 10 * SECOND;
-            let passes = (now.as_secs() / 10) % 4 != 0;
+            let passes = !(now.as_secs() / 10).is_multiple_of(4);
             let previous = health.state.clone();
             health.record(now, if passes { Ok(()) } else { failure() });
             if health.state != previous {
