@@ -7,6 +7,9 @@
 //! The *agent* is this task. The *controller* is the state machine, without I/O, that decides what
 //! this board's devices do. A *free line* is a GPIO line that the config does not name. A command
 //! can turn it into a device. pigpio is a GPIO daemon whose protocol Solder also serves.
+//!
+//! A *report* is the detailed state of a device, which its board publishes in the store. An
+//! output's *guard* is what may force it off: its limit, and a running `off --for` or `off --keep`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, pending, poll_fn};
@@ -62,7 +65,8 @@ pub async fn run(cluster: Cluster, settings: DeviceSettings, data_dir: PathBuf, 
 
         let handle_event = agent.next_event(&inbox).await;
         let now = agent.now();
-        // The event may carry reports that an alarm has made stale.
+        // The event may carry other boards' reports, which count as unknown during a NOSPACE or
+        // CORRUPT alarm. So the controller must learn of an alarm first.
         agent.read_alarm();
         handle_event(&mut agent, now);
 
@@ -76,7 +80,7 @@ pub(super) struct DeviceAgent {
     started: Instant,
     pub(super) controller: Controller,
     pub(super) devices: BTreeMap<String, DeviceConfig>,
-    /// The devices that the config names. All others are free lines.
+    /// The names in `devices` that come from the config. The others were made from free lines.
     pub(super) configured: BTreeSet<String>,
     pub(super) lines: OpenLines,
     programs: ProgramRunner,
@@ -84,6 +88,8 @@ pub(super) struct DeviceAgent {
     files: StateFiles,
     guard_file: GuardFile,
     clock: ClockMonitor,
+    /// The last seen value of `Cluster::is_current`: this board receives and applies the cluster's
+    /// changes.
     has_quorum: bool,
     keys: KeyFeed,
     /// At most one job of each kind runs for each device. Each returns the handler of its result.
@@ -94,6 +100,7 @@ pub(super) struct DeviceAgent {
 
 /// The source of the controller's keys: a snapshot, followed by a watch.
 struct KeyFeed {
+    /// Moves the keys of renamed devices before the first snapshot.
     migration: KeyMigration,
     syncing: Option<Job<KeySnapshot>>,
     watch: Option<WatchStream>,
@@ -126,6 +133,7 @@ impl DeviceAgent {
     /// Restores the state of the devices from this board's store and files. This needs no quorum.
     async fn start(cluster: Cluster, settings: DeviceSettings, data_dir: PathBuf) -> DeviceAgent {
         cluster.wait_replayed().await;
+        // `plan` has the detected renames, and the keys as if they had already been moved.
         let (plan, migration) = key_migration::begin(&cluster, &settings.devices, &data_dir).await;
 
         let files = StateFiles::new(&data_dir, &cluster.id().to_string());
@@ -256,7 +264,8 @@ impl DeviceAgent {
         });
     }
 
-    /// Proposes a transaction that reports `devices`. If the store is full, it may use `reserve`.
+    /// Proposes a transaction that reports `devices`. If the store has reached its quota, the
+    /// transaction may use the extra space that is kept for the purpose `reserve`.
     fn publish(
         &mut self,
         request: TxnRequest,
@@ -277,8 +286,10 @@ impl DeviceAgent {
         });
     }
 
+    /// Saves `all` so that it survives a crash, and `durable` so that it survives a power cut.
     fn save(&mut self, all: SavedOutputs, durable: Option<SavedOutputs>) {
-        // The files are final once `solder fail-safe` may rely on them.
+        // After the stop, `solder fail-safe` relies on the files. Another write would erase what
+        // `mark_stopped` has recorded.
         if self.waiters.has_stopped {
             return;
         }
@@ -385,7 +396,8 @@ impl DeviceAgent {
         });
         let synced = handle_with(finished(&mut self.keys.syncing), Self::keys_synced);
         let changed = handle_with(next_key_changes(&mut self.keys.watch), Self::keys_changed);
-        // The quorum is checked first, because it determines whether key changes count as late.
+        // The quorum is checked first, because it determines whether key changes count as late:
+        // commands and presses that arrive after an outage may be too old to act on.
         let from_cluster = or(or(quorum, alarm), or(synced, changed));
 
         let job = first_finished(&mut self.jobs);

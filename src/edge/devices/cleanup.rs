@@ -25,6 +25,7 @@ pub async fn delete_published_keys(cluster: Cluster) {
     while let Err(error) = try_delete(&cluster).await {
         log::debug!("cannot delete the device keys of this board yet: {error}");
         Timer::after(RETRY_INTERVAL).await;
+        // Wait until this board receives the cluster's changes.
         cluster.wait_current(true).await;
     }
 }

@@ -35,7 +35,8 @@ pub(super) struct ClockMonitor {
     is_trusted: bool,
     /// `None`: the first check has not finished.
     zone: Option<TimeZone>,
-    /// Outlasts `stop`, because each timed command starts the checks again.
+    /// The zone that was logged last. It outlasts `stop`, because each timed command starts the
+    /// checks again and would log it again.
     logged_zone: Option<TimeZone>,
     /// The condition `clock-not-set` is raised.
     is_warning: bool,

@@ -13,7 +13,8 @@
 //! its config says, it is treated as having `failsafe = "off"`, and the exception applies only
 //! if it has `pulse`.
 //!
-//! All other outputs are left alone. After a power cut the file is missing, so only rule 2 applies.
+//! All other outputs are left alone. After a reboot the file is missing or ignored, so only rule 2
+//! applies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -55,8 +56,9 @@ pub fn drive_to_safe_levels(settings: &DeviceSettings, data_dir: &Path) -> Resul
     results
 }
 
-/// Like `drive_to_safe_levels`, but only for programs that `new` no longer has, and writes no file.
-/// Lines need no such step: a power cut resets them, and they may have been rewired since.
+/// Like `drive_to_safe_levels`, but only for the programs in the `old` settings that `new` removes
+/// or changes, and writes no file. Lines need no such step: a power cut resets them, and they may
+/// have been rewired since.
 pub fn retire_programs(
     old: &DeviceSettings,
     new: Option<&DeviceSettings>,
@@ -129,8 +131,8 @@ fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String
     devices
 }
 
-/// Asks both files, because a crash may come between their writes. `guarded` is `None` if its file
-/// is unreadable.
+/// Checks both `guards.json` (`guarded`) and `devices.live` (`saved`), because a crash may come
+/// between their writes. `guarded` is `None` if its file is unreadable.
 fn is_guarded(name: &str, guarded: Option<&BTreeSet<String>>, saved: Option<&SavedState>) -> bool {
     if saved.is_some_and(|saved| saved.limited || saved.off.is_some()) {
         return true;

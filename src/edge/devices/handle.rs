@@ -31,9 +31,9 @@ pub(super) type AgentRequest = Box<dyn FnOnce(&mut DeviceAgent, Duration)>;
 /// The sender of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandSender {
-    /// The name that appears in `DeviceState::by`.
+    /// The name that users see as the cause of the device's state (`DeviceState::by`).
     pub name: String,
-    /// The client runs on this board.
+    /// The client runs on this board, so `when-cut-off = "wires-only"` does not reject it.
     pub is_local: bool,
 }
 
@@ -55,7 +55,7 @@ pub enum PinCall {
     /// Returns 1 if the line is an output.
     IsOutput(u32),
     Pull(u32, Bias),
-    /// Ignores changes that last for less than this many microseconds.
+    /// Ignores changes that last for less than the second value, in microseconds.
     Filter(u32, u32),
     /// Returns 1 if the line is on.
     Read(u32),
@@ -90,8 +90,8 @@ pub enum PinError {
 /// uses.
 pub type LevelMask = u32;
 
-/// The bytes that this board's reports have written to the WAL since the start, and their daily
-/// budget.
+/// The bytes that this board's reports (the published states of its devices) have written to the
+/// WAL since the start, and their daily budget.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReportStats {
     pub bytes: u64,
@@ -162,7 +162,8 @@ impl AgentHandle {
         }
     }
 
-    /// Rejects further commands, and waits until the outputs that need it are at their safe level.
+    /// Rejects further commands, and waits until the outputs that need it are at their safe level
+    /// (their `failsafe` level, or else off). Gives up after `STOP_TIMEOUT`.
     pub async fn stop(&self) {
         let stopped = async {
             let channel = self.call_with_channel(1, |agent, _, sender| agent.stop(sender)).await;

@@ -1,9 +1,10 @@
 //! Moves the keys of renamed devices to their new names. The `rename` module plans the move, and
 //! this module does the I/O.
 //!
-//! At startup, the controller receives the keys as if they had already been moved. The board then
-//! moves them in the cluster before its first report. The order matters, because that report
-//! replaces the list that records which line each device had.
+//! At startup, the controller (the state machine of this board's devices) receives the keys as if
+//! they had already been moved. The board then moves them in the cluster before it first reports on
+//! its devices. The order matters, because that report replaces the board's *list*, the key
+//! `devices/<board>`, which records which line each device had.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +25,7 @@ use super::sync::{LATEST_REVISION, key_row};
 pub(super) struct KeyMigration {
     devices: Rc<BTreeMap<String, DeviceConfig>>,
     data_dir: PathBuf,
-    /// The content of the program file at startup.
+    /// The checksums of the devices' command lines, as read from `programs.json` at startup.
     programs: Checksums,
     /// The revision of this board's store when it started.
     revision: Revision,
@@ -118,7 +119,8 @@ impl KeyMigration {
         self.is_stuck.get()
     }
 
-    /// Returns once the cluster has all keys under their current names.
+    /// Moves the keys in the cluster to their current names. A move that is too large for one
+    /// transaction is skipped with a warning. If it includes a limit, this fails instead.
     pub(super) async fn finish(&self, cluster: &Cluster) -> Result<(), Error> {
         self.is_stuck.set(false);
 

@@ -2,7 +2,8 @@
 //! recognized. The *list* is the key `devices/<board>`, which describes its GPIO lines and devices.
 //!
 //! The lists of version 0.1 do not include devices. There, the device name is taken from the line's
-//! consumer name, which the kernel truncates if it is too long.
+//! consumer name (the label of its user, such as `solder lamp`), which the kernel truncates if it
+//! is too long.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,6 +51,7 @@ pub(super) fn line_address(list: &BoardList, line: &str) -> String {
     }
 
     // The kernel names some lines after their function, while configs refer to them by number.
+    // The `pinctrl-` chip provides the pin header, where that number is the line's offset.
     if let Some(number) = line.strip_prefix("GPIO") {
         let suffix = format!(":{number}");
         for listed in &list.lines {

@@ -96,7 +96,8 @@ impl DeviceAgent {
     }
 
     fn make_input(&mut self, now: Duration, line: u32) -> Result<(), PinError> {
-        // Scripts rely on this call to switch a free line off when they exit.
+        // Scripts rely on this call to switch a free line off when they exit. A guarded line (with
+        // a limit, `off --for` or `off --keep`) stays an output, so it is switched off here.
         if let Some(name) = self.device_on_line(line)
             && !self.configured.contains(&name)
             && self.controller.is_guarded(&name)

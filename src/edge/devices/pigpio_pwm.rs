@@ -94,6 +94,7 @@ impl DeviceAgent {
         duty: Level,
     ) -> Result<(), PinError> {
         let config = PulseConfig { mode: PulseMode::Pwm, ..self.pulse_config(line) };
+        // A servo's level is a position within its pulse range, so convert through the pulse width.
         let level = match self.pwm_channel(line, config) {
             Some(servo) if servo.servo_range.is_some() => {
                 servo.level(servo.period.mul_f64(duty.fraction()))
@@ -158,8 +159,9 @@ impl DeviceAgent {
         let duty = self.duty_cycle(line);
         self.set_pulse_config(now, line, config)?;
 
-        // A write is a command, which ends a timer or an override. Only a servo needs it, because
-        // its level stands for a pulse width.
+        // Writing the level counts as a command, which ends a timer or an override. So write it
+        // only if the duty cycle has changed. That happens for a servo, whose level is a pulse
+        // width.
         if let Ok(duty) = duty
             && self.duty_cycle(line)? != duty
         {

@@ -34,7 +34,8 @@ pub(super) fn read(
         }
     };
 
-    // Unlike the guards, the state files do not follow outputs that have swapped their names.
+    // Unlike the guards, the state files do not follow outputs that have swapped their names. So
+    // their copy of each renamed output's guard is replaced with the guard file's version.
     for name in plan.all_names.values() {
         if let Some(saved) = outputs.newest.get_mut(name) {
             let guard = guards.get(name).cloned().unwrap_or_default();

@@ -17,10 +17,11 @@ pub struct DeviceSettings {
     pub chips: GpioBackend,
     /// Clients on any board may control any free line, using the line's name as the device name.
     pub allows_free_lines: bool,
-    /// The number of bytes per day that this board's reports may write to the WAL.
+    /// The number of bytes per day that publishing this board's device states may write to the WAL.
     pub report_bytes_per_day: u64,
     pub devices: BTreeMap<String, DeviceConfig>,
-    /// The socket of the unit that runs programs. `None`: they are children of this process.
+    /// The socket of the systemd unit that runs programs. `None`: they are children of this
+    /// process.
     pub command_socket: Option<PathBuf>,
     /// The board's geographic position, for schedules that use sunrise or sunset.
     pub location: Option<Location>,
@@ -46,8 +47,9 @@ pub struct DeviceConfig {
     pub line: String,
     /// A low voltage is `on`.
     pub is_active_low: bool,
+    /// The line's pull resistor.
     pub bias: Bias,
-    /// Applies only to outputs.
+    /// The startup and safety settings, such as `initial` and `failsafe`. Applies only to outputs.
     pub rules: OutputRules,
     pub kind: HardwareKind,
     /// Set for an input whose pulses are counted.

@@ -8,8 +8,8 @@
 //! format = 1
 //! [outputs.lamp]
 //! millionths = 1000000    # on
-//! seen = 17
-//! version = 4
+//! seen = 17               # the revision of the last command that has a result
+//! version = 4             # increases with each change
 //! ```
 //!
 //! `devices.live` is one line of JSON with all outputs. It is in systemd's `RUNTIME_DIRECTORY` if
@@ -64,6 +64,7 @@ struct DurableFile {
 pub(super) struct LiveFile {
     /// The kernel's ID of the boot in which the file was written.
     boot: String,
+    /// The ID of the member that wrote the file. Another member does not restore its outputs.
     member: String,
     /// The server has stopped, and all outputs that need it are at their safe level.
     /// `systemd/gpio.conf` reads this field too.
@@ -197,7 +198,8 @@ impl StateFiles {
         self.write_live(&LiveFile { is_safe: true, ..live }, true);
     }
 
-    /// Updates the markers that tell after a power cut which outputs had a timer.
+    /// Updates the markers (durable empty files) that tell after a power cut which outputs were
+    /// `timed`: a deadline or an automation was going to switch them off.
     fn mark_timed_outputs(&self, outputs: &SavedOutputs) {
         for (name, saved) in outputs {
             // An output that is off keeps the marker of its last run.

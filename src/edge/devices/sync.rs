@@ -57,7 +57,8 @@ pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySn
             Err(error) => error,
         };
 
-        // A stuck rename does not resolve itself, so its first warning is not delayed.
+        // A rename is stuck if it moves a limit and is too large for one transaction. That does not
+        // resolve itself, so its first warning is not delayed.
         let became_stuck = migration.is_stuck() && !was_stuck;
         let warning_permit = warnings.try_acquire_for(error.clone(), Instant::now());
         if warning_permit.is_some() || became_stuck {
@@ -82,7 +83,8 @@ pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySn
 /// Reads this board's keys at the latest revision, and at the same revision the reports of the
 /// other boards' devices that its automations read. Keys of renamed devices are moved first.
 async fn read(cluster: &Cluster, migration: &KeyMigration) -> Result<KeySnapshot, Error> {
-    // Until then, other boards would take this board's reports for reports from a backup.
+    // Until this member is listed as started, other boards would take its reports for reports from
+    // a backup (see `has_orphaned_reports`).
     cluster.wait_listed_as_started().await;
     migration.finish(cluster).await?;
     cluster.read_barrier().await?;
@@ -125,8 +127,8 @@ async fn has_orphaned_reports(
     Ok(!has_author)
 }
 
-/// Returns whether `member` wrote the list of `board`. Older versions identify themselves less
-/// precisely.
+/// Returns whether `member` wrote the list of `board`. An incarnation is the random ID of a data
+/// directory. Older versions identify themselves less precisely.
 fn is_author(member: &StartedMember, board: &str, list: &BoardList) -> bool {
     if !list.incarnation.is_empty() {
         list.incarnation == format!("{:x}", member.incarnation)

@@ -96,7 +96,7 @@ enum CacheUpdate {
 #[derive(Default)]
 struct PendingChanges {
     changed: RefCell<ChangeSet>,
-    /// The subscriber has received its first batch of changes, which may be empty.
+    /// `Subscription::changed` has returned an empty batch, which it does at most once.
     has_first_batch: Cell<bool>,
     signal: Signal,
 }

@@ -29,7 +29,7 @@ const CLIENT_NAME: &str = "MQTT";
 pub(super) struct CommandTasks {
     view: View,
     executor: Rc<LocalExecutor<'static>>,
-    /// Dropping a task cancels its command.
+    /// Dropping a task cancels its command, but does not withdraw a command that was already sent.
     tasks: BTreeMap<DeviceName, Task<()>>,
     /// A command holds a permit while it runs.
     permits: Rc<Semaphore>,

@@ -55,6 +55,8 @@ pub(super) struct RetainedConfig {
 }
 
 impl EntitySpec {
+    /// Leaves `has_auto_button` false. The caller sets it, because it depends on the board's
+    /// version.
     pub(super) fn from_state(state: &DeviceState) -> EntitySpec {
         let Label { name, room, .. } = state.label.clone().unwrap_or_default();
         let kind = state.kind;

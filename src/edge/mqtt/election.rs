@@ -47,8 +47,8 @@ impl PublisherReply {
 /// Why a board stops standing by.
 pub(super) enum StandbyEnd {
     TakeOver,
-    /// The publisher uses this cluster's owner ID, but is not another member. One of the two boards
-    /// has a copy of the other's data.
+    /// The publisher, which has this name, uses this cluster's identity at the broker (its owner
+    /// ID), but is not another member. One of the two boards has a copy of the other's data.
     ClonedBoard(String),
 }
 
@@ -149,8 +149,8 @@ async fn query_publisher(
     let mut reply = session.wait_for(Instant::now() + timeout, PublisherReply::parse).await?;
 
     if reply.is_none() && is_online {
-        // This board's own connection may have stalled. A read waits until the broker has delivered
-        // any delayed messages.
+        // This board's own connection may have stalled. Without filters, `read_retained` still
+        // waits for the response to a ping, which follows any delayed messages.
         let keep_first_reply = |message| {
             if reply.is_none() {
                 reply = PublisherReply::parse(message);

@@ -124,6 +124,8 @@ pub async fn publish(
             log_limit = RateLimit::backing_off();
         }
 
+        // `Ok` means that the cluster's topic prefix or owner ID has changed. Reconnect
+        // immediately.
         let Err(error) = result else { continue };
         let details = format!("cannot publish devices to {broker:?}: {error}");
         let fix =

@@ -58,7 +58,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct MqttPublisher {
     view: View,
     broker: Broker,
-    /// See `prefix_claim::hardware_id`.
+    /// Identifies this machine and its data directory, to detect a copied SD card.
     hardware_id: String,
     /// The index in `Broker::logins` of the credentials that the broker has accepted.
     login_index: usize,
@@ -216,8 +216,8 @@ impl MqttPublisher {
         Ok(PrefixClaim::load_or_create(self.view.cluster(), &self.hardware_id).await?)
     }
 
-    /// Connects to the broker. If it rejects the credentials, tries their other form, and keeps the
-    /// one that works.
+    /// Connects to the broker. If it rejects the credentials, tries their other form (as written or
+    /// percent-decoded), and keeps the one that works. `will` is the topic of the last will.
     async fn connect(
         &mut self,
         client: &str,

@@ -8,8 +8,9 @@
 //!                             '---Notification-- Notifier
 //! ```
 //!
-//! - Writes take effect immediately, and a later read returns the written level. The level is
-//!   published to the cluster after two seconds without a write.
+//! - For this board's lines, writes take effect immediately, and a later read returns the written
+//!   level. The level is published to the cluster after two seconds without a write. For another
+//!   board's lines, each write is a command that goes through the cluster.
 //! - A command number outside pigpio's range closes the connection. This keeps a web page from
 //!   smuggling a command inside another protocol, such as HTTP.
 //! - pigpiod's file and shell commands are never served.
@@ -92,7 +93,7 @@ async fn accept_clients(
     allowed: &[IpAddr],
     executor: &LocalExecutor<'static>,
 ) {
-    // Each connection holds a clone, so the reference count is their number.
+    // Each connection holds a clone, so the reference count is their number plus one.
     let connections = Rc::new(());
     loop {
         let (stream, from) = match listener.accept().await {

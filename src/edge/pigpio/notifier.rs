@@ -42,7 +42,7 @@ pub(super) const CLIENT_SETTLE_TIME: Duration = Duration::from_millis(10);
 pub(super) struct Notifier {
     started_at: Instant,
     state: RefCell<NotifierState>,
-    /// Wakes `run` when a watchdog is set.
+    /// Wakes `run` to recompute its deadline when a watchdog or the watched lines change.
     reschedule: Signal,
     /// Changes that are not in `state` yet.
     changes: OnceCell<Receiver<LevelMask>>,

@@ -66,6 +66,7 @@ pub(super) struct PigpioServer {
 struct Session {
     /// The notification handles that the client has opened.
     handles: BTreeSet<u32>,
+    /// The reports of the handle that was opened last, each with its sequence number.
     reports: Option<Receiver<(u16, Notification)>>,
     /// The lines that the client has written.
     written: BTreeSet<u32>,
@@ -73,7 +74,8 @@ struct Session {
     /// line. They are reported as inputs, so that the client can reuse them like lines that are not
     /// in the board's config.
     closed: BTreeSet<u32>,
-    /// The levels that the client last read.
+    /// The result of the client's last `ReadBank1`. A new handle gets an immediate report if the
+    /// levels have changed since.
     levels: Option<LevelMask>,
 }
 

@@ -115,6 +115,8 @@ impl ProgramExit {
     }
 }
 
+/// Waits until both pipes are closed and the program has exited. A background process that keeps a
+/// pipe open therefore counts towards the time limit.
 async fn wait_for_exit(child: &mut Child) -> ProgramExit {
     let stdout = child.stdout.take().expect("stdout is piped");
     let stderr = child.stderr.take().expect("stderr is piped");

@@ -97,7 +97,8 @@ const OUTPUT_KEYS: [&str; 1] = ["drive"];
 /// Keys of devices whose state is a number: sensors and counters.
 const VALUE_KEYS: [&str; 4] = ["scale", "offset", "unit", "interval"];
 const SENSOR_KEYS: [&str; 4] = ["change", "min", "max", "retries"];
-/// Keys that every kind of output allows.
+/// Keys that every kind of output allows. They become its `OutputRules`: its startup and safety
+/// settings.
 const RULE_KEYS: [&str; 10] = [
     "pulse",
     "initial",
@@ -158,7 +159,7 @@ enum Restore {
     Wanted,
     /// It starts at `initial`.
     Initial,
-    /// It starts at `initial`, and then follows its rules.
+    /// It starts at `initial`, and then follows its automations, such as schedules.
     Rules,
 }
 
@@ -339,6 +340,7 @@ impl Section<'_> {
     }
 
     fn reject_unknown_keys(&self, allowed: &[&'static str]) -> Result<(), ConfigError> {
+        // A table without settings has one placeholder entry, whose key is empty.
         for entry in self.entries.iter().filter(|entry| !entry.is_placeholder()) {
             if !allowed.iter().chain(&["virtual"]).any(|key| key.eq_ignore_ascii_case(&entry.key)) {
                 return Err(self.unknown_key(entry, Hint::for_table_key(&entry.key, allowed)));
@@ -566,6 +568,8 @@ impl Section<'_> {
         Ok(rules)
     }
 
+    /// Parses the level that the output takes once its board has had no quorum for
+    /// `failsafe-after`. With `never`, the level applies only when Solder stops or crashes.
     fn failsafe(&self) -> Result<Option<Failsafe>, ConfigError> {
         let after = self.get("failsafe-after", parse_failsafe_delay)?;
         let level = self.get("failsafe", parse_failsafe_level)?.flatten();

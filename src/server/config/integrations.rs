@@ -75,7 +75,8 @@ pub(super) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, Co
     };
     let broker = parse_broker(authority, tls).map_err(|error| reader.error("mqtt", error))?;
 
-    // Reports must not show the password, which the broker's `Debug` output omits.
+    // The report of the effective settings must not show the password, which the broker's `Debug`
+    // output omits.
     reader.record("mqtt", format!("{broker:?}"));
     Ok(Some(broker))
 }

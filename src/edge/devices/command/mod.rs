@@ -8,8 +8,8 @@
 //! the previous value of `set`.
 //!
 //! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
-//! A *reserve* is space beyond the store's quota. It lets a command put an output at its safe level
-//! even if the store is full.
+//! A *reserve* is space beyond the store's quota. It lets a command put an output at its *safe
+//! level* (its `failsafe` level, or else off) even if the store is full.
 
 mod withdraw;
 
@@ -60,6 +60,7 @@ pub enum IfOffline {
 struct OutgoingCommand<'a> {
     device: &'a DeviceName,
     payload: Payload,
+    /// The client's name.
     by: &'a str,
     delivery: Delivery,
 }
@@ -255,7 +256,8 @@ impl View {
             OutgoingCommand { device, payload, by, delivery: Delivery::Reserved(purpose) };
         let mut reply = self.send(&outgoing).await?;
 
-        // A board without a lease confirms the command, but does not publish the output's state.
+        // A full store grants no leases. A board that has no lease for its reports confirms the
+        // command, but does not publish the output's state.
         if let ReplyState::Reported(state) = &mut reply.state
             && state == UNKNOWN
         {
@@ -279,7 +281,7 @@ impl View {
         let state = registry.state(device);
         let is_offline = match &state {
             Some(state) => state.health == Health::Away,
-            // A free line.
+            // A free line has no state, so judge by the board's devices, if it has any.
             None => registry.devices().next().is_some() && !registry.is_online(board),
         };
         if is_offline && if_offline == IfOffline::Fail {
@@ -337,7 +339,8 @@ impl View {
         self.send(&press).await?;
         Timer::after(duration).await;
 
-        // A client would repeat the whole press after an error of the cluster.
+        // The press has taken effect. Report any failure of the release as an unknown outcome,
+        // because a client would repeat the whole press after an error of the cluster.
         let release = OutgoingCommand { payload: Payload::Press(Level::OFF), ..press };
         self.send(&release).await.map_err(|_| Uncertainty::UnconfirmedRelease.into())
     }
@@ -345,7 +348,8 @@ impl View {
     /// Writes a command and waits for its result.
     async fn send(&self, outgoing: &OutgoingCommand<'_>) -> Result<CommandReply, CommandError> {
         let mut result = self.try_send(outgoing).await;
-        // The board was just coming back. It has certainly not executed the command.
+        // `Late` means that the board has dropped the command as possibly too old, for example
+        // just after an outage. It has not executed the command, so a second attempt is safe.
         if matches!(result, Ok((Outcome::Late, _))) {
             result = self.try_send(outgoing).await;
         }
@@ -495,6 +499,8 @@ fn safe_action(
         return None;
     }
 
+    // Commands that change nothing have their own reserve, so that a cron job cannot use up the
+    // space for commands that matter.
     let is_repeated = state.health == Health::Healthy && state.level() == Some(action.level());
     let purpose =
         if is_repeated { ReservePurpose::RepeatedCommand } else { ReservePurpose::SafeCommand };

@@ -15,7 +15,7 @@ use solder_control::device::{DeviceName, KeyPart};
 use solder_core::store::RevRecord;
 use solder_node::member::Cluster;
 
-/// How many leased commands in a row are skipped to find the command before them.
+/// The maximum number of earlier commands that are examined to find one without a lease.
 const LOOKBACK_MAX: usize = 8;
 
 /// Withdraws the command of this revision, and tells whether the board may have claimed it first.

@@ -52,10 +52,11 @@ pub struct SensorConfig {
     pub offset: f64,
     /// A value outside this range counts as a failed read.
     pub plausible: RangeInclusive<f64>,
+    /// How often a failed read is repeated before the sensor counts as failed.
     pub retries: u32,
     pub unit: String,
     pub interval: Duration,
-    /// Smaller changes are not published.
+    /// Smaller changes are not published, unless an output's limit depends on them.
     pub min_change: f64,
     /// A file that has not been updated for this long counts as a failed read.
     pub max_age: Option<Duration>,

@@ -77,8 +77,8 @@ pub(super) struct HistoryBuffer {
 
 impl HistoryBuffer {
     /// Takes the current reports of all devices. A sensor updates its summary, and any other device
-    /// gets an entry if it has changed. A report without a line belongs to no real device. Devices
-    /// without a report are forgotten.
+    /// gets an entry if it has changed. Reports that only carry an error about an unknown device
+    /// name are skipped. Devices without a report are forgotten.
     pub(super) fn record(&mut self, now: Duration, reports: &BTreeMap<String, Report>) {
         let previous_samples = mem::take(&mut self.sensors);
         let previous_states = mem::take(&mut self.states);

@@ -47,7 +47,9 @@ const FILE_NAME_LEN: usize = "2026-12-24".len();
 /// The state of the clock that dated some entries.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ClockHeader {
+    /// The ID of the boot in which the entries were dated.
     boot: String,
+    /// The Unix time of that boot according to the clock. It changes only when the clock is set.
     booted_at_s: u64,
 }
 
@@ -64,7 +66,8 @@ impl ClockHeader {
         serde_json::to_string(self).expect("a header serializes") + "\n"
     }
 
-    /// How far the clock has been set forward since `earlier`, if it has been set in the same boot.
+    /// How far the clock has been set forward (or back, if negative) since `earlier`. `None` unless
+    /// it has been set in the same boot.
     fn step_since_s(&self, earlier: &ClockHeader) -> Option<i64> {
         if self.boot != earlier.boot || !clock::is_step(earlier.booted_at_s, self.booted_at_s) {
             return None;

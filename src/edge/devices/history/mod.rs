@@ -123,7 +123,7 @@ impl HistoryFiles {
 
 impl RecorderState {
     /// Takes the buffered entries, and returns the blocking work that saves them. They stay in
-    /// memory until the system clock has been set.
+    /// memory until the system clock shows a plausible date, which need not be confirmed.
     fn prepare_flush(&self) -> Option<impl FnOnce(&mut HistoryFiles) + Send + use<>> {
         let header = if clock::is_confirmed() { None } else { Some(ClockHeader::current()) };
         let started_at_s = unix_time_of_zero(self.started.elapsed())?;
@@ -153,8 +153,8 @@ impl HistoryRecorder {
         or(self.record(agent), self.watch_clock()).await;
     }
 
-    /// Corrects the files soon after the clock, because that is no longer possible after a power
-    /// cut. Never returns.
+    /// Corrects the files soon after the clock steps, because entries can be corrected only during
+    /// the boot in which they were dated. Never returns.
     async fn watch_clock(&self) {
         loop {
             // Not worth starting systemd-timedated: an unconfirmed clock only costs a header per
@@ -166,7 +166,7 @@ impl HistoryRecorder {
                 return pending().await;
             }
 
-            // Until the clock is set, an occasional check is enough.
+            // Check again after a step of the clock, or else after `SAMPLE_INTERVAL`.
             let booted_at_s = clock::booted_at_s();
             let stepped = async {
                 while !clock::is_step(booted_at_s, clock::booted_at_s()) {
@@ -231,8 +231,8 @@ impl HistoryRecorder {
         self.0.started.elapsed()
     }
 
-    /// Appends the buffered entries to the files. They stay in memory until the system clock has
-    /// been set.
+    /// Appends the buffered entries to the files. They stay in memory until the system clock shows
+    /// a plausible date.
     pub async fn flush(&self) {
         if let Some(save) = self.0.prepare_flush() {
             self.with_files(save).await;

@@ -157,6 +157,7 @@ fn renames_in_list(
                 "device {old} was renamed to {new}, and keeps its last command and its wires"
             ));
         }
+        // `all_names` has every rename. `names` omits old names that another device has taken.
         plan.all_names.insert(old.clone(), new.clone());
         if !configured.contains_key(old) {
             plan.names.insert(old.clone(), new.clone());

@@ -17,7 +17,8 @@
 //!   each name keeps its keys.
 //! - A device's newest command wins, under whichever of its names it was sent.
 //! - The transaction has no effect if any of the keys has changed since it was read. The caller
-//!   must then read the keys and plan again.
+//!   must then read the keys and plan again. In a very large move, not every key can be checked
+//!   (see `transaction::COMPARES_MAX`).
 //! - The transaction replaces the lists that it was planned from, so it cannot be applied twice.
 //!
 //! A device's key `set` holds its latest command, and the board acknowledges that command by
@@ -52,7 +53,7 @@ pub(super) struct BoardIdentity<'a> {
     /// The names of the other members.
     pub(super) others: &'a BTreeSet<String>,
     pub(super) devices: &'a BTreeMap<String, DeviceConfig>,
-    /// The programs of the devices, under their names before any rename.
+    /// The checksums of the devices' command lines, under their names before any rename.
     pub(super) programs: &'a Checksums,
     /// The newest revision that this board had when it started. Later commands refer to the devices
     /// by their current names.
@@ -65,7 +66,7 @@ pub(super) struct RenamePlan {
     /// The rows as they will be after the move. Moved rows keep their old revisions. The reports of
     /// the previous run are included.
     pub(super) rows: Vec<KeyRow>,
-    /// `None`: there is nothing to move.
+    /// `None`: there is nothing to move, or another member has this board's name.
     pub(super) request: Option<TxnRequest>,
     /// Maps old device names that are no longer in use to the new names. This is for files outside
     /// the store.

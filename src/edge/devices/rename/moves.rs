@@ -2,7 +2,10 @@
 //! renames the devices in its value.
 //!
 //! A device's key `set` holds its latest command. A *wire* is a rule that lets an input switch an
-//! output. Its key names both devices, so renaming either of them moves it.
+//! output. Its key names both devices, so renaming either of them moves it. A *limit* lists the
+//! conditions without which an output stays off.
+//!
+//! `identity.revision` is the newest revision that this board had when it started.
 
 use std::collections::BTreeMap;
 
@@ -106,6 +109,7 @@ impl NameMapping<'_> {
             KeyPart::Label | KeyPart::Schedule | KeyPart::Limit | KeyPart::Combine => {
                 KeyFate::MoveTo(current.key(&part))
             }
+            // `saved` is what the board restores after a restart. A pulse counter keeps its total.
             KeyPart::Saved if has_count(row) => KeyFate::MoveTo(current.key(&part)),
             // The board restores a renamed output from `set`, or from its own files.
             KeyPart::Saved => delete_if_renamed,

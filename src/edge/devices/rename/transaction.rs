@@ -17,7 +17,8 @@ use super::NameMapping;
 use super::moves::MovedRows;
 
 /// Nested transactions may use only the part of `limits::TXN_OPS_MAX` that their parent leaves.
-/// With more keys than this, the conditions detect new values but not deletions.
+/// Conditions beyond this number are dropped. For this board's keys, the range conditions then
+/// still detect new values, but not deletions.
 const COMPARES_MAX: usize = 60;
 
 /// The number of operations in each nested transaction.
@@ -114,7 +115,8 @@ impl KeyChanges {
 }
 
 /// Returns the value of `reason` that marks a moved command as acknowledged, or `None` if the board
-/// still has to execute the command.
+/// still has to execute the command. A move gives `set` a new revision, so an old command would
+/// otherwise look new. `start_revision` is the revision of this board's store at startup.
 fn acknowledgement(
     command: &KeyRow,
     reason: Option<&KeyRow>,

@@ -381,8 +381,9 @@ impl Reconciler {
         }
     }
 
-    /// Publishes a board's config. If components were removed, a config with their stubs goes first
-    /// (see `discovery`).
+    /// Publishes a board's config. If components were removed, a config with their stubs goes
+    /// first, because Home Assistant removes a component only if it is listed with just its
+    /// platform.
     fn send_config(
         &mut self,
         board: &str,

@@ -12,6 +12,9 @@
 //!   (none)                              the user named in the client certificate
 //! ```
 //!
+//! An *access token* is Solder's own credential, and has its own rights. A *login token* stands for
+//! a user whose password has been verified.
+//!
 //! `authenticate` identifies a client without a valid credential as `Caller::Unauthenticated`
 //! instead of rejecting it. Some calls need no credential, and each kind of call has its own error.
 
@@ -98,7 +101,8 @@ impl Api {
         Some(Caller::Access(Box::new(AccessGrant { credential, rights })))
     }
 
-    /// Identifies the client, and serves the request for as long as the client has permission.
+    /// Serves a request while authentication is enabled. Identifies the client, and ends a
+    /// long-running response if the client loses its permission.
     pub(crate) async fn authenticate_and_serve(
         &self,
         route: Route,
@@ -106,9 +110,9 @@ impl Api {
     ) -> Result<(), Closed> {
         let caller = self.authenticate(&route, &exchange.requester()).await;
         match &caller {
-            // This request's handle rejects writes until it is authorized. `None` allows them at
-            // any auth revision (the version of the users and roles), because access tokens do not
-            // depend on users.
+            // `self.member` is this request's own handle, and rejects writes until it is
+            // authorized. `None` allows them at any auth revision (the version of the users and
+            // roles), because access tokens do not depend on users.
             Caller::Access(_) => self.member.authorize(None),
             Caller::Unauthenticated(error) if needs_login(&route, exchange) => {
                 return send_unauthorized(&route, exchange, &as_401(error)).await;
@@ -270,6 +274,7 @@ fn needs_login(route: &Route, exchange: &Exchange<'_>) -> bool {
 /// Converts the error for a missing credential to status 401, which makes browsers prompt for a
 /// password.
 fn as_401(error: &ApiError) -> ApiError {
+    // `UserNameEmpty` is etcd's error for a missing credential.
     if error.cause == Some(AuthError::UserNameEmpty.into()) {
         ApiError::from(AuthError::InvalidToken).with_explanation(error.explanation.clone())
     } else {

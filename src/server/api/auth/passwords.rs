@@ -41,7 +41,8 @@ type HashJob = Box<dyn FnOnce() + Send>;
 /// The state for checking passwords and tokens, shared by all requests.
 pub(crate) struct PasswordChecker {
     options: auth::Options,
-    /// `None` if the server issues simple tokens instead of JWTs.
+    /// `None` if the server issues etcd's "simple" tokens, which it keeps in memory, instead of
+    /// JWTs.
     jwt: Option<Arc<Jwt>>,
     verified_jwts: RefCell<JwtCache>,
     /// Limits failed attempts.
@@ -74,7 +75,8 @@ impl PasswordChecker {
         hashed.map_err(ApiError::unknown)
     }
 
-    /// Returns whether `password` matches `hash`, which is `None` for an unknown user.
+    /// Returns whether `password` matches `hash`, which is `None` for an unknown user. That case
+    /// also runs bcrypt, so that the timing does not reveal which users exist.
     async fn verify(&self, password: String, hash: Option<PasswordHash>) -> ApiResult<bool> {
         let cost = self.options.bcrypt_cost;
         self.run_on_worker(move || password::verify(&password, hash.as_ref(), cost)).await

@@ -16,10 +16,11 @@ pub(crate) struct Needs {
     /// Leases whose keys the request reads or writes.
     pub(crate) leases: Vec<(LeaseId, LeaseAccess)>,
     pub(crate) user_rule: UserRule,
-    /// The request stores data. Limited access tokens may not do that once 90% of the store's quota
-    /// is used.
+    /// The request stores data. Limited access tokens (read-only, or restricted to a prefix) may
+    /// not do that once 90% of the store's quota is used.
     pub(crate) uses_quota: bool,
-    /// The request writes a value that exceeds the length limit of its key.
+    /// The request writes a value that exceeds the length limit of its key. The limit applies only
+    /// to limited access tokens.
     pub(crate) has_oversized_value: bool,
     /// etcd does not map this call's authorization errors to gRPC codes, so users get them with the
     /// code `Unknown`.
@@ -99,12 +100,12 @@ impl Needs {
         Needs { uses_quota: true, ..self }
     }
 
-    /// Sets `is_unmapped`.
+    /// Gives users' authorization errors the code `Unknown`, as etcd does for this call.
     pub(crate) fn unmapped(self) -> Needs {
         Needs { is_unmapped: true, ..self }
     }
 
-    /// Adds the needs of a nested operation.
+    /// Adds the needs of a nested operation. Its `user_rule` and `is_unmapped` are ignored.
     pub(crate) fn merge(mut self, part: Needs) -> Needs {
         self.needs.extend(part.needs);
         self.leases.extend(part.leases);

@@ -48,8 +48,8 @@ pub(crate) async fn handle_history(
         let history = view(api)?.history().query(&device.name, period_s).await;
         history_json(&history)
     } else if query.flag("here")? {
-        // This board has just been renamed. It must not forward the request to itself under its old
-        // name.
+        // The request was forwarded here, but names another board, as it does just after a rename.
+        // Forwarding it again could send it back to this board.
         let reason = format!("board {} does not have device {name}", api.member.name());
         return Err(ApiError::new(Code::Unavailable, reason).into());
     } else {

@@ -24,6 +24,7 @@ pub(crate) async fn write_metrics(api: &Api, caller: &Caller, page: &mut Metrics
     let mut levels = Vec::new();
     let mut values = Vec::new();
     for (name, report) in devices.reports().await {
+        // A report without a line only carries an error about an unknown device name.
         if report.device.line.is_empty() || !may_read(api, caller, &board, &name).await {
             continue;
         }

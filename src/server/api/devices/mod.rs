@@ -71,8 +71,7 @@ async fn withdraw(api: &Api, caller: &Caller, device: &DeviceName) -> HandlerRes
     Ok(())
 }
 
-/// Sends a command to a device and waits for the result. Every route that commands a device calls
-/// this function.
+/// Authorizes a command, sends it to the device and waits for the result.
 async fn send_command(
     api: &Api,
     caller: &Caller,
@@ -136,8 +135,8 @@ pub(crate) async fn put_without_quorum(
     Ok(true)
 }
 
-/// Returns the devices that the client may read, for `/page/overview`. Returns null if there are
-/// none for this client.
+/// Returns the devices that the client may read, for `/page/overview`. Returns null if the client
+/// may not read devices, or if they cannot be read now.
 pub(super) async fn list_json(api: &Api, caller: &Caller) -> Value {
     let Ok(readable) = ReadScope::for_caller(api, caller).await else { return Value::Null };
     let Ok(view) = view(api) else { return Value::Null };
@@ -157,7 +156,7 @@ fn add_orphans(all: &mut ChangeSet, registry: &DeviceRegistry) {
 }
 
 /// Returns the devices that the client may read. With `is_linearizable`, the result includes every
-/// acknowledged change.
+/// acknowledged change, unless this board is cut off from the cluster.
 async fn overview(api: &Api, caller: &Caller, is_linearizable: bool) -> HandlerResult<Overview> {
     let readable = ReadScope::for_caller(api, caller).await?;
 

@@ -1,7 +1,8 @@
 //! Lets a put to an output's `set` key command the safe level while the store is full.
 //!
-//! A full store rejects writes with `NoSpace`, but a user must still be able to switch a pump off.
-//! Such a put is proposed again, and may then use the reserve: space that is kept for these writes.
+//! The *safe level* is the output's `failsafe` level, or else off. A store that has reached its
+//! quota rejects writes with `NoSpace`, but a user must still be able to switch a pump off. Such a
+//! put is proposed again, and may then use the reserve: space that is kept for these writes.
 
 use solder_base::types::{Command, Error, TxnOp, TxnRequest};
 use solder_control::device::{Action, DeviceName, KeyPart};
@@ -16,7 +17,8 @@ struct CommandPut {
     txn: TxnRequest,
 }
 
-/// Proposes a client's command. A put that has used the reserve has the outcome of a transaction.
+/// Proposes a client's write. If a put has used the reserve, its result is that of a transaction,
+/// not that of a put.
 pub(crate) async fn propose(api: &Api, command: Command) -> Result<Applied, Error> {
     let put = CommandPut::recognize(&command);
     match (api.member.propose(command).await, put) {

@@ -93,6 +93,8 @@ fn broken_fix(output: &str, broken: &BrokenAutomation) -> String {
     format!("{repair}. See `solder gpio automations`")
 }
 
+/// Returns the fix for an output that needs a person before it can come on. `CatchUp` means that
+/// its settings keep it off after a restart, an outage or a failed input.
 fn blocked_fix(output: &str, blocked: Blocked) -> String {
     let resume = format!("if it is safe to switch on, run `solder gpio set {output} auto`");
     let setting = match blocked {

@@ -1,5 +1,9 @@
 //! Devices in the web UI: commands, the validation of automations, and the `devices` events of its
 //! event stream.
+//!
+//! An *automation*, or *rule*, is a schedule or a *wire*, which lets another device switch an
+//! output. `combine` selects how an output merges its rules. A *limit* lists the conditions without
+//! which the output stays off.
 
 use std::future;
 
@@ -173,6 +177,7 @@ impl DeviceFeed {
         let mut subscription = view(api)?.subscribe();
         let mut all = subscription.loaded().await;
         if let Some(registry) = subscription.registry() {
+            // Include removed outputs that still have rules or a limit.
             add_orphans(&mut all, &registry);
         }
         let source = self.source.insert(FeedSource { subscription, readable });

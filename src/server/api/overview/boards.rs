@@ -128,7 +128,8 @@ impl BoardFacts<'_> {
     }
 }
 
-/// Returns this board's own status.
+/// Returns this board's own status. `written` is its rate of disk writes, and `card` the estimated
+/// lifetime of its SD card.
 pub(super) fn own_status(api: &Api) -> Value {
     let status = api.member.maintenance().status();
     let all_conditions = api.member.health().conditions();
@@ -267,6 +268,9 @@ async fn demo_cut_off_board(api: &Api) -> Result<Option<String>, Error> {
 
 /// Builds the JSON of one board. Its `state` is "away" for an offline board, "awaited" while its
 /// reachability is not known yet, and otherwise "warning" or "good".
+///
+/// `why` and `since` describe the role. `isStale` means that the board misses changes although it
+/// is online. `unreached` has details about an offline board, and `unknown` explains a failed poll.
 fn board_status(
     api: &Api,
     board: &BoardFacts<'_>,

@@ -407,6 +407,7 @@ impl<'a, 'x> EventStream<'a, 'x> {
         let Some(prefix) = &self.services else { return Ok(()) };
 
         let mut items = Vec::new();
+        // Unlike a service's key, its registration does not expire while its board is offline.
         for entry in self.api.catalogue.registered(prefix).await? {
             if offline_boards.contains(&entry.board) {
                 items.push(services::instance(&entry.service, &entry.board, Some(entry.instance)));

@@ -61,7 +61,8 @@ fn value_json(api: &Api, row: &RecordRef<'_>) -> Value {
     })
 }
 
-/// Sends a key's newest value and its details, or `isGone` if the key does not exist.
+/// Sends a key's newest value and its details, or `isGone` if the key does not exist. `key` is in
+/// hexadecimal, and `text` is the key for display.
 pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["key"])?;
     let key = key_param(&query, "key")?;

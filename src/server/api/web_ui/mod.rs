@@ -107,6 +107,7 @@ async fn handle_get(
 ) -> HandlerResult {
     match path {
         "/events" => Box::pin(events::stream(api, caller, exchange)).await,
+        // A learner rejects clients, unless the cluster chooses its voters automatically.
         "/keys" | "/find" | "/key" | "/history" | "/gone" if api.member.rejects_clients() => {
             Err(Error::IsLearner.into())
         }

@@ -131,6 +131,8 @@ impl FolderScan<'_> {
                     return Ok(false);
                 }
             }
+            // `end` marks the last slice of this read. If the read has reached its row limit, more
+            // keys may follow.
             if slice.end.is_some() {
                 return Ok(row_count >= ROWS_PER_READ);
             }

@@ -117,6 +117,7 @@ struct Entry<'a> {
 }
 
 impl Entry<'_> {
+    /// Returns what this rule wants now and until when, if the output's board reports that.
     fn progress(&self) -> Option<&AutomationStatus> {
         self.state?.progress.get(self.source)
     }

@@ -60,7 +60,8 @@ fn meaning(mode: Combine) -> &'static str {
     }
 }
 
-/// Whether the output needs a mode once the rule in `key` has this value.
+/// Whether the output needs a mode once the rule in `key` has this value: a threshold competes with
+/// another rule, and no mode is stored.
 pub(super) fn is_needed_after(key: &OutputKey, value: &str, overview: &Overview) -> bool {
     let Ok(mut state) = output_state(&key.output, overview).cloned() else { return false };
 

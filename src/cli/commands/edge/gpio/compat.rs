@@ -75,6 +75,7 @@ async fn write(
         let response =
             session.range(KeyRange::single(device.key(&KeyPart::Info)), "devices").await?;
         let report = response.kvs.first().and_then(|kv| Report::parse(&kv.value));
+        // `report.set` is the revision of the newest command that the board has processed.
         match report.filter(|report| report.set >= revision) {
             Some(report) if report.error.is_empty() => return Ok(report),
             Some(report) => return Err(CliError::other(format!("{device}: {}", report.error))),

@@ -51,7 +51,8 @@ pub(super) fn resolve(
     Ok(gates)
 }
 
-/// Warns about the conditions that an edit has dropped, and about new ones without hysteresis.
+/// Warns about the conditions that an edit has dropped, and about new ones without hysteresis,
+/// which become true and false at the same sensor value.
 pub(super) fn warn_about_changes(old: &[Gate], new: &[Gate]) {
     for dropped in old.iter().filter(|gate| !new.contains(gate)) {
         errln!("Warning: the condition '{dropped}' no longer applies.");

@@ -1,4 +1,5 @@
-//! `fail-safe`: drives outputs to their safe level while the server is not running.
+//! `fail-safe`: drives outputs to their safe level (their `failsafe` level, or else off) while the
+//! server is not running.
 
 use clap::Args;
 use solder_edge::devices::{GuardFile, drive_to_safe_levels};
@@ -37,6 +38,8 @@ impl FailSafeArgs {
 }
 
 pub(crate) fn run(args: &FailSafeArgs) -> CliResult {
+    // A crashing server replaces itself with this command, and passes its settings on standard
+    // input. The process then dies of the original signal, so that its parent sees the crash.
     if let Some(signal) = args.after_signal {
         if let Err(error) = finish_crash() {
             errln!("{}", error.line());
@@ -79,6 +82,8 @@ fn finish_crash() -> CliResult {
     drive_outputs(&sources.program_settings()?)
 }
 
+/// Prefers the saved settings with which `solder.service` was started (`ConfigCopy`) if this
+/// process is part of that unit, or if no flag or environment variable selects other settings.
 fn load_settings(args: &FailSafeArgs) -> CliResult<ProgramSettings> {
     let flags = args.flags();
     let acts_for_service = config_copy::own_invocation().is_some()

@@ -66,7 +66,8 @@ pub(super) async fn run(args: LimitArgs, session: &Session) -> CliResult {
     }
 }
 
-/// A new condition replaces the stored conditions with the same subject. The others stay.
+/// A new condition replaces the stored conditions with the same subject: the same device (for a
+/// sensor, the same bound), or all time windows if it is a window. The others stay.
 async fn add_conditions(
     name: &str,
     args: &LimitArgs,
@@ -218,7 +219,8 @@ fn board_enforces_limits(output: &DeviceName, overview: &Overview) -> bool {
     overview.boards.get(&output.board).is_some_and(|board| board.supports(Feature::Limits))
 }
 
-/// Polls until the output's board reports the expected priority table. Returns `None` on timeout.
+/// Polls until the output's board reports the expected `Control`, which includes the limit that
+/// the board enforces. Returns `None` on timeout.
 async fn wait_for_report(
     output: &DeviceName,
     is_expected: impl Fn(&Control) -> bool,

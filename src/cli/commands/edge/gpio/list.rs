@@ -7,8 +7,8 @@ use solder_control::device::{DeviceKind, DeviceName, DeviceState, Health, Overvi
 
 use crate::{CliResult, Format, Output, Session, print_line};
 
-/// On a terminal, the free lines would push the devices off the screen. So they are only counted
-/// there, unless `all` is set or there are no devices.
+/// On a terminal, the free lines (GPIO lines that are not devices) would push the devices off the
+/// screen. So they are only counted there, unless `all` is set or there are no devices.
 pub(super) fn print(
     overview: &Overview,
     board: Option<&str>,
@@ -164,6 +164,8 @@ fn user_column(state: &DeviceState) -> String {
         notes.push("throttled: it changes too often".to_owned());
     }
 
+    // `wanted` is a requested level that the output does not have yet. It `waits` if the board has
+    // not seen the command.
     if let Some(wanted) = &state.wanted {
         let by = if wanted.by.is_empty() {
             String::new()

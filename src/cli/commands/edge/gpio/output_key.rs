@@ -11,9 +11,11 @@ use crate::{CliError, CliResult, Session, store};
 
 pub(super) struct OutputKey {
     pub(super) output: DeviceName,
+    /// Which of the output's keys this is.
     pub(super) part: KeyPart,
     /// The value that was read. `None` if the key did not exist.
     pub(super) value: Option<String>,
+    /// 0 if the key did not exist. An edit then requires that it still does not exist.
     mod_revision: i64,
 }
 

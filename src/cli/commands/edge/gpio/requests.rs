@@ -1,6 +1,10 @@
 //! The requests that the `gpio` commands send to a server's `/devices` API.
 //!
-//! Version 0.1 has no `/devices`. With such a server, each request falls back to `compat`.
+//! Version 0.1 has no `/devices`. With such a server, listing, setting and pressing fall back to
+//! `compat`, which uses the device keys directly.
+//!
+//! `page_of_led` sends an HTTP request, and fails over to another endpoint after errors such as a
+//! missing leader. It repeats a command only if the server has rejected it as unavailable.
 
 use std::time::Duration;
 
@@ -70,7 +74,8 @@ struct CommandResponse {
     state: String,
     outcome: Outcome,
     replication: Replication,
-    /// What each priority wants for the output now. Empty if its board does not report that.
+    /// What each priority (safety, limit, override, rules, last command) wants for the output now.
+    /// Empty if its board does not report that.
     control: Control,
 }
 
@@ -113,6 +118,7 @@ impl CommandResponse {
     /// Describes the output's level, and how long the command holds it.
     fn describe_level(&self, command: &UserCommand) -> String {
         let state = &self.state;
+        // An override is a command that holds a level against the output's rules.
         let end = self.control.row(Priority::Override).map(Opinion::end).unwrap_or_default();
         let has_rules = self.control.row(Priority::Rules).is_some();
 
@@ -178,7 +184,8 @@ pub(super) async fn device_state(session: &Session, device: &DeviceName) -> CliR
     Ok(serde_json::from_str(&body)?)
 }
 
-/// Sends a command to a device. Returns a sentence that describes the result.
+/// Sends a command to a device. Returns a sentence that describes the result. With `when_back`, a
+/// command for an offline board is stored until that board is back.
 pub(super) async fn send_command(
     session: &Session,
     name: &str,
@@ -204,6 +211,7 @@ pub(super) async fn send_command(
     }
 }
 
+/// Presses a simulated button for `held`. Returns its full name.
 pub(super) async fn press(session: &Session, name: &str, held: Duration) -> CliResult<String> {
     let query = format!("?command=press%20{}ms&as=solder%20gpio", held.as_millis());
     match request(session, "PUT", name, &query, held + COMMAND_TIMEOUT).await {
@@ -213,6 +221,7 @@ pub(super) async fn press(session: &Session, name: &str, held: Duration) -> CliR
     }
 }
 
+/// Cancels the device's pending command. Returns the device's full name.
 pub(super) async fn cancel(session: &Session, name: &str) -> CliResult<String> {
     match request(session, "DELETE", name, "", COMMAND_TIMEOUT).await {
         Ok(response) => Ok(response.device),

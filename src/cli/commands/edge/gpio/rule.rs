@@ -54,7 +54,8 @@ pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Sessi
     let output = &key.output;
     outln!("{} no longer switches {output}", source(key));
 
-    // Other rules release the output. For a follow wire, that depends on the board's config file.
+    // Other rules release the output. For a follow wire, whose output is on while its input is on,
+    // that depends on the board's config file.
     let Ok(Automation { rule: Rule::Wire(wire), .. }) = stored(key) else { return Ok(()) };
     let has_limit = output_state(output, overview).is_ok_and(|state| state.limit.is_some());
     let verb = match wire.trigger {

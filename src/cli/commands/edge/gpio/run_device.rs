@@ -1,5 +1,9 @@
 //! `run-device`: runs the program configured for a device, a service check or alerts. It is called
 //! by `solder-command@.service`, or by hand for debugging.
+//!
+//! A `ConfigCopy` is the configuration with which `solder.service` was started. Root saves it, so
+//! that programs do not depend on a config file that someone is editing. It is incomplete if a
+//! wrapper starts the server, because the server's flags and environment are then unknown.
 
 use std::io::{self, BufRead as _, Read as _};
 use std::os::fd::AsFd as _;
@@ -35,8 +39,9 @@ pub(crate) struct RunDeviceArgs {
     config_file: Option<String>,
 }
 
-/// Returns the settings in `copy` if the caller `acts_for_service`. Otherwise reads the settings as
-/// the service would, but still prefers the config file's content in `copy`.
+/// Returns the settings in `copy` if it is complete and the caller `acts_for_service`, that is,
+/// works on behalf of `solder.service`. Otherwise reads the settings as the service would, but
+/// still prefers the config file's content in `copy`.
 pub(crate) fn service_settings(
     flags: &Flags,
     copy: Option<&ConfigCopy>,
@@ -95,7 +100,7 @@ fn stdin_socket_path() -> Option<PathBuf> {
 }
 
 /// Exits if the server closes the socket on standard input, for example because it has crashed.
-/// That kills the program.
+/// That kills an output's program, whose process group `programs::run` ties to this process.
 fn exit_with_server() {
     let file_type = fstat(io::stdin()).map(|stat| FileType::from_raw_mode(stat.st_mode));
     if file_type != Ok(FileType::Socket) {
@@ -115,6 +120,8 @@ fn exit_with_server() {
 /// The prefix that distinguishes a service from a device of the same name.
 const SERVICE_PREFIX: &str = "service/";
 
+/// Runs the program for `name`, and returns its output. `argument` is an output's level, or an
+/// alert as JSON.
 fn run_program(
     settings: &ProgramSettings,
     name: &str,

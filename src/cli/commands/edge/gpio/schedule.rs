@@ -89,6 +89,7 @@ pub(super) async fn run(args: ScheduleArgs, session: &Session) -> CliResult {
     } else {
         rule::stored(&key)?
     };
+    // `gates` are the conditions. Even `--replace` keeps them, unless a flag changes them.
     automation.gates = args.conditions.apply(rule::stored_conditions(&key), overview)?;
 
     if let Some(window) = window

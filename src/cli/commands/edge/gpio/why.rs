@@ -11,7 +11,8 @@
 //! ```
 //!
 //! The output's board makes the decision, and reports it as a `Control` with one `Opinion` for each
-//! priority. This module only adds the stored rules and the current readings.
+//! priority. The first priority that wants a level decides. An *override* is a command that holds a
+//! level against the rules. This module only adds the stored rules and the current readings.
 
 use solder_control::device::{
     Control, DeviceName, DeviceState, Feature, Gate, GateStatus, Health, Opinion, Overview,
@@ -229,6 +230,7 @@ impl Explanation<'_> {
         if control.needs_clock {
             notes.push("a time window is waiting for the board's clock to be set".to_owned());
         }
+        // A blocked output needs a person before it can come on, as after `longest-on` has expired.
         if control.blocked.is_some() && control.decided_by != Priority::Limit {
             notes.push(format!(
                 "to let the rules decide, run `solder gpio set {} auto`",

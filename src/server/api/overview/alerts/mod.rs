@@ -62,7 +62,8 @@ struct AlertSender {
     tracker: AlertTracker,
     /// This board is the sender while this lease is alive.
     lease: Option<LeaseId>,
-    /// The alerts recorded in the cluster, plus those that this board has sent independently.
+    /// The open alerts: those that were sent, and not reported as resolved yet. They include the
+    /// alerts recorded in the cluster, and those that this board has sent independently.
     sent: Vec<Condition>,
     /// The key [`SENT_KEY`] is out of date.
     is_dirty: bool,
@@ -131,7 +132,8 @@ impl AlertSender {
     }
 
     /// Returns the conditions that deserve an alert, or `None` if they cannot be read now.
-    /// `blocking` holds the conditions that block writes.
+    /// `blocking` holds the conditions that block writes. With `polls_peers`, the other boards are
+    /// asked for their own status first.
     async fn present_conditions(
         &self,
         blocking: Vec<Condition>,

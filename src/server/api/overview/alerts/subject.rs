@@ -15,11 +15,13 @@ use crate::api::overview::summary::{board_named, conditions_of, is_offline, item
 
 /// Returns whether `overview`, the JSON of `/page/overview`, cannot show if `alert` is resolved.
 pub(super) fn is_unknown(alert: &Condition, overview: &Value) -> bool {
+    // These alerts are about blocked writes or a cluster alarm, which every board sees itself.
     if is_reported_by_all(alert) {
         return false;
     }
 
     let boards = items(&overview["boards"]);
+    // `member` is set if the alert is about a board, and holds that board's ID.
     if !alert.member.is_empty() {
         return boards.iter().any(|board| board["id"] == *alert.member && is_silent(board));
     }
