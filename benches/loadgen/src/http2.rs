@@ -9,10 +9,10 @@
 use std::collections::VecDeque;
 use std::mem;
 
-use crate::Result;
 use crate::hpack::{Decoder, Encoder};
 use crate::request::Request;
 use crate::socket::{Outcome, Protocol};
+use crate::Result;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
