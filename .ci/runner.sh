@@ -110,6 +110,14 @@ stop_background() {
     fi
 }
 
+# print_failed_checks PART: names the checks that failed. This comes last, because a viewer may show only the end of the output.
+print_failed_checks() {
+    {
+        grep -a -m 3 -A 2 'panicked at' "$logs/$1.log"
+        grep -a -m 5 -E '^(test .* FAILED$|not ok|FAIL|error)' "$logs/$1.log"
+    } | cut -c 1-300 | sed 's/^/    /'
+}
+
 # Prints a line for each part, and exits with status 1 unless all parts passed.
 print_summary() {
     local part result start seconds passed failed skipped unsuccessful=()
@@ -117,10 +125,8 @@ print_summary() {
 
     while read -r part result _; do
         if [ "$result" = FAILED ]; then
-            # The panics come last, because a viewer may show only the end of the output.
-            printf '\n== last lines and panics of %s\n' "$logs/$part.log"
+            printf '\n== last lines of %s\n' "$logs/$part.log"
             tail -n 20 "$logs/$part.log" | sed 's/^/    /'
-            grep -a -m 5 -A 3 'panicked at' "$logs/$part.log" | cut -c 1-500 | sed 's/^/    /'
         fi
     done <"$logs/results"
 
@@ -145,6 +151,7 @@ print_summary() {
     grep -aho 'SKIPPED: .*' "$logs"/*.log | sort -u
     for part in "${unsuccessful[@]}"; do
         echo "$(result_of "$part"): $part (to retry: .ci/run $part)"
+        print_failed_checks "$part"
     done
     echo "$total_passed passed, $total_failed failed, $total_skipped skipped"
     [ "${#unsuccessful[@]}" -eq 0 ]
