@@ -12,7 +12,7 @@ use solder_base::types::{Backoff, Bugs, Revision};
 
 use super::cause::Cause;
 use super::driver::LINE_RETRY;
-use super::guards::OffRecord;
+use super::guard_file::OffRecord;
 use super::input::{Counter, CounterSpec, GestureDetector};
 use super::outbox::{Outbox, UtcClock};
 use super::output::Output;

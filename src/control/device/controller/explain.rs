@@ -16,19 +16,6 @@ use crate::device::{
     Action, AutomationStatus, Blocked, Control, KeyPart, Level, Opinion, Priority,
 };
 
-fn opinion(priority: Priority, level: Level, reason: String) -> Opinion {
-    Opinion { priority, level: level.to_string(), reason, ..Opinion::default() }
-}
-
-/// Explains the level that remains without rules or an override. Its cause may have ended since.
-fn describe_base(cause: &Cause) -> String {
-    match cause {
-        Cause::Limit => "a limit cancelled the last command".to_owned(),
-        Cause::LongestOn => "longest-on ended the last command".to_owned(),
-        cause => cause.name(),
-    }
-}
-
 impl Output {
     /// Returns `None` if only plain commands and pulses control the output. `durable_limit` is the
     /// limit that would survive a power cut.
@@ -152,36 +139,47 @@ impl Output {
         let deadline = self.override_deadline();
         let until_time = deadline.and_then(|at| clock.format(at));
 
+        Some(Opinion {
+            until: self.override_ends(current.action, until_time.is_some()).join(" or "),
+            until_time: until_time.unwrap_or_default(),
+            ..row(current.action.level(), &current.cause)
+        })
+    }
+
+    /// The events that end an override. `has_end_time`: its deadline is shown as a time of day.
+    fn override_ends(&self, action: Action, has_end_time: bool) -> Vec<String> {
+        let deadline = self.override_deadline();
         let mut ends = Vec::new();
-        match current.action {
+        match action {
             Action::Timed(level, time) => {
                 if level.is_on() && self.automations.has_rules() && !self.is_momentary() {
                     ends.push("the rules change to off".to_owned());
                 }
-                if until_time.is_none() {
+                if !has_end_time {
                     ends.push(format!("its board has run for {}", write_duration(time)));
                 }
             }
             Action::Level(_) => {
                 ends.push("the rules change".to_owned());
-                if deadline.is_some() && until_time.is_none() {
+                if deadline.is_some() && !has_end_time {
                     ends.push("an hour has passed".to_owned());
                 }
             }
             _ => ends.push("the next command".to_owned()),
         }
 
-        if let Some(longest) = self.rules.longest_on.filter(|_| current.action.level().is_on())
-            && deadline.zip(self.driver.on_since).is_none_or(|(at, since)| since + longest < at)
+        if action.level().is_on()
+            && let Some(longest) = self.rules.longest_on
         {
-            ends.push(format!("it has been on for {} (longest-on)", write_duration(longest)));
+            let may_expire_first = match (self.driver.on_since, deadline) {
+                (Some(on_since), Some(deadline)) => on_since + longest < deadline,
+                _ => true,
+            };
+            if may_expire_first {
+                ends.push(format!("it has been on for {} (longest-on)", write_duration(longest)));
+            }
         }
-
-        Some(Opinion {
-            until: ends.join(" or "),
-            until_time: until_time.unwrap_or_default(),
-            ..row(current.action.level(), &current.cause)
-        })
+        ends
     }
 
     fn rules_row(&self) -> Option<Opinion> {
@@ -245,5 +243,18 @@ impl Output {
             Cause::NoCatchUp | Cause::Deadline if self.safety.block.is_some() => Note::NoCatchUp,
             cause => Note::Overridden(cause.clone()),
         }
+    }
+}
+
+fn opinion(priority: Priority, level: Level, reason: String) -> Opinion {
+    Opinion { priority, level: level.to_string(), reason, ..Opinion::default() }
+}
+
+/// Explains the level that remains without rules or an override. Its cause may have ended since.
+fn describe_base(cause: &Cause) -> String {
+    match cause {
+        Cause::Limit => "a limit cancelled the last command".to_owned(),
+        Cause::LongestOn => "longest-on ended the last command".to_owned(),
+        cause => cause.name(),
     }
 }

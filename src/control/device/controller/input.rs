@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use super::Controller;
 use super::device::Urgency;
+use super::observation::Timing;
 use super::saved::SavedState;
 use super::sensor::rounded;
 use super::timer::Deadlines;
-use super::wire::Timing;
 
 const LONG_PRESS: Duration = Duration::from_millis(800);
 

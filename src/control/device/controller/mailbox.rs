@@ -1,14 +1,18 @@
-//! Commands that arrive in the keys `set` and `press`. `device::remote` describes the client's
+//! Commands that arrive in the key `set`. `device::remote` describes the client's
 //! side.
 //!
 //! A client writes a command to `set`, usually on a lease, and withdraws it if the board does not
-//! respond. `press` simulates a press of an input. The board handles a new command in one of two
+//! respond. The board handles a new command in one of two
 //! ways:
 //!
 //! - A plain level without a lease starts immediately, if executing it twice would be harmless.
 //! - Any other command is *claimed* first. The board rewrites `set` on condition that it is
 //!   unchanged, and records the command's revision in the key `saved`. The command starts when the
 //!   watch delivers that write. So it cannot run twice, or after its client has withdrawn it.
+//!
+//! For example, a client writes `pulse` in revision 7. `start_or_claim` records a pending claim,
+//! and the next report writes it in revision 8. `resolve_claim` then finds `claimed: 7` in `saved`,
+//! and starts the pulse.
 //!
 //! `Timing::Late` means that the keys were read after a restart or an outage, so a command in them
 //! has an unknown age.
@@ -22,11 +26,10 @@ use solder_base::types::{Bug, Revision};
 use super::attempt::Waiter;
 use super::cause::Cause;
 use super::device::{Device, DeviceSpec, Dimming, PendingClaim, Role, Urgency};
-use super::wire::Timing;
-use super::{Controller, Effect, MAX_EVENT_AGE};
+use super::observation::Timing;
+use super::{Controller, MAX_EVENT_AGE};
 use crate::device::{
-    Action, Bias, DeviceName, EffectError, Failure, InvalidCommand, KeyPart, Level, LineMode,
-    Outcome, OutputRules, StoredCommand, parse_level,
+    Action, Failure, InvalidCommand, KeyPart, Level, LineMode, Outcome, StoredCommand,
 };
 
 /// Clients can invent any number of device names. At most this many unknown names get an error
@@ -36,10 +39,6 @@ const MISSING_NAME_BYTES_MAX: usize = 128;
 
 /// The maximum number of identical commands that share one claim.
 const DUPLICATES_MAX: usize = 15;
-
-/// How long a simulated line may take to show a press. A line that debounces may not show it at
-/// all.
-const PRESS_SETTLE_TIME: Duration = Duration::from_millis(50);
 
 impl Controller {
     /// Starts a command whose claim has succeeded, or processes a new command in `set`.
@@ -150,20 +149,6 @@ impl Controller {
         }
     }
 
-    /// Executes the command `input`. Programs use it to switch a line off when they exit, so a line
-    /// that must stay an output goes off instead.
-    fn make_input(&mut self, now: Duration, name: &str, bias: Bias) -> Result<(), Failure> {
-        let result = self.use_free_line(now, name, LineMode::Input(bias));
-
-        let is_on = self.output(name).is_some_and(|output| output.wanted().is_on());
-        if result == Err(InvalidCommand::IsGuarded) && is_on {
-            let keys = self.keys.device(name);
-            let cause = Cause::Command(keys.client(), Some(keys.revision(KeyPart::Set)));
-            self.start_command(now, name, Action::Level(Level::OFF), cause, None)?;
-        }
-        Ok(result?)
-    }
-
     /// Tells whether the command in `set` may run although its age is unknown.
     fn may_run_late(&self, name: &str) -> bool {
         // Leases do not expire while the cluster is down, so the client of such a command may have
@@ -241,118 +226,12 @@ impl Controller {
 
     /// Returns the device. For an unknown name, this adds a placeholder whose report can carry the
     /// error, within limits.
-    fn device_or_missing(&mut self, now: Duration, name: &str) -> Option<&mut Device> {
+    pub(super) fn device_or_missing(&mut self, now: Duration, name: &str) -> Option<&mut Device> {
         let missing = self.devices.values().filter(|device| !device.exists()).count();
         let is_within_limits = missing < MISSING_MAX && name.len() <= MISSING_NAME_BYTES_MAX;
         if !self.devices.contains_key(name) && is_within_limits {
             self.add(now, name, DeviceSpec::new("", Role::Missing, Dimming::Unknown));
         }
         self.devices.get_mut(name)
-    }
-
-    /// Presses or releases a simulated input as its key `press` says, and records the outcome for
-    /// the client.
-    pub(super) fn handle_press_key(&mut self, now: Duration, name: &str) {
-        let keys = self.keys.device(name);
-        let revision = keys.revision(KeyPart::Press);
-        let text = keys.text(KeyPart::Press).unwrap_or_default();
-        let level = self
-            .check_press(name)
-            .and_then(|()| parse_level(&text).map_err(InvalidCommand::MalformedPress));
-
-        let Some(device) = self.device_or_missing(now, name) else { return };
-        match level {
-            Ok(level) => {
-                device.record_outcome(revision, Outcome::Done);
-                device.input.is_simulated = level.is_on();
-                device.outbox.quiet_until = now + PRESS_SETTLE_TIME;
-                self.effects.push(Effect::SimulatePress(name.to_owned(), level));
-            }
-            Err(error) => device.record_outcome(revision, Outcome::Failed(error.into())),
-        }
-    }
-
-    /// Ends a simulated press whose key was deleted.
-    pub(super) fn release_press(&mut self, name: &str) {
-        let Some(device) = self.devices.get_mut(name) else { return };
-        if device.input.is_simulated {
-            device.input.is_simulated = false;
-            self.effects.push(Effect::SimulatePress(name.to_owned(), Level::OFF));
-        }
-    }
-
-    /// The result of [`Effect::SimulatePress`].
-    pub fn press_simulated(&mut self, name: &str, result: Result<(), EffectError>) {
-        let Some(device) = self.devices.get_mut(name) else { return };
-        if let Err(error) = result {
-            let revision = device.mailbox.completed;
-            device.record_outcome(revision, Outcome::Failed(Failure::Driver(error)));
-        }
-    }
-
-    /// Checks that this device is an input, so that a press can be simulated.
-    pub fn check_press(&self, name: &str) -> Result<(), InvalidCommand> {
-        match self.devices.get(name).map(|device| &device.spec.role) {
-            Some(Role::Input(_) | Role::Counter(_)) => Ok(()),
-            Some(Role::Sensor(_)) => Err(InvalidCommand::PressOnSensor),
-            Some(Role::Output(_) | Role::Program(_)) => Err(InvalidCommand::PressOnOutput),
-            Some(Role::Missing) | None => {
-                if self.config.list.lines.iter().any(|line| line.name == name) {
-                    Err(InvalidCommand::PressOnFreeLine(DeviceName::new(&self.config.board, name)))
-                } else {
-                    Err(InvalidCommand::NoSuchDevice)
-                }
-            }
-        }
-    }
-
-    /// Makes a free line an input or an output. A configured device cannot be changed: asking a
-    /// configured input to be an input does nothing, and all other requests fail.
-    pub(super) fn use_free_line(
-        &mut self,
-        now: Duration,
-        name: &str,
-        mode: LineMode,
-    ) -> Result<(), InvalidCommand> {
-        if self.config.devices.contains_key(name) {
-            return match (self.output(name), mode) {
-                (None, LineMode::Input(_)) => Ok(()),
-                (None, LineMode::Output) => Err(InvalidCommand::IsInput),
-                (Some(_), _) => Err(InvalidCommand::IsOutput),
-            };
-        }
-        self.check_free_line(name)?;
-
-        let role = match mode {
-            LineMode::Input(bias) => Role::Input(bias),
-            LineMode::Output => Role::Output(OutputRules::default()),
-        };
-        if self.devices.get(name).is_none_or(|device| device.spec.role != role) {
-            if self.is_guarded(name) {
-                return Err(InvalidCommand::IsGuarded);
-            }
-
-            self.effects.push(Effect::Configure(name.to_owned(), mode));
-            self.add(now, name, DeviceSpec::new(name, role, Dimming::Unsupported));
-        }
-        Ok(())
-    }
-
-    /// Checks that commands may use this line, and that no configured device uses it.
-    fn check_free_line(&self, name: &str) -> Result<(), InvalidCommand> {
-        if !self.config.allows_free_lines {
-            return Err(InvalidCommand::FreeLinesDisabled);
-        }
-        let Some(line) = self.config.list.lines.iter().find(|line| line.name == name) else {
-            return Err(InvalidCommand::NoSuchDevice);
-        };
-
-        for (device, spec) in &self.config.devices {
-            if spec.line == name || spec.line == line.address {
-                let owner = DeviceName::new(&self.config.board, device);
-                return Err(InvalidCommand::LineInUse { owner });
-            }
-        }
-        Ok(())
     }
 }

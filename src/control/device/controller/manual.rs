@@ -17,7 +17,7 @@ use solder_base::types::Bug;
 
 use super::cause::Cause;
 use super::decision::Demand;
-use super::guards::OffOverride;
+use super::guard_file::OffOverride;
 use super::output::Output;
 use super::readings::WallClock;
 use super::timer::Deadlines;

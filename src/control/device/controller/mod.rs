@@ -19,10 +19,11 @@
 //! | `decision` | which of these five sources sets the level |
 //! | `safety`, `limit`, `manual` | what safety settings, a limit and commands ask for |
 //! | `rule`, `wire`, `runner` | what one wire, threshold or schedule wants |
-//! | `rule_set`, `rule_changes` | what the rules want together, and what their changes end |
+//! | `rule_set`, `latest`, `takeover` | what the rules want together |
+//! | `wire_requests`, `rule_changes` | what presses and changes of rules start and end |
 //! | `gates` | whether the conditions of a rule or a limit hold |
 //! | `loading` | which wires, thresholds and schedules run |
-//! | `observe`, `readings` | what they see of their inputs |
+//! | `observe`, `observation`, `readings` | what they see of their inputs |
 //! | `input` | long and double presses, and counters |
 //! | `output`, `driver` | when one output is driven, and when to retry |
 //! | `attempt` | whether a command succeeds |
@@ -31,9 +32,12 @@
 //! | `replies` | when a command is answered |
 //! | `link` | when the keys are read from the cluster |
 //! | `keys`, `sync`, `mailbox` | what changed keys mean, and when a remote command starts |
-//! | `publish`, `outbox`, `report_txn`, `budget` | what is written to the cluster, and when |
+//! | `free_line`, `simulated_press` | what the commands `input` and `press` do |
+//! | `publish`, `outbox`, `report_txn` | what is written to the cluster, and when |
+//! | `throttle`, `budget` | which reports must wait, to spare the SD card |
 //! | `freshness` | when the reports of other boards cannot be trusted |
-//! | `saved`, `guards`, `resume`, `startup` | what survives a restart |
+//! | `saved`, `persistence`, `guard_file` | what is saved, and when |
+//! | `startup`, `candidate`, `resume`, `guards` | what is restored after a restart |
 //! | `inherited` | what does not survive a restore |
 //! | `sensor` | when sensors are read, and when their values expire |
 //!
@@ -46,26 +50,32 @@
 
 mod attempt;
 mod budget;
+mod candidate;
 mod cause;
 mod decision;
 mod device;
 mod driver;
 mod explain;
+mod free_line;
 mod freshness;
 mod gates;
+mod guard_file;
 mod guards;
 mod inherited;
 mod input;
 mod interlock;
 mod keys;
+mod latest;
 mod limit;
 mod link;
 mod loading;
 mod mailbox;
 mod manual;
+mod observation;
 mod observe;
 mod outbox;
 mod output;
+mod persistence;
 mod publish;
 mod readings;
 mod replies;
@@ -78,12 +88,16 @@ mod runner;
 mod safety;
 mod saved;
 mod sensor;
+mod simulated_press;
 mod startup;
 mod status;
 mod switching;
 mod sync;
+mod takeover;
+mod throttle;
 mod timer;
 mod wire;
+mod wire_requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -95,18 +109,18 @@ pub use self::cause::{ANONYMOUS_CLIENT, STARTUP_CAUSE};
 use self::device::{Device, Urgency};
 pub use self::device::{DeviceSpec, Dimming, Role};
 use self::freshness::Freshness;
-use self::guards::GuardFile;
-pub use self::guards::{Guard, Guards, OffOverride};
+use self::guard_file::GuardFile;
+pub use self::guard_file::{Guard, Guards, OffOverride};
 pub use self::input::CounterSpec;
 use self::keys::KeyCache;
 pub use self::keys::{is_relevant, remote_inputs_of};
 use self::link::ClusterLink;
 use self::output::Output;
+use self::persistence::Persistence;
 use self::publish::ReportPublisher;
 use self::readings::AutomationInputs;
 pub use self::readings::WallClock;
 use self::replies::PendingReply;
-use self::saved::Persistence;
 pub use self::saved::{SavedOutputs, SavedRules, SavedState};
 pub use self::sensor::SensorSpec;
 use self::timer::Deadlines;

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use super::device::{Device, Dimming, Urgency};
 use super::input::GestureDetector;
+use super::observation::{CounterEpoch, Observation, Timing};
 use super::output::Output;
 use super::readings::Reading;
 use super::status::Fault;
 use super::timer::Deadlines;
-use super::wire::{CounterEpoch, Observation, Timing};
 use super::{Controller, Effect};
 use crate::device::{DeviceName, EffectError, KeyPart, KeyRow, Level, Report};
 

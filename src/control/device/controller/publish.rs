@@ -4,8 +4,7 @@
 //! with the keys for the device's commands and its saved state. A write is *in flight* until the
 //! watch delivers it. Whenever the keys differ from what the board wants, it writes them again.
 //!
-//! Two budgets limit the wear on SD cards: one for all reports, and an extra allowance for
-//! *control* traffic, on which other devices or a restart depend. This module also renews the lease
+//! `throttle` decides whether a report must wait. This module also renews the lease
 //! of the reports, writes the board's device list, and deletes the keys of removed devices.
 //! `timer.is_due` also schedules a wakeup if its time is still ahead.
 //!
@@ -18,30 +17,17 @@
 use std::time::Duration;
 
 use solder_base::types::{
-    Backoff, Bug, Bugs, Bytes, Error, KeyRange, LeaseId, ReservePurpose, TxnOp, TxnRequest,
+    Backoff, Bytes, Error, KeyRange, LeaseId, ReservePurpose, TxnOp, TxnRequest,
 };
 
-use super::budget::{Account, WriteBudget};
 use super::device::{Device, Urgency};
 use super::link::SyncState;
 use super::outbox::UtcClock;
 use super::report_txn::to_json;
+use super::throttle::{DueReport, Throttle};
 use super::timer::Deadlines;
 use super::{Controller, Effect};
 use crate::device::{BoardList, DeviceName, KeyPart, txn};
-
-/// The WAL is written in blocks.
-const BLOCK_BYTES: u64 = 4096;
-
-/// An estimate of what the encoding of an operation adds to its keys and values.
-const OP_OVERHEAD_BYTES: usize = 16;
-
-/// After a quiet period, a burst may use the daily report budget divided by this number.
-const BURST_DIVISOR: u64 = 4;
-
-/// What control traffic may write in addition to the report budget: one block in 3.5 s on average.
-const CONTROL_BYTES_PER_DAY: u64 = 100_000_000;
-const CONTROL_BURST_BYTES: u64 = 4_000_000;
 
 /// The lease is renewed this often per TTL, so that it survives a lost renewal.
 const RENEWALS_PER_TTL: u32 = 3;
@@ -56,12 +42,6 @@ const LIST_RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_
 /// would otherwise write constantly.
 const REPAIR_PAUSE: Duration = Duration::from_secs(1);
 
-/// A device is shown as throttled until nothing has delayed it for this long.
-const THROTTLED_TIME: Duration = Duration::from_secs(30);
-
-const THROTTLED_ADVICE: &str =
-    "devices that report too often wear out SD cards. See --device-report-bytes";
-
 /// These limits keep a transaction below `limits::TXN_OPS_MAX`.
 const TXN_DEVICES_MAX: usize = 20;
 const TXN_DELETES_MAX: usize = 60;
@@ -69,18 +49,9 @@ const TXN_DELETES_MAX: usize = 60;
 /// A clock that moves by more than this has been set.
 const CLOCK_JUMP_S: u64 = 60;
 
-/// A device whose report is part of the next write.
-struct DueReport {
-    name: String,
-    /// Selects the budget that pays for the report.
-    traffic_class: Urgency,
-}
-
 pub(super) struct ReportPublisher {
     pub(super) clock: UtcClock,
-    report_budget: WriteBudget,
-    control_budget: WriteBudget,
-    written_bytes: u64,
+    pub(super) throttle: Throttle,
     pub(super) lease: Option<LeaseId>,
     /// When to grant or renew the lease. `None`: a request is running.
     lease_due: Option<Duration>,
@@ -98,9 +69,7 @@ impl ReportPublisher {
     pub(super) fn new(bytes_per_day: u64) -> ReportPublisher {
         ReportPublisher {
             clock: UtcClock::default(),
-            report_budget: WriteBudget::new(bytes_per_day, bytes_per_day / BURST_DIVISOR),
-            control_budget: WriteBudget::new(CONTROL_BYTES_PER_DAY, CONTROL_BURST_BYTES),
-            written_bytes: 0,
+            throttle: Throttle::new(bytes_per_day),
             lease: None,
             lease_due: Some(Duration::ZERO),
             list: None,
@@ -116,155 +85,110 @@ impl ReportPublisher {
         self.list = None;
     }
 
-    /// Charges a write of the durable file to the allowance for control traffic, unless that is
-    /// used up.
-    pub(super) fn may_write_file(&mut self, timer: &mut Deadlines) -> bool {
-        let is_allowed = self.control_budget.allows(timer, &Account::Board);
-        if is_allowed {
-            self.control_budget.spend(timer.now, &Account::Board, BLOCK_BYTES);
-        }
-        is_allowed
-    }
-
     /// Moves the next lease request, unless a request is running.
     fn reschedule_lease(&mut self, at: Duration) {
         if self.lease_due.is_some() {
             self.lease_due = Some(at);
         }
     }
-
-    /// Stops showing a device as throttled once it has been quiet, and the budget allows a report.
-    fn end_throttling(&mut self, timer: &mut Deadlines, device: &mut Device) {
-        let Some(throttled_at) = device.status.throttled_at else { return };
-        if device.outbox.due.is_some() || !timer.is_due(throttled_at + THROTTLED_TIME) {
-            return;
-        }
-
-        let account = Account::Device(device.name.name.clone());
-        if self.report_budget.allows(timer, &account) {
-            device.status.throttled_at = None;
-            device.mark_changed(Urgency::Telemetry);
-        }
-    }
-
-    /// Returns the traffic class of a device's report, if a report is due and may be written now.
-    fn admit(&mut self, timer: &mut Deadlines, device: &mut Device, bugs: Bugs) -> Option<Urgency> {
-        let outbox = &device.outbox;
-        let urgency = outbox.due?;
-        if !outbox.has_failed && !timer.is_due(outbox.quiet_until) {
-            return None;
-        }
-        if bugs.has(Bug::SharedBudget) && !self.report_budget.allows(timer, &Account::Board) {
-            return None;
-        }
-
-        // An immediate report is free.
-        if urgency == Urgency::Immediate {
-            return Some(Urgency::Immediate);
-        }
-        if !timer.is_due(outbox.not_before) {
-            return None;
-        }
-
-        // The first attempt has paid for this report, and the lease is waiting for it.
-        if outbox.has_failed {
-            return Some(Urgency::Immediate);
-        }
-        self.choose_budget(timer, device, urgency)
-    }
-
-    /// A report uses the report budget first, and a control report then falls back to the control
-    /// allowance. A device that can use neither is throttled.
-    fn choose_budget(
-        &mut self,
-        timer: &mut Deadlines,
-        device: &mut Device,
-        urgency: Urgency,
-    ) -> Option<Urgency> {
-        let account = Account::Device(device.name.name.clone());
-        if self.report_budget.allows(timer, &account) {
-            return Some(Urgency::Telemetry);
-        }
-        if urgency == Urgency::Control && self.control_budget.allows(timer, &account) {
-            return Some(Urgency::Control);
-        }
-
-        // One more report shows that the device is throttled.
-        let is_newly_throttled = device.mark_throttled(timer.now);
-        if is_newly_throttled {
-            log::warn!("device {} is throttled: {THROTTLED_ADVICE}", device.name);
-            return Some(Urgency::Telemetry);
-        }
-        None
-    }
-
-    /// Divides the cost of a write equally among the devices that it reports.
-    fn charge(&mut self, now: Duration, ops: &[TxnOp], reports: &[DueReport], bugs: Bugs) {
-        let payload_bytes: usize = ops.iter().map(wal_bytes).sum();
-        let bytes = (payload_bytes as u64).next_multiple_of(BLOCK_BYTES);
-        self.written_bytes += bytes;
-
-        for report in reports {
-            let share = bytes.div_ceil(reports.len() as u64);
-            if bugs.has(Bug::SharedBudget) {
-                self.report_budget.spend(now, &Account::Board, share);
-                continue;
-            }
-
-            let account = Account::Device(report.name.clone());
-            match report.traffic_class {
-                Urgency::Telemetry => self.report_budget.spend(now, &account, share),
-                Urgency::Control => self.control_budget.spend(now, &account, share),
-                Urgency::Immediate => {}
-            }
-        }
-    }
 }
 
 impl Controller {
-    /// The bytes that reports have written to the WAL since the start.
-    pub fn written_bytes(&self) -> u64 {
-        self.publisher.written_bytes
+    // Starting a write.
+
+    /// Keeps the lease alive, and starts a write if anything is due.
+    pub(super) fn poll_publisher(&mut self, timer: &mut Deadlines) {
+        self.poll_lease(timer);
+
+        // Without its reports, a board in the list would appear to be offline.
+        let awaits_lease =
+            !self.devices.is_empty() && self.publisher.lease.is_none() && !self.link.has_alarm;
+        if !self.link.is_connected() || awaits_lease || !timer.is_due(self.publisher.retry_at) {
+            return;
+        }
+
+        let reserve = self.next_reserve();
+        let reports = self.due_reports(timer, reserve);
+        let ops = self.next_ops(timer, &reports);
+        if ops.is_empty() {
+            return;
+        }
+        self.publisher.throttle.charge(timer.now, &ops, &reports, self.config.bugs);
+
+        let request = TxnRequest { success: ops, ..TxnRequest::default() };
+        let devices = reports.into_iter().map(|report| report.name).collect();
+        self.effects.push(Effect::Write { request, devices, reserve });
     }
 
-    /// Sets the Unix time of the controller's time zero. If it has jumped, the times in all reports
-    /// are wrong.
-    pub fn set_clock(&mut self, zero_s: Option<i64>) {
-        let is_same = match (self.publisher.clock.zero_s, zero_s) {
-            (Some(before), Some(now)) => before.abs_diff(now) <= CLOCK_JUMP_S,
-            (before, now) => before == now,
+    /// Returns the reserve for the next write. The results of commands go first and alone, because
+    /// the reserve for other reports may be used up.
+    fn next_reserve(&self) -> Option<ReservePurpose> {
+        if !self.link.has_alarm {
+            return None;
+        }
+
+        let is_ready = |device: &Device| {
+            device.is_answering()
+                && device.outbox.due.is_some()
+                && device.outbox.in_flight.is_none()
         };
-
-        if !is_same {
-            self.publisher.clock = UtcClock { zero_s };
-            self.mark_all_changed(Urgency::Telemetry);
-        }
+        let has_result = self.devices.values().any(is_ready);
+        Some(if has_result { ReservePurpose::CommandResult } else { ReservePurpose::Report })
     }
 
-    fn mark_all_changed(&mut self, urgency: Urgency) {
-        for device in self.devices.values_mut() {
-            device.mark_changed(urgency);
-        }
-    }
+    /// Selects the devices to report now.
+    fn due_reports(
+        &mut self,
+        timer: &mut Deadlines,
+        reserve: Option<ReservePurpose>,
+    ) -> Vec<DueReport> {
+        let is_for_results = reserve == Some(ReservePurpose::CommandResult);
+        let mut reports = Vec::new();
 
-    /// The result of [`Effect::Lease`].
-    pub fn leased(&mut self, now: Duration, result: Result<LeaseId, Error>) {
-        let publisher = &mut self.publisher;
-        match result {
-            Ok(lease) => {
-                publisher.lease_due = Some(now + self.config.lease_ttl / RENEWALS_PER_TTL);
-                if publisher.lease != Some(lease) {
-                    publisher.lease = Some(lease);
-                    self.mark_all_changed(Urgency::Immediate);
-                }
+        for (name, device) in &mut self.devices {
+            let must_yield = is_for_results && !device.is_answering();
+            let stays_masked = device.needs_mask(self.link.has_alarm, self.publisher.lease)
+                && device.is_mask_published(self.keys.device(name));
+            if device.outbox.in_flight.is_some() || must_yield || stays_masked {
+                continue;
             }
-            Err(Error::LeaseNotFound) => {
-                publisher.lease = None;
-                publisher.lease_due = Some(now);
+
+            // Another board may have come to depend on the device while its change was waiting.
+            if device.outbox.due == Some(Urgency::Telemetry) {
+                device.outbox.due = Some(self.keys.urgency_of(name));
             }
-            Err(_) => publisher.lease_due = Some(now + publisher.backoff.next_pause()),
+
+            self.publisher.throttle.end_throttling(timer, device);
+            if reports.len() >= TXN_DEVICES_MAX {
+                continue;
+            }
+
+            if let Some(traffic_class) =
+                self.publisher.throttle.admit(timer, device, self.config.bugs)
+            {
+                reports.push(DueReport { name: name.clone(), traffic_class });
+            }
         }
+        reports
     }
+
+    /// Builds the operations of the next write.
+    fn next_ops(&mut self, timer: &mut Deadlines, reports: &[DueReport]) -> Vec<TxnOp> {
+        let mut ops = Vec::new();
+        for report in reports {
+            if let Some(op) = self.report_op(timer.now, &report.name) {
+                ops.push(op);
+            }
+        }
+        if let Some(op) = self.list_op(timer) {
+            ops.push(op);
+        }
+
+        // Deletes get a separate transaction, because a new device may have the same name.
+        if ops.is_empty() { self.delete_ops() } else { ops }
+    }
+
+    // Following a write to its end.
 
     /// The result of [`Effect::Write`].
     pub fn written(&mut self, now: Duration, names: &[String], result: Result<(), Error>) {
@@ -289,17 +213,6 @@ impl Controller {
         }
     }
 
-    /// Stops waiting for writes that an election or an outage may have lost.
-    pub(super) fn retry_writes(&mut self) {
-        self.publisher.retry_at = Duration::ZERO;
-        self.publisher.list_not_before = Duration::ZERO;
-        self.publisher.reschedule_lease(Duration::ZERO);
-
-        for name in self.device_names() {
-            self.report_arrived(&name);
-        }
-    }
-
     /// The key `info` has changed, so the write in flight has either succeeded or can no longer
     /// succeed. If `info` holds what was sent, forget what that report has delivered. Otherwise the
     /// report is due again.
@@ -319,6 +232,17 @@ impl Controller {
         device.outbox.published_presses = report.presses;
         device.outbox.in_flight = None;
         device.outbox.has_failed = false;
+    }
+
+    /// Stops waiting for writes that an election or an outage may have lost.
+    pub(super) fn retry_writes(&mut self) {
+        self.publisher.retry_at = Duration::ZERO;
+        self.publisher.list_not_before = Duration::ZERO;
+        self.publisher.reschedule_lease(Duration::ZERO);
+
+        for name in self.device_names() {
+            self.report_arrived(&name);
+        }
     }
 
     /// Schedules a report if the keys of a device are not as they should be. Also removes the
@@ -352,30 +276,7 @@ impl Controller {
         }
     }
 
-    /// Deletes the keys of devices that were removed from the config. Their wires stay, because
-    /// people may connect them elsewhere. So does a counter's count, in case the counter returns.
-    pub(super) fn delete_removed_devices(&mut self) {
-        use KeyPart::{Asked, Info, Press, Reason, Saved, Set, State};
-
-        let Some(listed) = self.keys.board_list().and_then(|list| list.devices) else { return };
-        for (name, device) in listed {
-            if !self.devices.contains_key(&name) {
-                self.delete_keys(&name, &[State, Info, Set, Asked, Reason, Press]);
-                if !device.counter {
-                    self.delete_keys(&name, &[Saved]);
-                }
-            }
-        }
-    }
-
-    pub(super) fn delete_keys(&mut self, name: &str, parts: &[KeyPart]) {
-        let keys = self.keys.device(name);
-        for part in parts {
-            if let Some(row) = keys.rows.get(part) {
-                self.publisher.stale_keys.push(row.key.clone());
-            }
-        }
-    }
+    // The lease.
 
     /// Grants or renews the lease of the reports, unless that would keep a stale report alive.
     fn poll_lease(&mut self, timer: &mut Deadlines) {
@@ -401,109 +302,26 @@ impl Controller {
             .any(|row| row.lease == lease)
     }
 
-    /// Returns the reserve for the next write. The results of commands go first and alone, because
-    /// the reserve for other reports may be used up.
-    fn next_reserve(&self) -> Option<ReservePurpose> {
-        if !self.link.has_alarm {
-            return None;
+    /// The result of [`Effect::Lease`].
+    pub fn leased(&mut self, now: Duration, result: Result<LeaseId, Error>) {
+        let publisher = &mut self.publisher;
+        match result {
+            Ok(lease) => {
+                publisher.lease_due = Some(now + self.config.lease_ttl / RENEWALS_PER_TTL);
+                if publisher.lease != Some(lease) {
+                    publisher.lease = Some(lease);
+                    self.mark_all_changed(Urgency::Immediate);
+                }
+            }
+            Err(Error::LeaseNotFound) => {
+                publisher.lease = None;
+                publisher.lease_due = Some(now);
+            }
+            Err(_) => publisher.lease_due = Some(now + publisher.backoff.next_pause()),
         }
-
-        let is_ready = |device: &Device| {
-            device.is_answering()
-                && device.outbox.due.is_some()
-                && device.outbox.in_flight.is_none()
-        };
-        let has_result = self.devices.values().any(is_ready);
-        Some(if has_result { ReservePurpose::CommandResult } else { ReservePurpose::Report })
     }
 
-    /// Keeps the lease alive, and starts a write if anything is due.
-    pub(super) fn poll_publisher(&mut self, timer: &mut Deadlines) {
-        self.poll_lease(timer);
-
-        // Without its reports, a board in the list would appear to be offline.
-        let awaits_lease =
-            !self.devices.is_empty() && self.publisher.lease.is_none() && !self.link.has_alarm;
-        if !self.link.is_connected() || awaits_lease || !timer.is_due(self.publisher.retry_at) {
-            return;
-        }
-
-        let reserve = self.next_reserve();
-        let reports = self.due_reports(timer, reserve);
-        let ops = self.next_ops(timer, &reports);
-        if ops.is_empty() {
-            return;
-        }
-        self.publisher.charge(timer.now, &ops, &reports, self.config.bugs);
-
-        let request = TxnRequest { success: ops, ..TxnRequest::default() };
-        let devices = reports.into_iter().map(|report| report.name).collect();
-        self.effects.push(Effect::Write { request, devices, reserve });
-    }
-
-    /// Selects the devices to report now.
-    fn due_reports(
-        &mut self,
-        timer: &mut Deadlines,
-        reserve: Option<ReservePurpose>,
-    ) -> Vec<DueReport> {
-        let is_for_results = reserve == Some(ReservePurpose::CommandResult);
-        let mut reports = Vec::new();
-
-        for (name, device) in &mut self.devices {
-            let must_yield = is_for_results && !device.is_answering();
-            let stays_masked = device.needs_mask(self.link.has_alarm, self.publisher.lease)
-                && device.is_mask_published(self.keys.device(name));
-            if device.outbox.in_flight.is_some() || must_yield || stays_masked {
-                continue;
-            }
-
-            // Another board may have come to depend on the device while its change was waiting.
-            if device.outbox.due == Some(Urgency::Telemetry) {
-                device.outbox.due = Some(self.keys.urgency_of(name));
-            }
-
-            self.publisher.end_throttling(timer, device);
-            if reports.len() >= TXN_DEVICES_MAX {
-                continue;
-            }
-
-            if let Some(traffic_class) = self.publisher.admit(timer, device, self.config.bugs) {
-                reports.push(DueReport { name: name.clone(), traffic_class });
-            }
-        }
-        reports
-    }
-
-    /// Builds the operations of the next write.
-    fn next_ops(&mut self, timer: &mut Deadlines, reports: &[DueReport]) -> Vec<TxnOp> {
-        let mut ops = Vec::new();
-        for report in reports {
-            if let Some(op) = self.report_op(timer.now, &report.name) {
-                ops.push(op);
-            }
-        }
-        if let Some(op) = self.list_op(timer) {
-            ops.push(op);
-        }
-
-        // Deletes get a separate transaction, because a new device may have the same name.
-        if ops.is_empty() { self.delete_ops() } else { ops }
-    }
-
-    /// Deletes the next batch of stale keys, except those whose device exists again.
-    fn delete_ops(&mut self) -> Vec<TxnOp> {
-        let count = self.publisher.stale_keys.len().min(TXN_DELETES_MAX);
-        let mut ops = Vec::new();
-
-        for key in self.publisher.stale_keys.drain(..count) {
-            let Some((device, _)) = DeviceName::from_key(&key) else { continue };
-            if !self.devices.get(&device.name).is_some_and(Device::exists) {
-                ops.push(txn::delete(KeyRange::single(key)));
-            }
-        }
-        ops
-    }
+    // The device list, and the keys of removed devices.
 
     /// Writes `devices/<board>` if the stored value differs.
     fn list_op(&mut self, timer: &mut Deadlines) -> Option<TxnOp> {
@@ -537,19 +355,70 @@ impl Controller {
             ..self.config.list.clone()
         }
     }
-}
 
-/// The bytes that an operation adds to the WAL.
-fn wal_bytes(op: &TxnOp) -> usize {
-    let payload_bytes = match op {
-        TxnOp::Put(put) => put.key.len() + put.value.len(),
-        TxnOp::Txn(txn) => {
-            let compares: usize = txn.compare.iter().map(|compare| compare.range.key.len()).sum();
-            let branches: usize = txn.success.iter().chain(&txn.failure).map(wal_bytes).sum();
-            compares + branches
+    /// Deletes the keys of devices that were removed from the config. Their wires stay, because
+    /// people may connect them elsewhere. So does a counter's count, in case the counter returns.
+    pub(super) fn delete_removed_devices(&mut self) {
+        use KeyPart::{Asked, Info, Press, Reason, Saved, Set, State};
+
+        let Some(listed) = self.keys.board_list().and_then(|list| list.devices) else { return };
+        for (name, device) in listed {
+            if !self.devices.contains_key(&name) {
+                self.delete_keys(&name, &[State, Info, Set, Asked, Reason, Press]);
+                if !device.counter {
+                    self.delete_keys(&name, &[Saved]);
+                }
+            }
         }
-        TxnOp::DeleteRange(delete) => delete.range.key.len(),
-        TxnOp::Range(_) => 0,
-    };
-    OP_OVERHEAD_BYTES + payload_bytes
+    }
+
+    pub(super) fn delete_keys(&mut self, name: &str, parts: &[KeyPart]) {
+        let keys = self.keys.device(name);
+        for part in parts {
+            if let Some(row) = keys.rows.get(part) {
+                self.publisher.stale_keys.push(row.key.clone());
+            }
+        }
+    }
+
+    /// Deletes the next batch of stale keys, except those whose device exists again.
+    fn delete_ops(&mut self) -> Vec<TxnOp> {
+        let count = self.publisher.stale_keys.len().min(TXN_DELETES_MAX);
+        let mut ops = Vec::new();
+
+        for key in self.publisher.stale_keys.drain(..count) {
+            let Some((device, _)) = DeviceName::from_key(&key) else { continue };
+            if !self.devices.get(&device.name).is_some_and(Device::exists) {
+                ops.push(txn::delete(KeyRange::single(key)));
+            }
+        }
+        ops
+    }
+
+    // Statistics and timestamps.
+
+    /// The bytes that reports have written to the WAL since the start.
+    pub fn written_bytes(&self) -> u64 {
+        self.publisher.throttle.written_bytes
+    }
+
+    /// Sets the Unix time of the controller's time zero. If it has jumped, the times in all reports
+    /// are wrong.
+    pub fn set_clock(&mut self, zero_s: Option<i64>) {
+        let is_same = match (self.publisher.clock.zero_s, zero_s) {
+            (Some(before), Some(now)) => before.abs_diff(now) <= CLOCK_JUMP_S,
+            (before, now) => before == now,
+        };
+
+        if !is_same {
+            self.publisher.clock = UtcClock { zero_s };
+            self.mark_all_changed(Urgency::Telemetry);
+        }
+    }
+
+    fn mark_all_changed(&mut self, urgency: Urgency) {
+        for device in self.devices.values_mut() {
+            device.mark_changed(urgency);
+        }
+    }
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Controller;
+use super::observation::Timing;
 use super::output::Output;
 use super::timer::Deadlines;
-use super::wire::Timing;
 use crate::device::{Calendar, DeviceName, Level, Report};
 
 /// Smaller differences between two readings of the clock are noise, which could undo a change that

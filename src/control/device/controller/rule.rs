@@ -8,12 +8,13 @@ use std::time::Duration;
 use super::cause::Cause;
 use super::driver::DriverState;
 use super::gates::{Gates, Truth};
+use super::observation::Origin;
 use super::readings::AutomationInputs;
 use super::runner::{AutomationRunner, Progress};
 use super::saved::SavedState;
 use super::status::Note;
 use super::timer::Deadlines;
-use super::wire::{Origin, WireRunner};
+use super::wire::WireRunner;
 use crate::device::{Automation, KeyPart, Level, Rule, Trigger};
 
 /// A rule's new level. A new press counts too, even if the level stays the same.

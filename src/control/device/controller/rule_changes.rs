@@ -1,6 +1,14 @@
 //! What happens to an output when its rules change: an override ends, a block starts or ends, or a
 //! momentary output pulses. The level itself follows from the priority table in `decision`.
 //!
+//! `apply_changes` has four steps:
+//!
+//! 1. Merge the changes of single rules into the rules' result.
+//! 2. Decide whether that is an *event*. Only an event causes a pulse, which is all that a
+//!    momentary output does.
+//! 3. Start or end the block.
+//! 4. After an event, end the override that lasts until the rules change.
+//!
 //! A change is *fresh* if it is known to have happened just now. Acting on any other change is
 //! *catching up*, and outputs that must not do so are *blocked* instead (see `safety`). `bugs`
 //! enables deliberate faults for tests.
@@ -11,80 +19,14 @@ use solder_base::types::Bug;
 
 use super::cause::Cause;
 use super::decision::{Demand, Sources, decide};
-use super::manual::Override;
+use super::observation::Origin;
 use super::output::Output;
 use super::readings::{AutomationInputs, WallClock};
 use super::rule::{RuleChange, Runner};
 use super::timer::Deadlines;
-use super::wire::{Observation, Origin, Timing, WireRequest};
-use crate::device::{Action, Failure, KeyPart, Level};
+use crate::device::{Action, Level};
 
 impl Output {
-    /// Passes the state of an input to the wire in this key. `None`: the state is unknown.
-    pub(super) fn observe(
-        &mut self,
-        now: Duration,
-        part: &KeyPart,
-        observation: Option<Observation>,
-        timing: Timing,
-        inputs: &AutomationInputs,
-    ) {
-        // A condition may have changed since the last poll. The next poll schedules the wakeups.
-        let mut timer = Deadlines::new(now);
-        self.limit.gates.evaluate(inputs, &mut timer);
-
-        let Some(member) = self.automations.members.get_mut(part) else { return };
-        let cause = member.cause(part);
-        let Runner::Wire(runner) = &mut member.runner else { return };
-        let gate = member.gates.evaluate(inputs, &mut timer);
-
-        match runner.observe(now, observation, timing, gate) {
-            Some(WireRequest::Level(level, origin)) => {
-                let change = RuleChange { part: part.clone(), level, origin };
-                let ends_hold =
-                    self.automations.ends_hold(&change) && self.automations.active_hold().is_none();
-                self.apply_changes(now, vec![change], &inputs.clock);
-
-                // The rule that takes over ties with the changes from the same snapshot.
-                if ends_hold && timing == Timing::Late && self.rules.resumes_level() {
-                    self.automations.repeat_source();
-                }
-            }
-            Some(WireRequest::Set(level, origin)) => self.press(now, level, cause, origin),
-            Some(WireRequest::Toggle(origin)) => {
-                self.press(now, Level::from(!self.wanted().is_on()), cause, origin);
-            }
-            None => {}
-        }
-    }
-
-    /// Executes the command of a toggle or set wire. Nobody waits for it, so it needs no attempt.
-    fn press(&mut self, now: Duration, level: Level, cause: Cause, origin: Origin) {
-        let is_by_person = origin == Origin::Live;
-        if self.manual.lasting_off().is_some() && !(level.is_on() && is_by_person) {
-            return;
-        }
-
-        let is_too_late = !self.is_fresh(origin) && !self.rules.resumes_level();
-        if level.is_on() && (self.is_limit_tripped() || self.safety.is_resting || is_too_late) {
-            return;
-        }
-
-        if self.is_momentary() {
-            if level.is_on() && self.may_switch_at() <= now {
-                self.start_command(now, Action::Pulse, cause, None);
-            }
-            return;
-        }
-
-        self.abort_attempt(Failure::Overridden { by: cause.name() });
-        self.adopt_command(now, Action::Level(level), cause);
-        self.safety.requested_at = Some(now);
-        if is_by_person {
-            self.record_press(now);
-        }
-    }
-
     pub(super) fn poll_rules(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
         let members = &mut self.automations.members;
         let mut changes = Vec::new();
@@ -98,45 +40,36 @@ impl Output {
         self.drop_redundant_override();
     }
 
-    fn is_fresh(&self, origin: Origin) -> bool {
+    pub(super) fn is_fresh(&self, origin: Origin) -> bool {
         origin.is_fresh(self.is_in_failsafe())
     }
 
     /// Merges changes that have happened together, and acts on the result.
-    fn apply_changes(&mut self, now: Duration, mut changes: Vec<RuleChange>, clock: &WallClock) {
+    pub(super) fn apply_changes(
+        &mut self,
+        now: Duration,
+        mut changes: Vec<RuleChange>,
+        clock: &WallClock,
+    ) {
         let was_on = self.is_meant_to_be_on();
-        let is_in_failsafe = self.is_in_failsafe();
-        let is_ignored = |change: &RuleChange| {
-            !self.rules.catches_up()
-                && change.level.is_on()
-                && !change.origin.is_fresh(is_in_failsafe)
-        };
+        let previous = self.automations.level();
+        let is_edited = std::mem::take(&mut self.automations.is_edited);
+        self.merge_changes(now, &mut changes);
 
-        let rules = &mut self.automations;
-        changes.retain(|change| !rules.ends_hold(change) || rules.active_hold().is_none());
-
-        let previous = rules.level();
-        let is_edited = std::mem::take(&mut rules.is_edited);
-        rules.merge(now, &changes, self.manual.base.level, is_ignored);
-
-        let has_new_level = rules.level() != previous;
+        let has_new_level = self.automations.level() != previous;
         if changes.is_empty() && !has_new_level {
             return;
         }
 
-        // With `latest`, each rule's change counts. Otherwise only a new result does.
-        let has_news = changes.iter().any(|change| change.origin != Origin::Superseded);
-        let is_change =
-            if rules.is_latest() { has_news } else { has_new_level && (has_news || is_edited) };
-
+        let is_event = self.is_event(&changes, has_new_level, is_edited);
         if self.is_momentary() {
-            if is_change {
+            if is_event {
                 self.pulse_for(now, &changes, clock);
             }
             return;
         }
 
-        if previous.is_none() && !is_change && self.automations.is_latest() {
+        if previous.is_none() && !is_event && self.automations.is_latest() {
             // The last command is newer than the rules' first opinion.
             self.manual.hold_base(now);
         } else {
@@ -146,7 +79,7 @@ impl Output {
         let is_request = is_edited && has_new_level && changes.is_empty();
         let may_act = self.update_block(now, &changes, is_request, was_on);
         match self.automations.result.clone() {
-            Some(result) if is_change && may_act => self.yield_to_rules(&result),
+            Some(result) if is_event && may_act => self.yield_to_rules(&result),
             Some(_) => {}
             None => self.release(previous),
         }
@@ -154,6 +87,29 @@ impl Output {
         if changes.iter().any(|change| change.origin == Origin::Live) {
             self.record_press(now);
         }
+    }
+
+    /// Updates the rules' result. Drops the end of a hold from `changes` while another hold runs.
+    fn merge_changes(&mut self, now: Duration, changes: &mut Vec<RuleChange>) {
+        let is_in_failsafe = self.is_in_failsafe();
+        let is_ignored = |change: &RuleChange| {
+            let is_catching_up = change.level.is_on() && !change.origin.is_fresh(is_in_failsafe);
+            is_catching_up && !self.rules.catches_up()
+        };
+
+        let rules = &mut self.automations;
+        changes.retain(|change| !rules.ends_hold(change) || rules.active_hold().is_none());
+        rules.merge(now, changes, self.manual.base.level, is_ignored);
+    }
+
+    /// With `latest`, each rule's change is an event. Otherwise only a new result is.
+    fn is_event(&self, changes: &[RuleChange], has_new_level: bool, is_edited: bool) -> bool {
+        let is_newer_than_command =
+            changes.iter().any(|change| change.origin != Origin::Superseded);
+        if self.automations.is_latest() {
+            return is_newer_than_command;
+        }
+        has_new_level && (is_newer_than_command || is_edited)
     }
 
     /// Tells whether the output would be on without limits and temporary safety measures.
@@ -260,28 +216,7 @@ impl Output {
             return;
         }
 
-        // These overrides hand over to the thresholds when they end, and these blocks need a
-        // change.
-        let is_suspended = self.manual.current.as_ref().is_some_and(Override::is_plain)
-            || self.manual.is_timed_on()
-            || matches!(self.safety.block, Some(Cause::LongestOn | Cause::Interlock(_)));
-
-        let rules = &mut self.automations;
-        if let Some(at) = rules.takeover_at
-            && !is_suspended
-            && timer.is_due(at.max(rules.min_on_ends_at(&self.driver)))
-        {
-            rules.takeover_at = None;
-            if rules.has_threshold() {
-                rules.return_to_thresholds(
-                    timer.now,
-                    rules.wants_on() && self.safety.block.is_none(),
-                );
-                self.resume_rules(timer.now, true);
-                self.decisions += 1;
-            }
-        }
-
+        self.poll_takeover(timer);
         if !self.automations.wants_on() {
             self.safety.block = None;
         }

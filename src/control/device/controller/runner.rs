@@ -13,11 +13,11 @@ use std::time::Duration;
 use super::MAX_EVENT_AGE;
 use super::driver::DriverState;
 use super::gates::{Gates, Truth};
+use super::observation::Origin;
 use super::readings::{AutomationInputs, Reading, WallClock};
 use super::saved::SavedState;
 use super::status::Note;
 use super::timer::Deadlines;
-use super::wire::Origin;
 use crate::device::{
     Calendar, Days, DeviceName, IfUnknown, KeyPart, Level, Rule, Threshold, TimeOfDay, Window,
 };

@@ -6,39 +6,18 @@
 //! also restore pulse counters and *free lines*: GPIO lines that the config does not name, but that
 //! a command has turned into devices.
 //!
-//! These keys of an output matter here:
-//!
-//! - `set` holds the latest command. The command is *new* until the board acknowledges it by
-//!   writing `reason`.
-//! - `reason` names what switched the output last, such as a client or a *wire* (a rule that links
-//!   it to an input).
-//! - `saved` holds a `SavedState`, as the local state files do. It has the level (`millionths`),
-//!   whether a deadline was running (`timed`), the last revision of `set` that has a result
-//!   (`seen`), and a `version`.
-//! - `info` holds the board's last report.
-//!
-//! A state's *version* is a counter that grows with each change. The files and keys of early 0.2.0
-//! (the first of the two 0.2.0 releases) and older have no version, which reads as 0. State is
-//! *inherited* if it comes from a backup or an earlier installation.
+//! `candidate` chooses among the copies of an output's state. The key `set` holds the latest
+//! command, and `reason` names what switched the output last. State is *inherited* if it comes from
+//! a backup or an earlier installation.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use solder_base::types::Revision;
 
 use super::Controller;
-use super::cause::StoredCause;
 use super::keys::DeviceKeys;
 use super::saved::{SavedOutputs, SavedState};
-use crate::device::{Action, KeyPart, KeyRow, Level, LineMode, Report, StoredCommand};
-
-/// A state that an output could be restored from.
-struct Candidate {
-    state: SavedState,
-    /// The state was not saved, but derived from other keys. It does not record which commands
-    /// have been executed.
-    is_inferred: bool,
-}
+use crate::device::{KeyPart, KeyRow, Level, LineMode, StoredCommand};
 
 impl Controller {
     /// Gives each output the level that it had before the restart. `rows` are the keys in this
@@ -83,54 +62,55 @@ impl Controller {
         self.skip_startup_run(name);
     }
 
-    /// Returns the state with the higher version: the file's or the keys'. The keys win a tie.
-    fn newest_state(&self, name: &str, stored: Candidate, file: Option<SavedState>) -> Candidate {
-        let Some(mut file) = file else { return stored };
+    /// Runs once the keys have been read from the cluster.
+    pub(super) fn finish_startup(&mut self, now: Duration) {
+        let existing = self.device_names();
+        self.restore_free_lines(now);
+        self.restore_counters(&SavedOutputs::new());
+        self.link.has_synced = true;
 
-        // A file of early 0.2.0 has no version to compare. It gets a version above that of the
-        // keys, unless `set` holds a new command that the file has not seen.
-        if file.version == 0 && !has_unseen_command(self.keys.device(name), &file) {
-            file.version = self.persistence.next_epoch(stored.state.version);
-        }
-
-        if file.version > stored.state.version {
-            Candidate { state: file, is_inferred: false }
-        } else {
-            stored
+        for name in self.device_names() {
+            let is_new = !existing.contains(&name);
+            self.finish_output_startup(now, &name, is_new);
         }
     }
 
-    /// Lets a pending command for a plain level replace the restored level, if the output's rules
-    /// let it resume a level after a restart. Other commands wait for the cluster, because most
-    /// must be *claimed* first: the board rewrites `set`, so that the command cannot run twice.
-    fn with_pending_command(&self, name: &str, candidate: Candidate) -> SavedState {
-        let Candidate { mut state, is_inferred } = candidate;
+    /// An output takes the cluster's state if that is newer, unless something has switched the
+    /// output since the restart or a command is running. A free line that only the cluster knew
+    /// about (`is_new`) always takes it.
+    fn finish_output_startup(&mut self, now: Duration, name: &str, is_new: bool) {
+        let device = &self.devices[name];
+        let Some(output) = &device.output else { return };
+        let is_untouched = output.is_untouched();
+        let has_new_rules = output.automations.has_rules() && output.automations.result.is_none();
+        let local_inputs: Vec<_> =
+            output.inputs().filter(|input| input.board == self.config.board).cloned().collect();
 
-        // A command on a lease does not count, because its client may have given up long ago.
-        let keys = self.keys.device(name);
-        if !has_unseen_command(keys, &state) || keys.is_leased() {
-            return state;
+        let stored = self.stored_state(name);
+        let is_newer = stored.is_newer_than(&device.saved, self.keys.device(name));
+        let highest_version =
+            device.saved.version.max(stored.state.version).max(self.guards.version(name));
+        let own_state = device.saved.clone();
+        self.sync_guard(name, &stored.state);
+
+        if is_untouched && let Some(safe) = self.safe_level_if_inherited(name) {
+            self.restore_safe_level(name, safe, &stored.state);
+        } else if is_new || (is_newer && is_untouched) {
+            self.restore(name, stored.state);
+        } else if is_untouched && has_new_rules {
+            self.restore(name, own_state);
         }
 
-        let set_revision = keys.revision(KeyPart::Set).0;
-        let valid_action =
-            keys.action().filter(|action| self.devices[name].interpret(*action).is_ok());
-        if let Some(Action::Level(level)) = valid_action
-            && !self.is_guarded(name)
-            && self.resumes_level(name)
-        {
-            state.millionths = level.as_millionths();
-            state.timed = false;
-            if let Some(rules) = &mut state.rules {
-                rules.overridden = true;
-            }
-            state.seen = set_revision;
-        } else if is_inferred {
-            // Nothing records whether early 0.2.0 or older has executed the command, so mark it as
-            // done.
-            state.seen = set_revision;
+        for input in &local_inputs {
+            self.catch_up_with_local_input(now, input);
         }
-        state
+
+        // The result outranks both the files and the cluster's state.
+        let Some(device) = self.devices.get_mut(name) else { return };
+        device.saved.version = highest_version.saturating_add(1);
+        if let Some(output) = &mut device.output {
+            output.end_startup();
+        }
     }
 
     /// Offers each counter the count in the files and the count in `saved`. A counter keeps the
@@ -141,38 +121,6 @@ impl Controller {
             counter.restore(files.get(name));
             counter.restore(self.keys.device(name).saved.as_ref());
         }
-    }
-
-    /// The state of an output according to its keys. Without a usable `saved`, it is inferred.
-    fn stored_state(&self, name: &str) -> Candidate {
-        let keys = self.keys.device(name);
-
-        // If the board's last device list shows early 0.2.0 or older, which neither claims commands
-        // nor updates `saved`, then `saved` may be stale.
-        let is_saved_current = self.keys.board_list().is_none_or(|list| list.claims_commands());
-        if is_saved_current && let Some(saved) = &keys.saved {
-            let state = SavedState { claimed: None, ..saved.clone() };
-            return Candidate { state, is_inferred: false };
-        }
-
-        let initial = self.output(name).map_or(Level::OFF, |output| output.rules.initial);
-        let level = infer_level(keys).unwrap_or(initial);
-
-        // If a wire switched the output last, this level is also what that wire wanted last.
-        let mut wires = BTreeMap::new();
-        if let Some(StoredCause::Wire(id)) = &keys.cause
-            && !keys.has_new_command()
-        {
-            wires.insert(id.clone(), level.is_on());
-        }
-
-        let state = SavedState {
-            millionths: level.as_millionths(),
-            version: keys.saved_version(),
-            wires,
-            ..SavedState::default()
-        };
-        Candidate { state, is_inferred: true }
     }
 
     /// Applies `saved` to an output, and marks all commands up to `saved.seen` as processed.
@@ -240,95 +188,6 @@ impl Controller {
             _ = self.use_free_line(now, &name, mode);
         }
     }
-
-    /// Runs once the keys have been read from the cluster.
-    pub(super) fn finish_startup(&mut self, now: Duration) {
-        let existing = self.device_names();
-        self.restore_free_lines(now);
-        self.restore_counters(&SavedOutputs::new());
-        self.link.has_synced = true;
-
-        for name in self.device_names() {
-            let is_new = !existing.contains(&name);
-            self.finish_output_startup(now, &name, is_new);
-        }
-    }
-
-    /// An output takes the cluster's state if that is newer, unless something has switched the
-    /// output since the restart or a command is running. A free line that only the cluster knew
-    /// about (`is_new`) always takes it.
-    fn finish_output_startup(&mut self, now: Duration, name: &str, is_new: bool) {
-        let device = &self.devices[name];
-        let Some(output) = &device.output else { return };
-        let is_untouched = output.is_untouched();
-        let has_new_rules = output.automations.has_rules() && output.automations.result.is_none();
-        let local_inputs: Vec<_> =
-            output.inputs().filter(|input| input.board == self.config.board).cloned().collect();
-
-        let stored = self.stored_state(name);
-        let is_newer = stored.is_newer_than(&device.saved, self.keys.device(name));
-        let highest_version =
-            device.saved.version.max(stored.state.version).max(self.guards.version(name));
-        let own_state = device.saved.clone();
-        self.sync_guard(name, &stored.state);
-
-        if is_untouched && let Some(safe) = self.safe_level_if_inherited(name) {
-            self.restore_safe_level(name, safe, &stored.state);
-        } else if is_new || (is_newer && is_untouched) {
-            self.restore(name, stored.state);
-        } else if is_untouched && has_new_rules {
-            self.restore(name, own_state);
-        }
-
-        for input in &local_inputs {
-            self.catch_up_with_local_input(now, input);
-        }
-
-        // The result outranks both the files and the cluster's state.
-        let Some(device) = self.devices.get_mut(name) else { return };
-        device.saved.version = highest_version.saturating_add(1);
-        if let Some(output) = &mut device.output {
-            output.end_startup();
-        }
-    }
-}
-
-impl Candidate {
-    /// An inferred state has no stored version. It counts as newer if the board has nothing beyond
-    /// the version in the keys, and if it was not inferred from a command that has yet to run.
-    fn is_newer_than(&self, current: &SavedState, keys: &DeviceKeys) -> bool {
-        if self.is_inferred {
-            self.state.version == current.version && !keys.has_new_command()
-        } else {
-            self.state.version > current.version
-        }
-    }
-}
-
-/// Tells whether `set` holds a new command that `state` does not reflect.
-fn has_unseen_command(keys: &DeviceKeys, state: &SavedState) -> bool {
-    keys.has_new_command() && keys.revision(KeyPart::Set).0 > state.seen
-}
-
-/// Infers an output's level from the command in `set`, where all but a plain level count as
-/// "off". If that command is on a lease or invalid, the last report decides.
-fn infer_level(keys: &DeviceKeys) -> Option<Level> {
-    if !keys.rows.contains_key(&KeyPart::Set) {
-        return None;
-    }
-
-    if !keys.is_leased()
-        && let Some(action) = keys.action()
-    {
-        return match action {
-            Action::Level(level) => Some(level),
-            Action::Timed(..) | Action::Pulse | Action::Keep(_) | Action::Auto => Some(Level::OFF),
-        };
-    }
-
-    let info = keys.rows.get(&KeyPart::Info)?;
-    let report = Report::parse(&info.value)?;
-    Level::parse(&report.state)
 }
 
 /// Names what switched the output to `level`. The keys show that only if `set` holds this level.

@@ -14,10 +14,10 @@ use solder_base::types::Bug;
 use super::attempt::Waiter;
 use super::cause::Cause;
 use super::device::{Device, Dimming, Urgency};
+use super::observation::Timing;
 use super::output::Output;
 use super::status::{Delay, Fault};
 use super::timer::Deadlines;
-use super::wire::Timing;
 use super::{Controller, Effect};
 use crate::device::{Action, DeviceName, EffectError, Failure, InvalidCommand, Level};
 

@@ -16,8 +16,8 @@ use solder_base::types::Revision;
 use super::Controller;
 use super::keys::{KeyCache, reads_devices};
 use super::link::SyncState;
+use super::observation::Timing;
 use super::output::Output;
-use super::wire::Timing;
 use crate::device::{DeviceName, KeyPart, KeyRow, Level, parse_level};
 
 impl Controller {

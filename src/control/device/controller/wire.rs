@@ -10,68 +10,24 @@
 //!
 //! A wire's *gate* is the result of its conditions. Presses count only while the gate is true.
 //!
+//! The runner has three entry points: `observe` for the input, `set_gate` for the conditions, and
+//! `poll` for the debounce and hold times. They lead to `apply_trigger`, which computes the level,
+//! and to `request_level`, which decides whether the output must act on it.
+//!
 //! The input may itself be an output. It may be on another board, whose reports can merge several
 //! edges. So presses are detected by comparing counters, not levels. `timer.is_due` also schedules
 //! a wakeup if its time is still ahead.
 
 use std::time::Duration;
 
-use solder_base::types::LeaseId;
-
 use super::gates::Truth;
+use super::observation::{Observation, Origin, Timing};
 use super::saved::SavedState;
 use super::timer::Deadlines;
 use crate::device::{Gesture, IfUnknown, Level, Trigger, Wire};
 
-/// The argument of `update` and `request_level` for a change that no new press has caused.
+/// The argument of `apply_trigger` and `request_level` for a change that no new press has caused.
 const NO_NEW_PRESS: bool = false;
-
-/// How recent a change is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Timing {
-    /// It has just happened.
-    Live,
-    /// It was only discovered afterwards, such as after an outage. Wires follow the level of a late
-    /// change, but do not count it as a press.
-    Late,
-}
-
-/// The state of an input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Observation {
-    pub(super) level: Level,
-    pub(super) is_output: bool,
-    /// How often the input has come on.
-    pub(super) presses: u64,
-    /// See `Report::gestures`.
-    pub(super) gestures: [u64; 3],
-    pub(super) epoch: CounterEpoch,
-}
-
-impl Observation {
-    /// The input has been released as often as pressed, unless it is on now.
-    fn releases(self) -> u64 {
-        if self.level.is_on() { self.presses.saturating_sub(1) } else { self.presses }
-    }
-
-    /// Tells whether the counters can be compared with those of an earlier observation.
-    fn continues(self, previous: Observation) -> bool {
-        self.epoch == previous.epoch && self.presses >= previous.presses
-    }
-}
-
-/// Identifies a series of reports. Presses are compared only within one series.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct CounterEpoch {
-    pub(super) lease: LeaseId,
-    /// See `Report::late`.
-    pub(super) late_reports: u64,
-}
-
-impl CounterEpoch {
-    /// The counts of this board's inputs never pass through a report, so their epoch is constant.
-    pub(super) const LOCAL: CounterEpoch = CounterEpoch { lease: LeaseId::NONE, late_reports: 0 };
-}
 
 /// What a wire asks its output to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,36 +36,6 @@ pub(super) enum WireRequest {
     Level(Level, Origin),
     Set(Level, Origin),
     Toggle(Origin),
-}
-
-/// Why a wire or an automation has changed its level. This decides which safety rules apply to the
-/// change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
-    /// The input has just changed.
-    Live,
-    /// A threshold was just crossed, or a window, a gate or a followed output has just changed.
-    /// Unlike a press, this does not end a failsafe.
-    Timely,
-    /// The input changed at an unknown time, or a hold time has ended.
-    CatchUp,
-    /// The state of the input is unknown, and `if_unknown` applies. Also an automation that a
-    /// client has just created.
-    Fallback,
-    /// A command is newer than the change, so its override continues.
-    Superseded,
-}
-
-impl Origin {
-    /// Tells whether the change is known to have happened just now. During a failsafe, only a press
-    /// counts.
-    pub(super) fn is_fresh(self, is_in_failsafe: bool) -> bool {
-        match self {
-            Origin::Live => true,
-            Origin::CatchUp | Origin::Superseded => false,
-            Origin::Timely | Origin::Fallback => !is_in_failsafe,
-        }
-    }
 }
 
 /// A new level of a follow or hold wire.
@@ -209,7 +135,7 @@ impl WireRunner {
         if self.last_observation.is_none() && self.wire.trigger == Trigger::Follow {
             self.follow(NO_NEW_PRESS, Origin::CatchUp)
         } else {
-            self.update(now, self.input, NO_NEW_PRESS, origin)
+            self.apply_trigger(now, self.input, NO_NEW_PRESS, origin)
         }
     }
 
@@ -254,7 +180,7 @@ impl WireRunner {
             }
             (_, Some(current)) => {
                 self.follows_output = current.is_output;
-                self.update(now, self.level_of(current), NO_NEW_PRESS, Origin::CatchUp)?
+                self.apply_trigger(now, self.level_of(current), NO_NEW_PRESS, Origin::CatchUp)?
             }
             (_, None) => self.fall_back(now)?,
         };
@@ -302,7 +228,7 @@ impl WireRunner {
         self.debounce_until = if must_debounce { Some(now + self.wire.debounce) } else { None };
 
         let origin = self.live_origin();
-        let change = self.update(now, input, presses > 0, origin);
+        let change = self.apply_trigger(now, input, presses > 0, origin);
         let is_open = self.gate == Truth::True;
         match self.wire.trigger {
             // Two presses in one report toggle the output and toggle it back.
@@ -342,7 +268,7 @@ impl WireRunner {
             timer.wake_at(until);
         }
         let is_new_press = input.is_on();
-        self.update(timer.now, input, is_new_press, self.live_origin())
+        self.apply_trigger(timer.now, input, is_new_press, self.live_origin())
     }
 
     /// Applies `if_unknown`, because the state of the input is unknown.
@@ -358,42 +284,60 @@ impl WireRunner {
             (None, Trigger::Hold(_)) => Level::OFF,
             _ => return None,
         };
-        self.update(now, assumed, NO_NEW_PRESS, Origin::Fallback)
+        self.apply_trigger(now, assumed, NO_NEW_PRESS, Origin::Fallback)
     }
 
-    /// Applies the trigger to the level of the input. `is_new`: there was a new press, which may
-    /// already have ended.
-    fn update(
+    /// Applies the trigger to the level of the input. `is_new_press`: there was a new press, which
+    /// may already have ended.
+    fn apply_trigger(
         &mut self,
         now: Duration,
         input: Level,
-        is_new: bool,
+        is_new_press: bool,
         origin: Origin,
     ) -> Option<Change> {
         let was_pressed = std::mem::replace(&mut self.input, input).is_on();
-        let is_new = is_new && self.gate == Truth::True;
+        let is_new_press = is_new_press && self.gate == Truth::True;
 
         match self.wire.trigger {
             Trigger::Toggle | Trigger::Set(_) => None,
             Trigger::Follow => {
                 self.ungated_level = Some(input);
-                self.follow(input.is_on() && is_new, origin)
+                self.follow(input.is_on() && is_new_press, origin)
             }
             Trigger::Hold(time) => {
-                // A new hold wire must not switch off a light that it has not switched on.
-                let is_holding = self.last_level.get_or_insert(Level::OFF).is_on();
-                let may_hold = self.gate == Truth::True || (is_holding && self.gate_spares_hold());
-
-                if input.is_on() || !may_hold {
-                    self.release_at = None;
-                } else if (was_pressed && is_holding) || is_new {
-                    self.release_at = Some(now + time);
-                }
-
-                let wants_on = may_hold && (input.is_on() || self.release_at.is_some());
-                self.request_level(wants_on.into(), is_new, origin)
+                let level = self.update_hold(now, time, was_pressed, is_new_press);
+                self.request_level(level, is_new_press, origin)
             }
         }
+    }
+
+    /// Starts or cancels the hold time, and returns the level that a hold wire wants.
+    fn update_hold(
+        &mut self,
+        now: Duration,
+        time: Duration,
+        was_pressed: bool,
+        is_new_press: bool,
+    ) -> Level {
+        // A new hold wire must not switch off a light that it has not switched on.
+        let is_holding = self.last_level.get_or_insert(Level::OFF).is_on();
+        let may_hold = self.gate == Truth::True || (is_holding && self.gate_spares_hold());
+        if !may_hold {
+            self.release_at = None;
+            return Level::OFF;
+        }
+
+        if self.input.is_on() {
+            self.release_at = None;
+            return Level::ON;
+        }
+
+        let was_just_released = (was_pressed && is_holding) || is_new_press;
+        if was_just_released {
+            self.release_at = Some(now + time);
+        }
+        Level::from(self.release_at.is_some())
     }
 
     /// Tells whether a running hold continues with the current gate.
