@@ -63,6 +63,53 @@ pub(super) fn resolve_name(
     identity
 }
 
+/// The new name and `Identity::host_name`, if one of them changes.
+fn name_change(
+    options: &Options,
+    identity: &Identity,
+    is_taken: impl Fn(&str) -> bool,
+) -> Option<NameChange> {
+    // Options without a chosen name hold etcd's default, whatever name the member has.
+    let is_chosen = !options.naming.is_default_name && options.name != DEFAULT_NAME;
+    if is_chosen {
+        use_chosen_name(&options.name, identity)
+    } else {
+        follow_host_name(options, identity, is_taken)
+    }
+}
+
+/// Clears `host_name`, so that the board no longer follows its host.
+fn use_chosen_name(name: &str, identity: &Identity) -> Option<NameChange> {
+    if name == identity.name && identity.host_name.is_none() {
+        return None;
+    }
+    Some(NameChange { name: name.to_owned(), host_name: None })
+}
+
+fn follow_host_name(
+    options: &Options,
+    identity: &Identity,
+    is_taken: impl Fn(&str) -> bool,
+) -> Option<NameChange> {
+    let host = options.naming.host_name.as_ref()?;
+    // As when joining by URL, digits are appended if another board already has the name.
+    let suffixed = format!("{host}-{}", options.hardware.name_suffix());
+    let change_to = |name| NameChange { name, host_name: Some(host.clone()) };
+
+    let Some(recorded_host) = &identity.host_name else {
+        // The name stays. Early builds of 0.1.0 did not record the host name, so record it now if
+        // the board is named after it.
+        let is_named_after_host = identity.name == *host || identity.name == suffixed;
+        return is_named_after_host.then(|| change_to(identity.name.clone()));
+    };
+    if recorded_host == host || options.naming.has_devices {
+        return None;
+    }
+
+    let name = if is_taken(host) { suffixed } else { host.clone() };
+    Some(change_to(name))
+}
+
 /// The old name under which the board's device keys are stored after it is renamed to `name`. After
 /// two renames without a quorum in between, the keys are still under the first name.
 fn former_name_after(options: &Options, identity: &Identity, name: &str) -> Option<String> {
@@ -80,42 +127,6 @@ fn ignored_host_name<'a>(options: &'a Options, identity: &Identity) -> Option<&'
 
     let is_ignored = options.naming.has_devices && host != recorded_host;
     is_ignored.then_some(host)
-}
-
-/// The new name and `Identity::host_name`, if one of them changes.
-///
-/// 1. A name that the operator chose always wins, and clears `host_name`.
-/// 2. A board that was named after its host follows a new host name, unless it has devices.
-/// 3. A board without a recorded host name keeps its name. If the name matches the host's,
-///    `host_name` is recorded.
-fn name_change(
-    options: &Options,
-    identity: &Identity,
-    is_taken: impl Fn(&str) -> bool,
-) -> Option<NameChange> {
-    // Options without a chosen name hold etcd's default, whatever name the member has.
-    let is_chosen = !options.naming.is_default_name && options.name != DEFAULT_NAME;
-    if is_chosen {
-        if options.name == identity.name && identity.host_name.is_none() {
-            return None;
-        }
-        return Some(NameChange { name: options.name.clone(), host_name: None });
-    }
-
-    let host = options.naming.host_name.as_ref()?;
-    // As when joining by URL, digits are appended if another board already has the name.
-    let suffixed = format!("{host}-{}", options.hardware.name_suffix());
-    let is_named_after_host = identity.name == *host || identity.name == suffixed;
-
-    let name = match &identity.host_name {
-        Some(recorded) if recorded == host || options.naming.has_devices => return None,
-        Some(_) if is_taken(host) => suffixed,
-        Some(_) => host.clone(),
-        // Data directories from early builds of 0.1.0 do not have this field.
-        None if is_named_after_host => identity.name.clone(),
-        None => return None,
-    };
-    Some(NameChange { name, host_name: Some(host.clone()) })
 }
 
 #[cfg(test)]

@@ -63,10 +63,6 @@ pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
 
 /// Starts the conversion if the option is set and the cluster has other members, or finishes an
 /// interrupted conversion.
-///
-/// Without a conversion, it only keeps `is_forced` in `member.toml` up to date: the flag records
-/// that a persistent setting (config file or environment) has had its effect, and is cleared once
-/// that setting is removed.
 pub(super) fn maybe_convert(
     options: &Options,
     dir: &DataDir,
@@ -87,12 +83,17 @@ pub(super) fn maybe_convert(
         }
     }
 
+    Ok(update_is_forced(dir, identity, is_persistent))
+}
+
+/// Records in `member.toml` that a persistent setting has had its effect, or that it was removed.
+fn update_is_forced(dir: &DataDir, identity: Identity, is_persistent: bool) -> Identity {
     if identity.is_forced == is_persistent {
-        return Ok(identity);
+        return identity;
     }
     let updated = Identity { is_forced: is_persistent, ..identity.clone() };
     // The board must start even if its disk is full.
-    Ok(dir.save_identity(updated).unwrap_or(identity))
+    dir.save_identity(updated).unwrap_or(identity)
 }
 
 /// Performs the steps in the module comment. `identity.converting_to`, which is `becomes` in

@@ -1,14 +1,8 @@
 //! Creates a data directory from a snapshot, for a member of a new cluster. The result is what
 //! `open` would create for a new cluster, but with the snapshot's data.
 //!
-//! There are three cases. The *CA* is the cluster's own certificate authority, which it has if
-//! boards join by invite URL.
-//!
-//! - One board is restored with a CA, either the old one or a new one. It gets random IDs, and the
-//!   other boards join it.
-//! - One board is restored without a CA. Its IDs are derived from its settings, as in etcd.
-//! - Every board in `--initial-cluster` is restored from the same snapshot. Each board derives the
-//!   same cluster ID by itself (`static_cluster_id`).
+//! `Mode` lists the three cases. The *CA* is the cluster's own certificate authority, which it has
+//! if boards join by invite URL.
 
 use std::io;
 use std::path::Path;
@@ -25,6 +19,18 @@ use crate::board::identity::Identity;
 use crate::board::ids::derive_id;
 use crate::board::options::{Bootstrap, Options};
 use crate::peer::{CaBackup, IdentityError, TlsIdentity};
+
+/// How the new cluster starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// One board, with the old CA or a new one. It gets random IDs, and the other boards join it.
+    AloneWithCa,
+    /// One board without a CA. Its IDs are derived from its settings, as in etcd.
+    Alone,
+    /// Every board in `--initial-cluster` is restored from the same snapshot, and derives the same
+    /// `static_cluster_id`.
+    Static,
+}
 
 /// The options of a restore.
 #[derive(Clone, Copy, Default)]
@@ -70,8 +76,16 @@ pub fn restore(
     }
 
     let has_ca = config.ca.is_some() || (is_alone && needs_new_ca(backup, options, config));
+    let mode = if has_ca {
+        Mode::AloneWithCa
+    } else if is_alone {
+        Mode::Alone
+    } else {
+        Mode::Static
+    };
+
     let changed_users = config.auth.filter(|auth| **auth != backup.auth).map(AuthState::encode);
-    let plan = RestorePlan { backup, options, config, is_alone, has_ca, changed_users };
+    let plan = RestorePlan { backup, options, config, mode, changed_users };
     let identity = plan.create_identity();
     let restore = plan.into_restore_options(&identity);
 
@@ -100,10 +114,7 @@ struct RestorePlan<'a> {
     backup: &'a ClusterSummary,
     options: &'a Options,
     config: RestoreConfig<'a>,
-    /// This board is the only member that is restored.
-    is_alone: bool,
-    /// The new cluster has a CA, either kept or new.
-    has_ca: bool,
+    mode: Mode,
     /// The encoded users and roles, if they differ from those in the snapshot.
     changed_users: Option<Bytes>,
 }
@@ -113,13 +124,13 @@ impl RestorePlan<'_> {
     fn create_identity(&self) -> Identity {
         // IDs derived from the settings could equal the old cluster's IDs, and the old members
         // would then accept this member's certificate.
-        let mut identity = if self.has_ca {
+        let mut identity = if self.mode == Mode::AloneWithCa {
             new_identity(ClusterId(random_id()), NodeId(random_id()), self.options.name.clone())
         } else {
             initial_identity(self.options)
         };
 
-        if !self.is_alone {
+        if self.mode == Mode::Static {
             let users = self.changed_users.as_ref();
             identity.cluster = static_cluster_id(identity.cluster, users, self.config.inherited);
         }
@@ -128,7 +139,7 @@ impl RestorePlan<'_> {
 
     /// The new cluster's membership, and the rows of its member table.
     fn membership(&self, identity: &Identity) -> (Membership, Vec<(NodeId, Bytes)>) {
-        let (membership, mut rows) = if self.has_ca {
+        let (membership, mut rows) = if self.mode == Mode::AloneWithCa {
             // The ID is 0 if the CA is new.
             let ca_cluster = self.config.ca.map(CaBackup::cluster).unwrap_or_default();
             restored_membership(self.options, identity.member, ca_cluster)
@@ -139,7 +150,7 @@ impl RestorePlan<'_> {
         // Record where the cluster came from, so that later restores recognize its old backups. The
         // incarnation is the random ID of the new data directory.
         let identity_row = IdentityRow {
-            founder: self.is_alone.then_some(identity.incarnation),
+            founder: (self.mode != Mode::Static).then_some(identity.incarnation),
             ancestors: ancestors_after_restore(self.backup, self.config.replaced),
             backup: Some(self.backup.fingerprint()),
             undecided_tokens: self.config.undecided_tokens.to_vec(),
@@ -162,7 +173,7 @@ impl RestorePlan<'_> {
             mark_compacted: config.mark_compacted,
             skip_hash_check: config.skip_hash_check,
             // The snapshot must belong to this cluster, whose members are then marked as removed.
-            source_cluster: self.has_ca.then_some(source_cluster),
+            source_cluster: (self.mode == Mode::AloneWithCa).then_some(source_cluster),
             internal_keys: config.inherited.map(|tokens| tokens.reassigned_to(identity.cluster)),
             users: self.changed_users,
             lmdb: self.options.storage.lmdb.clone(),

@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use solder_base::types::{Revision, is_private};
+use solder_base::types::{Bytes, Revision, is_private};
 use solder_core::snapshot::{self, SnapshotError};
 use solder_core::store::{ReadError, RevRecord, SliceLimits, Store};
 
@@ -146,22 +146,12 @@ fn count_client_leases(store: &Store) -> Result<usize, ReadError> {
 fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>, ReadError> {
     let (_, mut cursor) = store.export()?;
     let mut own_revisions = BTreeSet::from([INITIAL_REVISION]);
-    let mut last_acknowledgement = None;
+    let mut switches = OwnSwitchDetector { devices: own.devices, last_acknowledgement: None };
 
     loop {
         let slice = store.export_slice(&mut cursor, SLICE_LIMITS)?;
         for record in &slice.records {
-            // A device command normally proves that a client has used the store. The exception is a
-            // board that switches its own output, as at a shutdown. It writes the command's
-            // acknowledgement and then the command in one revision, which a client does not do.
-            if own.devices.is_acknowledgement(&record.key) {
-                last_acknowledgement = Some((record.key.clone(), record.rev.main));
-            }
-            let is_own_switch = own
-                .devices
-                .acknowledgement_of(&record.key)
-                .is_some_and(|key| last_acknowledgement == Some((key, record.rev.main)));
-
+            let is_own_switch = switches.observe(record);
             if !is_own_switch && let Some(evidence) = use_in_record(record, own) {
                 return Ok(Some(format!("{evidence} (revision {})", store.revision())));
             }
@@ -181,6 +171,26 @@ fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>
         return Ok(None);
     }
     Ok(Some(format!("it may have held client keys before it was compacted (revision {latest})")))
+}
+
+/// Recognizes the device commands with which a board has switched its own output, as at a shutdown.
+/// The board writes the command's acknowledgement and then the command in one revision, which a
+/// client does not do.
+struct OwnSwitchDetector<'a> {
+    devices: &'a dyn DeviceKeys,
+    last_acknowledgement: Option<(Bytes, Revision)>,
+}
+
+impl OwnSwitchDetector<'_> {
+    /// Takes the next record of the history, and returns whether it is such a command.
+    fn observe(&mut self, record: &RevRecord) -> bool {
+        if self.devices.is_acknowledgement(&record.key) {
+            self.last_acknowledgement = Some((record.key.clone(), record.rev.main));
+        }
+
+        let Some(key) = self.devices.acknowledgement_of(&record.key) else { return false };
+        self.last_acknowledgement == Some((key, record.rev.main))
+    }
 }
 
 /// Describes the use that this record proves, or returns `None` for Solder's own keys.

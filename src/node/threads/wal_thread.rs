@@ -87,15 +87,9 @@ impl<D: Disk> WalThread<D> {
     fn run(&mut self) {
         let mut jobs = Vec::new();
         while !self.has_failed {
-            // Wait for jobs unless appends are ready to be written. On a full disk, wait until the
-            // next retry at most.
-            if self.appends.is_empty() || !self.has_space {
-                let deadline =
-                    if self.has_space { None } else { Some(Instant::now() + RETRY_DELAY) };
-                let is_open = self.mailbox.receive(&mut jobs, deadline);
-                if !is_open {
-                    return;
-                }
+            let is_open = self.wait_for_work(&mut jobs);
+            if !is_open {
+                return;
             }
 
             self.progress.record_progress();
@@ -109,6 +103,18 @@ impl<D: Disk> WalThread<D> {
                 Err(error @ WalError::Full { .. }) => self.on_disk_full(error),
                 Err(error) => self.fail(error),
             }
+        }
+    }
+
+    /// Waits until there is something to do or to retry. Returns false if the thread must exit.
+    fn wait_for_work(&self, jobs: &mut Vec<WalJob>) -> bool {
+        if !self.has_space {
+            self.mailbox.receive(jobs, Some(Instant::now() + RETRY_DELAY))
+        } else if self.appends.is_empty() {
+            self.mailbox.receive(jobs, None)
+        } else {
+            // Appends have arrived during the last sync.
+            true
         }
     }
 

@@ -88,7 +88,7 @@ impl WatchFeed {
             SliceLimits { bytes: REPORT_LIMITS.bytes.saturating_sub(self.bytes), ..REPORT_LIMITS };
         let reader = HistoryReader { store, interest: &self.interest, include_compacted: false };
         let from = KeyRev { main: previously_seen_to.next(), sub: 0 };
-        let (mut events, next) = match reader.read(from, limits) {
+        let (events, next) = match reader.read(from, limits) {
             Ok(read) => read,
             // A copy from another member has replaced the store, and lacks this history. Report no
             // events, so that the hub finds out by scanning.
@@ -96,8 +96,13 @@ impl WatchFeed {
             Err(ReadError::Store(error)) => return Err(error),
         };
 
-        // Reading stopped at `next`, possibly within a revision, so only the revisions before it
-        // are complete.
+        self.add_whole_revisions(events, next);
+        Ok(())
+    }
+
+    /// Adds events to the report. Reading stopped at `next`, possibly within a revision, so only the
+    /// revisions before it are complete.
+    fn add_whole_revisions(&mut self, mut events: Vec<RawEvent>, next: KeyRev) {
         let last_complete = Revision(next.main.0 - 1);
         let complete_len = events.partition_point(|event| event.record.rev.main <= last_complete);
         events.truncate(complete_len);
@@ -107,7 +112,6 @@ impl WatchFeed {
 
         self.bytes += events.iter().map(RawEvent::weight_bytes).sum::<u64>();
         self.events.extend(events);
-        Ok(())
     }
 
     /// The events since the last call.

@@ -1,5 +1,5 @@
-//! The server side of an HTTP/1.1 connection. It buffers input, and serves the requests one after
-//! another.
+//! The buffered input, the output and the memory reservations of one client connection. `http1`
+//! uses them to serve requests.
 //!
 //! ```text
 //!   input:   processed | head | processed part of the body | unread: rest of the body, next requests
@@ -9,9 +9,6 @@
 //! A connection holds no buffer between requests. During a request the head (request line and
 //! headers) stays in the input buffer, so that the handler can borrow from it.
 //!
-//! `run` first performs the TLS handshake if the client starts one, and hands an HTTP/2 client back
-//! to its caller. Each request passes the `Host` and `Origin` checks before it reaches the handler.
-//!
 //! This module sets no timers. `set_phase` records what the connection is waiting for, and the
 //! sweeper task closes a connection that exceeds the timeout of that phase.
 
@@ -20,16 +17,12 @@ use std::net::IpAddr;
 use std::ops::Range;
 use std::rc::Rc;
 
-use solder_base::system::{host_name, is_own_address};
-
-use super::exchange::Exchange;
-use super::guard::{BoardIdentity, GuardError, RequestSource};
-use super::head::{HeadError, RequestHead, parse_head};
+use super::head::RequestHead;
 use super::limits::{BUFFER_BYTES, LINGER_BYTES_MAX, PIPELINED_BYTES_MAX};
-use super::shared::{Backpressure, ServerState};
+use super::shared::ServerState;
 use super::socket::{ClientSocket, Phase};
-use super::tls::{HANDSHAKE_BYTE, SEND_BUFFER_BYTES};
-use super::{BodyError, Closed, Handler, ResponseHead, response};
+use super::tls::SEND_BUFFER_BYTES;
+use super::{BodyError, Closed};
 
 /// One client connection and its input buffer.
 pub(super) struct Connection {
@@ -45,7 +38,7 @@ pub(super) struct Connection {
     pub is_eof: bool,
     pub addresses: ConnectionAddresses,
     /// Plain HTTP is refused.
-    needs_tls: bool,
+    pub needs_tls: bool,
 }
 
 /// The two addresses of a connection.
@@ -55,98 +48,6 @@ pub(super) struct ConnectionAddresses {
     pub local: IpAddr,
     /// The client's address.
     pub peer: IpAddr,
-}
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.release_body();
-        self.shared.unregister(self.id);
-    }
-}
-
-/// Looks up the board's addresses and host name on every use, because they can appear or change
-/// after startup.
-struct SystemIdentity<'h, H>(&'h H);
-
-impl<H: Handler> BoardIdentity for SystemIdentity<'_, H> {
-    fn has_address(&self, address: IpAddr) -> bool {
-        is_own_address(address)
-    }
-
-    fn names(&self) -> Vec<String> {
-        let full_name = host_name();
-        let short_name = full_name.split('.').next().unwrap_or_default().to_owned();
-
-        let mut names = vec![full_name, short_name];
-        names.extend(self.0.host_names());
-        names
-    }
-}
-
-const EMPTY: ResponseHead<'static> = ResponseHead { status: 200, content_type: "", headers: &[] };
-
-/// Extra request headers that web pages may send to `/kv/`. Browsers merge this line with the one
-/// in every response.
-const PRECONDITIONS: (&str, &str) =
-    ("Access-Control-Allow-Headers", "if-match, if-none-match, last-event-id");
-
-/// Builds the response to a CORS preflight request. Without `Access-Control-Request-Headers` it is
-/// identical to etcd's.
-fn preflight(exchange: &Exchange<'_>) -> ResponseHead<'static> {
-    match exchange.header("Access-Control-Request-Headers") {
-        Some(_) => ResponseHead { headers: &[PRECONDITIONS], ..EMPTY },
-        None => EMPTY,
-    }
-}
-
-/// Serves a connection until it ends. If the client speaks HTTP/2, returns the connection to the
-/// caller instead.
-pub(super) async fn run<H: Handler>(
-    mut connection: Connection,
-    handler: Rc<H>,
-) -> Option<Connection> {
-    // The handshake future is boxed, so that its memory is freed once it completes.
-    if connection.may_use_tls() {
-        Box::pin(connection.negotiate_tls()).await.ok()?;
-    }
-
-    while let Some(head) = connection.next_request().await {
-        if !serve(&mut connection, head, &*handler).await {
-            return None;
-        }
-        connection.release_body();
-    }
-
-    if connection.has_http2_preface() {
-        return Some(connection);
-    }
-
-    // With TLS this sends close_notify, so the client knows that nothing was truncated.
-    connection.socket.shutdown_write();
-    None
-}
-
-/// Returns whether another request may follow.
-async fn serve<H: Handler>(connection: &mut Connection, head: RequestHead, handler: &H) -> bool {
-    if let Err(error) = connection.check_origin(&head, handler) {
-        Box::pin(connection.reject(403, &error.to_string())).await;
-        return false;
-    }
-
-    // Wait while slow clients hold far too much unsent response data.
-    Backpressure(connection.shared.clone()).wait_if_exhausted().await;
-    let mut exchange = Exchange::new(connection, head);
-    let outcome = match exchange.method() {
-        // These futures are boxed, so that an idle connection does not reserve memory for the
-        // largest response.
-        "OPTIONS" => Box::pin(exchange.reply(preflight(&exchange), b"")).await,
-        _ => Box::pin(handler.handle(&mut exchange)).await,
-    };
-
-    match outcome {
-        Ok(()) => exchange.end().await,
-        Err(Closed) => false,
-    }
 }
 
 impl Connection {
@@ -174,42 +75,31 @@ impl Connection {
         }
     }
 
-    /// Returns true if the first byte must be inspected for TLS: there is a certificate, or this
-    /// address requires TLS.
-    fn may_use_tls(&self) -> bool {
-        let handshakes = self.shared.handshakes.as_ref();
-        handshakes.is_some_and(|handshakes| self.needs_tls || handshakes.config().is_some())
-    }
-
-    /// Performs the TLS handshake if the client starts one.
-    async fn negotiate_tls(&mut self) -> Result<(), Closed> {
-        let handshakes = self.shared.handshakes.as_ref().ok_or(Closed)?;
-        let Ok(Some(first_byte)) = self.socket.peek_byte().await else { return Err(Closed) };
-
-        if first_byte == HANDSHAKE_BYTE && handshakes.config().is_some() {
-            if let Err(error) = self.socket.accept_tls(handshakes).await {
-                self.log_tls_failure(&error);
-                return Err(Closed);
-            }
-        } else if self.needs_tls {
-            self.reject(400, "this address requires HTTPS. Use https:// instead of http://").await;
-            return Err(Closed);
-        }
-        Ok(())
-    }
-
-    fn log_tls_failure(&self, error: &io::Error) {
-        let from = self.addresses.peer;
-        match super::tls::describe_failure(error) {
-            Some(reason) => {
-                self.shared.warn("tls", format_args!("rejected the TLS client at {from}: {reason}"))
-            }
-            None => log::debug!("TLS handshake with the client at {from} failed: {error}"),
-        }
-    }
-
     pub(super) fn set_phase(&self, phase: Phase) {
         self.shared.set_phase(&self.socket, phase);
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.release_body();
+        self.shared.unregister(self.id);
+    }
+}
+
+/// Input.
+impl Connection {
+    /// Marks the start of the unread input as the head of the current request.
+    pub(super) fn begin_request(&mut self, head: RequestHead) -> RequestHead {
+        self.set_phase(Phase::Busy);
+        self.head = self.cursor..self.cursor + head.length();
+        self.cursor = self.head.end;
+        head
+    }
+
+    /// Marks the previous request's head as processed.
+    pub(super) fn discard_head(&mut self) {
+        self.head = self.cursor..self.cursor;
     }
 
     /// The bytes of the current request's head.
@@ -251,65 +141,8 @@ impl Connection {
         self.cursor = 0;
     }
 
-    /// Reads the next request head. Returns `None` if the connection ends or switches to HTTP/2.
-    async fn next_request(&mut self) -> Option<RequestHead> {
-        self.head = self.cursor..self.cursor;
-
-        // The number of unread bytes at the last attempt to parse.
-        let mut parsed_bytes = 0;
-        loop {
-            if self.unread().is_empty() {
-                self.wait_idle().await.ok()?;
-            } else if self.is_worth_parsing(parsed_bytes) {
-                parsed_bytes = self.unread().len();
-                match parse_head(self.unread(), self.shared.limits.head_bytes_max) {
-                    Ok(Some(head)) => return Some(self.begin_request(head)),
-                    Ok(None) => {}
-                    Err(HeadError::Version) if self.has_http2_preface() => return None,
-                    Err(error) => {
-                        let (status, text) = error_response(error);
-                        Box::pin(self.reject(status, text)).await;
-                        return None;
-                    }
-                }
-            }
-
-            if !self.unread().is_empty() {
-                self.set_phase(Phase::Head);
-            }
-            if let Ok(0) | Err(_) = self.fill().await {
-                return None;
-            }
-        }
-    }
-
-    /// Returns true if the input starts with the HTTP/2 connection preface, which resembles a
-    /// request line.
-    fn has_http2_preface(&self) -> bool {
-        cfg!(feature = "grpc") && self.unread().starts_with(b"PRI * HTTP/2.0\r\n\r\n")
-    }
-
-    fn begin_request(&mut self, head: RequestHead) -> RequestHead {
-        self.set_phase(Phase::Busy);
-        self.head = self.cursor..self.cursor + head.length();
-        self.cursor = self.head.end;
-        head
-    }
-
-    /// Returns true after an empty line, or when the input has doubled since the last parse. This
-    /// keeps parsing cheap when a head arrives byte by byte, and still rejects a malformed head
-    /// early.
-    fn is_worth_parsing(&self, parsed_bytes: usize) -> bool {
-        let unread = self.unread();
-        // The head ends with an empty line, which may have begun in the last two bytes that were
-        // already parsed.
-        let new = &unread[parsed_bytes.saturating_sub(2)..];
-        unread.len() >= 2 * parsed_bytes
-            || new.windows(2).any(|pair| pair == b"\n\n" || pair == b"\n\r")
-    }
-
     /// Releases the input buffer, and waits until the socket is readable.
-    async fn wait_idle(&mut self) -> Result<(), Closed> {
+    pub(super) async fn wait_idle(&mut self) -> Result<(), Closed> {
         if self.is_eof || self.shared.is_stopping() {
             return Err(Closed);
         }
@@ -391,32 +224,10 @@ impl Connection {
             }
         }
     }
+}
 
-    /// Waits until memory is reserved for a body of this size and for the values decoded from it.
-    pub(super) async fn reserve_body(&mut self, bytes: usize) -> Result<(), BodyError> {
-        self.socket.hold_memory(self.shared.reserve_body(bytes).await?);
-        Ok(())
-    }
-
-    /// Reserves memory for this many bytes of a WebSocket message.
-    pub(super) fn reserve_message(&mut self, bytes: usize) -> Result<(), BodyError> {
-        let before = counted_bytes(self.message_bytes);
-        let after = counted_bytes(self.message_bytes + bytes);
-        if after > before && !self.shared.reserve_message(after - before, before) {
-            return Err(BodyError::Busy);
-        }
-
-        self.message_bytes += bytes;
-        Ok(())
-    }
-
-    /// Releases the memory reservations of the current request or WebSocket message.
-    pub(super) fn release_body(&mut self) {
-        self.socket.hold_memory(None);
-        let message_bytes = std::mem::take(&mut self.message_bytes);
-        self.shared.release_message(counted_bytes(message_bytes));
-    }
-
+/// Output.
+impl Connection {
     /// Sends all parts. Returns once the kernel has accepted them.
     pub(super) async fn send(&self, mut parts: &mut [IoSlice<'_>]) -> Result<(), Closed> {
         let phase = self.socket.phase();
@@ -458,30 +269,6 @@ impl Connection {
         Ok(())
     }
 
-    fn check_origin<H: Handler>(&self, head: &RequestHead, handler: &H) -> Result<(), GuardError> {
-        let header = |name| head.header(self.head_bytes(), name);
-        let request = RequestSource {
-            local_ip: self.addresses.local,
-            is_tls: self.socket.is_tls(),
-            host: header("host"),
-            origin: header("origin"),
-            user_agent: header("user-agent"),
-        };
-        self.shared.guard.check(&request, &SystemIdentity(handler))
-    }
-
-    /// Sends a plain-text error response, and closes the connection.
-    async fn reject(&self, status: u16, text: &str) {
-        let mut out = self.shared.pool.take();
-        response::write_error(&mut out, status, &[("X-Content-Type-Options", "nosniff")], text);
-        let sent = self.send(&mut [IoSlice::new(&out)]).await;
-        self.shared.pool.put_back(out);
-
-        if sent.is_ok() {
-            self.linger().await;
-        }
-    }
-
     /// Discards input for a short time before closing. Closing a socket with unread input resets
     /// the connection, and the client could then lose the response.
     pub(super) async fn linger(&self) {
@@ -507,25 +294,38 @@ impl Connection {
     }
 }
 
+/// Memory reservations.
+impl Connection {
+    /// Waits until memory is reserved for a body of this size and for the values decoded from it.
+    pub(super) async fn reserve_body(&mut self, bytes: usize) -> Result<(), BodyError> {
+        self.socket.hold_memory(self.shared.reserve_body(bytes).await?);
+        Ok(())
+    }
+
+    /// Reserves memory for this many bytes of a WebSocket message.
+    pub(super) fn reserve_message(&mut self, bytes: usize) -> Result<(), BodyError> {
+        let before = counted_bytes(self.message_bytes);
+        let after = counted_bytes(self.message_bytes + bytes);
+        if after > before && !self.shared.reserve_message(after - before, before) {
+            return Err(BodyError::Busy);
+        }
+
+        self.message_bytes += bytes;
+        Ok(())
+    }
+
+    /// Releases the memory reservations of the current request or WebSocket message.
+    pub(super) fn release_body(&mut self) {
+        self.socket.hold_memory(None);
+        let message_bytes = std::mem::take(&mut self.message_bytes);
+        self.shared.release_message(counted_bytes(message_bytes));
+    }
+}
+
 /// The part of a WebSocket message that counts against the server-wide limit. Small messages are
 /// exempt, because the connection limit bounds their total size.
 fn counted_bytes(held: usize) -> usize {
     held.saturating_sub(BUFFER_BYTES)
-}
-
-fn error_response(error: HeadError) -> (u16, &'static str) {
-    match error {
-        HeadError::Malformed(reason) => (400, reason),
-        HeadError::TooLarge => (431, "the request line and headers are too large"),
-        HeadError::Version if cfg!(feature = "grpc") => {
-            (505, "use only HTTP/1.1, or HTTP/2 for gRPC")
-        }
-        HeadError::Version => (
-            505,
-            "this build supports only HTTP/1.1, so gRPC clients such as etcdctl cannot connect",
-        ),
-        HeadError::Expectation => (417, "the Expect header supports only 100-continue"),
-    }
 }
 
 #[cfg(test)]
@@ -535,7 +335,8 @@ mod tests {
     use async_io::Async;
 
     use super::*;
-    use crate::http::Options;
+    use crate::http::http1::run;
+    use crate::http::{Exchange, Handler, Options, ResponseHead};
 
     struct EmptyHandler;
 

@@ -17,6 +17,11 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
+const BROWSERS: [&[u8]; 2] = [b"Mozilla/", b"Opera/"];
+
+/// Programs on Windows that send a `User-Agent` like a browser's.
+const NON_BROWSERS: [&[u8]; 2] = [b"PowerShell/", b"WinHttp."];
+
 /// Checks the `Host` and `Origin` headers. The lists come from `--host-whitelist` and `--cors`, and
 /// `*` allows all.
 pub struct OriginGuard {
@@ -58,27 +63,6 @@ pub enum GuardError {
     Origin(String),
 }
 
-fn allows(list: &[String], matches: impl Fn(&str) -> bool) -> bool {
-    list.iter().any(|entry| entry == "*" || matches(entry))
-}
-
-impl RequestSource<'_> {
-    /// Browsers send a `User-Agent` of `Mozilla/..`, and the page's origin where it matters.
-    fn is_browser(&self) -> bool {
-        self.origin.is_some() || self.user_agent.is_some_and(is_browser_agent)
-    }
-}
-
-fn is_browser_agent(agent: &[u8]) -> bool {
-    BROWSERS.iter().any(|name| agent.starts_with(name))
-        && !NON_BROWSERS.iter().any(|name| memchr::memmem::find(agent, name).is_some())
-}
-
-const BROWSERS: [&[u8]; 2] = [b"Mozilla/", b"Opera/"];
-
-/// Programs on Windows that send a `User-Agent` like a browser's.
-const NON_BROWSERS: [&[u8]; 2] = [b"PowerShell/", b"WinHttp."];
-
 impl OriginGuard {
     /// Creates a guard from the lists in [`Options`](super::Options).
     pub fn new(host_whitelist: &[String], cors: &[String]) -> OriginGuard {
@@ -107,32 +91,28 @@ impl OriginGuard {
         Ok(())
     }
 
-    /// Applies the table in the module header. `is_exempt` covers the cases that need no lookup of
-    /// the board's names and addresses:
-    ///
-    /// - An IP address is exempt if the client is not a browser, or if it is loopback or the
-    ///   address that the client has connected to.
-    /// - A name is exempt if it is `localhost`. Any name is exempt for a client that is not a
-    ///   browser, unless it has connected by loopback or there is a whitelist.
+    /// Applies the table in the module header. The lookups in `board` come last.
     fn is_host_allowed(
         &self,
         request: &RequestSource<'_>,
         name: &str,
         board: &impl BoardIdentity,
     ) -> bool {
-        let is_browser = request.is_browser();
-        let address = address_of(name);
-        let local_ip = request.local_ip.to_canonical();
-        let allows_any_name = !is_browser && !local_ip.is_loopback() && self.hosts.is_empty();
-        let is_exempt = match address {
-            Some(address) => !is_browser || address.is_loopback() || address == local_ip,
-            None => allows_any_name || is_same_name(name, "localhost"),
-        };
-
-        is_exempt
+        self.may_use_foreign_host(request, name)
+            || request.is_local_host(name)
             || allows(&self.hosts, |entry| is_same_name(name, host_of(entry)))
-            || address.is_some_and(|address| board.has_address(address))
-            || board.names().iter().any(|entry| matches_own_name(name, host_of(entry)))
+            || is_board_host(name, board)
+    }
+
+    /// Whether the client may use `name` even if it does not belong to this board.
+    fn may_use_foreign_host(&self, request: &RequestSource<'_>, name: &str) -> bool {
+        if request.is_browser() {
+            return false;
+        }
+
+        let is_address = address_of(name).is_some();
+        let checks_names = request.local_ip.to_canonical().is_loopback() || !self.hosts.is_empty();
+        is_address || !checks_names
     }
 
     fn check_origin(&self, origin: &[u8]) -> Result<(), GuardError> {
@@ -140,6 +120,35 @@ impl OriginGuard {
         let matches = |entry: &str| entry.trim_end_matches('/').eq_ignore_ascii_case(&origin);
         if allows(&self.origins, matches) { Ok(()) } else { Err(GuardError::Origin(origin)) }
     }
+}
+
+impl RequestSource<'_> {
+    /// Browsers send a `User-Agent` of `Mozilla/..`, and the page's origin where it matters.
+    fn is_browser(&self) -> bool {
+        self.origin.is_some() || self.user_agent.is_some_and(is_browser_agent)
+    }
+
+    /// Whether `name` means loopback, or the address to which the client has connected.
+    fn is_local_host(&self, name: &str) -> bool {
+        match address_of(name) {
+            Some(address) => address.is_loopback() || address == self.local_ip.to_canonical(),
+            None => is_same_name(name, "localhost"),
+        }
+    }
+}
+
+fn is_browser_agent(agent: &[u8]) -> bool {
+    BROWSERS.iter().any(|name| agent.starts_with(name))
+        && !NON_BROWSERS.iter().any(|name| memchr::memmem::find(agent, name).is_some())
+}
+
+fn allows(list: &[String], matches: impl Fn(&str) -> bool) -> bool {
+    list.iter().any(|entry| entry == "*" || matches(entry))
+}
+
+fn is_board_host(name: &str, board: &impl BoardIdentity) -> bool {
+    address_of(name).is_some_and(|address| board.has_address(address))
+        || board.names().iter().any(|entry| matches_own_name(name, host_of(entry)))
 }
 
 /// The host `board` of `http://board:2379/`, of `board:2379`, and of `board` itself.

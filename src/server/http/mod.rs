@@ -2,13 +2,13 @@
 //! crate.
 //!
 //! ```text
-//!   listener --> server --a task for each client--> connection --an Exchange for each request--> Handler::handle
+//!   listener --> server --a task for each client--> http1 -------an Exchange for each request--> Handler::handle
 //!                  |                                    '--> http2, after its preface --> Handler::handle_stream
 //!               sweeper: closes slow connections
 //! ```
 //!
-//! `socket` does the I/O, plain or TLS. `head`, `guard` and `response` parse, check and serialize
-//! without I/O. `body` and `websocket` extend an exchange.
+//! `socket` does the I/O, plain or TLS, and `connection` buffers it. `head`, `guard` and `response`
+//! parse, check and serialize without I/O. `body` and `websocket` extend an exchange.
 //!
 //! - Anything that two parsers could read differently is refused, never repaired.
 //! - An idle connection holds no buffer. The limits are defined in `limits`.
@@ -24,6 +24,7 @@ mod connection;
 mod exchange;
 mod guard;
 mod head;
+mod http1;
 #[cfg(feature = "grpc")]
 mod http2;
 mod limits;

@@ -14,14 +14,14 @@ use smol::{LocalExecutor, Task};
 use solder_base::logging::RateLimit;
 use solder_base::signal::within;
 
-use super::connection::{self, Connection, ConnectionAddresses};
+use super::connection::{Connection, ConnectionAddresses};
 #[cfg(feature = "grpc")]
 use super::http2;
 use super::limits::Options;
 use super::shared::ServerState;
 use super::socket::ClientSocket;
 use super::sweeper::sweep;
-use super::{Handler, Listener, response};
+use super::{Handler, Listener, http1, response};
 
 /// The most connections that are accepted before other tasks get their turn.
 const ACCEPT_BATCH: usize = 16;
@@ -169,7 +169,7 @@ fn spawn_connection<H: Handler>(
     let connection =
         Connection::new(shared.clone(), ClientSocket::new(socket), addresses, needs_tls);
 
-    let serving = connection::run(connection, handler.clone());
+    let serving = http1::run(connection, handler.clone());
     #[cfg(feature = "grpc")]
     let serving = {
         let handler = handler.clone();

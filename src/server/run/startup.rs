@@ -124,20 +124,7 @@ impl DynamicStartup<'_> {
             self.options.recovery.force_new_cluster = false;
         }
 
-        // Without data, join, unless an earlier attempt has already made this board the founder.
-        let mut board_keys = TlsIdentity::open(&self.tls_dir)?;
-        let mut founding = self.read_founder_state(board_keys.as_ref())?;
-        let must_join = !has_data && founding.is_none();
-        if must_join && let Some(url) = url {
-            board_keys = Some(self.join(url)?);
-            founding = self.read_founder_state(board_keys.as_ref())?;
-        }
-
-        if let Some(founding) = &founding
-            && let Some(keys) = &mut board_keys
-        {
-            self.found_cluster(founding, keys)?;
-        }
+        let (board_keys, founding) = self.obtain_keys(url, has_data)?;
 
         // A board that still has no certificate starts as a static member, which locks the data
         // directory again.
@@ -157,6 +144,31 @@ impl DynamicStartup<'_> {
             founding,
             ignored_url,
         })
+    }
+
+    /// Opens this board's keys, or gets them by joining or founding the cluster. Also returns the
+    /// state of a founding that is not finished.
+    fn obtain_keys(
+        &mut self,
+        url: Option<&JoinUrl>,
+        has_data: bool,
+    ) -> Result<(Option<TlsIdentity>, Option<FounderState>), ServeError> {
+        // Without data, join, unless an earlier attempt has already made this board the founder.
+        let mut board_keys = TlsIdentity::open(&self.tls_dir)?;
+        let mut founding = self.read_founder_state(board_keys.as_ref())?;
+        let must_join = !has_data && founding.is_none();
+        if must_join && let Some(url) = url {
+            board_keys = Some(self.join(url)?);
+            founding = self.read_founder_state(board_keys.as_ref())?;
+        }
+
+        if let Some(founding) = &founding
+            && let Some(keys) = &mut board_keys
+        {
+            self.found_cluster(founding, keys)?;
+        }
+
+        Ok((board_keys, founding))
     }
 
     /// Checks whether the keys were copied from another board. A board without data discards such

@@ -11,6 +11,7 @@ use solder_core::store::{DefragmentReport, Defragmented, FlushReport, StoreError
 
 use super::{SPACE_CHECK_INTERVAL, StoreThread};
 use crate::threads::defragment::{DefragmentError, DefragmentReply};
+use crate::threads::flush_scheduler::FlushOutcome;
 use crate::threads::reports::ThreadReport;
 
 impl StoreThread {
@@ -24,9 +25,8 @@ impl StoreThread {
 
     pub(super) fn flush_done(&mut self, result: Result<FlushReport, StoreError>, took: Duration) {
         match self.flush.on_flush_done(&mut self.store, result, took, Instant::now()) {
-            Ok(true) => self.report_flushed(Some(took)),
-            // The disk is full, and the scheduler retries the flush.
-            Ok(false) => self.inbox.send(ThreadReport::DatabaseSpace(false)),
+            Ok(FlushOutcome::Written) => self.report_flushed(Some(took)),
+            Ok(FlushOutcome::DiskFull) => self.inbox.send(ThreadReport::DatabaseSpace(false)),
             Err(error) => self.fail(error),
         }
     }
@@ -42,15 +42,16 @@ impl StoreThread {
     /// copy would otherwise keep it. It does not wait if a slow reader or a full disk blocks the
     /// removal, as these can last a long time.
     fn waits_for_removal(&self) -> bool {
-        // The removal needs a flush, and a flush needs the WAL to have synced the applied entries.
-        // `durable` is the last synced index, and `space_check_at` is set while the disk is full.
-        let is_low_on_space = self.space_check_at.is_some();
-        let wal_is_full = is_low_on_space && self.durable < self.store.applied().index;
-        let can_flush = !self.flush.is_disk_full() && !wal_is_full;
-
         // Garbage collection (GC) is the removal. It is not pending while a reader blocks it.
-        let can_progress = self.store.is_gc_pending() && can_flush;
+        let can_progress = self.store.is_gc_pending() && !self.is_flush_blocked();
         can_progress && !self.store.is_gc_done(self.defragment.compacted)
+    }
+
+    /// A full disk blocks a flush directly, or by keeping the WAL from syncing the applied entries.
+    fn is_flush_blocked(&self) -> bool {
+        let is_low_on_space = self.space_check_at.is_some();
+        let has_unsynced_entries = self.durable < self.store.applied().index;
+        self.flush.is_disk_full() || (is_low_on_space && has_unsynced_entries)
     }
 
     fn start_defragment(&mut self) {

@@ -29,7 +29,8 @@ use solder_core::store::{DefragmentReport, FlushReport, PinId, ReadError, Store,
 
 pub(crate) use self::apply::revision_to_pin;
 use super::defragment::{DefragmentReply, DefragmentRequests};
-use super::flush_thread::{FlushScheduler, FlushTask};
+use super::flush_scheduler::FlushScheduler;
+use super::flush_thread::FlushTask;
 use super::liveness::ProgressClock;
 use super::long_commands::LongCommandLog;
 use super::mailbox::Mailbox;

@@ -12,6 +12,8 @@ mod identity;
 mod passwords;
 mod permission;
 mod requirements;
+mod token_rights;
+mod user_roles;
 
 pub(crate) use self::cookie::{ACCESS_COOKIE, USER_COOKIE};
 pub(crate) use self::credentials::{authorization, send_unauthorized};

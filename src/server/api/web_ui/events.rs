@@ -69,22 +69,6 @@ const MESSAGES_MAX: usize = 16;
 /// The watch on the services. All higher IDs belong to the `KeyWatch`.
 const SERVICES_WATCH: WatchId = WatchId(0);
 
-/// The key prefix that the web UI displays. Its watch is canceled at the first change and restarted
-/// after a pause.
-struct KeyWatch {
-    prefix: Bytes,
-    /// Each restart uses a new ID, so that late messages from the canceled watch are ignored.
-    watch: WatchId,
-    /// Set while the watch is canceled.
-    pause: Option<WatchPause>,
-}
-
-struct WatchPause {
-    until: Instant,
-    /// The restarted watch reports the changes after this revision.
-    resume_after: Revision,
-}
-
 /// The parts that the parameter `show` selects.
 #[derive(Clone, Copy, Default)]
 struct ShownParts {
@@ -232,92 +216,6 @@ impl<'a, 'x> EventStream<'a, 'x> {
         self.follow_changes().await
     }
 
-    async fn send(&mut self, name: &str, data: &Value) -> HandlerResult {
-        self.send_text(name, &data.to_string()).await
-    }
-
-    /// `json` must not contain line breaks, because it is sent as one `data` line.
-    async fn send_text(&mut self, name: &str, json: &str) -> HandlerResult {
-        self.sent_at = Instant::now();
-        self.backpressure.wait().await;
-
-        let event = format!("event: {name}\ndata: {json}\n\n");
-        Ok(self.exchange.chunk(event.as_bytes()).await?)
-    }
-
-    async fn send_hello(&mut self, caller: &Caller) -> HandlerResult {
-        let limits = match caller {
-            Caller::Trusted | Caller::Unauthenticated(_) => json!({}),
-            Caller::User(user) => json!({ "access": user.login.user }),
-            Caller::Access(grant) => json!({
-                "access": grant.credential.token_name(),
-                "readOnly": grant.rights.read_only,
-                "prefix": String::from_utf8_lossy(&grant.rights.prefix),
-            }),
-        };
-
-        let hello = json!({
-            "board": self.api.member.name(),
-            "token": self.api.web_ui.csrf_token,
-            "limits": limits,
-        });
-        self.send("hello", &hello).await
-    }
-
-    async fn send_denied(&mut self, name: &str, error: &ApiError) -> HandlerResult {
-        self.send("denied", &json!({ "show": name, "why": error.text() })).await
-    }
-
-    async fn send_all(&mut self, events: Vec<(&str, String)>) -> HandlerResult {
-        for (name, json) in events {
-            self.send_text(name, &json).await?;
-        }
-        Ok(())
-    }
-
-    /// Sends all services, and starts watching for later changes.
-    async fn watch_services(&mut self, caller: &Caller) -> HandlerResult {
-        let all_services = Bytes::from(SERVICES_PREFIX.as_bytes());
-        let range = match authorize_prefix(self.api, caller, all_services).await {
-            Ok(prefix) => KeyRange::prefix(&prefix),
-            Err(error) => return self.send_denied("services", &error).await,
-        };
-        self.services = Some(range.key.clone());
-
-        let request = RangeRequest { range: range.clone(), ..RangeRequest::default() };
-        let serializable = true;
-        let mut reader = self.api.member.range(request, serializable).await?;
-        self.stream.create(SERVICES_WATCH, changes_after(range, reader.revision()))?;
-
-        let mut is_first = true;
-        loop {
-            let slice = reader.next().await?;
-            let items: Vec<Value> =
-                slice.rows.iter().filter_map(|row| services::record_json(&row)).collect();
-            let is_last = slice.end.is_some();
-            let event = json!({ "all": is_first, "more": !is_last, "items": items });
-            self.send("services", &event).await?;
-
-            if is_last {
-                return Ok(());
-            }
-            is_first = false;
-        }
-    }
-
-    async fn watch_keys(&mut self, prefix: Bytes, caller: &Caller) -> HandlerResult {
-        let prefix = match authorize_prefix(self.api, caller, prefix).await {
-            Ok(prefix) => prefix,
-            Err(error) => return self.send_denied("keys", &error).await,
-        };
-
-        let range = KeyRange::prefix(&prefix);
-        let watch = WatchId(SERVICES_WATCH.0 + 1);
-        self.stream.create(watch, changes_after(range, self.api.member.header().revision))?;
-        self.key_watch = Some(KeyWatch { prefix, watch, pause: None });
-        Ok(())
-    }
-
     /// Sends changes until the client disconnects or has to reconnect.
     async fn follow_changes(&mut self) -> HandlerResult {
         loop {
@@ -370,6 +268,162 @@ impl<'a, 'x> EventStream<'a, 'x> {
         deadline
     }
 
+    /// Restarts the key watch if its pause is over, and sends a keep-alive if one is due.
+    async fn on_timer(&mut self) -> HandlerResult {
+        let now = Instant::now();
+        if let Some(key_watch) = &mut self.key_watch {
+            key_watch.resume_if_due(&mut self.stream, now)?;
+        }
+
+        if self.sent_at + KEEP_ALIVE <= now {
+            self.send("alive", &json!({})).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Writing events.
+impl EventStream<'_, '_> {
+    async fn send(&mut self, name: &str, data: &Value) -> HandlerResult {
+        self.send_text(name, &data.to_string()).await
+    }
+
+    /// `json` must not contain line breaks, because it is sent as one `data` line.
+    async fn send_text(&mut self, name: &str, json: &str) -> HandlerResult {
+        self.sent_at = Instant::now();
+        self.backpressure.wait().await;
+
+        let event = format!("event: {name}\ndata: {json}\n\n");
+        Ok(self.exchange.chunk(event.as_bytes()).await?)
+    }
+
+    async fn send_hello(&mut self, caller: &Caller) -> HandlerResult {
+        let limits = match caller {
+            Caller::Trusted | Caller::Unauthenticated(_) => json!({}),
+            Caller::User(user) => json!({ "access": user.login.user }),
+            Caller::Access(grant) => json!({
+                "access": grant.credential.token_name(),
+                "readOnly": grant.rights.read_only,
+                "prefix": String::from_utf8_lossy(&grant.rights.prefix),
+            }),
+        };
+
+        let hello = json!({
+            "board": self.api.member.name(),
+            "token": self.api.web_ui.csrf_token,
+            "limits": limits,
+        });
+        self.send("hello", &hello).await
+    }
+
+    async fn send_denied(&mut self, name: &str, error: &ApiError) -> HandlerResult {
+        self.send("denied", &json!({ "show": name, "why": error.text() })).await
+    }
+
+    async fn send_all(&mut self, events: Vec<(&str, String)>) -> HandlerResult {
+        for (name, json) in events {
+            self.send_text(name, &json).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Services and keys, which are watched in the store.
+impl EventStream<'_, '_> {
+    /// Sends all services, and starts watching for later changes.
+    async fn watch_services(&mut self, caller: &Caller) -> HandlerResult {
+        let all_services = Bytes::from(SERVICES_PREFIX.as_bytes());
+        let range = match authorize_prefix(self.api, caller, all_services).await {
+            Ok(prefix) => KeyRange::prefix(&prefix),
+            Err(error) => return self.send_denied("services", &error).await,
+        };
+        self.services = Some(range.key.clone());
+
+        let request = RangeRequest { range: range.clone(), ..RangeRequest::default() };
+        let serializable = true;
+        let mut reader = self.api.member.range(request, serializable).await?;
+        self.stream.create(SERVICES_WATCH, changes_after(range, reader.revision()))?;
+
+        let mut is_first = true;
+        loop {
+            let slice = reader.next().await?;
+            let items: Vec<Value> =
+                slice.rows.iter().filter_map(|row| services::record_json(&row)).collect();
+            let is_last = slice.end.is_some();
+            let event = json!({ "all": is_first, "more": !is_last, "items": items });
+            self.send("services", &event).await?;
+
+            if is_last {
+                return Ok(());
+            }
+            is_first = false;
+        }
+    }
+
+    async fn watch_keys(&mut self, prefix: Bytes, caller: &Caller) -> HandlerResult {
+        let prefix = match authorize_prefix(self.api, caller, prefix).await {
+            Ok(prefix) => prefix,
+            Err(error) => return self.send_denied("keys", &error).await,
+        };
+
+        let range = KeyRange::prefix(&prefix);
+        let watch = WatchId(SERVICES_WATCH.0 + 1);
+        self.stream.create(watch, changes_after(range, self.api.member.header().revision))?;
+        self.key_watch = Some(KeyWatch { prefix, watch, pause: None });
+        Ok(())
+    }
+
+    /// Sends a change, batched with the changes that follow shortly. Returns `Break` if the history
+    /// was compacted, in which case the web UI has to reconnect.
+    async fn send_changes(&mut self, first: WatchMessage) -> HandlerResult<ControlFlow<()>> {
+        // Only changes to services wait for a batch. `keys_changed` limits the rate of `keys`
+        // events.
+        if !is_key_watch(first.watch) {
+            Timer::after(BATCH_WINDOW).await;
+        }
+
+        // A later change to a service's key replaces an earlier change.
+        let mut changed_services: BTreeMap<Bytes, Value> = BTreeMap::new();
+        let mut next = Some(first);
+        let mut message_count = 0;
+        while let Some(WatchMessage { watch, revision, payload }) = next {
+            if is_key_watch(watch) {
+                self.keys_changed(watch, revision).await?;
+            } else {
+                let Some(events) = into_events(payload) else { return Ok(ControlFlow::Break(())) };
+                for event in &events {
+                    if let Some(item) = services::record_json(&event.record.as_record()) {
+                        changed_services.insert(event.record.key.clone(), item);
+                    }
+                }
+            }
+
+            message_count += 1;
+            next = if message_count < MESSAGES_MAX { self.stream.take() } else { None };
+        }
+
+        if !changed_services.is_empty() {
+            let event = json!({ "items": changed_services.into_values().collect::<Vec<_>>() });
+            self.send("services", &event).await?;
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Sends a `keys` event and pauses the watch, because one change is enough to make the web UI
+    /// reload the keys.
+    async fn keys_changed(&mut self, watch: WatchId, revision: Revision) -> HandlerResult {
+        let Some(key_watch) = &mut self.key_watch else { return Ok(()) };
+        if !key_watch.is_active(watch) {
+            return Ok(());
+        }
+
+        key_watch.pause(&mut self.stream, revision);
+        self.send("keys", &json!({})).await
+    }
+}
+
+/// The status of the boards, which is polled.
+impl EventStream<'_, '_> {
     /// Sends what has changed since the last refresh: the task failures, the services of offline
     /// boards, and the status of the boards. Also starts a poll of the other boards if one is due.
     async fn refresh_boards(&mut self) -> HandlerResult {
@@ -415,76 +469,6 @@ impl<'a, 'x> EventStream<'a, 'x> {
         }
         self.send("offline", &Value::Array(items)).await
     }
-
-    /// Sends a change, batched with the changes that follow shortly. Returns `Break` if the history
-    /// was compacted, in which case the web UI has to reconnect.
-    async fn send_changes(&mut self, first: WatchMessage) -> HandlerResult<ControlFlow<()>> {
-        // Only changes to services wait for a batch. `keys_changed` limits the rate of `keys`
-        // events.
-        if first.watch <= SERVICES_WATCH {
-            Timer::after(BATCH_WINDOW).await;
-        }
-
-        // A later change to a service's key replaces an earlier change.
-        let mut changed_services: BTreeMap<Bytes, Value> = BTreeMap::new();
-        let mut next = Some(first);
-        let mut message_count = 0;
-        while let Some(WatchMessage { watch, revision, payload }) = next {
-            if watch > SERVICES_WATCH {
-                self.keys_changed(watch, revision).await?;
-            } else {
-                let Some(events) = into_events(payload) else { return Ok(ControlFlow::Break(())) };
-                for event in &events {
-                    if let Some(item) = services::record_json(&event.record.as_record()) {
-                        changed_services.insert(event.record.key.clone(), item);
-                    }
-                }
-            }
-
-            message_count += 1;
-            next = if message_count < MESSAGES_MAX { self.stream.take() } else { None };
-        }
-
-        if !changed_services.is_empty() {
-            let event = json!({ "items": changed_services.into_values().collect::<Vec<_>>() });
-            self.send("services", &event).await?;
-        }
-        Ok(ControlFlow::Continue(()))
-    }
-
-    /// Sends a `keys` event and pauses the watch, because one change is enough to make the web UI
-    /// reload the keys.
-    async fn keys_changed(&mut self, watch: WatchId, revision: Revision) -> HandlerResult {
-        let Some(key_watch) = &mut self.key_watch else { return Ok(()) };
-        let is_canceled = key_watch.watch != watch || key_watch.pause.is_some();
-        if is_canceled {
-            return Ok(());
-        }
-
-        self.stream.cancel(watch);
-        let until = Instant::now() + KEYS_EVENT_INTERVAL;
-        key_watch.pause = Some(WatchPause { until, resume_after: revision });
-        self.send("keys", &json!({})).await
-    }
-
-    /// Restarts the key watch if its pause is over, and sends a keep-alive if one is due.
-    async fn on_timer(&mut self) -> HandlerResult {
-        let now = Instant::now();
-        if let Some(key_watch) = &mut self.key_watch
-            && let Some(pause) = &key_watch.pause
-            && pause.until <= now
-        {
-            let request = changes_after(KeyRange::prefix(&key_watch.prefix), pause.resume_after);
-            key_watch.pause = None;
-            key_watch.watch = WatchId(key_watch.watch.0 + 1);
-            self.stream.create(key_watch.watch, request)?;
-        }
-
-        if self.sent_at + KEEP_ALIVE <= now {
-            self.send("alive", &json!({})).await?;
-        }
-        Ok(())
-    }
 }
 
 /// Builds the data of a `boards` event. The parts of a `ClusterStatus` are already JSON text.
@@ -499,4 +483,44 @@ fn boards_event(previous: &ClusterStatus, current: &ClusterStatus) -> String {
     let cluster = &current.cluster;
     let ids = json!(current.boards.keys().collect::<Vec<_>>());
     format!(r#"{{"cluster":{cluster},"ids":{ids},"changed":[{}]}}"#, changed.join(","))
+}
+
+/// The key prefix that the web UI displays. Its watch is canceled at the first change and restarted
+/// after a pause.
+struct KeyWatch {
+    prefix: Bytes,
+    /// Each restart uses a new ID, so that late messages from the canceled watch are ignored.
+    watch: WatchId,
+    /// Set while the watch is canceled.
+    pause: Option<WatchPause>,
+}
+
+struct WatchPause {
+    until: Instant,
+    /// The restarted watch reports the changes after this revision.
+    resume_after: Revision,
+}
+
+impl KeyWatch {
+    fn is_active(&self, watch: WatchId) -> bool {
+        self.watch == watch && self.pause.is_none()
+    }
+
+    fn pause(&mut self, stream: &mut WatchStream, resume_after: Revision) {
+        stream.cancel(self.watch);
+        let until = Instant::now() + KEYS_EVENT_INTERVAL;
+        self.pause = Some(WatchPause { until, resume_after });
+    }
+
+    fn resume_if_due(&mut self, stream: &mut WatchStream, now: Instant) -> Result<(), Error> {
+        let Some(pause) = self.pause.take_if(|pause| pause.until <= now) else { return Ok(()) };
+
+        let request = changes_after(KeyRange::prefix(&self.prefix), pause.resume_after);
+        self.watch = WatchId(self.watch.0 + 1);
+        stream.create(self.watch, request)
+    }
+}
+
+fn is_key_watch(watch: WatchId) -> bool {
+    watch > SERVICES_WATCH
 }

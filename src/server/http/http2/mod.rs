@@ -1,29 +1,22 @@
 //! Serves an HTTP/2 connection, which carries gRPC. The h2 crate implements the protocol. This
 //! module drives h2, spawns a task for each request (*stream*), and bounds their memory.
 //!
+//! - `transport` connects h2 to the socket, and lets `authority` repair invalid headers.
+//! - `stream` is the handler's interface to one request.
+//! - `windows` bounds the incoming data, and `stall` detects clients that stop in mid-message.
+//!
 //! A `Budget` is a semaphore that counts bytes or connections. A `BudgetPermit` is a part of a
 //! budget, and returns to the budget when it is dropped.
-//!
-//! # Receiving
-//!
-//! A client may send only as much unread data as two flow-control *windows* allow: the stream's,
-//! and the connection's, which all streams share. A large request is not read until it has a permit
-//! for its memory. The data that arrives in the meantime is *held*.
-//!
-//! Held data could cause a deadlock. Suppose that request A has the memory, and four requests wait
-//! for it with 64 KiB each. They fill the connection's window of 256 KiB, so the rest of A never
-//! arrives. `adjust_windows` therefore enlarges that window by the held bytes. To keep those bytes
-//! few, it switches streams to a *narrow* window when the server holds too many.
-//!
-//! # Sending
 //!
 //! h2 buffers whatever the socket does not accept. So a stream needs a permit from its connection's
 //! `queue` for each chunk that it hands to h2. `accept_streams` drops the permits once the chunks
 //! are written.
 
 mod authority;
+mod stall;
 mod stream;
 mod transport;
+mod windows;
 
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
@@ -34,16 +27,17 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use async_io::Timer;
-use bytes::Bytes;
 use futures_lite::future::or;
 use h2::server::Builder;
 use smol::LocalExecutor;
 use solder_base::budget::{Budget, BudgetPermit};
 use solder_base::signal::within;
 
-use self::stream::ConnectionProgress;
-pub use self::stream::{LimitError, MessageProgress, Stream};
+use self::stall::ConnectionProgress;
+pub use self::stall::MessageProgress;
+pub use self::stream::{LimitError, Stream};
 use self::transport::Http2Transport;
+use self::windows::{CONNECTION_WINDOW, STREAM_WINDOW, StreamWindow};
 use super::connection::Connection;
 use super::shared::ServerState;
 use super::socket::{ClientSocket, Phase};
@@ -60,17 +54,6 @@ const CONNECTIONS_DIVISOR: usize = 4;
 /// streams in total, but at least twice `STREAMS_MAX`.
 const STREAM_BYTES: usize = 4 << 10;
 const STREAMS_PER_CONNECTION: usize = 16;
-
-/// Flow-control windows in bytes: per connection, per stream, and per stream while memory is short.
-const CONNECTION_WINDOW: u32 = 256 << 10;
-const STREAM_WINDOW: u32 = 64 << 10;
-const NARROW_WINDOW: u32 = 8 << 10;
-
-/// Windows become narrow once the waiting requests of all connections hold this much.
-const NARROW_THRESHOLD_BYTES: usize = 1 << 20;
-
-/// The most held data by which a connection's window grows. A window must stay below 2 GiB.
-const HELD_BYTES_MAX: usize = 1 << 30;
 
 /// The bytes that h2 may buffer for one connection, and the payload of one frame.
 const QUEUED_BYTES_MAX: usize = 128 << 10;
@@ -142,75 +125,14 @@ impl Http2Session {
             receiving: ConnectionProgress::new(),
         }
     }
-
-    /// Records that a waiting request now holds `now` bytes instead of `before`, and wakes the
-    /// connection's task to adjust the windows.
-    fn update_held(&self, before: usize, now: usize) {
-        for held in [&self.held, &self.shared.http2.held] {
-            held.set(held.get() + now - before);
-        }
-        if let Some(waker) = self.waker.take() {
-            waker.wake();
-        }
-    }
-
-    /// Adapts both windows to the held data. `is_narrow` is the state that the client was last
-    /// told.
-    fn adjust_windows(
-        &self,
-        h2: &mut h2::server::Connection<Http2Transport, Bytes>,
-        is_narrow: &mut bool,
-    ) {
-        let held = self.held.get();
-        let budgets = &self.shared.http2;
-
-        // Only connections that contribute to the shortage are narrowed. They stay narrow until
-        // they hold nothing, so that the setting does not flip with every request.
-        let wants_narrow = held > 0 && (*is_narrow || budgets.held.get() > NARROW_THRESHOLD_BYTES);
-        let window = if wants_narrow { NARROW_WINDOW } else { STREAM_WINDOW };
-        // This fails until the client has acknowledged the previous settings.
-        if wants_narrow != *is_narrow && h2.set_initial_window_size(window).is_ok() {
-            *is_narrow = wants_narrow;
-        }
-
-        // Each enlargement lets more data be held, so it must stop while the stream windows do not
-        // limit that data: before the narrowing is applied, or if the client ignores it. A narrow
-        // window is twice `STREAM_BYTES`, so all streams together should hold at most twice the
-        // capacity of `streams`.
-        let is_excessive =
-            budgets.held.get() / 2 > budgets.streams.capacity() || held > HELD_BYTES_MAX;
-        let is_narrowing_pending = wants_narrow && !*is_narrow;
-        if !is_narrowing_pending && !is_excessive {
-            h2.set_target_window_size(CONNECTION_WINDOW + held as u32);
-        }
-    }
 }
 
-/// Sets every limit of h2, because its defaults end connections that etcd's clients use normally.
-fn builder() -> Builder {
-    let mut builder = Builder::new();
-    builder
-        .max_concurrent_streams(STREAMS_MAX)
-        .initial_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .max_frame_size(FRAME_BYTES as u32)
-        .max_send_buffer_size(STREAM_WINDOW as usize)
-        .max_header_list_size(HEAD_BYTES_MAX)
-        // h2 ends a connection with too many calls that were cancelled before they were accepted.
-        // All calls are accepted after each read quota, and a cancelled call takes at least 25
-        // bytes. Allow twice as many as fit into a quota.
-        .max_pending_accept_reset_streams(2 * READ_QUOTA_BYTES / 25)
-        // h2 charges up to 256 bytes for each unread frame. The whole window may be filled with
-        // keep-alives of 8 bytes.
-        .data_frame_budget(CONNECTION_WINDOW as usize / 8 * 256)
-        // This counts over the life of a connection. It includes calls that were sent before the
-        // client knew `STREAMS_MAX`.
-        .max_local_error_reset_streams(Some(64 * STREAMS_MAX as usize))
-        // Late frames are ignored for this many streams that the server has ended, and for this
-        // long.
-        .max_concurrent_reset_streams(STREAMS_MAX as usize)
-        .reset_stream_duration(Duration::from_secs(10));
-    builder
+/// The state of the GOAWAY frame, which tells the client to start no more calls on a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum GoAway {
+    NotDue,
+    Due,
+    Sent,
 }
 
 /// Serves a connection whose client has sent the preface.
@@ -271,21 +193,23 @@ async fn accept_streams(
         }
     }));
 
-    let mut is_narrow = false;
-    let mut is_closing = false;
-    let mut must_close = false;
+    let mut window = StreamWindow::Normal;
+    let mut go_away = GoAway::NotDue;
     poll_fn(|context| {
         session.waker.set(Some(context.waker().clone()));
         loop {
-            if !is_closing && (must_close || closing.as_mut().poll(context).is_ready()) {
+            if go_away == GoAway::NotDue && closing.as_mut().poll(context).is_ready() {
+                go_away = GoAway::Due;
+            }
+            if go_away == GoAway::Due {
                 let reason =
                     if is_admitted { "the server is stopping" } else { "too many connections" };
                 log::debug!("sending GOAWAY to the gRPC client at {}: {reason}", session.from);
-                is_closing = true;
+                go_away = GoAway::Sent;
                 h2.graceful_shutdown();
             }
 
-            session.adjust_windows(&mut h2, &mut is_narrow);
+            session.adjust_windows(&mut h2, &mut window);
             match h2.poll_accept(context)? {
                 Poll::Ready(Some((request, mut response))) => {
                     // A call that was cancelled before it was accepted needs no work.
@@ -294,7 +218,9 @@ async fn accept_streams(
                     }
                     // The client's next call then gets a new connection, for which there may be a
                     // slot.
-                    must_close = !is_admitted;
+                    if !is_admitted && go_away == GoAway::NotDue {
+                        go_away = GoAway::Due;
+                    }
                 }
                 Poll::Ready(None) => return Poll::Ready(Ok(())),
                 Poll::Pending => break,
@@ -318,4 +244,31 @@ async fn serve_stream<H: Handler>(mut stream: Stream, handler: Rc<H>) {
     if handler.handle_stream(&mut stream).await.is_err() {
         stream.abort();
     }
+}
+
+/// Sets every limit of h2, because its defaults end connections that etcd's clients use normally.
+fn builder() -> Builder {
+    let mut builder = Builder::new();
+    builder
+        .max_concurrent_streams(STREAMS_MAX)
+        .initial_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_frame_size(FRAME_BYTES as u32)
+        .max_send_buffer_size(STREAM_WINDOW as usize)
+        .max_header_list_size(HEAD_BYTES_MAX)
+        // h2 ends a connection with too many calls that were cancelled before they were accepted.
+        // All calls are accepted after each read quota, and a cancelled call takes at least 25
+        // bytes. Allow twice as many as fit into a quota.
+        .max_pending_accept_reset_streams(2 * READ_QUOTA_BYTES / 25)
+        // h2 charges up to 256 bytes for each unread frame. The whole window may be filled with
+        // keep-alives of 8 bytes.
+        .data_frame_budget(CONNECTION_WINDOW as usize / 8 * 256)
+        // This counts over the life of a connection. It includes calls that were sent before the
+        // client knew `STREAMS_MAX`.
+        .max_local_error_reset_streams(Some(64 * STREAMS_MAX as usize))
+        // Late frames are ignored for this many streams that the server has ended, and for this
+        // long.
+        .max_concurrent_reset_streams(STREAMS_MAX as usize)
+        .reset_stream_duration(Duration::from_secs(10));
+    builder
 }

@@ -1,26 +1,19 @@
 //! One HTTP/2 request and its response, with the accounting for their memory.
 //!
-//! A large message needs a *share*: a reservation from the server's memory budget. A client that
-//! stops in the middle of such a message would keep its share forever. A fixed timeout cannot solve
-//! that, because all streams of a connection take turns, and on a slow link a healthy stream may
-//! wait for a long time. So a stream is aborted only if both of these hold:
+//! A handler calls `check_limits`, receives the request, and responds with `start`, `send` and
+//! `finish`. A stream reserves memory in three budgets:
 //!
-//! - Its memory is *contended*: other requests are waiting for it.
-//! - It has *stalled* for `body_timeout`. Either the whole connection has made no progress in that
-//!   time, or the stream has made none and was *overtaken*.
-//!
-//! For example, stream A starts to wait at 0 s, and stream B at 3 s. If B then makes progress and A
-//! does not, B has overtaken A: the link works, but the client neglects A. If only streams that
-//! began to wait before A make progress, A's turn has yet to come.
+//! - Its *slot* covers the stream itself and its headers, for as long as it is open.
+//! - A *share* covers one large message. `stall` aborts a client that keeps a share without making
+//!   progress while others need the memory.
+//! - A permit from the connection's *queue* covers one frame of the response, until h2 writes it.
 
 use std::borrow::Cow;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, ready};
-use std::time::{Duration, Instant};
 
-use async_io::Timer;
 use bytes::Bytes;
 use futures_lite::future::or;
 use h2::server::SendResponse;
@@ -30,6 +23,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use solder_base::budget::BudgetPermit;
 use solder_base::signal::returning;
 
+use super::stall::MessageProgress;
 use super::{FRAME_BYTES, Http2Session, STREAM_BYTES};
 use crate::http::limits::PROGRESS_BYTES_MIN;
 use crate::http::requester::{Headers, Requester};
@@ -124,13 +118,13 @@ impl Stream {
         self.head.method.as_str()
     }
 
+    pub fn path(&self) -> &str {
+        self.head.uri.path()
+    }
+
     /// Frees the request headers. Call this for a long-lived stream.
     pub fn drop_headers(&mut self) {
         self.head.headers = HeaderMap::new();
-    }
-
-    pub fn path(&self) -> &str {
-        self.head.uri.path()
     }
 
     /// Returns the back-pressure handle. Wait on it before producing a large response.
@@ -143,14 +137,23 @@ impl Stream {
         self.share.replace(share);
     }
 
-    /// Shrinks the reservation made by `reserve_body` to what a body of this size needs.
-    pub(crate) fn shrink_body(&self, bytes: usize) {
-        if let Some(share) = self.share.borrow_mut().as_mut().and_then(Rc::get_mut) {
-            // Once for the body, and once for the values that are decoded from it.
-            share.shrink_to(2 * bytes);
-        }
+    pub fn is_stopping(&self) -> bool {
+        self.session.shared.is_stopping()
     }
 
+    /// Returns when the client cancels this request or disconnects, or when the server stops.
+    /// Cancel-safe.
+    pub async fn cancelled(&mut self) {
+        let cancelled = poll_fn(|cx| match &mut self.output {
+            Some(output) => output.poll_reset(cx),
+            None => self.response.poll_reset(cx),
+        });
+        or(async { drop(cancelled.await) }, self.session.shared.stopped()).await;
+    }
+}
+
+/// Receiving the request.
+impl Stream {
     /// Waits until memory is reserved for a large request. Cancel-safe.
     pub(crate) async fn reserve_body(&mut self, bytes: usize) -> Result<(), BodyError> {
         self.hold_memory(None);
@@ -178,8 +181,12 @@ impl Stream {
         Ok(())
     }
 
-    pub fn is_stopping(&self) -> bool {
-        self.session.shared.is_stopping()
+    /// Shrinks the reservation made by `reserve_body` to what a body of this size needs.
+    pub(crate) fn shrink_body(&self, bytes: usize) {
+        if let Some(share) = self.share.borrow_mut().as_mut().and_then(Rc::get_mut) {
+            // Once for the body, and once for the values that are decoded from it.
+            share.shrink_to(2 * bytes);
+        }
     }
 
     /// Returns some received bytes. `None`: the client sends no more, or the server is stopping.
@@ -210,11 +217,7 @@ impl Stream {
     ) -> Result<Option<Bytes>, Closed> {
         let session = self.session.clone();
         let share = self.share.borrow().clone();
-
-        // Start the clock at the first call, and count that as progress of the connection. Until
-        // now the message may have waited for memory, which is not the client's fault.
-        let waiting_since =
-            *progress.waiting_since.get_or_insert_with(|| session.receiving.record(Instant::now()));
+        let waiting_since = progress.receiving_since(&session.receiving);
 
         let is_contended = || share.as_deref().is_some_and(BudgetPermit::has_waiters);
         let bytes =
@@ -223,17 +226,10 @@ impl Stream {
         progress.record(&session.receiving, bytes.as_ref().map_or(0, Bytes::len));
         Ok(bytes)
     }
+}
 
-    /// Returns when the client cancels this request or disconnects, or when the server stops.
-    /// Cancel-safe.
-    pub async fn cancelled(&mut self) {
-        let cancelled = poll_fn(|cx| match &mut self.output {
-            Some(output) => output.poll_reset(cx),
-            None => self.response.poll_reset(cx),
-        });
-        or(async { drop(cancelled.await) }, self.session.shared.stopped()).await;
-    }
-
+/// Sending the response.
+impl Stream {
     /// Begins the response.
     pub fn start(&mut self, status: u16, headers: &[(&'static str, &str)]) -> Result<(), Closed> {
         self.output = Some(self.respond(status, headers, false)?);
@@ -290,7 +286,7 @@ impl Stream {
             // Each round waits for the client's flow-control window, then for space in the
             // connection's queue, and sends at most one frame.
             let wanted = (length - sent).min(FRAME_BYTES);
-            let waiting_since = *progress.waiting_since.get_or_insert_with(Instant::now);
+            let waiting_since = progress.sending_since();
             output.reserve_capacity(wanted);
             if output.capacity() == 0 {
                 // Boxed, because most responses do not wait.
@@ -364,79 +360,4 @@ fn header_map(headers: &[(&'static str, &str)]) -> HeaderMap {
         }
     }
     header_map
-}
-
-/// The progress of one message.
-#[derive(Default)]
-pub struct MessageProgress {
-    /// When the current wait began. It restarts each time `PROGRESS_BYTES_MIN` bytes have been
-    /// transferred.
-    waiting_since: Option<Instant>,
-    /// The bytes transferred since `waiting_since`.
-    bytes: usize,
-}
-
-impl MessageProgress {
-    fn record(&mut self, connection: &ConnectionProgress, bytes: usize) {
-        self.bytes += bytes;
-        if self.bytes >= PROGRESS_BYTES_MIN
-            && let Some(waiting_since) = self.waiting_since
-        {
-            self.waiting_since = Some(connection.record(waiting_since));
-            self.bytes = 0;
-        }
-    }
-}
-
-/// The progress of a connection in one direction.
-pub(super) struct ConnectionProgress {
-    last_progress: Cell<Instant>,
-    /// The latest start time of any completed wait. A stream that has been waiting since earlier
-    /// was overtaken.
-    latest_served_wait: Cell<Instant>,
-}
-
-impl ConnectionProgress {
-    pub(super) fn new() -> ConnectionProgress {
-        Self {
-            last_progress: Cell::new(Instant::now()),
-            latest_served_wait: Cell::new(Instant::now()),
-        }
-    }
-
-    /// Records that a stream made progress after waiting from `waiting_since`. Returns the current
-    /// time.
-    fn record(&self, waiting_since: Instant) -> Instant {
-        self.latest_served_wait.set(self.latest_served_wait.get().max(waiting_since));
-        self.last_progress.set(Instant::now());
-        self.last_progress.get()
-    }
-
-    /// Fails once a stream has stalled while its memory is contended. It never succeeds, so callers
-    /// race it against their I/O.
-    async fn stalled<T>(
-        &self,
-        session: &Http2Session,
-        waiting_since: Instant,
-        is_contended: impl Fn() -> bool,
-    ) -> Result<T, Closed> {
-        let timeout: Duration = session.shared.limits.body_timeout;
-        loop {
-            // Nothing signals contention, so poll for it: often at first, and less often as the
-            // wait grows.
-            Timer::after(waiting_since.elapsed().clamp(timeout / 40, timeout / 10)).await;
-
-            let is_overtaken =
-                waiting_since.elapsed() >= timeout && self.latest_served_wait.get() > waiting_since;
-            let is_connection_stalled = self.last_progress.get().elapsed() >= timeout;
-            if is_contended() && (is_overtaken || is_connection_stalled) {
-                let from = session.from;
-                let reason = "it has stalled, and other clients need its memory";
-                session
-                    .shared
-                    .warn("stalled", format_args!("aborted a gRPC call from {from}: {reason}"));
-                return Err(Closed);
-            }
-        }
-    }
 }

@@ -12,7 +12,7 @@
 //! gets the rows that were measured:
 //!
 //! ```text
-//!   Bytes(gRPC prefix, header)   Rows(10 MB, to read again)   Bytes(more, count)
+//!   Encoded(gRPC prefix, header)   DeferredRows(10 MB)   Encoded(more, count)
 //! ```
 //!
 //! The parent module drives the first pass through the `Encoder` trait, and then calls `send`.
@@ -51,13 +51,18 @@ pub(super) struct MessagePlan {
 
 /// Consecutive fields of a message.
 enum Segment {
-    /// Fields that are already encoded.
-    Bytes(Vec<u8>),
+    Encoded(Vec<u8>),
     /// Rows to read again and encode with this field number. Until then, the reader that measured
     /// them protects them from compaction.
-    Rows { field: u32, measured: Box<RangeReader> },
+    DeferredRows {
+        field: u32,
+        measured: Box<RangeReader>,
+    },
     /// A single large row to read again.
-    Row { field: u32, at: KeyRev },
+    DeferredRow {
+        field: u32,
+        at: KeyRev,
+    },
 }
 
 impl MessagePlan {
@@ -65,7 +70,7 @@ impl MessagePlan {
     pub(super) fn response(header: rpc::ResponseHeader) -> MessagePlan {
         // The top-level plan keeps the share of its rows, so it needs no limit of its own: it
         // encodes any range that the store returns in a single slice.
-        let segments = vec![Segment::Bytes(GrpcCall::new_message())];
+        let segments = vec![Segment::Encoded(GrpcCall::new_message())];
         MessagePlan { segments, bytes: 0, inline_bytes_max: usize::MAX, share: None }
             .with_header(header)
     }
@@ -85,8 +90,8 @@ impl MessagePlan {
 
     /// Appends the fields that `encode` writes. They extend the last segment if it holds bytes.
     fn write(&mut self, encode: impl FnOnce(&mut Writer)) {
-        let buffer = match self.segments.pop_if(|last| matches!(last, Segment::Bytes(_))) {
-            Some(Segment::Bytes(buffer)) => buffer,
+        let buffer = match self.segments.pop_if(|last| matches!(last, Segment::Encoded(_))) {
+            Some(Segment::Encoded(buffer)) => buffer,
             _ => Vec::new(),
         };
         let old_length = buffer.len();
@@ -95,7 +100,7 @@ impl MessagePlan {
         encode(&mut writer);
 
         self.bytes += writer.out.len() - old_length;
-        self.segments.push(Segment::Bytes(writer.out));
+        self.segments.push(Segment::Encoded(writer.out));
     }
 
     /// Appends `message` as a field: its tag and length, and then its segments. Small encoded
@@ -104,9 +109,9 @@ impl MessagePlan {
         self.write(|out| out.begin(field, message.bytes));
 
         for segment in message.segments {
-            if let Segment::Bytes(bytes) = &segment
+            if let Segment::Encoded(bytes) = &segment
                 && bytes.len() <= INLINE_BYTES_MAX
-                && let Some(Segment::Bytes(last)) = self.segments.last_mut()
+                && let Some(Segment::Encoded(last)) = self.segments.last_mut()
             {
                 last.extend_from_slice(bytes);
             } else {
@@ -120,7 +125,7 @@ impl MessagePlan {
     /// slice is read, because requests that hold one share and wait for another could deadlock.
     pub(super) async fn send(mut self, api: &Api, grpc: &mut GrpcCall<'_>) -> HandlerResult {
         // The first segment starts with the gRPC message prefix.
-        if let Some(Segment::Bytes(first)) = self.segments.first_mut() {
+        if let Some(Segment::Encoded(first)) = self.segments.first_mut() {
             GrpcCall::set_length(first, self.bytes);
         }
 
@@ -128,10 +133,12 @@ impl MessagePlan {
         for segment in self.segments {
             match segment {
                 // Take over the buffer instead of copying it.
-                Segment::Bytes(bytes) if writer.out.is_empty() => writer = Writer::after(bytes),
-                Segment::Bytes(bytes) => writer.out.extend_from_slice(&bytes),
-                Segment::Row { field, at } => send_row(api, field, at, &mut writer, grpc).await?,
-                Segment::Rows { field, measured } => {
+                Segment::Encoded(bytes) if writer.out.is_empty() => writer = Writer::after(bytes),
+                Segment::Encoded(bytes) => writer.out.extend_from_slice(&bytes),
+                Segment::DeferredRow { field, at } => {
+                    send_row(api, field, at, &mut writer, grpc).await?
+                }
+                Segment::DeferredRows { field, measured } => {
                     send_rows(api, field, measured, &mut writer, grpc).await?;
                 }
             }
@@ -231,7 +238,7 @@ impl Encoder for MessagePlan {
             } else {
                 // The second pass reads the rows again, with new shares.
                 drop(reader.take_share());
-                self.segments.push(Segment::Rows { field, measured: reader });
+                self.segments.push(Segment::DeferredRows { field, measured: reader });
                 self.bytes += bytes;
             }
             return Ok(totals);
@@ -245,7 +252,7 @@ impl Encoder for MessagePlan {
         if bytes <= self.inline_bytes_max.min(INLINE_BYTES_MAX) {
             self.write(|out| encode_row(out, field.number, record.as_record()));
         } else {
-            self.segments.push(Segment::Row { field: field.number, at });
+            self.segments.push(Segment::DeferredRow { field: field.number, at });
             self.bytes += bytes;
         }
         Ok(())

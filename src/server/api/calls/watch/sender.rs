@@ -42,7 +42,7 @@ enum PartialMessage {
     /// A JSON message has been started, and has at least one event.
     Json,
     /// The next fragment, held back until it is known whether it is the last.
-    Fragment(Vec<SharedEvent>),
+    HeldBack(Vec<SharedEvent>),
     /// A gRPC message has been started.
     #[cfg(feature = "grpc")]
     Grpc { remaining_bytes: u64 },
@@ -63,14 +63,7 @@ impl EventSender {
         call: &mut StreamingCall<'_, '_>,
     ) -> Result<(), Closed> {
         if envelope.flags.fragment {
-            // Hold these events back, and send the events that were held back before: they were not
-            // the last.
-            let previous = self.partial.replace(PartialMessage::Fragment(events));
-            if let Some(PartialMessage::Fragment(held_back)) = previous {
-                let more_follow = true;
-                send_fragments(envelope, held_back, more_follow, call).await?;
-            }
-            return Ok(());
+            return self.hold_back_fragment(envelope, events, call).await;
         }
 
         #[cfg(feature = "grpc")]
@@ -78,8 +71,30 @@ impl EventSender {
             return self.send_grpc_part(envelope, stream, watch, &events, grpc).await;
         }
 
-        // JSON: the first part opens the message (without the `fragment` flag), and later parts
-        // continue its list.
+        self.send_json_part(envelope, events, call).await
+    }
+
+    /// Holds `events` back, and sends the previous part, which is now known not to be the last.
+    async fn hold_back_fragment(
+        &mut self,
+        envelope: &Envelope,
+        events: Vec<SharedEvent>,
+        call: &mut StreamingCall<'_, '_>,
+    ) -> Result<(), Closed> {
+        let previous = self.partial.replace(PartialMessage::HeldBack(events));
+        let Some(PartialMessage::HeldBack(held_back)) = previous else { return Ok(()) };
+
+        let more_follow = true;
+        send_complete(envelope, held_back, more_follow, call).await
+    }
+
+    /// Begins a JSON message without the `fragment` flag, or continues its list of events.
+    async fn send_json_part(
+        &mut self,
+        envelope: &Envelope,
+        events: Vec<SharedEvent>,
+        call: &mut StreamingCall<'_, '_>,
+    ) -> Result<(), Closed> {
         let is_first = self.partial.is_none();
         self.partial = Some(PartialMessage::Json);
 
@@ -123,12 +138,12 @@ impl EventSender {
         call: &mut StreamingCall<'_, '_>,
     ) -> Result<(), Closed> {
         match self.partial.take() {
-            None => send_fragments(envelope, events, false, call).await,
-            Some(PartialMessage::Fragment(held_back)) => {
+            None => send_complete(envelope, events, false, call).await,
+            Some(PartialMessage::HeldBack(held_back)) => {
                 let more_follow = !events.is_empty();
-                send_fragments(envelope, held_back, more_follow, call).await?;
+                send_complete(envelope, held_back, more_follow, call).await?;
                 if more_follow {
-                    send_fragments(envelope, events, false, call).await?;
+                    send_complete(envelope, events, false, call).await?;
                 }
                 Ok(())
             }
@@ -154,7 +169,7 @@ impl EventSender {
 
 /// Sends events as one message, or as several fragments. With `more_follow`, even the last response
 /// has the `fragment` flag.
-async fn send_fragments(
+async fn send_complete(
     envelope: &Envelope,
     events: Vec<SharedEvent>,
     more_follow: bool,

@@ -54,6 +54,17 @@ const RETRY: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs
 /// Together with [`SENT_MAX`], this keeps the value of [`SENT_KEY`] below the request size limit.
 const TEXT_CHARS_MAX: usize = 300;
 
+/// Which alerts this board may send during one check. It tracks the conditions in every role.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// All alerts.
+    Sender,
+    /// Only the alerts that every board sends itself.
+    Standby,
+    /// None, because its program has failed recently.
+    Paused,
+}
+
 /// The state of the task that sends this board's alerts.
 struct AlertSender {
     api: Rc<Api>,
@@ -104,13 +115,8 @@ impl AlertSender {
     async fn check(&mut self) -> bool {
         let mut blocking = self.api.member.health().conditions();
         blocking.retain(Condition::blocks_writes);
-        let is_paused = self.started.elapsed() < self.paused_until;
-
-        let mut is_sender = false;
-        if blocking.is_empty() && !is_paused {
-            let election = self.elect().await;
-            is_sender = election.is_ok() && self.lease.is_some();
-        }
+        let role = self.determine_role(&blocking).await;
+        let is_sender = role == Role::Sender;
 
         let Some(present) = self.present_conditions(blocking, is_sender).await else {
             return false;
@@ -120,14 +126,28 @@ impl AlertSender {
             self.program.clear_send_failure();
         }
 
-        // A paused board keeps tracking the conditions, but sends nothing.
-        if is_paused {
+        if role == Role::Paused {
             return false;
         }
         let next = due.into_iter().find(|alert| is_sender || is_reported_by_all(&alert.condition));
         match next {
             Some(alert) => self.send(alert).await,
             None => false,
+        }
+    }
+
+    /// Takes part in the election, unless this board is paused or writes are blocked.
+    async fn determine_role(&mut self, blocking: &[Condition]) -> Role {
+        if self.started.elapsed() < self.paused_until {
+            return Role::Paused;
+        }
+        if !blocking.is_empty() {
+            return Role::Standby;
+        }
+
+        match self.elect().await {
+            Ok(()) if self.lease.is_some() => Role::Sender,
+            _ => Role::Standby,
         }
     }
 
