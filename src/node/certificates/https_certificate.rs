@@ -51,6 +51,12 @@ impl StoredKeys {
     }
 }
 
+/// The certificate to serve after a check.
+enum Refreshed {
+    Replaced(HttpsIdentity),
+    Kept(HttpsIdentity),
+}
+
 impl Certificates {
     /// Keeps the HTTPS certificate up to date, and calls `install` with each new TLS configuration.
     pub async fn maintain_https_certificate<T>(
@@ -67,7 +73,15 @@ impl Certificates {
             let now_s = clock.now().as_secs();
             let is_installed = installed_names.as_ref() == Some(&names);
 
-            match self.refresh_certificate(&names, now_s, is_installed, &mut requested_at).await {
+            let config = match self.refresh_certificate(&names, now_s, &mut requested_at).await {
+                Ok(Refreshed::Kept(_)) if is_installed => Ok(None),
+                Ok(Refreshed::Kept(https) | Refreshed::Replaced(https)) => {
+                    self.activate_certificate(&https).map(Some)
+                }
+                Err(error) => Err(error),
+            };
+
+            match config {
                 Ok(config) => {
                     if let Some(config) = config {
                         install(config);
@@ -81,6 +95,75 @@ impl Certificates {
 
             Timer::after(CHECK_INTERVAL).await;
         }
+    }
+
+    /// Replaces the certificate on disk if necessary.
+    /// `requested_at` is the time of the last signing request.
+    async fn refresh_certificate(
+        &self,
+        names: &[String],
+        now_s: u64,
+        requested_at: &mut Option<Instant>,
+    ) -> Result<Refreshed, CertificateError> {
+        if !self.has_certificate() {
+            return Err(CertificateError::ClusterWithoutCa);
+        }
+
+        let dir = self.engine.tls_dir();
+        let wanted_names = names.to_vec();
+        let StoredKeys { https, is_current, signer } =
+            smol::unblock(move || StoredKeys::load(&dir, &wanted_names, now_s)).await?;
+
+        let may_upgrade = requested_at.is_none_or(|at| at.elapsed() >= UPGRADE_INTERVAL);
+        let wants_upgrade = may_upgrade && !https.has_authority_key_id();
+        if is_current && !wants_upgrade {
+            return Ok(Refreshed::Kept(https));
+        }
+
+        // A board whose clock is behind must not lose HTTPS while no voter can sign.
+        let is_usable = is_current || https.is_ahead_of_clock(names, now_s);
+
+        *requested_at = Some(Instant::now());
+        let request = https.request(names.to_vec(), now_s);
+        match self.sign_certificate(signer, request).await {
+            Ok(certificate) => Ok(Refreshed::Replaced(save_certificate(https, certificate).await?)),
+            Err(error) if is_usable => {
+                log::debug!("cannot replace the HTTPS certificate yet: {error}");
+                Ok(Refreshed::Kept(https))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Signs locally with `signer`, which is set if this board holds the CA key. Otherwise asks a
+    /// voter.
+    async fn sign_certificate(
+        &self,
+        signer: Option<TlsIdentity>,
+        request: HttpsCertRequest,
+    ) -> Result<Bytes, CertificateError> {
+        if let Some(signer) = signer {
+            return Ok(smol::unblock(move || signer.issue_https_certificate(&request)).await?);
+        }
+
+        let response = self.engine.with_peers(|peers| peers.request_https_certificate(request))?;
+        Ok(response.await?)
+    }
+
+    /// Records the key of `https` as this board's HTTPS key, and builds the server configuration.
+    /// `access::board_token` publishes the key's hash, by which clients recognize the board.
+    fn activate_certificate(
+        &self,
+        https: &HttpsIdentity,
+    ) -> Result<Arc<ServerConfig>, CertificateError> {
+        let (chain, key) =
+            https.chain_and_key().ok_or(CertificateError::MissingHttpsCertificate)?;
+        self.https_key.replace(hex(https.key_hash()));
+        self.https_key_waiters.wake_all();
+
+        let policy = self.engine.options().https.policy;
+        let settings = ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy };
+        Ok(settings.config(Clock(SystemTime::now))?)
     }
 
     /// Reports a health condition, and logs it unless it repeats `last_warning`.
@@ -129,84 +212,6 @@ impl Certificates {
         }
         preferred.extend(default_route_addresses());
         preferred
-    }
-
-    /// Replaces the certificate on disk if necessary. Returns a new TLS configuration, or `None` if
-    /// the one in use is still good.
-    ///
-    /// `is_installed` says that the server already uses a certificate for these `names`.
-    /// `requested_at` is the time of the last signing request.
-    async fn refresh_certificate(
-        &self,
-        names: &[String],
-        now_s: u64,
-        is_installed: bool,
-        requested_at: &mut Option<Instant>,
-    ) -> Result<Option<Arc<ServerConfig>>, CertificateError> {
-        if !self.has_certificate() {
-            return Err(CertificateError::ClusterWithoutCa);
-        }
-
-        let dir = self.engine.tls_dir();
-        let wanted_names = names.to_vec();
-        let StoredKeys { https, is_current, signer } =
-            smol::unblock(move || StoredKeys::load(&dir, &wanted_names, now_s)).await?;
-
-        let may_upgrade = requested_at.is_none_or(|at| at.elapsed() >= UPGRADE_INTERVAL);
-        let wants_upgrade = may_upgrade && !https.has_authority_key_id();
-        if !is_current || wants_upgrade {
-            // A board whose clock is behind must not lose HTTPS while no voter can sign.
-            let is_usable = is_current || https.is_ahead_of_clock(names, now_s);
-
-            *requested_at = Some(Instant::now());
-            let request = https.request(names.to_vec(), now_s);
-            match self.sign_certificate(signer, request).await {
-                Ok(certificate) => {
-                    let https = save_certificate(https, certificate).await?;
-                    return Ok(Some(self.activate_certificate(&https)?));
-                }
-                Err(error) if is_usable => {
-                    log::debug!("cannot replace the HTTPS certificate yet: {error}");
-                }
-                Err(error) => return Err(error),
-            }
-        }
-
-        if is_installed {
-            return Ok(None);
-        }
-        Ok(Some(self.activate_certificate(&https)?))
-    }
-
-    /// Records the key of `https` as this board's HTTPS key, and builds the server configuration.
-    /// `access::board_token` publishes the key's hash, by which clients recognize the board.
-    fn activate_certificate(
-        &self,
-        https: &HttpsIdentity,
-    ) -> Result<Arc<ServerConfig>, CertificateError> {
-        let (chain, key) =
-            https.chain_and_key().ok_or(CertificateError::MissingHttpsCertificate)?;
-        self.https_key.replace(hex(https.key_hash()));
-        self.https_key_waiters.wake_all();
-
-        let policy = self.engine.options().https.policy;
-        let settings = ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy };
-        Ok(settings.config(Clock(SystemTime::now))?)
-    }
-
-    /// Signs locally with `signer`, which is set if this board holds the CA key. Otherwise asks a
-    /// voter.
-    async fn sign_certificate(
-        &self,
-        signer: Option<TlsIdentity>,
-        request: HttpsCertRequest,
-    ) -> Result<Bytes, CertificateError> {
-        if let Some(signer) = signer {
-            return Ok(smol::unblock(move || signer.issue_https_certificate(&request)).await?);
-        }
-
-        let response = self.engine.with_peers(|peers| peers.request_https_certificate(request))?;
-        Ok(response.await?)
     }
 }
 

@@ -32,35 +32,50 @@ const LOAD_WINDOW: Duration = Duration::from_millis(250);
 /// How often the main thread is polled in a row before it checks the sockets again.
 const POLLS_PER_IO_CHECK: usize = 4;
 
+/// Tells the event loop how to get polled at its next deadline.
+#[derive(Clone, Copy)]
+pub(super) enum SleepMode {
+    /// The event loop sets an async-io timer.
+    Busy,
+    /// The event loop writes its deadline to `wake_at`, and `block_on_idle` sleeps until then.
+    Idle { wake_at: Instant },
+}
+
+/// Why the thread has left a mode.
+enum ModeExit<T> {
+    Finished(T),
+    LoadChanged,
+}
+
 impl Engine {
     /// Runs `future` on this thread. Each poll of `future` must poll this member's engine.
     pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         let mut future = pin!(future);
         let mut load = LoadMeter::new();
 
-        // Returns `Ready(None)` when it is time to change to the other way of sleeping.
         let mut poll = |context: &mut Context<'_>| {
             let was_busy = load.is_busy;
             load.record_poll();
             if load.is_busy != was_busy {
-                return Poll::Ready(None);
+                return Poll::Ready(ModeExit::LoadChanged);
             }
 
-            // `park_until` tells the event loop the mode. With `None`, it sets an async-io timer.
-            // With `Some`, it writes its next deadline there, for `block_on_idle`. The initial
-            // value is just a time in the past, so the thread cannot oversleep if it is not
-            // replaced.
-            let park_until = if load.is_busy { None } else { Some(load.window_start) };
-            self.wakeups.park_until.set(park_until);
-            future.as_mut().poll(context).map(Some)
+            let mode = if load.is_busy {
+                SleepMode::Busy
+            } else {
+                // Any time in the past will do, so that the thread cannot oversleep.
+                SleepMode::Idle { wake_at: load.window_start }
+            };
+            self.wakeups.sleep_mode.set(mode);
+            future.as_mut().poll(context).map(ModeExit::Finished)
         };
 
         let mailbox = Arc::new(Mailbox::new());
         loop {
-            if let Some(output) = self.block_on_idle(&mailbox, &mut poll) {
+            if let ModeExit::Finished(output) = self.block_on_idle(&mailbox, &mut poll) {
                 return output;
             }
-            if let Some(output) = block_on_busy(&mut poll) {
+            if let ModeExit::Finished(output) = block_on_busy(&mut poll) {
                 return output;
             }
         }
@@ -79,7 +94,11 @@ impl Engine {
                 return output;
             }
 
-            mailbox.receive(&mut wakeups, self.wakeups.park_until.get());
+            let deadline = match self.wakeups.sleep_mode.get() {
+                SleepMode::Idle { wake_at } => Some(wake_at),
+                SleepMode::Busy => None,
+            };
+            mailbox.receive(&mut wakeups, deadline);
             wakeups.clear();
         }
     }

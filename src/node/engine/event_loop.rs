@@ -25,6 +25,7 @@ use std::time::Instant;
 use async_io::Timer;
 use solder_core::replica::{Event, PeerMessage};
 
+use super::block_on::SleepMode;
 use super::clock::TickClock;
 use super::{Core, Engine, EngineEvent, FatalError, Lifecycle};
 use crate::peer::PeerEvent;
@@ -104,8 +105,8 @@ impl Engine {
         timers: &mut EngineTimers,
         context: &mut Context<'_>,
     ) {
-        if self.wakeups.park_until.get().is_some() {
-            self.wakeups.park_until.set(Some(wake_at));
+        if let SleepMode::Idle { .. } = self.wakeups.sleep_mode.get() {
+            self.wakeups.sleep_mode.set(SleepMode::Idle { wake_at });
             timers.set_timer(None, context);
         } else {
             timers.set_timer(Some(wake_at), context);

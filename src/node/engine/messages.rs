@@ -10,7 +10,7 @@ use solder_base::types::{Bytes, ClusterId, Command, MembershipChange, NodeId, Ou
 use solder_core::raft::Notice;
 use solder_core::replica::PeerMessage;
 
-use super::SharedTimeline;
+use super::SharedRecorder;
 use crate::threads::oneshot::{Query, ResultSlot};
 use crate::threads::pins::HistoryPin;
 use crate::threads::store_thread::StoreJob;
@@ -36,7 +36,7 @@ pub(crate) enum EngineRequest {
     /// Sends a non-Raft message to another member.
     SendToPeer(PeerMessage),
     /// A request that belongs to a traced call.
-    Traced(SharedTimeline, Box<EngineRequest>),
+    Traced(SharedRecorder, Box<EngineRequest>),
 }
 
 /// The task that is waiting for the result of a proposal.

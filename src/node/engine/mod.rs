@@ -55,7 +55,7 @@ pub use self::core::PING_INTERVAL;
 pub(crate) use self::core::autopilot::{LEVEL as AUTOPILOT_LEVEL, REPLACE_AFTER_S};
 #[cfg(test)]
 pub(crate) use self::core::names::describe_unreachable;
-use self::core::trace::SharedTimeline;
+use self::core::trace::SharedRecorder;
 pub use self::core::trace::Trace;
 use self::lifecycle::Lifecycle;
 pub use self::messages::{Applied, FatalError};
@@ -104,7 +104,7 @@ pub(crate) struct Engine {
     queue: RefCell<Vec<EngineRequest>>,
     /// Set while the handler of a *traced* call, whose stages are being timed, is polled. `submit`
     /// attaches it to that handler's requests.
-    polled_trace: RefCell<Option<SharedTimeline>>,
+    polled_trace: RefCell<Option<SharedRecorder>>,
     wakeups: Wakeups,
     budgets: Budgets,
     stage: Cell<Lifecycle>,
@@ -154,7 +154,7 @@ impl Engine {
     /// Queues a request for the next turn.
     fn submit(&self, request: EngineRequest) {
         let request = match &*self.polled_trace.borrow() {
-            Some(timeline) => EngineRequest::Traced(timeline.clone(), Box::new(request)),
+            Some(recorder) => EngineRequest::Traced(recorder.clone(), Box::new(request)),
             None => request,
         };
 

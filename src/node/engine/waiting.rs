@@ -7,11 +7,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use solder_base::signal::within;
 use solder_base::types::{Error, NodeId};
 
+use super::block_on::SleepMode;
 use super::{Engine, OnDrop};
 
 /// The tasks that wait for a change of some state, like a condition variable. The owner of the
@@ -59,9 +60,7 @@ impl Waiters {
 pub(super) struct Wakeups {
     /// Wakes the event loop when a request arrives.
     pub(super) event_loop: RefCell<Waker>,
-    /// `Some` while `Engine::block_on` times the thread's sleep. The event loop then leaves its
-    /// next deadline here.
-    pub(super) park_until: Cell<Option<Instant>>,
+    pub(super) sleep_mode: Cell<SleepMode>,
     /// Woken after each turn that had a tick, or input from a thread or a peer.
     pub(super) on_input: Waiters,
     pub(super) on_tick: Waiters,
@@ -71,7 +70,7 @@ impl Wakeups {
     pub(super) fn new() -> Wakeups {
         Wakeups {
             event_loop: RefCell::new(Waker::noop().clone()),
-            park_until: Cell::new(None),
+            sleep_mode: Cell::new(SleepMode::Busy),
             on_input: Waiters::default(),
             on_tick: Waiters::default(),
         }

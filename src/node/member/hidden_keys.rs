@@ -16,25 +16,20 @@
 //! end, or is split in two. If nothing is left, the command fails with `PrivateKeys`. Leases of
 //! hidden keys are hidden too.
 
-use std::collections::BTreeMap;
-
 use solder_base::types::{
-    Command, Compare, CompareResult, CompareValue, DeleteOutcome, DeleteRangeRequest, Error,
-    KeyRange, OpOutcome, Outcome, RangeAt, RangeRequest, TxnOp, TxnOutcome, TxnRequest,
-    VisibleRange, is_private,
+    Command, DeleteOutcome, DeleteRangeRequest, Error, KeyRange, OpOutcome, Outcome, RangeAt,
+    RangeRequest, TxnOp, TxnOutcome, TxnRequest, VisibleRange, is_private,
 };
 
+use super::hidden_compares::{
+    EmptyRanges, find_ambiguous_ranges, rewrite_compares, unwrap_guard, wrap_in_guard,
+};
 use super::hidden_leases::referenced_leases;
 use super::{Applied, Member};
 use crate::engine::internal_keys::expect_txn;
 
-/// The maximum number of attempts to propose a transaction. When a compared range is split in two,
-/// the rewritten comparison can depend on which part has keys. If that changes concurrently, the
-/// transaction is rewritten and retried.
+/// How often a transaction is attempted while concurrent writes make its guard fail.
 const ATTEMPTS_MAX: usize = 20;
-
-/// Whether each range is empty.
-type EmptyRanges = BTreeMap<KeyRange, bool>;
 
 impl Member {
     /// Proposes a client's command, and returns once it is durable and applied. `outcome` is never
@@ -76,16 +71,9 @@ impl Member {
         }
     }
 
-    /// Proposes a rewritten transaction.
-    ///
-    /// A comparison over a split range becomes one comparison per part, and both must hold. But an
-    /// empty range is compared like a missing key, with version 0. Take "version > 0 for all keys"
-    /// when the only visible key is `a`. It should hold, but would fail for the empty part below
-    /// `/_solder/`. The parts of such a comparison are called *ambiguous*.
-    ///
-    /// So this reads which of them are empty, and leaves an empty part out. Another client may
-    /// write in the meantime, so a *guard* transaction around the result checks that the same parts
-    /// are still empty. If the guard fails, nothing is written, and the attempt is repeated.
+    /// Proposes a rewritten transaction. A compared range is *ambiguous* if the rewrite depends on
+    /// whether it is empty. A *guard* then checks that this has not changed (see
+    /// `hidden_compares`).
     async fn propose_txn(&self, txn: &TxnRequest) -> Result<Applied, Error> {
         let mut ambiguous = Vec::new();
         find_ambiguous_ranges(txn, &mut ambiguous)?;
@@ -97,12 +85,7 @@ impl Member {
         }
 
         for _ in 0..ATTEMPTS_MAX {
-            let mut empty = EmptyRanges::new();
-            for range in &ambiguous {
-                let is_empty = self.is_empty(range).await?;
-                empty.insert(range.clone(), is_empty);
-            }
-
+            let empty = self.read_emptiness(&ambiguous).await?;
             let guard = wrap_in_guard(rewrite_txn(txn, &empty)?, &empty);
 
             let applied = self.propose_as_client(&Command::Txn(guard)).await?;
@@ -113,37 +96,6 @@ impl Member {
 
         Err(Error::TooManyRequests)
     }
-
-    async fn is_empty(&self, range: &KeyRange) -> Result<bool, Error> {
-        let request = RangeRequest {
-            range: range.clone(),
-            limit: 1,
-            keys_only: true,
-            ..RangeRequest::default()
-        };
-        let mut reader = self.engine.range_with_hidden(request).await?;
-        let slice = reader.next().await?;
-        Ok(slice.rows.iter().next().is_none())
-    }
-}
-
-/// Collects the parts of split comparison ranges whose emptiness affects the rewrite. If a
-/// comparison fails for a missing key, an empty part must be omitted, unless both parts are empty.
-fn find_ambiguous_ranges(txn: &TxnRequest, found: &mut Vec<KeyRange>) -> Result<(), Error> {
-    for compare in &txn.compare {
-        if let VisibleRange::Split(low, high) = compare.range.visible()?
-            && !compare.holds_without_key()
-        {
-            found.extend([low, high]);
-        }
-    }
-
-    for op in txn.success.iter().chain(&txn.failure) {
-        if let TxnOp::Txn(nested) = op {
-            find_ambiguous_ranges(nested, found)?;
-        }
-    }
-    Ok(())
 }
 
 /// Rewrites a transaction so that it covers only the keys that clients can see.
@@ -153,24 +105,6 @@ fn rewrite_txn(txn: &TxnRequest, empty: &EmptyRanges) -> Result<TxnRequest, Erro
         success: rewrite_ops(&txn.success, empty)?,
         failure: rewrite_ops(&txn.failure, empty)?,
     })
-}
-
-fn rewrite_compares(compares: &[Compare], empty: &EmptyRanges) -> Result<Vec<Compare>, Error> {
-    let is_empty = |range: &KeyRange| empty.get(range) == Some(&true);
-
-    let mut rewritten = Vec::with_capacity(compares.len());
-    for original in compares {
-        let with_range = |range| Compare { range, ..original.clone() };
-        match original.range.visible()? {
-            VisibleRange::All => rewritten.push(original.clone()),
-            VisibleRange::Trimmed(part) => rewritten.push(with_range(part)),
-            // If both parts are empty, `high` stays and is compared as a missing key.
-            VisibleRange::Split(low, high) if is_empty(&low) => rewritten.push(with_range(high)),
-            VisibleRange::Split(low, high) if is_empty(&high) => rewritten.push(with_range(low)),
-            VisibleRange::Split(low, high) => rewritten.extend([with_range(low), with_range(high)]),
-        }
-    }
-    Ok(rewritten)
 }
 
 fn rewrite_ops(ops: &[TxnOp], empty: &EmptyRanges) -> Result<Vec<TxnOp>, Error> {
@@ -205,30 +139,6 @@ fn split_delete(delete: &DeleteRangeRequest, low: KeyRange, high: KeyRange) -> T
 
 fn delete_part(delete: &DeleteRangeRequest, range: KeyRange) -> TxnOp {
     TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: delete.prev_kv })
-}
-
-/// A transaction that runs `txn` only if `empty` is still accurate.
-fn wrap_in_guard(txn: TxnRequest, empty: &EmptyRanges) -> TxnRequest {
-    let compare = empty.iter().map(|(range, &is_empty)| emptiness_guard(range, is_empty)).collect();
-    TxnRequest { compare, success: vec![TxnOp::Txn(Box::new(txn))], failure: Vec::new() }
-}
-
-/// A comparison that fails if the range's emptiness no longer matches `is_empty`.
-fn emptiness_guard(range: &KeyRange, is_empty: bool) -> Compare {
-    // Every existing key has a version above 0, and an empty range compares as version 0.
-    let result = if is_empty { CompareResult::Equal } else { CompareResult::Greater };
-    Compare { range: range.clone(), result, value: CompareValue::Version(0) }
-}
-
-/// Extracts the outcome of the nested transaction from a guard transaction that succeeded.
-fn unwrap_guard(outcome: Outcome) -> Outcome {
-    let TxnOutcome { revision, mut parts, .. } = expect_txn(outcome);
-    match parts.pop() {
-        Some(OpOutcome::Txn { succeeded, parts }) => {
-            Outcome::Txn(TxnOutcome { revision, succeeded, parts })
-        }
-        part => unreachable!("a nested transaction led to {part:?}"),
-    }
 }
 
 /// Reshapes the outcome to match the client's command, by merging the results of each delete that

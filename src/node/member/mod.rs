@@ -10,6 +10,7 @@ mod auto_compaction;
 mod client_urls;
 mod cluster;
 mod compactor;
+mod hidden_compares;
 mod hidden_keys;
 mod hidden_leases;
 mod identity;

@@ -27,7 +27,7 @@
 //! - Each peer has two *lanes*, urgent and bulk, with separate connections. So a heartbeat never
 //!   waits behind a large transfer. An Append that is too large for the urgent lane uses the bulk
 //!   lane. Later Appends follow it there until the peer confirms that it has received them all (see
-//!   `link::peer`).
+//!   `link::lane_choice`).
 //! - A connection carries messages both ways, whichever side dialled. So a board whose new address
 //!   is unknown to the others still receives responses on the connections that it dialled.
 //! - If both sides dial at the same time, both send on the connection that the member with the

@@ -1,4 +1,4 @@
-//! Raises and clears alarms, and explains them to operators.
+//! Raises and clears alarms. `alarm_conditions` explains them to operators.
 //!
 //! - If a needed member has no space to flush, the leader or that member raises NOSPACE
 //!   (`Node::needed_despite_full`).
@@ -14,8 +14,6 @@
 use std::mem;
 
 use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId, Revision};
-use solder_client::rpc::Condition;
-use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE};
 
 use super::Core;
 use crate::engine::checksums::Checksums;
@@ -65,7 +63,7 @@ impl Core {
 
         // Clear this member's alarm if a full disk caused it, and the disk has space again.
         let has_recovered = self.alarms.is_for_full_disk && self.storage.quota.has_disk_space();
-        if has_recovered && self.has_own_alarm() {
+        if has_recovered && self.has_no_space_alarm(self.id()) {
             return Some(change(AlarmAction::Deactivate, self.id(), AlarmKind::NoSpace));
         }
 
@@ -95,7 +93,7 @@ impl Core {
 
     /// Raises the NOSPACE alarm because the store has reached its quota, and logs the fix once.
     pub(crate) fn raise_quota_alarm(&mut self) {
-        if self.alarms.is_proposed || self.has_own_alarm() {
+        if self.alarms.is_proposed || self.has_no_space_alarm(self.id()) {
             return;
         }
 
@@ -120,7 +118,7 @@ impl Core {
     /// is not stored. If the store is well below its quota, the cause was a full disk, and this
     /// member clears the alarm once it has free space.
     pub(crate) fn adopt_alarm(&mut self) {
-        if self.has_own_alarm() && !self.storage.quota.is_nearly_full() {
+        if self.has_no_space_alarm(self.id()) && !self.storage.quota.is_nearly_full() {
             self.alarms.is_for_full_disk = true;
         }
     }
@@ -150,16 +148,6 @@ impl Core {
         self.maybe_propose_alarm();
     }
 
-    fn log_alarm_changes(&self, before: &[(NodeId, AlarmKind)]) {
-        for alarm in self.alarms.active.iter().filter(|alarm| !before.contains(alarm)) {
-            log::warn!("{}", self.alarm_condition(*alarm));
-        }
-
-        for (member, kind) in before.iter().filter(|alarm| !self.alarms.active.contains(alarm)) {
-            log::info!("{} is cleared", self.describe_alarm(*member, *kind));
-        }
-    }
-
     /// The active alarms, including those that the leader cannot commit because full disks block
     /// all writes.
     pub(crate) fn active_alarms(&self) -> Vec<(NodeId, AlarmKind)> {
@@ -176,62 +164,6 @@ impl Core {
         alarms
     }
 
-    /// Explains an alarm and its fix to operators.
-    pub(crate) fn alarm_condition(&self, (member, kind): (NodeId, AlarmKind)) -> Condition {
-        match kind {
-            AlarmKind::NoSpace => self.no_space_condition(member),
-            AlarmKind::Corrupt if member == WHOLE_CLUSTER => self.no_majority_condition(),
-            AlarmKind::Corrupt => self.corrupt_member_condition(member),
-        }
-    }
-
-    fn no_space_condition(&self, member: NodeId) -> Condition {
-        let alarm = self.describe_alarm(member, AlarmKind::NoSpace);
-        let is_blocked = self.replica.node().is_blocked_by_full_disk();
-        let rejected = if is_blocked { "all writes" } else { "puts" };
-        let details = format!("{alarm}. All members reject {rejected}");
-
-        let mut fix = String::from(
-            "if the disk is full, free some space, and the alarm clears automatically. If the \
-             store has reached its quota, delete keys, and then run `solder compaction REVISION`, \
-             `solder defrag` and `solder alarm disarm`",
-        );
-        if self.has_others() {
-            fix += &format!(
-                ". If that board is lost for good, `solder member remove {member}` also clears the \
-                 alarm"
-            );
-        }
-
-        self.attribute_to(member, ALARM_NOSPACE.with(details, fix))
-    }
-
-    fn no_majority_condition(&self) -> Condition {
-        let alarm = self.describe_alarm(WHOLE_CLUSTER, AlarmKind::Corrupt);
-        let fix = "compare the members with `solder endpoint hashkv --cluster`, and decide whose \
-                   data to keep. Remove the other members, and join them again with empty data \
-                   directories. Then run `solder alarm disarm`";
-        ALARM_CORRUPT.with(format!("{alarm}. Writes are rejected"), fix)
-    }
-
-    fn corrupt_member_condition(&self, member: NodeId) -> Condition {
-        let alarm = self.describe_alarm(member, AlarmKind::Corrupt);
-        let details = format!(
-            "{alarm}. Its data differs from the other members' data, so writes are rejected"
-        );
-        let fix = format!(
-            "run `solder member remove {member}` to clear the alarm. Then empty that board's data \
-             directory, and {}",
-            self.rejoin_advice()
-        );
-
-        self.attribute_to(member, ALARM_CORRUPT.with(details, fix))
-    }
-
-    fn describe_alarm(&self, member: NodeId, kind: AlarmKind) -> String {
-        format!("alarm {} on {}", alarm_name(kind), self.describe_member(member))
-    }
-
     pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
         self.alarms.active.iter().any(|(_, raised)| *raised == kind)
     }
@@ -240,19 +172,7 @@ impl Core {
         [AlarmKind::Corrupt, AlarmKind::NoSpace].into_iter().find(|kind| self.has_alarm(*kind))
     }
 
-    /// Returns whether this member has a NOSPACE alarm. A CORRUPT alarm does not count.
-    fn has_own_alarm(&self) -> bool {
-        self.has_no_space_alarm(self.id())
-    }
-
     fn has_no_space_alarm(&self, member: NodeId) -> bool {
         self.alarms.active.contains(&(member, AlarmKind::NoSpace))
-    }
-}
-
-fn alarm_name(kind: AlarmKind) -> &'static str {
-    match kind {
-        AlarmKind::NoSpace => "NOSPACE",
-        AlarmKind::Corrupt => "CORRUPT",
     }
 }

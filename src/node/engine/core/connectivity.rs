@@ -42,37 +42,35 @@ const REASON_CHARS_MAX: usize = 200;
 /// Peers that a member cannot reach, and why.
 pub(super) type BrokenLinks = Vec<(NodeId, String)>;
 
-/// The connection test that this member is running, and its last report.
+/// The test that this member is running. The default value means that there is none.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionTest {
     peers: BTreeSet<NodeId>,
     started_at: Option<Instant>,
     until: Option<Instant>,
-    /// The leader has asked for this test and wants the result.
-    leader_requested: bool,
-    checked_at: Option<Instant>,
-    last_report: Option<SentReport>,
+    requester: Requester,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+enum Requester {
+    #[default]
+    ThisMember,
+    /// The leader wants a report even if no link is broken.
+    Leader,
 }
 
 impl ConnectionTest {
     /// When the running test started, if the leader has requested it.
     fn leader_test_started_at(&self) -> Option<Instant> {
-        if self.leader_requested { self.started_at } else { None }
+        if self.requester == Requester::Leader { self.started_at } else { None }
     }
+}
 
-    /// A report that differs from the last one to this leader is sent immediately. An unchanged
-    /// report is repeated every `REPORT_INTERVAL`. Unless the leader has requested a test, an empty
-    /// report is sent only to withdraw an earlier report.
-    fn should_report(&self, leader: NodeId, broken: &[NodeId], now: Instant) -> bool {
-        let is_wanted = !broken.is_empty() || self.leader_test_started_at().is_some();
-        match &self.last_report {
-            Some(last) if last.to == leader => {
-                let has_changed = last.broken != broken;
-                has_changed || (is_wanted && is_due(Some(last.at), REPORT_INTERVAL, now))
-            }
-            _ => is_wanted,
-        }
-    }
+/// Limits how often this member checks and reports its links.
+#[derive(Debug, Default)]
+pub(super) struct ReportSchedule {
+    checked_at: Option<Instant>,
+    last_report: Option<SentReport>,
 }
 
 /// The last report sent to the leader.
@@ -83,27 +81,54 @@ struct SentReport {
     broken: Vec<NodeId>,
 }
 
+impl ReportSchedule {
+    /// A change since the last report to this leader is sent immediately. Otherwise only a report
+    /// that `is_wanted` is sent, and is repeated every `REPORT_INTERVAL`.
+    fn is_report_due(
+        &self,
+        leader: NodeId,
+        broken: &[NodeId],
+        is_wanted: bool,
+        now: Instant,
+    ) -> bool {
+        match &self.last_report {
+            Some(last) if last.to == leader => {
+                let has_changed = last.broken != broken;
+                has_changed || (is_wanted && is_due(Some(last.at), REPORT_INTERVAL, now))
+            }
+            _ => is_wanted,
+        }
+    }
+}
+
+/// Running a test.
 impl Core {
+    /// Starts a test of the connections to these peers, if the request comes from the leader.
+    pub(super) fn receive_link_test(&mut self, from: NodeId, peers: Vec<NodeId>) {
+        if self.leader() == Some(from) {
+            self.test_peers(peers, Requester::Leader);
+        }
+    }
+
     /// Tries to reach the voters for a while, because a client has asked why there is no leader.
     pub(crate) fn test_voters(&mut self) {
-        let leader_requested = false;
-        self.test_peers(self.voters(), leader_requested);
+        self.test_peers(self.voters(), Requester::ThisMember);
     }
 
     /// Starts a test of these peers, or extends the running test if it has the same peers. Setting
     /// `table_dirty` sends the `peer` module a new member table, which makes it connect to them.
-    fn test_peers(&mut self, peers: impl IntoIterator<Item = NodeId>, leader_requested: bool) {
+    fn test_peers(&mut self, peers: impl IntoIterator<Item = NodeId>, requester: Requester) {
         let peers: BTreeSet<NodeId> = peers.into_iter().take(BROKEN_LINKS_MAX).collect();
         let now = Instant::now();
 
         let test = &mut self.peers.connection_test;
         test.until = Some(now + TEST_DURATION);
-        test.leader_requested = leader_requested;
+        test.requester = requester;
 
         if peers != test.peers {
             test.peers = peers;
             test.started_at = Some(now);
-            test.last_report = None;
+            self.peers.report_schedule.last_report = None;
             self.peers.table_dirty = true;
         }
     }
@@ -112,8 +137,8 @@ impl Core {
     pub(super) fn end_connection_test(&mut self, now: Instant) {
         let test = &mut self.peers.connection_test;
         if test.until.is_some_and(|until| now >= until) {
-            let last_report = test.last_report.take();
-            *test = ConnectionTest { last_report, ..ConnectionTest::default() };
+            *test = ConnectionTest::default();
+            self.peers.report_schedule.checked_at = None;
             self.peers.table_dirty = true;
         }
     }
@@ -123,7 +148,10 @@ impl Core {
     pub(super) fn is_under_test(&self, id: NodeId) -> bool {
         self.peers.connection_test.peers.contains(&id)
     }
+}
 
+/// Reporting to the leader.
+impl Core {
     /// Returns whether it is time to check which peers this member can reach. Called at each tick.
     ///
     /// Only a member that follows a leader checks. It checks at every tick during a test that the
@@ -137,14 +165,15 @@ impl Core {
 
         let now = Instant::now();
         let is_one_of_many_voters = self.membership().voters.len() > 2 && self.is_voter(self.id());
-        let test = &mut self.peers.connection_test;
+        let is_leader_waiting = self.peers.connection_test.requester == Requester::Leader;
+        let schedule = &mut self.peers.report_schedule;
         let is_periodic_check =
-            is_one_of_many_voters && is_due(test.checked_at, CHECK_INTERVAL, now);
-        if !test.leader_requested && !is_periodic_check {
+            is_one_of_many_voters && is_due(schedule.checked_at, CHECK_INTERVAL, now);
+        if !is_leader_waiting && !is_periodic_check {
             return false;
         }
 
-        test.checked_at = Some(now);
+        schedule.checked_at = Some(now);
         true
     }
 
@@ -165,9 +194,11 @@ impl Core {
             .collect();
         let ids: Vec<NodeId> = broken.iter().map(|(id, _)| *id).collect();
 
-        let test = &mut self.peers.connection_test;
-        if test.should_report(leader, &ids, now) {
-            test.last_report = Some(SentReport { at: now, to: leader, broken: ids });
+        let is_leader_waiting = self.peers.connection_test.leader_test_started_at().is_some();
+        let is_wanted = !ids.is_empty() || is_leader_waiting;
+        let schedule = &mut self.peers.report_schedule;
+        if schedule.is_report_due(leader, &ids, is_wanted, now) {
+            schedule.last_report = Some(SentReport { at: now, to: leader, broken: ids });
             let report = PeerMessage::LinkReport { from: self.id(), to: leader, broken };
             self.outbox.to_peers.push(report);
         }
@@ -196,14 +227,6 @@ impl Core {
             |link: &PeerReachability| link.disconnected_for.is_none() || is_broken(link);
         let has_result = |peer| links.iter().any(|link| link.id == peer && is_decided(link));
         test.peers.iter().any(|&peer| self.is_reportable(peer) && !has_result(peer))
-    }
-
-    /// Starts a test of the connections to these peers, if the request comes from the leader.
-    pub(super) fn receive_link_test(&mut self, from: NodeId, peers: Vec<NodeId>) {
-        if self.leader() == Some(from) {
-            let leader_requested = true;
-            self.test_peers(peers, leader_requested);
-        }
     }
 }
 

@@ -11,6 +11,7 @@
 //! interval.
 
 mod admission;
+mod alarm_conditions;
 mod alarms;
 pub(crate) mod autopilot;
 mod background;
@@ -19,6 +20,7 @@ mod connectivity;
 mod corruption;
 mod eviction;
 mod formation;
+mod link_conditions;
 mod link_reports;
 pub(super) mod names;
 mod peers;
@@ -26,12 +28,17 @@ mod progress;
 mod publish;
 mod requests;
 mod role_reasons;
+mod slow_requests;
 mod stages;
 mod storage;
 #[cfg(test)]
 mod tests;
 mod timeouts;
 pub(crate) mod trace;
+mod trace_progress;
+mod trace_read;
+mod trace_timeline;
+mod trace_write;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -301,7 +308,7 @@ impl Core {
     pub(super) fn step(&mut self, event: Event) {
         // Slow request warnings and traces attribute waiting time to the event that ends the wait.
         let stage = Stage::ended_by(&event);
-        self.requests.timings.ending = stage;
+        self.requests.timings.event_stage = stage;
 
         let effects = self.replica.handle(event);
         for trace in &self.requests.traces {
@@ -377,7 +384,7 @@ impl Core {
 
     /// Queues committed entries for the store.
     fn queue_apply(&mut self, entries: Vec<Entry>) {
-        self.requests.timings.commit = self.requests.timings.ending;
+        self.requests.timings.commit_stage = self.requests.timings.event_stage;
 
         let durable = self.replica.node().durable();
         self.storage.progress.durable_sent = durable;

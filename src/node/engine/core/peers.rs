@@ -12,7 +12,7 @@ use solder_base::types::{Membership, NodeId};
 use solder_core::replica::{Event, PeerMessage};
 
 use super::Core;
-use super::connectivity::ConnectionTest;
+use super::connectivity::{ConnectionTest, ReportSchedule};
 use super::eviction::Removal;
 use super::link_reports::LinkReports;
 use super::publish::PublishState;
@@ -31,6 +31,7 @@ pub(super) struct PeerState {
     /// Tracks the proposals that update this member's record and the cluster settings.
     pub(super) published: PublishState,
     pub(super) connection_test: ConnectionTest,
+    pub(super) report_schedule: ReportSchedule,
     /// On the leader: the other members' reports of peers that they cannot reach.
     pub(super) link_reports: LinkReports,
     /// Set if this member was removed from the cluster.
@@ -48,6 +49,7 @@ impl PeerState {
             table_dirty: true,
             published: PublishState::default(),
             connection_test: ConnectionTest::default(),
+            report_schedule: ReportSchedule::default(),
             link_reports: LinkReports::default(),
             removal: None,
             started_at: now,

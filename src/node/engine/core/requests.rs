@@ -13,8 +13,8 @@ use solder_core::autopilot::MembershipStep;
 use solder_core::replica::{Event, RequestId, RequestResult};
 
 use super::Core;
-use super::stages::RequestTimings;
-use super::trace::SharedTimeline;
+use super::slow_requests::RequestTimings;
+use super::trace::SharedRecorder;
 use crate::engine::{Applied, EngineRequest, Proposer};
 use crate::threads::oneshot::{Query, ResultSlot};
 use crate::threads::pins::HistoryPin;
@@ -46,7 +46,7 @@ pub(super) struct Requests {
     /// compaction.
     pub(super) pin: Option<Rc<HistoryPin>>,
     pub(super) timings: RequestTimings,
-    pub(super) traces: Vec<SharedTimeline>,
+    pub(super) traces: Vec<SharedRecorder>,
 }
 
 impl Core {
@@ -80,8 +80,8 @@ impl Core {
             EngineRequest::Lease(command, slot) => self.propose_lease(command, Some(slot)),
             EngineRequest::Store(job) => self.outbox.to_store.push(job),
             EngineRequest::SendToPeer(message) => self.outbox.to_peers.push(message),
-            EngineRequest::Traced(timeline, request) => {
-                timeline.borrow_mut().follow(self, &request);
+            EngineRequest::Traced(recorder, request) => {
+                recorder.borrow_mut().follow(self, &request);
                 self.handle_request(*request);
             }
         }

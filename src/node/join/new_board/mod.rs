@@ -21,6 +21,7 @@
 //! - `decision`: whether to found the cluster or join it, given the registrations
 //! - `retry`: the retry loop that runs until the board has a member ID
 //! - `discovery`: joining through a discovery service
+//! - `registration`: registering with that service, and detecting a cloned SD card
 //! - `search`: join requests to candidate members
 //! - `callers`: the addresses of members that try to reach a board that has lost its data
 //! - `origin`: the state that a board persists before it is a member
@@ -34,6 +35,7 @@ pub(super) mod discovery_client;
 pub(super) mod error;
 pub(super) mod founder;
 pub(super) mod origin;
+mod registration;
 pub(super) mod registration_id;
 pub(super) mod retry;
 pub(super) mod search;

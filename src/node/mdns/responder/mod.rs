@@ -18,6 +18,7 @@
 //! lacks.
 
 mod claim;
+mod probing;
 #[cfg(test)]
 mod tests;
 mod zone;
@@ -28,12 +29,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use domain::base::Rtype;
-
 use self::claim::{Claim, PROBE_INTERVAL, WantedName};
 use self::zone::{MULTICAST_INTERVAL, Zone};
-use super::packets::{Packet, Question};
-use super::records::{DnsName, Record, RecordData, service_records};
+use super::packets::Packet;
+use super::records::{DnsName, Record, service_records};
 use super::{Family, MdnsService, Network, PORT};
 
 /// The delay of a shared answer, so that not all machines respond at once (RFC 6762, 6).
@@ -181,73 +180,6 @@ impl Responder {
         mem::take(&mut self.outbox)
     }
 
-    /// Advances the claims that are due, and publishes the services whose names are now owned.
-    fn probe(&mut self, now: Instant) {
-        let is_due = |claim: &Claim| claim.deadline().is_some_and(|at| at <= now);
-        if !self.claims.values().any(is_due) {
-            return;
-        }
-
-        let proposed = self.proposed_records();
-        for claim in self.claims.values_mut().filter(|claim| is_due(claim)) {
-            claim.advance(now);
-            if claim.is_owned() {
-                continue;
-            }
-
-            let probe = probe_query(claim, &proposed);
-            for &family in self.zones.keys() {
-                self.outbox.push((Destination::Group(family), probe.clone()));
-            }
-        }
-        self.update_zones(now);
-    }
-
-    /// Handles a query with which another machine probes for a claimed name.
-    fn break_ties(&mut self, query: &Packet, now: Instant) {
-        let contested = self.contested_names(query.authorities.iter());
-        if contested.is_empty() {
-            return;
-        }
-
-        let proposed = self.proposed_records();
-        for claim in self.claims.values_mut().filter(|claim| contested.contains(claim.name())) {
-            claim.on_rival_probe(&proposed, &query.authorities, now);
-        }
-    }
-
-    /// Handles a response in which another machine uses a claimed name.
-    fn detect_conflicts(&mut self, response: &Packet, now: Instant) {
-        let contested = self.contested_names(response.records().filter(|record| record.ttl_s > 0));
-        if contested.is_empty() {
-            return;
-        }
-
-        for claim in self.claims.values_mut().filter(|claim| contested.contains(claim.name())) {
-            claim.on_conflict(now);
-        }
-        self.update_zones(now);
-    }
-
-    /// The claimed names that another machine uses in these records.
-    fn contested_names<'a>(&self, records: impl Iterator<Item = &'a Record>) -> Vec<DnsName> {
-        let is_claimed = |name: &DnsName| self.claims.values().any(|claim| claim.name() == name);
-        let mut rivals: Vec<_> =
-            records.filter(|record| is_claimed(&record.name) && !record.is_negative()).collect();
-        if rivals.is_empty() {
-            return Vec::new();
-        }
-
-        // This board receives its own packets, also from its other interfaces on the same link.
-        let proposed = self.proposed_records();
-        let networks = &self.publication.networks;
-        rivals.retain(|record| match record.data {
-            RecordData::Address(address) => networks.iter().all(|own| own.address != address),
-            _ => !proposed.iter().any(|own| own.is_same_as(record)),
-        });
-        rivals.into_iter().map(|record| record.name.clone()).collect()
-    }
-
     /// Responds to a query, either directly to the sender or with a scheduled multicast.
     fn answer(&mut self, query: &Packet, from: SocketAddr, now: Instant) {
         let is_plain_dns = from.port() != PORT;
@@ -340,16 +272,6 @@ impl Responder {
 
 fn wanted_names(service: &MdnsService) -> [WantedName; 2] {
     [WantedName::Instance(service.name.clone()), WantedName::Host(service.host.clone())]
-}
-
-/// Builds the probe for a claim. It asks for a multicast response, because the port is shared and a
-/// unicast response might reach another socket.
-fn probe_query(claim: &Claim, proposed: &[Record]) -> Packet {
-    let mut probe = Packet::query(vec![Question::new(claim.name().clone(), Rtype::ANY)]);
-    for record in claim.select(proposed) {
-        probe.authorities.push(Record { is_unique: false, ..record.clone() });
-    }
-    probe
 }
 
 /// The packets that remove these records, and no others, from caches (RFC 6762, 10.1).

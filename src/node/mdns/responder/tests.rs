@@ -1,7 +1,10 @@
 //! Runs responders on a simulated link.
 
+use domain::base::Rtype;
+
 use super::*;
-use crate::mdns::records::{local_name, service_type};
+use crate::mdns::packets::Question;
+use crate::mdns::records::{RecordData, local_name, service_type};
 
 const CLIENT: [u8; 4] = [10, 0, 0, 99];
 

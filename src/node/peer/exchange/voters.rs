@@ -9,7 +9,7 @@ use solder_base::input::Url;
 use solder_base::types::NodeId;
 
 use super::error::{AttemptError, ExchangeError};
-use crate::peer::link::{DialError, Peer, Shared, dial, tcp};
+use crate::peer::link::{DialError, Peer, Shared, attempt, tcp};
 use crate::peer::protocol::{Purpose, with_timeout};
 use crate::peer::tls::PeerStream;
 
@@ -51,7 +51,7 @@ async fn request<T>(
     exchange: &impl AsyncFn(&mut PeerStream) -> io::Result<T>,
 ) -> Result<T, DialError> {
     let addresses = tcp::resolve(&shared.lookups, url).await;
-    let (mut stream, _) = dial::connect(shared, peer, purpose, url, addresses).await?;
+    let (mut stream, _) = attempt::connect(shared, peer, purpose, url, addresses).await?;
 
     let request = async {
         let response = exchange(&mut stream).await?;

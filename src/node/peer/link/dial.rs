@@ -8,17 +8,10 @@
 //! A backoff or name lookup is cut short if the peer connects to this board or gets a new address.
 //!
 //! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages
-//! such as heartbeats, and *bulk* for large ones. The *greeting* is the first message that each
-//! side of a connection sends. A *session* then carries messages until the connection ends. An
-//! *incarnation* is the random ID of a board's data directory, so it changes if the disk is wiped.
-//! A member is *recovered* when an operator makes a new cluster from its data.
-//!
-//! A board that fails authentication is never used, but the operator needs to know why it failed.
-//! The `explain_` functions find out whether it is another member, or has left the cluster because
-//! it was recovered or restored from a backup.
+//! such as heartbeats, and *bulk* for large ones. `attempt` opens a connection, and a *session*
+//! then carries messages until the connection ends.
 
 use std::io;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -26,18 +19,14 @@ use futures_lite::future::or;
 use smol::channel::bounded;
 use solder_base::input::Url;
 use solder_base::signal::{returning, within};
-use solder_base::types::{Backoff, NodeId};
+use solder_base::types::Backoff;
 
+use super::attempt::connect;
 use super::lane::Lane;
-use super::tcp::{connect_tcp, resolve};
-use super::{
-    DialError, Greetings, Peer, PeerEvent, Shared, read_greeting, session, write_greeting,
-};
-use crate::peer::protocol::{
-    Greeting, PeerRejection, Purpose, Refusal, STABLE_AFTER, greeting_check,
-};
-use crate::peer::tls::verifier::is_certificate_error;
-use crate::peer::tls::{PeerStream, stream};
+use super::tcp::resolve;
+use super::{DialError, Greetings, Peer, PeerEvent, Shared, session};
+use crate::peer::protocol::{Purpose, STABLE_AFTER};
+use crate::peer::tls::PeerStream;
 
 /// The first pause between attempts. It is short, because a restarted process serves again within
 /// moments.
@@ -91,25 +80,26 @@ async fn reconnect_loop(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
     }
 }
 
+/// Waits until a connection is needed. New messages, lost connections and member table changes can
+/// cause that.
+async fn wait_until_needed(peer: &Peer, lane: &Lane) {
+    while !needs_connection(peer, lane) {
+        lane.wake_dialer.notified().await;
+    }
+}
+
+fn needs_connection(peer: &Peer, lane: &Lane) -> bool {
+    let is_wanted = peer.keeps_alive(lane.purpose) || !lane.queue.borrow().is_empty();
+    let has_address = !peer.urls.borrow().is_empty();
+    is_wanted && has_address && !lane.is_connected()
+}
+
 fn url_for_attempt(peer: &Peer, attempt: usize) -> Option<Url> {
     let urls = peer.urls.borrow();
     if urls.is_empty() {
         return None;
     }
     Some(urls[attempt % urls.len()].clone())
-}
-
-/// Waits for the next pause of the backoff. The pause ends early, and the backoff is reset, if the
-/// peer connects or gets a new address.
-async fn wait_before_redial(shared: &Shared, lane: &Lane, backoff: &mut Backoff) {
-    // Wait for 50 to 100 % of the pause, because other boards lost the peer at the same moment.
-    let jitter = 0.5 + shared.rng.borrow_mut().f64() / 2.0;
-    let delay = backoff.next_pause().mul_f64(jitter);
-
-    let was_interrupted = within(delay, lane.redial_now.notified()).await.is_some();
-    if was_interrupted {
-        backoff.reset();
-    }
 }
 
 /// Runs the session in its own task, so that it can still send `Bye` if the dial task is cancelled
@@ -132,20 +122,6 @@ async fn run_session(
 
     // Nothing is ever sent: this waits until the sender is dropped.
     let _ = ended.recv().await;
-}
-
-/// Waits until a connection is needed. New messages, lost connections and member table changes can
-/// cause that.
-async fn wait_until_needed(peer: &Peer, lane: &Lane) {
-    while !needs_connection(peer, lane) {
-        lane.wake_dialer.notified().await;
-    }
-}
-
-fn needs_connection(peer: &Peer, lane: &Lane) -> bool {
-    let is_wanted = peer.keeps_alive(lane.purpose) || !lane.queue.borrow().is_empty();
-    let has_address = !peer.urls.borrow().is_empty();
-    is_wanted && has_address && !lane.is_connected()
 }
 
 /// Handles a failed attempt. `last_warning` ensures that a repeated failure is logged only once.
@@ -196,129 +172,15 @@ fn log_failure(peer: &Peer, url: &Url, failure: &DialError, last_warning: &mut S
     }
 }
 
-/// Connects and exchanges greetings, with a timeout. Succeeds only if the peer accepts. `resolved`
-/// is the result of `resolve`.
-pub(crate) async fn connect(
-    shared: &Shared,
-    peer: &Peer,
-    purpose: Purpose,
-    url: &Url,
-    resolved: io::Result<Vec<SocketAddr>>,
-) -> Result<(PeerStream, Greetings), DialError> {
-    let addresses = resolved?;
-    let handshake = async {
-        let mut stream = connect_authenticated(shared, peer, purpose, url, &addresses).await?;
+/// Waits for the next pause of the backoff. The pause ends early, and the backoff is reset, if the
+/// peer connects or gets a new address.
+async fn wait_before_redial(shared: &Shared, lane: &Lane, backoff: &mut Backoff) {
+    // Wait for 50 to 100 % of the pause, because other boards lost the peer at the same moment.
+    let jitter = 0.5 + shared.rng.borrow_mut().f64() / 2.0;
+    let delay = backoff.next_pause().mul_f64(jitter);
 
-        let ours = shared.greeting(peer.id, purpose, None);
-        write_greeting(&mut stream, &ours).await?;
-        let theirs = read_greeting(&mut stream).await?;
-
-        check_response(peer, &ours, &theirs)?;
-        Ok((stream, Greetings { ours, theirs }))
-    };
-
-    within(shared.limits.greeting_timeout, handshake).await.ok_or(DialError::TimedOut)?
-}
-
-/// Opens a connection, and checks the peer's key before anything is sent. If the check fails, tries
-/// to find out why. That is rare, so those futures are boxed to keep this future small.
-async fn connect_authenticated(
-    shared: &Shared,
-    peer: &Peer,
-    purpose: Purpose,
-    url: &Url,
-    addresses: &[SocketAddr],
-) -> Result<PeerStream, DialError> {
-    let socket = connect_tcp(addresses, shared.limits.ack_timeout).await?;
-    let mut stream = match shared.connect(socket, url).await {
-        Ok(stream) => stream,
-        Err(error) if is_certificate_error(&error) && peer.has_key() => {
-            let departure = Box::pin(explain_other_ca(shared, peer, purpose, addresses)).await;
-            return Err(departure.unwrap_or(DialError::Io(error)));
-        }
-        Err(error) => return Err(DialError::Io(error)),
-    };
-
-    if !shared.key_matches(peer.id, &stream) {
-        let error = Box::pin(explain_other_key(shared, peer, purpose, &mut stream)).await;
-        stream::close_quietly(stream).await;
-        return Err(error);
-    }
-    Ok(stream)
-}
-
-/// Checks the peer's greeting. A split by recovery and a wiped disk are reported in preference to
-/// the plain rejection that they cause.
-fn check_response(peer: &Peer, ours: &Greeting, theirs: &Greeting) -> Result<(), DialError> {
-    if greeting_check::is_split_by_recovery(ours, theirs) {
-        return Err(DialError::LeftCluster);
-    }
-
-    match greeting_check::check_response(ours, theirs) {
-        None => {
-            let has_same_data = peer.check_incarnation(theirs.incarnation);
-            if has_same_data { Ok(()) } else { Err(DialError::WipedDisk) }
-        }
-        Some(PeerRejection::Restored) => Err(DialError::Restored),
-        // A peer with a wiped disk has forgotten this board, and so responds with `NotMember`. The
-        // greetings are swapped to check from the peer's side: its incarnation is not the one that
-        // this board expects.
-        Some(PeerRejection::NotMember) if greeting_check::is_wrong_incarnation(theirs, ours) => {
-            Err(DialError::WipedDisk)
-        }
-        Some(reason) => Err(DialError::Rejected(Refusal::new(reason, ours, theirs))),
-    }
-}
-
-/// Finds out why a board has this cluster's CA, but not the member's key.
-async fn explain_other_key(
-    shared: &Shared,
-    peer: &Peer,
-    purpose: Purpose,
-    stream: &mut PeerStream,
-) -> DialError {
-    if let Some(other) = shared.member_with_key(stream.peer_keys()) {
-        return DialError::OtherMember(other);
-    }
-
-    // The greeting names no receiver, so that no board accepts it as a member's connection.
-    let mut ours = shared.greeting(NodeId(0), purpose, None);
-    ours.your_incarnation = peer.incarnation.get();
-    probe_departure(peer, stream, &ours).await.unwrap_or(DialError::WrongKey)
-}
-
-/// Finds out whether a board with an untrusted certificate has left this cluster. This takes a new,
-/// anonymous connection, which carries only the greeting that this board sends to any caller.
-async fn explain_other_ca(
-    shared: &Shared,
-    peer: &Peer,
-    purpose: Purpose,
-    addresses: &[SocketAddr],
-) -> Option<DialError> {
-    let socket = connect_tcp(addresses, shared.limits.ack_timeout).await.ok()?;
-    let mut stream = shared.connect_unverified(socket).await.ok()?;
-
-    let ours = shared.greeting(peer.id, purpose, None);
-    probe_departure(peer, &mut stream, &ours).await
-}
-
-/// Exchanges greetings with a board that failed authentication, so that both sides can report it if
-/// the board has left this cluster. A board that was recovered without the CA key has a new CA but
-/// still its own key. A restored board has a new key.
-async fn probe_departure(
-    peer: &Peer,
-    stream: &mut PeerStream,
-    ours: &Greeting,
-) -> Option<DialError> {
-    write_greeting(stream, ours).await.ok()?;
-    let theirs = read_greeting(stream).await.ok()?;
-
-    let has_own_key = peer.has_key() && peer.key_matches(stream.peer_keys());
-    if has_own_key && greeting_check::is_split_by_recovery(ours, &theirs) {
-        Some(DialError::LeftCluster)
-    } else if theirs.refusal == Some(PeerRejection::Restored) {
-        Some(DialError::Restored)
-    } else {
-        None
+    let was_interrupted = within(delay, lane.redial_now.notified()).await.is_some();
+    if was_interrupted {
+        backoff.reset();
     }
 }

@@ -4,6 +4,7 @@
 //! each lane has a `SendQueue` and its `Connection`s. `dial` opens a connection when a lane needs
 //! one. `session` then sends the lane's queue, and passes received messages to the `inbox`.
 
+pub(super) mod attempt;
 mod authorization;
 mod connection;
 pub(super) mod dial;
@@ -12,6 +13,7 @@ mod framing;
 mod inbox;
 mod join_handler;
 mod lane;
+mod lane_choice;
 mod listener;
 mod metrics;
 mod peer;
