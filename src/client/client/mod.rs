@@ -40,6 +40,7 @@ mod trace;
 mod transport;
 mod turn;
 mod watch;
+mod watch_position;
 
 pub use self::connection::Keepalive;
 pub use self::core::{Client, Options};

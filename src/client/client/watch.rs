@@ -1,25 +1,21 @@
-//! A watch that resumes after a lost connection, without losing or repeating events.
+//! A watch that resumes after a lost connection, without losing or repeating events. When its
+//! stream breaks, `next` does this:
 //!
-//! The watch tracks the next revision that it needs, and resumes from there at the next endpoint. A
-//! revision with many events arrives in fragments, to limit memory use. If the connection breaks
-//! between two fragments, the server sends the whole revision again. The watch skips the events
-//! that it already returned, which works because all members order them identically.
-//!
-//! For example, revision 7 deletes 500 keys, and the connection breaks after 200 events. The
-//! *resume position* is then `start_revision` 7 with 200 `delivered`. The next stream starts at
-//! revision 7, and its first 200 events are dropped.
-//!
-//! After a restore, the same revision numbers refer to different changes. Each new connection
-//! therefore first checks that the cluster still has the history that the watch has seen.
+//! 1. It fails over to the next endpoint, and waits.
+//! 2. It opens a stream at the next revision that it needs.
+//! 3. It checks that the cluster still has the history that the watch has seen. After a restore,
+//!    the same revision numbers would refer to different changes.
+//! 4. It drops the events that it has already returned (see `watch_position`).
 
 use std::time::Duration;
 
 use async_io::Timer;
 
+use super::watch_position::ResumePosition;
 use super::{Client, ClientError, ErrorKind, Seen, Stream};
+use crate::rpc;
 use crate::rpc::{
-    self, Event, EventType, StreamCall, WatchCreateRequest, WatchProgressRequest, WatchRequest,
-    WatchResponse,
+    EventType, StreamCall, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 
 /// The delay before the first reconnect. It doubles after each failure, up to `RETRY_DELAY_MAX`.
@@ -29,13 +25,9 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(3);
 /// A resumable watch. `Client::watch` creates it.
 pub struct Watch<'a> {
     client: &'a Client,
-    /// `start_revision` is the next revision that is needed; 0 until that is known.
     request: WatchCreateRequest,
-    /// The number of events of that revision that were already returned.
-    delivered: usize,
+    position: ResumePosition,
     stream: Option<Stream>,
-    /// The number of upcoming events to skip, because they were returned before the reconnect.
-    to_skip: usize,
     /// True once an endpoint has responded, or from the start after `patient`. Until then,
     /// connection errors are returned instead of retried.
     is_established: bool,
@@ -54,10 +46,9 @@ impl Client {
         let request = WatchCreateRequest { fragment: true, watch_id: 0, ..request };
         Watch {
             client: self,
+            position: ResumePosition::new(request.start_revision),
             request,
-            delivered: 0,
             stream: None,
-            to_skip: 0,
             is_established: false,
             on_disconnect: None,
             wants_progress: false,
@@ -107,7 +98,7 @@ impl<'a> Watch<'a> {
     /// Reports a lost connection, fails over to the next endpoint, and waits before the next
     /// attempt.
     async fn prepare_retry(&mut self, error: &ClientError, failovers: u64) {
-        log::debug!("watch: {error}. Resuming at revision {}", self.request.start_revision);
+        log::debug!("watch: {error}. Resuming at revision {}", self.position.revision);
         // Every message resets the delay, so only the first failure finds it at its minimum.
         let is_new_outage = self.retry_delay == RETRY_DELAY;
         if is_new_outage && let Some(on_disconnect) = self.on_disconnect {
@@ -144,7 +135,9 @@ impl<'a> Watch<'a> {
 
     /// Opens a stream at the resume position, and checks that the history is unchanged.
     async fn connect(&mut self) -> Result<(), ClientError> {
-        let mut body = rpc::encode(&WatchRequest::Create(self.request.clone()));
+        let request =
+            WatchCreateRequest { start_revision: self.position.revision, ..self.request.clone() };
+        let mut body = rpc::encode(&WatchRequest::Create(request));
         if self.wants_progress {
             rpc::encode_into(&WatchRequest::Progress(WatchProgressRequest {}), &mut body);
         }
@@ -158,7 +151,7 @@ impl<'a> Watch<'a> {
 
         self.stream = Some(stream);
         self.wants_progress = false;
-        self.to_skip = self.delivered;
+        self.position.on_new_stream();
         Ok(())
     }
 
@@ -185,75 +178,15 @@ impl<'a> Watch<'a> {
         let values = puts.filter_map(|event| event.kv.as_ref());
         self.seen.note(response.header.as_ref(), values);
 
-        let had_only_duplicates = self.skip_duplicates(&mut response);
+        let had_only_duplicates = self.position.skip_duplicates(&mut response);
         if had_only_duplicates {
             return Ok(None);
         }
 
-        self.advance(&response);
+        self.position.advance(&response);
         if is_reconnect && !response.canceled {
             return Ok(None);
         }
         Ok(Some(response))
     }
-
-    /// Removes the events that were already returned. Returns true if the message had only such
-    /// events. If such a message is the last fragment of its revision, the resume position moves to
-    /// the next revision.
-    fn skip_duplicates(&mut self, response: &mut WatchResponse) -> bool {
-        let skipped = self.to_skip.min(response.events.len());
-        self.to_skip -= skipped;
-        response.events.drain(..skipped);
-
-        let had_only_duplicates = skipped > 0 && response.events.is_empty();
-        if had_only_duplicates && !response.fragment {
-            self.resume_at(self.request.start_revision + 1);
-        }
-        had_only_duplicates
-    }
-
-    /// Moves the resume position (`start_revision` and `delivered`) past this message.
-    ///
-    /// - After a fragment, its last revision may be incomplete. Resume at that revision, and count
-    ///   its events.
-    /// - After other events, resume at the revision after the last event.
-    /// - After a progress message, or the `created` message of a watch without a start revision,
-    ///   resume after the header's revision.
-    fn advance(&mut self, response: &WatchResponse) {
-        let last_revision = response.events.last().map(revision_of);
-        if response.fragment
-            && let Some(revision) = last_revision
-        {
-            if revision != self.request.start_revision {
-                self.resume_at(revision);
-            }
-            let newest_first = response.events.iter().rev();
-            self.delivered +=
-                newest_first.take_while(|event| revision_of(event) == revision).count();
-            return;
-        }
-
-        let header_revision = response.header.as_ref().map_or(0, |header| header.revision);
-        let next_revision = match last_revision {
-            // Do not use the header's revision: it may be ahead of events that are still to come.
-            Some(revision) => revision + 1,
-            None if response.created && self.request.start_revision == 0 => header_revision + 1,
-            // A progress message: all events up to the header's revision were sent.
-            None if !response.created && !response.canceled => header_revision + 1,
-            None => return,
-        };
-        if next_revision > self.request.start_revision {
-            self.resume_at(next_revision);
-        }
-    }
-
-    /// Moves the resume position to the first event of `revision`.
-    fn resume_at(&mut self, revision: i64) {
-        self.request.start_revision = revision;
-        self.delivered = 0;
-    }
-}
-
-fn revision_of(event: &Event) -> i64 {
-    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }

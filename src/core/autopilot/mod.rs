@@ -24,6 +24,7 @@
 //!
 //! This module does no I/O and does not call Raft. The caller passes in the time.
 
+mod candidates;
 mod explain;
 mod plan;
 #[cfg(test)]

@@ -17,7 +17,7 @@
 //!   write is forgotten once its entries are replaced. So its late completion makes nothing
 //!   durable, not even an equal entry at the same index.
 //!
-//! `replication` and `leader` decide which entries may be appended.
+//! `log_merge` and `leader` decide which entries may be appended.
 //!
 //! To *hand out* an entry is to return it to the caller in a `Ready`, either to be written to the
 //! WAL or to be applied to the store. Each write has a *ticket*, which the caller reports once the

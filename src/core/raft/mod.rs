@@ -9,16 +9,18 @@
 //!
 //! - `node`, `status`: the node's state and inputs; its accessors.
 //! - `requests`: client requests, and forwarding them to the leader.
-//! - `election`, `first_election`: pre-votes and votes; a faster first election after startup.
+//! - `election`, `voting`, `first_election`: campaigns; votes; a faster first election after
+//!   startup.
 //! - `leader`, `progress`, `quorum`: the leader's side of replication; per-peer flow control;
 //!   quorum checks.
-//! - `replication`: the follower's side of replication.
+//! - `follower`, `replication`, `log_merge`: the follower's side: heartbeats; Appends; their
+//!   entries.
 //! - `log`, `log_tail`, `writes`: the in-memory log; how much of it is kept; pending WAL writes.
 //! - `reads`, `membership`, `transfer`: linearizable reads; membership changes; leadership
 //!   transfer.
 //! - `catch_up`: peers that need a copy of the store (Raft's snapshot).
 //! - `proposals`: detection of duplicate proposals.
-//! - `rollback`: members whose storage was rolled back.
+//! - `rollback`, `lost_entries`: members whose storage was rolled back; how the leader notices.
 //! - `disk_space`: members with a full disk.
 //! - `relay`: learners that receive entries from a member other than the leader.
 //! - `outbox`, `ready`, `message`, `options`: the node's output, messages and configuration.
@@ -42,9 +44,12 @@ mod codec;
 mod disk_space;
 mod election;
 mod first_election;
+mod follower;
 mod leader;
 mod log;
+mod log_merge;
 mod log_tail;
+mod lost_entries;
 mod membership;
 mod message;
 mod node;
@@ -62,6 +67,7 @@ mod requests;
 mod rollback;
 mod status;
 mod transfer;
+mod voting;
 mod writes;
 
 pub use message::{Envelope, Message, RejectReason};

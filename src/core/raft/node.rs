@@ -1,5 +1,5 @@
 //! The Raft node: its state and inputs. The behaviour of a candidate, leader and follower is in
-//! `election`, `leader` and `replication`.
+//! `election`, `leader`, `follower` and `replication`.
 //!
 //! A member is *catching up* while it receives a copy of the store (Raft's snapshot).
 
@@ -10,13 +10,13 @@ use solder_base::types::{HardState, Index, NodeId, Term, limits};
 use super::disk_space::DiskFull;
 use super::election::Candidacy;
 use super::first_election::ConnectedVoters;
+use super::follower::LogMatch;
 use super::leader::Leader;
 use super::log::RaftLog;
 use super::log_tail::AppliedSamples;
 use super::membership::MembershipTracker;
 use super::progress::Progress;
 use super::relay::RelayState;
-use super::replication::LogMatch;
 use super::requests::{LeaderRequest, is_term_independent};
 use super::rollback::{self, RepeatedProbe, RollbackEvidence, StorageState};
 use super::writes::PendingWrites;

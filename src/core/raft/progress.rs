@@ -17,16 +17,8 @@
 //!
 //! This is the state machine of etcd's `tracker.Progress`, where CatchUp is called Snapshot.
 //!
-//! Unlike in etcd, `matched` can decrease, because a peer's storage may be *rolled back* (lose
-//! synced data). The leader notices that in two ways:
-//!
-//! - When the peer reconnects, the leader forgets `matched` and probes. If the logs then match only
-//!   below the old value, the peer has lost entries.
-//! - While probing, the peer reports less than `matched`. A delayed message looks the same, so the
-//!   leader believes it only the second time in a row.
-//!
-//! In both cases the leader resends the entries. `on_accepted` and `on_rejected` return the old
-//! value, so that the user can be warned.
+//! Unlike in etcd, `matched` can decrease, because a peer may lose synced data (see
+//! `lost_entries`). The leader then resends the entries.
 //!
 //! A *paused* peer has a nearly full disk and gets no entries. `log.before()` is the entry before
 //! the first one in memory, so a peer whose `next` is at or below it needs a copy of the store.
@@ -37,6 +29,7 @@ use std::mem;
 use solder_base::types::{EntryId, Index, NodeId};
 
 use super::log::RaftLog;
+use super::lost_entries::LossDetector;
 use super::queue::pop_front_if;
 use super::{Message, Options, PeerStatus};
 
@@ -73,51 +66,10 @@ pub(super) struct Progress {
     has_advanced: bool,
     /// The highest commit index that the peer was sent.
     sent_commit: Index,
-    /// The peer's response to the last probe was below what it had acknowledged. That may have been
-    /// a delayed message.
-    suspect_rollback: bool,
-    /// The index that the peer had acknowledged before it reconnected. Cleared when it acknowledges
-    /// that index again.
-    matched_before_reconnect: Index,
+    loss: LossDetector,
     /// The peer's storage was rolled back, so it neither votes nor acknowledges entries (see
     /// `rollback`).
     pub(super) is_rolled_back: bool,
-}
-
-/// The Appends that are in flight. It is reset whenever a stage begins.
-#[derive(Debug, Default)]
-struct FlowControl {
-    /// Unacknowledged Appends of this stage, oldest first.
-    in_flight: VecDeque<InFlightAppend>,
-    in_flight_bytes: u64,
-    /// Probe: an Append is in flight.
-    probe_in_flight: bool,
-    /// Probe: an acknowledgement up to here or further answers the last Append.
-    probe_ack_min: Index,
-    /// Send an Append even if there are no new entries or the window is full.
-    append_due: bool,
-}
-
-#[derive(Debug)]
-struct InFlightAppend {
-    last: Index,
-    bytes: u64,
-}
-
-impl FlowControl {
-    /// Counts an Append that ends at `last` against the window.
-    fn add_in_flight(&mut self, last: Index, bytes: u64) {
-        self.in_flight.push_back(InFlightAppend { last, bytes });
-        self.in_flight_bytes += bytes;
-    }
-
-    /// Frees the window of the Appends that end at or before `matched`.
-    fn release_up_to(&mut self, matched: Index) {
-        while let Some(append) = pop_front_if(&mut self.in_flight, |append| append.last <= matched)
-        {
-            self.in_flight_bytes -= append.bytes;
-        }
-    }
 }
 
 /// What the peer has reported about its free space.
@@ -159,34 +111,9 @@ impl Progress {
         self.silent_ticks.is_some_and(|silent_ticks| silent_ticks <= ticks)
     }
 
-    /// Begins a stage, and forgets the Appends in flight.
-    fn enter(&mut self, stage: ProgressState, next: Index) {
-        self.stage = stage;
-        self.next = next;
-
-        self.flow.in_flight.clear();
-        self.flow.in_flight_bytes = 0;
-        self.flow.probe_in_flight = false;
-        self.flow.probe_ack_min = next;
-        self.flow.append_due = false;
-    }
-
-    /// Stops pipelining and compares logs again. The other stages compare them anyway.
-    pub(super) fn probe_if_replicating(&mut self) {
-        if self.stage == ProgressState::Replicate {
-            self.enter(ProgressState::Probe, self.matched.next());
-        }
-    }
-
-    /// Probes the peer after it has connected. It may have restarted on storage that was rolled
-    /// back.
-    pub(super) fn on_connected(&mut self, log: &RaftLog) {
-        let old_matched = self.reset_matched();
-        self.matched_before_reconnect = self.matched_before_reconnect.max(old_matched);
-
-        if self.stage != ProgressState::CatchUp {
-            self.enter(ProgressState::Probe, log.last().index.next());
-        }
+    /// The peer has acknowledged the whole log.
+    pub(super) fn is_up_to_date(&self, log: &RaftLog) -> bool {
+        self.stage == ProgressState::Replicate && self.matched == log.last().index
     }
 
     /// Returns whether the leader should keep log entries for this peer. That is so if the peer is
@@ -201,58 +128,10 @@ impl Progress {
         self.stage == ProgressState::Replicate
             && self.silent_ticks.is_some_and(|silent| silent < ticks)
     }
+}
 
-    /// Returns whether to start sending a copy of the store, because the peer's next entry is no
-    /// longer in memory.
-    pub(super) fn needs_catch_up(&self, log: &RaftLog) -> bool {
-        self.stage != ProgressState::CatchUp
-            && !self.space.is_paused
-            && self.next <= log.before().index
-    }
-
-    pub(super) fn enter_catch_up(&mut self) {
-        self.enter(ProgressState::CatchUp, self.matched.next());
-        self.pinned = None;
-    }
-
-    /// The transfer has ended. If it succeeded, the peer is now at `pinned`, so probing starts
-    /// there.
-    pub(super) fn leave_catch_up(&mut self, log: &RaftLog) {
-        if self.stage == ProgressState::CatchUp {
-            let last = log.last().index;
-            let peer_last = self.pinned.unwrap_or(last).min(last);
-            self.enter(ProgressState::Probe, peer_last.next());
-        }
-    }
-
-    /// The peer has acknowledged the whole log.
-    pub(super) fn is_up_to_date(&self, log: &RaftLog) -> bool {
-        self.stage == ProgressState::Replicate && self.matched == log.last().index
-    }
-
-    /// Returns whether an Append should be sent now.
-    pub(super) fn wants_append(&self, log: &RaftLog, window_bytes: u64) -> bool {
-        // A paused peer only gets empty probes, which tell it which of its entries are committed.
-        if self.space.is_paused {
-            return self.stage == ProgressState::Probe
-                && !self.flow.probe_in_flight
-                && self.next > log.before().index;
-        }
-
-        match self.stage {
-            ProgressState::CatchUp => false,
-            ProgressState::Probe => !self.flow.probe_in_flight,
-            ProgressState::Replicate => {
-                let has_unsent = self.next <= log.last().index;
-                self.flow.append_due || (has_unsent && self.has_window(window_bytes))
-            }
-        }
-    }
-
-    fn has_window(&self, window_bytes: u64) -> bool {
-        self.flow.in_flight.is_empty() || self.flow.in_flight_bytes < window_bytes
-    }
-
+// What the leader sends.
+impl Progress {
     /// The next Append, if one may be sent. The entry before `next` must be in memory.
     ///
     /// A paused peer or a full window gets an empty Append, which only checks where the logs match.
@@ -287,14 +166,27 @@ impl Progress {
         Some(Message::Append { prev, entries, commit: log.commit() })
     }
 
-    /// The commit index that the peer can use without a check, since it has acknowledged the
-    /// entries.
-    fn safe_commit(&self, log: &RaftLog) -> Index {
-        log.commit().min(self.matched)
+    /// Returns whether an Append should be sent now.
+    pub(super) fn wants_append(&self, log: &RaftLog, window_bytes: u64) -> bool {
+        // A paused peer only gets empty probes, which tell it which of its entries are committed.
+        if self.space.is_paused {
+            return self.stage == ProgressState::Probe
+                && !self.flow.probe_in_flight
+                && self.next > log.before().index;
+        }
+
+        match self.stage {
+            ProgressState::CatchUp => false,
+            ProgressState::Probe => !self.flow.probe_in_flight,
+            ProgressState::Replicate => {
+                let has_unsent = self.next <= log.last().index;
+                self.flow.append_due || (has_unsent && self.has_window(window_bytes))
+            }
+        }
     }
 
-    pub(super) fn needs_commit_update(&self, log: &RaftLog) -> bool {
-        self.stage == ProgressState::Replicate && self.sent_commit < self.safe_commit(log)
+    fn has_window(&self, window_bytes: u64) -> bool {
+        self.flow.in_flight.is_empty() || self.flow.in_flight_bytes < window_bytes
     }
 
     /// Returns a `Heartbeat` of `round`, or a `CommitUpdate` if there is no round to answer.
@@ -308,35 +200,47 @@ impl Progress {
         }
     }
 
+    pub(super) fn needs_commit_update(&self, log: &RaftLog) -> bool {
+        self.stage == ProgressState::Replicate && self.sent_commit < self.safe_commit(log)
+    }
+
+    /// The commit index that the peer can use without a check, since it has acknowledged the
+    /// entries.
+    fn safe_commit(&self, log: &RaftLog) -> Index {
+        log.commit().min(self.matched)
+    }
+}
+
+// What the leader learns from the peer.
+impl Progress {
     /// Handles an acknowledgement. If the peer has lost entries, returns the index that it had
-    /// acknowledged before (see `confirm_rollback`).
-    ///
-    /// An acknowledgement below `self.matched` is normally a late message, and is ignored. It is
-    /// believed only while probing, and only the second time in a row.
+    /// acknowledged before (see `lost_entries`).
     pub(super) fn on_accepted(&mut self, matched: Index) -> Option<Index> {
-        let mut lost = None;
-        if matched < self.matched {
-            if self.stage != ProgressState::Probe {
-                return None;
-            }
-            let is_confirmed = self.confirm_rollback();
-            if !is_confirmed {
-                return None;
-            }
-            lost = Some(self.reset_matched());
+        if matched >= self.matched {
+            self.record_ack(matched);
+            return None;
         }
 
-        self.suspect_rollback = false;
-        if self.matched_before_reconnect <= matched {
-            self.matched_before_reconnect = Index(0);
+        // A lower index is normally a late message.
+        let has_lost_entries = self.stage == ProgressState::Probe && self.loss.on_low_report();
+        if !has_lost_entries {
+            return None;
         }
+
+        let old_matched = self.reset_matched();
+        self.record_ack(matched);
+        Some(old_matched)
+    }
+
+    fn record_ack(&mut self, matched: Index) {
+        self.loss.on_accepted(matched);
         if matched > self.matched {
             self.has_advanced = true;
         }
         self.matched = matched;
 
         match self.stage {
-            ProgressState::CatchUp => return lost,
+            ProgressState::CatchUp => return,
             // This may be the response to an earlier Append.
             ProgressState::Probe if matched < self.flow.probe_ack_min => {}
             ProgressState::Probe => self.enter(ProgressState::Replicate, matched.next()),
@@ -349,30 +253,11 @@ impl Progress {
         if self.pinned.is_some_and(|pinned| pinned <= matched) {
             self.pinned = None;
         }
-        lost
-    }
-
-    /// Records that the peer reported less than it had acknowledged. Returns true the second time
-    /// in a row.
-    ///
-    /// The peer's storage may have been rolled back, but a delayed message looks the same. So the
-    /// leader probes again after the next heartbeat response, and believes the peer if it repeats
-    /// the answer.
-    fn confirm_rollback(&mut self) -> bool {
-        let is_certain = self.suspect_rollback;
-        self.suspect_rollback = !is_certain;
-        is_certain
-    }
-
-    /// Discards the peer's acknowledgements. Returns the old `matched`.
-    fn reset_matched(&mut self) -> Index {
-        self.sent_commit = Index(0);
-        mem::take(&mut self.matched)
     }
 
     /// Handles the rejection of the Append after `prev`. `hint` is the peer's last entry that might
     /// match. If the peer has lost entries, returns the index that it had acknowledged before (see
-    /// `confirm_rollback`).
+    /// `lost_entries`).
     pub(super) fn on_rejected(
         &mut self,
         prev: Index,
@@ -401,14 +286,10 @@ impl Progress {
         let may_match = log.find_conflict(hint.index, hint.term).map_or(Index(0), |id| id.index);
         let next = may_match.next().min(prev);
 
-        // The logs may still match at or after `matched`, so probe there. If that is below what the
-        // peer had acknowledged before it reconnected, it has lost entries.
+        // The usual case: the logs may still match at or after `matched`, so probe there.
         if next > self.matched {
             self.enter(ProgressState::Probe, next);
-            if next <= self.matched_before_reconnect {
-                return Some(mem::take(&mut self.matched_before_reconnect));
-            }
-            return None;
+            return self.loss.on_resend_from(next);
         }
 
         // The hint is below `matched`. Probe at `matched` first, unless this was that probe.
@@ -418,22 +299,12 @@ impl Progress {
         }
 
         // The peer has rejected the very entry that it had acknowledged.
-        let is_confirmed = self.confirm_rollback();
+        let is_confirmed = self.loss.on_low_report();
         if !is_confirmed {
             return None;
         }
         self.enter(ProgressState::Probe, next.max(Index(1)));
         Some(self.reset_matched())
-    }
-
-    /// Called when the peer rejects the Append after `prev` and asks for a copy of the store.
-    /// Returns false if a copy is already under way, or the rejection is for an outdated Append.
-    pub(super) fn is_current_rejection(&self, prev: Index) -> bool {
-        match self.stage {
-            ProgressState::CatchUp => false,
-            ProgressState::Replicate => prev >= self.matched,
-            ProgressState::Probe => prev == self.next.prev(),
-        }
     }
 
     /// Handles a heartbeat response, which shows that the link works. If Appends are in flight and
@@ -449,5 +320,113 @@ impl Progress {
             self.flow.append_due = true;
         }
         self.has_advanced = false;
+    }
+
+    /// Probes the peer after it has connected. It may have restarted on storage that was rolled
+    /// back.
+    pub(super) fn on_connected(&mut self, log: &RaftLog) {
+        let old_matched = self.reset_matched();
+        self.loss.on_reconnect(old_matched);
+
+        if self.stage != ProgressState::CatchUp {
+            self.enter(ProgressState::Probe, log.last().index.next());
+        }
+    }
+
+    /// Discards the peer's acknowledgements. Returns the old `matched`.
+    fn reset_matched(&mut self) -> Index {
+        self.sent_commit = Index(0);
+        mem::take(&mut self.matched)
+    }
+}
+
+// Changes of stage.
+impl Progress {
+    /// Returns whether to start sending a copy of the store, because the peer's next entry is no
+    /// longer in memory.
+    pub(super) fn needs_catch_up(&self, log: &RaftLog) -> bool {
+        self.stage != ProgressState::CatchUp
+            && !self.space.is_paused
+            && self.next <= log.before().index
+    }
+
+    /// Called when the peer rejects the Append after `prev` and asks for a copy of the store.
+    /// Returns false if a copy is already under way, or the rejection is for an outdated Append.
+    pub(super) fn is_current_rejection(&self, prev: Index) -> bool {
+        match self.stage {
+            ProgressState::CatchUp => false,
+            ProgressState::Replicate => prev >= self.matched,
+            ProgressState::Probe => prev == self.next.prev(),
+        }
+    }
+
+    pub(super) fn enter_catch_up(&mut self) {
+        self.enter(ProgressState::CatchUp, self.matched.next());
+        self.pinned = None;
+    }
+
+    /// The transfer has ended. If it succeeded, the peer is now at `pinned`, so probing starts
+    /// there.
+    pub(super) fn leave_catch_up(&mut self, log: &RaftLog) {
+        if self.stage == ProgressState::CatchUp {
+            let last = log.last().index;
+            let peer_last = self.pinned.unwrap_or(last).min(last);
+            self.enter(ProgressState::Probe, peer_last.next());
+        }
+    }
+
+    /// Stops pipelining and compares logs again. The other stages compare them anyway.
+    pub(super) fn probe_if_replicating(&mut self) {
+        if self.stage == ProgressState::Replicate {
+            self.enter(ProgressState::Probe, self.matched.next());
+        }
+    }
+
+    /// Begins a stage, and forgets the Appends in flight.
+    fn enter(&mut self, stage: ProgressState, next: Index) {
+        self.stage = stage;
+        self.next = next;
+
+        self.flow.in_flight.clear();
+        self.flow.in_flight_bytes = 0;
+        self.flow.probe_in_flight = false;
+        self.flow.probe_ack_min = next;
+        self.flow.append_due = false;
+    }
+}
+
+/// The Appends that are in flight. It is reset whenever a stage begins.
+#[derive(Debug, Default)]
+struct FlowControl {
+    /// Unacknowledged Appends of this stage, oldest first.
+    in_flight: VecDeque<InFlightAppend>,
+    in_flight_bytes: u64,
+    /// Probe: an Append is in flight.
+    probe_in_flight: bool,
+    /// Probe: an acknowledgement up to here or further answers the last Append.
+    probe_ack_min: Index,
+    /// Send an Append even if there are no new entries or the window is full.
+    append_due: bool,
+}
+
+#[derive(Debug)]
+struct InFlightAppend {
+    last: Index,
+    bytes: u64,
+}
+
+impl FlowControl {
+    /// Counts an Append that ends at `last` against the window.
+    fn add_in_flight(&mut self, last: Index, bytes: u64) {
+        self.in_flight.push_back(InFlightAppend { last, bytes });
+        self.in_flight_bytes += bytes;
+    }
+
+    /// Frees the window of the Appends that end at or before `matched`.
+    fn release_up_to(&mut self, matched: Index) {
+        while let Some(append) = pop_front_if(&mut self.in_flight, |append| append.last <= matched)
+        {
+            self.in_flight_bytes -= append.bytes;
+        }
     }
 }

@@ -1,33 +1,29 @@
-//! Passes events to Raft, and turns its `Ready` into effects.
+//! `Replica` is one member of the cluster, without I/O. For each event, `handle` does this:
 //!
-//! Invariants:
-//! - Messages that depend on a write are sent only after the WAL has reported its ticket.
-//! - Every request is answered exactly once, as soon as its outcome is certain (see `requests`).
+//! 1. `dispatch` passes the event to Raft, to `clients`, or to a store transfer.
+//! 2. If the leader has changed, the waiting proposals and reads go to the new leader.
+//! 3. `drain_ready` turns Raft's output into effects.
+//! 4. The reads whose index is now applied get their response.
 //!
-//! `Replica` is one member of the cluster, without I/O. It also queues proposals while there is no
-//! leader, batches reads, and runs both sides of store transfers. A member is *catching up* while
-//! it receives a copy of the store (Raft's snapshot).
-//!
-//! Each WAL write has a *ticket*, a number that the WAL reports back once the write is durable. A
-//! *commit mark* is a WAL record of the commit index, which lets a restarted member apply entries
-//! before it has a leader. A rejection is *certain* if the request has not taken effect and never
-//! will.
+//! Each WAL write has a *ticket*, a number that the WAL reports back once the write is durable.
+//! Messages that depend on the write are held until then. A *commit mark* is a WAL record of the
+//! commit index, which lets a restarted member apply entries before it has a leader. A member is
+//! *catching up* while it receives a copy of the store (Raft's snapshot).
 
 use std::collections::VecDeque;
 
-use solder_base::types::limits::COMMAND_BYTES_MAX;
-use solder_base::types::{Bytes, EntryId, Error, Index, NodeId, Outcome, ProposalId, Term};
+use solder_base::types::{EntryId, NodeId, Term};
 
 use super::boot::BootState;
-use super::catch_up::{TransferReceiver, TransferSender};
 use super::commit_marks::CommitMarks;
 use super::pending_proposals::{PendingProposals, Proposal};
 use super::reads::ReadBatcher;
-use super::requests::{PendingRequests, RequestKind};
-use super::{Append, Effect, Event, PeerMessage, RequestId, RequestResult, TransferDone};
-use crate::raft::{
-    self, Envelope, Node, Persist, ReadReady, Ready, RejectReason, Role, WriteTicket,
-};
+use super::requests::PendingRequests;
+use super::transfer_receiver::TransferReceiver;
+use super::transfer_sender::TransferSender;
+use super::{Append, Effect, Event, PeerMessage, TransferDone};
+use crate::raft;
+use crate::raft::{Envelope, Node, Persist, Ready, RejectReason, Role, WriteTicket};
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -57,13 +53,13 @@ const PENDING_PROPOSALS_BYTES_MAX: u64 = 10 << 20;
 
 #[derive(Debug)]
 pub struct Replica {
-    node: Node,
-    requests: PendingRequests,
-    pending_proposals: PendingProposals,
+    pub(super) node: Node,
+    pub(super) requests: PendingRequests,
+    pub(super) pending_proposals: PendingProposals,
     /// The leader after the previous event, to detect a leader change.
     last_leader: Option<NodeId>,
-    reads: ReadBatcher,
-    limits: Limits,
+    pub(super) reads: ReadBatcher,
+    pub(super) limits: Limits,
     sender: TransferSender,
     receiver: TransferReceiver,
     /// In the order of their tickets.
@@ -71,9 +67,9 @@ pub struct Replica {
     /// The ticket of the last write that was handed out.
     last_ticket: WriteTicket,
     marks: CommitMarks,
-    now_tick: u64,
+    pub(super) now_tick: u64,
     /// The term of the last entry that was applied since the start.
-    term_applied: Term,
+    pub(super) term_applied: Term,
     free_space: FreeSpace,
 }
 
@@ -86,11 +82,11 @@ struct UnsyncedMessages {
 
 /// The limits from `Options` that the replica enforces itself.
 #[derive(Debug)]
-struct Limits {
+pub(super) struct Limits {
     /// An unanswered read is sent to the leader again after this time.
-    read_retry_ticks: u64,
+    pub(super) read_retry_ticks: u64,
     mark_idle_ticks: u64,
-    requests_max: usize,
+    pub(super) requests_max: usize,
 }
 
 /// Where there is space for new entries.
@@ -199,22 +195,6 @@ impl Replica {
         ticks_before_mark.min(u64::from(self.node.idle_ticks())) as u32
     }
 
-    /// Turns Raft's output into effects until there is none. Each pass first requests a read index
-    /// for the queued reads, unless a request is in flight.
-    fn drain_ready(&mut self, effects: &mut Vec<Effect>) {
-        loop {
-            if let Some(id) = self.reads.start_request(self.node.leader()) {
-                self.node.read_index(id);
-            }
-            if !self.node.has_ready() {
-                break;
-            }
-
-            let ready = self.node.ready();
-            self.handle_ready(ready, effects);
-        }
-    }
-
     fn dispatch(&mut self, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Tick => self.tick(effects),
@@ -237,31 +217,6 @@ impl Replica {
             Event::Corrupt(is_corrupt) => self.node.set_corrupt(is_corrupt),
             Event::Applied { index, outcomes } => self.on_applied(index, outcomes, effects),
             Event::Transfer(done) => self.on_transfer_done(done, effects),
-        }
-    }
-
-    /// Responds to the proposals that were applied. The first applied entry of a later term also
-    /// fails the pending proposals of earlier terms, since they can no longer be committed.
-    fn on_applied(
-        &mut self,
-        index: Index,
-        outcomes: Vec<(ProposalId, Outcome)>,
-        effects: &mut Vec<Effect>,
-    ) {
-        // This must come before Raft drops the entry.
-        let term = self.node.term_at(index);
-        self.node.applied(index);
-
-        for (id, _) in &outcomes {
-            self.pending_proposals.remove(*id);
-        }
-        self.requests.on_applied(outcomes, effects);
-
-        if let Some(term) = term
-            && term > self.term_applied
-        {
-            self.term_applied = term;
-            self.requests.on_term_applied(term, effects);
         }
     }
 
@@ -308,144 +263,6 @@ impl Replica {
         }
     }
 
-    fn propose(&mut self, request: RequestId, data: Bytes, effects: &mut Vec<Effect>) {
-        if data.len() > COMMAND_BYTES_MAX {
-            let answer = RequestResult::Refused(Error::RequestTooLarge);
-            effects.push(Effect::Respond { request, answer });
-            return;
-        }
-
-        self.submit_or_queue(request, Proposal::Command(data), effects);
-    }
-
-    /// Passes a proposal to Raft, or queues it until a leader accepts proposals.
-    fn submit_or_queue(
-        &mut self,
-        request: RequestId,
-        proposal: Proposal,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(id) = self.admit(request, RequestKind::Proposal, effects) else { return };
-
-        if self.node.accepts_proposals() {
-            self.submit(id, proposal);
-            return;
-        }
-
-        let is_queued = self.pending_proposals.enqueue(id, proposal);
-        if !is_queued {
-            self.requests.respond(id, RequestResult::Refused(Error::TooManyRequests), effects);
-        }
-    }
-
-    fn submit(&mut self, id: ProposalId, proposal: Proposal) {
-        if self.node.role() != Role::Leader {
-            // Keep a copy, to retry if the leader rejects the proposal.
-            self.pending_proposals.forwarded(id, &proposal);
-        }
-
-        match proposal {
-            Proposal::Command(data) => self.node.propose(id, data),
-            Proposal::Change(change, info) => self.node.change_members(id, change, info),
-        }
-    }
-
-    /// Submits the queued proposals. Called at each tick and when the leader changes.
-    fn submit_queued(&mut self, effects: &mut Vec<Effect>) {
-        self.pending_proposals.retain(|id| self.requests.contains(id));
-        if !self.node.accepts_proposals() {
-            return;
-        }
-
-        let term = self.node.term();
-        for (id, proposal) in self.pending_proposals.take_queued() {
-            // On a leader, the caller must validate a request to add a member again, so make it
-            // retry.
-            if self.node.role() == Role::Leader && proposal.adds_member() {
-                self.requests.respond(id, RequestResult::Refused(Error::MembershipBusy), effects);
-                continue;
-            }
-
-            // The proposal gets a new ID, since a leader accepts each ID only once.
-            if let Some(new_id) = self.requests.reassign_id(id, term) {
-                self.submit(new_id, proposal);
-            }
-        }
-    }
-
-    fn read(&mut self, request: RequestId, effects: &mut Vec<Effect>) {
-        let Some(id) = self.admit(request, RequestKind::Read, effects) else { return };
-
-        // On a leader, Raft itself batches reads by heartbeat round.
-        match self.node.role() {
-            Role::Leader => self.node.read_index(id),
-            _ => self.reads.push(id),
-        }
-    }
-
-    fn retry_reads(&mut self) {
-        if let Some(id) = self.reads.retry_due(self.node.leader(), self.limits.read_retry_ticks) {
-            self.node.read_index(id);
-        }
-    }
-
-    /// Handles a certain rejection. If there is no leader, the request is retried until it times
-    /// out. So is a proposal that an overloaded leader rejected. The leader's own clients wait in
-    /// the same cases. A proposal can be retried only if a copy was kept.
-    fn on_rejected(&mut self, id: ProposalId, error: Error, effects: &mut Vec<Effect>) {
-        let is_leaderless =
-            matches!(error, Error::NoLeader | Error::NotLeader | Error::LeaderChanged);
-        let is_read = self.reads.is_in_flight(id) || self.requests.is_read(id);
-        if is_leaderless && is_read {
-            self.reads.on_rejected(id);
-            return;
-        }
-
-        if is_leaderless || error == Error::TooManyRequests {
-            let is_requeued = self.pending_proposals.requeue(id);
-            if is_requeued {
-                return;
-            }
-        }
-
-        // The rejection is final, also for the reads that were batched with this request.
-        self.pending_proposals.remove(id);
-        let answer = RequestResult::Refused(error);
-        for read in self.reads.complete(id) {
-            self.requests.respond(read, answer.clone(), effects);
-        }
-        self.requests.respond(id, answer, effects);
-    }
-
-    fn transfer_leader(
-        &mut self,
-        request: RequestId,
-        to: Option<NodeId>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let answer = match self.node.transfer_leader(to) {
-            Ok(()) => RequestResult::Accepted,
-            Err(error) => RequestResult::Refused(error),
-        };
-        effects.push(Effect::Respond { request, answer });
-    }
-
-    /// Registers a request and returns its ID, or rejects the request if too many are pending.
-    fn admit(
-        &mut self,
-        request: RequestId,
-        kind: RequestKind,
-        effects: &mut Vec<Effect>,
-    ) -> Option<ProposalId> {
-        if self.requests.len() >= self.limits.requests_max {
-            let answer = RequestResult::Refused(Error::TooManyRequests);
-            effects.push(Effect::Respond { request, answer });
-            return None;
-        }
-
-        Some(self.requests.add(request, kind, self.node.term(), self.now_tick))
-    }
-
     /// Reports a durable write to Raft, and sends the messages that waited for it.
     fn on_persisted(&mut self, ticket: WriteTicket, effects: &mut Vec<Effect>) {
         self.node.persisted(ticket);
@@ -469,6 +286,22 @@ impl Replica {
             None
         };
         self.node.set_reject_reason(reason);
+    }
+
+    /// Turns Raft's output into effects until there is none. Each pass first requests a read index
+    /// for the queued reads, unless a request is in flight.
+    fn drain_ready(&mut self, effects: &mut Vec<Effect>) {
+        loop {
+            if let Some(id) = self.reads.start_request(self.node.leader()) {
+                self.node.read_index(id);
+            }
+            if !self.node.has_ready() {
+                break;
+            }
+
+            let ready = self.node.ready();
+            self.handle_ready(ready, effects);
+        }
     }
 
     fn handle_ready(&mut self, ready: Ready, effects: &mut Vec<Effect>) {
@@ -507,14 +340,6 @@ impl Replica {
         }
     }
 
-    /// Records the index of a read, and of all reads that were batched with it.
-    fn on_read_confirmed(&mut self, read: ReadReady) {
-        self.requests.confirmed(read.id, read.index);
-        for id in self.reads.complete(read.id) {
-            self.requests.confirmed(id, read.index);
-        }
-    }
-
     /// Adds a commit mark to a write. Must be called right after `Node::ready`, so that the node's
     /// commit index is that of this write.
     fn append(&mut self, persist: Persist) -> Append {
@@ -540,12 +365,6 @@ impl Replica {
             entries: Vec::new(),
             committed: Some(committed),
         })
-    }
-
-    /// The index of a read that Raft has confirmed, while the read waits for the store to apply
-    /// that index.
-    pub fn confirmed_read_index(&self, request: RequestId) -> Option<Index> {
-        self.requests.confirmed_index(request)
     }
 
     /// Raft's state, for status reports, the owner of the log, and tests.

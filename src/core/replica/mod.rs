@@ -12,11 +12,12 @@
 //! - `event`, `effect`: the inputs and outputs. A log of them is a flight recorder, and events from
 //!   a seeded generator make a simulation.
 //! - `core`: passes events to Raft, and turns its `Ready` into effects in the required order.
-//! - `requests`: pending client requests and their deadlines.
+//! - `clients`, `requests`: the handling of client requests; their IDs and deadlines.
 //! - `pending_proposals`, `reads`: proposals that wait for a leader; batches of linearizable reads.
 //! - `peer_request`: requests between members that bypass Raft.
-//! - `codec`: the wire format of the messages between members.
-//! - `catch_up`: sends the leader's store to a member that is too far behind for the log.
+//! - `peer_message`, `codec`: the messages between members; their wire format.
+//! - `catch_up`, `transfer_sender`, `transfer_receiver`: send the leader's store to a member that
+//!   is too far behind for the log.
 //! - `jobs`: the store operations behind `Effect::Apply` and `Effect::Transfer`.
 //! - `commit_marks`: decides when to write the commit index to the WAL.
 //! - `boot`: reconciles the WAL and the store after a restart.
@@ -27,21 +28,24 @@
 
 pub mod boot;
 mod catch_up;
+mod clients;
 mod codec;
 mod commit_marks;
 mod core;
 mod effect;
 mod event;
 pub mod jobs;
+mod peer_message;
 mod peer_request;
 mod pending_proposals;
 mod reads;
 mod requests;
+mod transfer_receiver;
+mod transfer_sender;
 
+pub use self::catch_up::{TransferChunk, TransferDone, TransferMessage, TransferSession};
 pub use self::core::{Options, Replica};
 pub use self::effect::{Append, Effect, RequestResult, TransferJob};
-pub use self::event::{
-    DigestScope, Event, PeerMessage, RequestId, TransferChunk, TransferDone, TransferMessage,
-    TransferSession,
-};
+pub use self::event::{Event, RequestId};
+pub use self::peer_message::{DigestScope, PeerMessage};
 pub use self::peer_request::{PeerRequest, PeerResponse, REQUEST_NUMBER_MIN};

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! - A command can only be rejected before its first change.
-//! - Every row change goes through `Applier::set_with_gap`, which adds it to the state hash.
+//! - Every row change goes through `row_changes`, which adds it to the state hash.
 //! - A command may pause between two changes (see `partial_apply`). When it resumes, it skips the
 //!   changes already made.
 //! - Later operations of a command see its earlier changes, because they read at `position()`.
@@ -16,23 +16,22 @@
 //! share one revision. The state hash is a running checksum, with which members can detect that
 //! they have diverged.
 //!
-//! This file has the dispatch, puts, compaction, lease grants and checkpoints, and alarms. `txn`,
+//! This file has the dispatch, compaction, lease grants and checkpoints, and alarms. `put`, `txn`,
 //! `delete` and `members` have the other commands.
 
 use crc32fast::Hasher;
 use solder_base::types::{
     AlarmAction, AlarmKind, AlarmRequest, Command, EntryId, Error, KeyRev, LeaseId, LeaseRemaining,
-    NodeId, Outcome, PutOutcome, PutRequest, Revision, Term, limits,
+    NodeId, Outcome, Revision, Term, limits,
 };
 
 use super::caches::Caches;
-use super::format::{self, Version};
-use super::layer::{PAGE_GAP_BYTES, PendingLayers};
+use super::layer::PendingLayers;
 use super::members::check_incarnation;
 use super::partial_apply::{ApplyLimits, DeleteProgress, Execution, PartialApply};
 use super::state::{AppliedState, StoreState};
-use super::view::{KeyVersion, View};
-use super::{Lease, Snapshot, StoreError, Table, validate};
+use super::view::View;
+use super::{Lease, Snapshot, StoreError, Table, format, validate};
 
 /// The context for applying one entry, or one part of a large entry.
 pub(super) struct Applier<'a> {
@@ -66,7 +65,7 @@ pub(super) enum Executed {
     Paused(Box<PartialApply>),
 }
 
-impl<'a> Applier<'a> {
+impl Applier<'_> {
     /// Executes a command. For a client's write, `auth_revision` is the auth revision at which it
     /// was authorized. The auth revision counts changes to users and roles, and the write is
     /// rejected if they have changed since.
@@ -101,33 +100,6 @@ impl<'a> Applier<'a> {
         }
 
         self.dispatch(command, term)
-    }
-
-    /// Completes an entry by updating the applied entry, the revision and the state hash.
-    pub(super) fn finish(mut self, applied: EntryId) {
-        self.state.applied = applied;
-        self.state.revision = self.revision();
-
-        let hashed_fields = (applied, self.state.revision, self.state.compacted);
-        self.hasher.update(&format::encode_plain(&hashed_fields));
-        self.state.hash = self.hasher.finalize();
-    }
-
-    /// The revision that a read inside the command sees.
-    pub(super) fn revision(&self) -> Revision {
-        if self.changes == 0 { self.state.revision } else { self.state.revision.next() }
-    }
-
-    /// The position in history that includes the command's changes so far.
-    pub(super) fn position(&self) -> KeyRev {
-        match self.changes.checked_sub(1) {
-            None => KeyRev::end_of(self.state.revision),
-            Some(sub) => KeyRev { main: self.state.revision.next(), sub },
-        }
-    }
-
-    pub(super) fn view(&self) -> View<'_> {
-        View { pending: self.pending, base: self.base }
     }
 
     /// A `Corrupt` alarm rejects all writes to keys, grants, revocations and compactions. A
@@ -197,176 +169,6 @@ impl<'a> Applier<'a> {
             #[cfg(feature = "testing")]
             Command::Probe => Ok(Outcome::None),
         }
-    }
-
-    /// Checks and applies a put that is not part of a transaction.
-    fn single_put(&mut self, put: &PutRequest) -> Result<PutOutcome, ApplyError> {
-        self.require_lease(put.lease)?;
-        let prev = self.view().live_at(&put.key, self.position())?;
-        if prev.is_none() && (put.ignore_value || put.ignore_lease) {
-            return Err(Error::KeyNotFound.into());
-        }
-
-        Ok(self.put_with_prev(put, prev)?)
-    }
-
-    pub(super) fn require_lease(&self, id: LeaseId) -> Result<(), ApplyError> {
-        if !id.is_none() && self.view().lease(id)?.is_none() {
-            return Err(Error::LeaseNotFound.into());
-        }
-        Ok(())
-    }
-
-    /// Puts a key. The caller has already checked the put's preconditions.
-    pub(super) fn put(&mut self, put: &PutRequest) -> Result<PutOutcome, StoreError> {
-        // A put that was applied before a pause is skipped, so the old version is only needed for
-        // `prev_kv`.
-        let needs_prev = !self.is_next_change_done() || put.prev_kv;
-        let prev = if needs_prev { self.view().live_at(&put.key, self.position())? } else { None };
-        self.put_with_prev(put, prev)
-    }
-
-    /// Returns whether the command made its next change already, before it paused.
-    fn is_next_change_done(&self) -> bool {
-        self.changes < self.execution.prior_changes()
-    }
-
-    /// Puts a key whose current version is `prev`. A put that was already applied before a pause is
-    /// only counted.
-    fn put_with_prev(
-        &mut self,
-        put: &PutRequest,
-        prev: Option<KeyVersion>,
-    ) -> Result<PutOutcome, StoreError> {
-        let revision = self.state.revision.next();
-        if self.is_next_change_done() {
-            self.changes += 1;
-        } else {
-            self.write_put(put, prev, revision)?;
-        }
-
-        let prev = if put.prev_kv { prev.map(|found| found.rev) } else { None };
-        Ok(PutOutcome { revision, prev })
-    }
-
-    fn write_put(
-        &mut self,
-        put: &PutRequest,
-        prev: Option<KeyVersion>,
-        revision: Revision,
-    ) -> Result<(), StoreError> {
-        let value = match &prev {
-            Some(found) if put.ignore_value => self.view().record_of(found)?.value.into(),
-            _ => put.value.clone(),
-        };
-
-        let old = prev.map(|found| found.version);
-        let version = match old {
-            Some(old) => Version {
-                tombstone: false,
-                create: old.create,
-                version: old.version.saturating_add(1),
-                lease: if put.ignore_lease { old.lease } else { put.lease },
-            },
-            None => Version { tombstone: false, create: revision, version: 1, lease: put.lease },
-        };
-
-        let old_lease = old.map_or(LeaseId::NONE, |old| old.lease);
-        self.move_to_lease(&put.key, old_lease, version.lease, PAGE_GAP_BYTES);
-        self.write_version(&put.key, &version, &value, PAGE_GAP_BYTES);
-        Ok(())
-    }
-
-    /// Moves a key from one lease to another (`NONE` means no lease). For `gap_bytes`, see
-    /// `set_with_gap`.
-    pub(super) fn move_to_lease(&mut self, key: &[u8], from: LeaseId, to: LeaseId, gap_bytes: u64) {
-        if from == to {
-            return;
-        }
-
-        if !from.is_none() {
-            self.set_with_gap(Table::LeaseKeys, format::lease_keys_row(from, key), None, gap_bytes);
-        }
-        if !to.is_none() {
-            self.set(Table::LeaseKeys, format::lease_keys_row(to, key), Some(Vec::new()));
-        }
-    }
-
-    /// Makes the next change in this command's revision.
-    pub(super) fn write_version(
-        &mut self,
-        key: &[u8],
-        version: &Version,
-        value: &[u8],
-        gap_bytes: u64,
-    ) {
-        let rev = KeyRev { main: self.state.revision.next(), sub: self.changes };
-        let prefix = format::key_prefix(key);
-        self.caches.on_change(&prefix, version);
-
-        let row = format::with_rev(prefix, rev);
-        self.set_with_gap(Table::Keys, row, Some(format::encode_version(version)), gap_bytes);
-
-        let record = format::encode_record(rev, version, key, value);
-        self.set(Table::Revs, format::rev_key(rev).to_vec(), Some(record));
-
-        self.changes += 1;
-    }
-
-    /// Called between two changes. Seals the active layer if it is large enough, and pauses the
-    /// command if `ApplyLimits` requires it. To guarantee progress, it never pauses before the
-    /// command has made at least one new change.
-    ///
-    /// During a delete, `current_delete` holds the last deleted key and the number of keys deleted
-    /// so far.
-    pub(super) fn maybe_pause(
-        &mut self,
-        current_delete: Option<(&[u8], u32)>,
-    ) -> Result<(), ApplyError> {
-        let new_changes = self.changes.saturating_sub(self.execution.prior_changes());
-        if new_changes == 0 {
-            return Ok(());
-        }
-
-        if self.limits.should_seal(self.pending) {
-            let partial_apply = Some(self.progress(current_delete));
-            self.pending.seal(AppliedState { state: self.state.clone(), partial_apply });
-        }
-
-        if self.limits.should_pause(self.pending, new_changes) {
-            let progress = self.progress(current_delete);
-            return Err(ApplyError::Paused(Box::new(progress)));
-        }
-        Ok(())
-    }
-
-    /// Captures what the command needs to resume from here.
-    fn progress(&self, current_delete: Option<(&[u8], u32)>) -> PartialApply {
-        let hash = self.hasher.clone().finalize();
-        let delete =
-            current_delete.map(|(key, deleted)| DeleteProgress { after: key.into(), deleted });
-        self.execution.snapshot(self.changes, hash, delete)
-    }
-
-    /// Like `set_with_gap`, for a row that is not known to be near another changed row.
-    pub(super) fn set(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>) {
-        self.set_with_gap(table, key, value, PAGE_GAP_BYTES);
-    }
-
-    /// Sets a row, or deletes it if `value` is `None`, and adds the change to the state hash.
-    /// `gap_bytes` is the distance from the previously changed row, which is only used to estimate
-    /// the cost of the flush. `PAGE_GAP_BYTES` means that the row is assumed to be on a separate
-    /// page.
-    fn set_with_gap(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>, gap_bytes: u64) {
-        // An impossible length distinguishes a deleted row from a row with an empty value.
-        let value_len = value.as_ref().map_or(u32::MAX, |value| value.len() as u32);
-        self.hasher.update(&[table as u8]);
-        self.hasher.update(&(key.len() as u32).to_le_bytes());
-        self.hasher.update(&key);
-        self.hasher.update(&value_len.to_le_bytes());
-        self.hasher.update(value.as_deref().unwrap_or_default());
-
-        self.pending.active.set(table, key, value, gap_bytes);
     }
 
     fn compact(&mut self, revision: Revision) -> Result<Outcome, ApplyError> {
@@ -440,6 +242,71 @@ impl<'a> Applier<'a> {
             return Err(Error::TooManyAlarms);
         }
         Ok(())
+    }
+}
+
+// The progress of the entry.
+impl Applier<'_> {
+    /// Completes an entry by updating the applied entry, the revision and the state hash.
+    pub(super) fn finish(mut self, applied: EntryId) {
+        self.state.applied = applied;
+        self.state.revision = self.revision();
+
+        let hashed_fields = (applied, self.state.revision, self.state.compacted);
+        self.hasher.update(&format::encode_plain(&hashed_fields));
+        self.state.hash = self.hasher.finalize();
+    }
+
+    /// The revision that a read inside the command sees.
+    pub(super) fn revision(&self) -> Revision {
+        if self.changes == 0 { self.state.revision } else { self.state.revision.next() }
+    }
+
+    /// The position in history that includes the command's changes so far.
+    pub(super) fn position(&self) -> KeyRev {
+        match self.changes.checked_sub(1) {
+            None => KeyRev::end_of(self.state.revision),
+            Some(sub) => KeyRev { main: self.state.revision.next(), sub },
+        }
+    }
+
+    pub(super) fn view(&self) -> View<'_> {
+        View { pending: self.pending, base: self.base }
+    }
+
+    /// Called between two changes. Seals the active layer if it is large enough, and pauses the
+    /// command if `ApplyLimits` requires it. To guarantee progress, it never pauses before the
+    /// command has made at least one new change.
+    ///
+    /// During a delete, `current_delete` holds the last deleted key and the number of keys deleted
+    /// so far.
+    pub(super) fn maybe_pause(
+        &mut self,
+        current_delete: Option<(&[u8], u32)>,
+    ) -> Result<(), ApplyError> {
+        let new_changes = self.changes.saturating_sub(self.execution.prior_changes());
+        if new_changes == 0 {
+            return Ok(());
+        }
+
+        if self.limits.should_seal(self.pending) {
+            let partial_apply = Some(self.progress(current_delete));
+            self.pending.seal(AppliedState { state: self.state.clone(), partial_apply });
+        }
+
+        if self.limits.should_pause(self.pending, new_changes) {
+            let progress = self.progress(current_delete);
+            return Err(ApplyError::Paused(Box::new(progress)));
+        }
+        Ok(())
+    }
+
+    /// Captures what the command needs to resume from here.
+    fn progress(&self, current_delete: Option<(&[u8], u32)>) -> PartialApply {
+        let hash = self.hasher.clone().finalize();
+        let delete =
+            current_delete.map(|(key, deleted)| DeleteProgress { after: key.into(), deleted });
+        self.execution.snapshot(self.changes, hash, delete)
     }
 }
 

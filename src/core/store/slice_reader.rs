@@ -4,17 +4,13 @@
 //! which collects rows up to the limit and then only counts keys. Other sort orders are implemented
 //! in `sorted`.
 //!
-//! Reads of the current revision use and fill two caches. The row cache holds blocks of adjacent
-//! rows. The count cache divides the key space into *segments* at keys called *boundaries*, and
-//! holds the number of keys in each segment. It matters because a response reports the number of
-//! all keys in the range, whatever the limit.
+//! Reads of the current revision use and fill the row cache, which holds *blocks* of adjacent rows.
 //!
 //! For example, an ascending read of 1000 keys with a limit of 10 has two phases:
 //!
 //! 1. `ascending` returns 10 rows, from cached blocks (`read_cached`) or the store
 //!    (`read_uncached`). The 11th key sets `totals.more`.
-//! 2. `count` counts the other 989 keys. It adds up the cached segments (`cached_count`), and walks
-//!    the others (`count_segment`), which caches their counts for the next read.
+//! 2. `count` counts the other 989 keys, because the response reports the total (`range_count`).
 //!
 //! Either phase stops when the slice's budget (`limits`) is used up. The next slice resumes from
 //! `bounds`, the unread part of the range, and `returned`, the number of rows so far.
@@ -27,12 +23,11 @@ use std::cell::RefMut;
 use solder_base::types::{KeyRev, RangeAt, RangeEnd, RangeRequest, Revision};
 
 use super::caches::Caches;
-use super::count_cache::CountCache;
 use super::range::ScanMode;
 use super::row_cache::{BlockBuilder, CacheBlock};
 use super::view::{KeyVersion, View};
-use super::walk::{self, Bounds, KeyWalk};
-use super::{RangeTotals, RecordBuffer, RecordRef, SliceLimits, StoreError, format};
+use super::walk::{Bounds, KeyWalk};
+use super::{RangeTotals, RecordBuffer, RecordRef, SliceLimits, StoreError, format, walk};
 
 /// The state for reading one slice of a range.
 pub(super) struct SliceReader<'a> {
@@ -43,12 +38,12 @@ pub(super) struct SliceReader<'a> {
     pub(super) limits: SliceLimits,
     pub(super) totals: &'a mut RangeTotals,
     /// The caches. They are only used for reads of the current revision.
-    caches: Option<RefMut<'a, Caches>>,
+    pub(super) caches: Option<RefMut<'a, Caches>>,
     pub(super) rows: RecordBuffer,
     /// The size of `rows`, which counts against `limits.bytes`.
     pub(super) bytes: u64,
     /// The number of keys examined so far.
-    examined: u32,
+    pub(super) examined: u32,
 }
 
 /// Space is reserved for this many rows of a range without a limit.
@@ -126,6 +121,21 @@ impl<'a> SliceReader<'a> {
         }
 
         self.count(bounds)
+    }
+
+    /// Like `ascending`, but from the last key backwards, and without the row cache.
+    fn descending(&mut self, bounds: &mut Bounds, returned: &mut u64) -> Result<bool, StoreError> {
+        while self.has_budget() {
+            if self.totals.more {
+                return self.count(bounds);
+            }
+
+            let Some(found) = walk::last_key(&self.view, bounds, self.at)? else { return Ok(true) };
+            self.examined += 1;
+            // `last_key` has moved `until` to the prefix of the key that it found.
+            self.visit(bounds.until(), &found, returned)?;
+        }
+        Ok(false)
     }
 
     /// Takes rows from a cached block until the block ends, the request's limit is reached, or the
@@ -221,90 +231,8 @@ impl<'a> SliceReader<'a> {
     }
 
     /// Returns whether the slice may examine another key.
-    fn has_budget(&self) -> bool {
+    pub(super) fn has_budget(&self) -> bool {
         self.examined < self.limits.rows.max(1) && self.bytes < self.limits.bytes.max(1)
-    }
-
-    /// Counts the remaining keys without returning them.
-    fn count(&mut self, bounds: &mut Bounds) -> Result<bool, StoreError> {
-        while bounds.from() < bounds.until() {
-            if let Some((end, count)) = self.cached_count(bounds) {
-                self.totals.count += count;
-                bounds.start_at(&end);
-                continue;
-            }
-
-            let is_segment_done = self.count_segment(bounds)?;
-            if !is_segment_done {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
-    /// Counts keys from the start of `bounds` using only the caches. Returns the end position and
-    /// the count. The result covers either whole segments, or the part of one segment whose rows
-    /// are cached.
-    fn cached_count(&self, bounds: &Bounds) -> Option<(Vec<u8>, u64)> {
-        let Caches { counts, rows, .. } = self.caches.as_deref()?;
-        let from = bounds.from();
-        let until = bounds.until();
-        if let Some((end, count)) = counts.cached_count(from, until) {
-            return Some((end.to_vec(), count));
-        }
-
-        // Leave an uncounted segment to `count_segment`, so that its count gets cached.
-        if !counts.is_counted(from) {
-            return None;
-        }
-        let block = rows.block_at(from)?;
-        let end = block.end().min(until).min(counts.boundary_after(from));
-        Some((end.to_vec(), block.between(from, end).count() as u64))
-    }
-
-    /// Counts keys up to the next boundary, or sets a new boundary. Returns false if the slice is
-    /// full.
-    fn count_segment(&mut self, bounds: &mut Bounds) -> Result<bool, StoreError> {
-        let segment = self.caches.as_deref().map(|caches| CountSegment::at(&caches.counts, bounds));
-        let mut walk = KeyWalk::new(self.view, bounds, self.at)?;
-
-        let mut count = 0;
-        while self.has_budget() {
-            // The walk stops at the end of the range or of the segment. A key at `stop` belongs to
-            // the next segment, so it is not counted here.
-            let stop = match walk.next()? {
-                None => Some(bounds.until().to_vec()),
-                Some(_) => segment.as_ref().and_then(|segment| segment.stop(walk.prefix(), count)),
-            };
-            if let Some(stop) = stop {
-                if let (Some(segment), Some(caches)) = (&segment, &mut self.caches) {
-                    segment.cache_count(&mut caches.counts, &stop, count);
-                }
-                bounds.start_at(&stop);
-                return Ok(true);
-            }
-
-            bounds.start_after(walk.prefix());
-            count += 1;
-            self.totals.count += 1;
-            self.examined += 1;
-        }
-        Ok(false)
-    }
-
-    /// Like `ascending`, but from the last key backwards, and without the row cache.
-    fn descending(&mut self, bounds: &mut Bounds, returned: &mut u64) -> Result<bool, StoreError> {
-        while self.has_budget() {
-            if self.totals.more {
-                return self.count(bounds);
-            }
-
-            let Some(found) = walk::last_key(&self.view, bounds, self.at)? else { return Ok(true) };
-            self.examined += 1;
-            // `last_key` has moved `until` to the prefix of the key that it found.
-            self.visit(bounds.until(), &found, returned)?;
-        }
-        Ok(false)
     }
 
     /// Counts a key, and adds its row to the slice if it belongs in the response.
@@ -378,56 +306,4 @@ pub(super) fn passes_filters(request: &RangeRequest, found: &KeyVersion) -> bool
 /// Returns whether `revision` is within the inclusive limits. A limit of 0 is not set.
 fn is_within(revision: Revision, min: Revision, max: Revision) -> bool {
     (min.0 == 0 || revision >= min) && (max.0 == 0 || revision <= max)
-}
-
-/// The part of the key space whose key count a walk can add to the `CountCache`. It extends from
-/// `from` to the next boundary, or to a new boundary that the walk sets.
-struct CountSegment {
-    from: Vec<u8>,
-    /// The next boundary.
-    end: Vec<u8>,
-    /// `from` is a boundary, so the count up to the next boundary can be cached.
-    starts_at_boundary: bool,
-    /// A boundary is set after this many keys.
-    keys_max: u32,
-}
-
-impl CountSegment {
-    /// Starts a segment at the start of `bounds`. A segment whose count is already cached is never
-    /// split.
-    fn at(counts: &CountCache, bounds: &Bounds) -> CountSegment {
-        let from = bounds.from().to_vec();
-        let end = counts.boundary_after(&from).to_vec();
-        let keys_max = if counts.is_counted(&from) { u32::MAX } else { counts.stride() };
-        CountSegment { starts_at_boundary: counts.is_boundary(&from), from, end, keys_max }
-    }
-
-    /// Returns the end of the segment if the walk has reached it at key `prefix`, having counted
-    /// `count` keys.
-    fn stop(&self, prefix: &[u8], count: u32) -> Option<Vec<u8>> {
-        if prefix >= &self.end[..] {
-            Some(self.end.clone())
-        } else if count >= self.keys_max {
-            Some(prefix.to_vec())
-        } else {
-            None
-        }
-    }
-
-    /// Records that the walk counted `count` keys before `stop`.
-    ///
-    /// If the walk stopped at `keys_max`, `stop` becomes a new boundary. The count is only cached
-    /// if it covers a whole segment, from one boundary to the next.
-    fn cache_count(&self, counts: &mut CountCache, stop: &[u8], count: u32) {
-        let is_split = count >= self.keys_max && stop < &self.end[..];
-        if is_split {
-            counts.split(stop);
-        }
-
-        let ends_at_boundary = is_split || stop == &self.end[..];
-        // `split` may have cleared all boundaries to stay within its memory limit.
-        if self.starts_at_boundary && ends_at_boundary && counts.is_boundary(&self.from) {
-            counts.set_count(&self.from, count);
-        }
-    }
 }

@@ -34,8 +34,7 @@ pub(super) struct SortState {
     /// The second part of a range that was split to skip the keys that are hidden from clients.
     /// Each pass reads it after the first.
     second: Option<KeyRange>,
-    /// This pass has reached `second`.
-    in_second: bool,
+    phase: Phase,
     /// Only this many rows at the start of the range are sorted. The rest are only counted. This
     /// copies a quirk of etcd: with a sort target but no sort order or filters, it fetches only
     /// `limit + 1` keys before it sorts.
@@ -46,8 +45,6 @@ pub(super) struct SortState {
     matching: u64,
     returned: u64,
     first_pass: bool,
-    /// The pass has walked all keys, and is now returning the buffered rows.
-    is_emitting: bool,
     /// The first row that did not fit into this pass. It and all later rows are left for later
     /// passes.
     first_dropped: Option<SortRow>,
@@ -57,90 +54,22 @@ pub(super) struct SortState {
     last_returned: Option<SortRow>,
 }
 
-/// A buffered row with its sort key.
-#[derive(Clone, PartialEq, Eq)]
-struct SortRow {
-    sort_key: SortKey,
-    descending: bool,
-    /// The encoded key, which sorts like the key itself.
-    prefix: Vec<u8>,
-    found: KeyVersion,
-}
-
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum SortKey {
-    Number(i64),
-    Value(Vec<u8>),
-}
-
-impl Ord for SortRow {
-    fn cmp(&self, other: &SortRow) -> Ordering {
-        let ascending = self.sort_key.cmp(&other.sort_key);
-        let order = if self.descending { ascending.reverse() } else { ascending };
-        order.then_with(|| self.prefix.cmp(&other.prefix))
-    }
-}
-
-impl PartialOrd for SortRow {
-    fn partial_cmp(&self, other: &SortRow) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl SortRow {
-    fn bytes(&self) -> u64 {
-        let sort_key_bytes = match &self.sort_key {
-            SortKey::Number(_) => 0,
-            SortKey::Value(value) => value.len(),
-        };
-        ROW_OVERHEAD_BYTES + (sort_key_bytes + self.prefix.len()) as u64
-    }
-}
-
-impl SortState {
-    pub(super) fn new(request: &RangeRequest, second: Option<KeyRange>) -> SortState {
-        let limits_before_sorting = request.sort_order == SortOrder::None && !request.has_filters();
-        let window = match request.rows_max() {
-            Some(limit) if limits_before_sorting => limit.saturating_add(1),
-            _ => u64::MAX,
-        };
-
-        let bounds = Bounds::from_range(&request.range);
-        SortState { bounds, second, window, first_pass: true, ..SortState::default() }
-    }
-
-    /// Buffers a row, then drops the last rows in sort order until the buffer fits into `bytes_max`
-    /// or has one row left.
-    fn push(&mut self, row: SortRow, bytes_max: u64) {
-        if self.first_dropped.as_ref().is_some_and(|first| row > *first) {
-            return;
-        }
-
-        self.buffer_bytes += row.bytes();
-        self.buffer.insert(row);
-
-        while self.buffer_bytes > bytes_max && self.buffer.len() > 1 {
-            let dropped = self.buffer.pop_last().expect("more than one is held");
-            self.buffer_bytes -= dropped.bytes();
-            self.first_dropped = Some(dropped);
-        }
-    }
-
-    fn start_pass(&mut self, request: &RangeRequest) {
-        self.bounds = Bounds::from_range(&request.range);
-        self.in_second = false;
-        self.seen = 0;
-        self.first_pass = false;
-        self.is_emitting = false;
-        self.first_dropped = None;
-    }
+/// The phases of one pass, in order.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    WalkFirstPart,
+    /// Skipped unless the range has a second part.
+    WalkSecondPart,
+    /// Return the buffered rows.
+    Emit,
 }
 
 impl SliceReader<'_> {
     /// Does one slice of work: either walks keys or returns buffered rows. Returns true when the
     /// range is finished, which is when the buffer is empty and no row was left for a later pass.
     pub(super) fn sorted(&mut self, sorted: &mut SortState) -> Result<bool, StoreError> {
-        if !sorted.is_emitting {
+        if sorted.phase != Phase::Emit {
             self.select(sorted)?;
             return Ok(false);
         }
@@ -153,27 +82,6 @@ impl SliceReader<'_> {
         let is_finished = sorted.first_dropped.is_none();
         sorted.start_pass(self.request);
         Ok(is_finished)
-    }
-
-    /// Moves buffered rows into the slice, until the buffer is empty or the slice is full.
-    fn emit_buffered(&mut self, sorted: &mut SortState) -> Result<(), StoreError> {
-        while let Some(row) = sorted.buffer.pop_first() {
-            sorted.buffer_bytes -= row.bytes();
-            self.emit(&row.prefix, &row.found)?;
-            sorted.returned += 1;
-            sorted.last_returned = Some(row);
-
-            // At the request's limit, discard the remaining rows so that no further pass follows.
-            if self.request.rows_max() == Some(sorted.returned) {
-                sorted.buffer.clear();
-                sorted.first_dropped = None;
-            }
-
-            if self.bytes >= self.limits.bytes || self.rows.len() >= self.limits.rows as usize {
-                break;
-            }
-        }
-        Ok(())
     }
 
     /// Continues the current pass for one slice, buffering the rows that come next in sort order.
@@ -214,14 +122,35 @@ impl SliceReader<'_> {
     /// Moves on to the second part of the range. After the last part, starts to return rows.
     fn finish_walk(&mut self, sorted: &mut SortState) {
         if let Some(second) = &sorted.second
-            && !sorted.in_second
+            && sorted.phase == Phase::WalkFirstPart
         {
             sorted.bounds = Bounds::from_range(second);
-            sorted.in_second = true;
+            sorted.phase = Phase::WalkSecondPart;
         } else {
-            sorted.is_emitting = true;
+            sorted.phase = Phase::Emit;
             self.totals.more = self.request.rows_max().is_some_and(|max| sorted.matching > max);
         }
+    }
+
+    /// Moves buffered rows into the slice, until the buffer is empty or the slice is full.
+    fn emit_buffered(&mut self, sorted: &mut SortState) -> Result<(), StoreError> {
+        while let Some(row) = sorted.buffer.pop_first() {
+            sorted.buffer_bytes -= row.bytes();
+            self.emit(&row.prefix, &row.found)?;
+            sorted.returned += 1;
+            sorted.last_returned = Some(row);
+
+            // At the request's limit, discard the remaining rows so that no further pass follows.
+            if self.request.rows_max() == Some(sorted.returned) {
+                sorted.buffer.clear();
+                sorted.first_dropped = None;
+            }
+
+            if self.bytes >= self.limits.bytes || self.rows.len() >= self.limits.rows as usize {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn sort_row(&self, prefix: &[u8], found: KeyVersion) -> Result<SortRow, StoreError> {
@@ -236,5 +165,83 @@ impl SliceReader<'_> {
 
         let descending = self.request.sort_order == SortOrder::Descend;
         Ok(SortRow { sort_key, descending, prefix: prefix.to_vec(), found })
+    }
+}
+
+impl SortState {
+    pub(super) fn new(request: &RangeRequest, second: Option<KeyRange>) -> SortState {
+        let limits_before_sorting = request.sort_order == SortOrder::None && !request.has_filters();
+        let window = match request.rows_max() {
+            Some(limit) if limits_before_sorting => limit.saturating_add(1),
+            _ => u64::MAX,
+        };
+
+        let bounds = Bounds::from_range(&request.range);
+        SortState { bounds, second, window, first_pass: true, ..SortState::default() }
+    }
+
+    /// Buffers a row, then drops the last rows in sort order until the buffer fits into `bytes_max`
+    /// or has one row left.
+    fn push(&mut self, row: SortRow, bytes_max: u64) {
+        if self.first_dropped.as_ref().is_some_and(|first| row > *first) {
+            return;
+        }
+
+        self.buffer_bytes += row.bytes();
+        self.buffer.insert(row);
+
+        while self.buffer_bytes > bytes_max && self.buffer.len() > 1 {
+            let dropped = self.buffer.pop_last().expect("more than one is held");
+            self.buffer_bytes -= dropped.bytes();
+            self.first_dropped = Some(dropped);
+        }
+    }
+
+    fn start_pass(&mut self, request: &RangeRequest) {
+        self.bounds = Bounds::from_range(&request.range);
+        self.phase = Phase::WalkFirstPart;
+        self.seen = 0;
+        self.first_pass = false;
+        self.first_dropped = None;
+    }
+}
+
+/// A buffered row with its sort key.
+#[derive(Clone, PartialEq, Eq)]
+struct SortRow {
+    sort_key: SortKey,
+    descending: bool,
+    /// The encoded key, which sorts like the key itself.
+    prefix: Vec<u8>,
+    found: KeyVersion,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum SortKey {
+    Number(i64),
+    Value(Vec<u8>),
+}
+
+impl Ord for SortRow {
+    fn cmp(&self, other: &SortRow) -> Ordering {
+        let ascending = self.sort_key.cmp(&other.sort_key);
+        let order = if self.descending { ascending.reverse() } else { ascending };
+        order.then_with(|| self.prefix.cmp(&other.prefix))
+    }
+}
+
+impl PartialOrd for SortRow {
+    fn partial_cmp(&self, other: &SortRow) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl SortRow {
+    fn bytes(&self) -> u64 {
+        let sort_key_bytes = match &self.sort_key {
+            SortKey::Number(_) => 0,
+            SortKey::Value(value) => value.len(),
+        };
+        ROW_OVERHEAD_BYTES + (sort_key_bytes + self.prefix.len()) as u64
     }
 }

@@ -25,12 +25,16 @@
 //! - Relay messages are sent only to members that announced support for them in their handshake.
 //!   Version 0.1 does not.
 //!
-//! `tree` and `planning` are the leader's side, `source` is the source's, and `subscription` the
-//! learner's.
+//! `tree`, `planning`, `recall`, `learners` and `status` are the leader's side, `source` and
+//! `throttle` are the source's, and `subscription` the learner's.
 
+mod learners;
 mod planning;
+mod recall;
 mod source;
+mod status;
 mod subscription;
+mod throttle;
 mod tree;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,10 +42,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Entry, EntryId, Index, NodeId, limits};
 
-use self::source::{RelayThrottle, Subscriber};
+pub(super) use self::learners::RelayTree;
+use self::source::Subscriber;
+pub use self::status::ReplicationStatus;
 use self::subscription::Subscription;
-pub(super) use self::tree::RelayTree;
-pub use self::tree::ReplicationStatus;
+use self::throttle::RelayThrottle;
 use super::codec::bounded_entries;
 use super::rollback::set_member;
 use super::{Message, Node};

@@ -1,15 +1,19 @@
-//! The source's side of relaying: answers each learner's request with committed entries from the
-//! in-memory log.
+//! The source's side of relaying. A *source* is a member that *feeds* learners, its *subscribers*:
+//! it sends them committed entries from its in-memory log, in place of the leader.
+//!
+//! It works like HTTP long polling:
+//!
+//! 1. A learner sends `Want { after: 7 }`, and `on_want` records it.
+//! 2. Once entry 8 is committed or a heartbeat is due, `feed_subscribers` responds with `Entries`.
+//! 3. The learner sends its next `Want`. If it does not, `tick_subscribers` tells the leader.
 //!
 //! Heartbeats are forwarded when they arrive, not on a timer. So they are as fresh at the end of a
 //! chain as at its start, and a source that is cut off from the leader goes silent.
 //!
-//! A *source* is a member that *feeds* learners: it sends them entries in place of the leader.
-//! Those learners are its *subscribers*. A *root* is a source that gets its own entries from the
-//! leader. The leader tells each learner its source in a numbered *assignment*. A `RelayRequest` is
-//! a pair: that number, and the count of requests under it.
+//! The leader tells each learner its source in a numbered *assignment*. A `RelayRequest` is that
+//! number and a counter.
 
-use solder_base::types::{Bug, EntryId, Index, NodeId};
+use solder_base::types::{EntryId, Index, NodeId};
 
 use super::{Node, RelayMessage, RelayRequest};
 
@@ -25,23 +29,6 @@ pub(super) struct Subscriber {
     /// Respond even if there are no entries, as a heartbeat.
     heartbeat_due: bool,
 }
-
-/// Rate limit for the roots of a large relay tree. Each batch from a root costs two messages for
-/// every learner below it, so under sustained load a root sends once per tick. A single burst is
-/// not delayed.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct RelayThrottle {
-    /// The commit index at the last tick.
-    commit: Index,
-    busy_ticks: u32,
-}
-
-/// Load counts as sustained after this many busy ticks. A single burst may span two ticks.
-const SUSTAINED_TICKS: u32 = 3;
-
-/// The throttle delays less than `tail_bytes_max` divided by this, so that the delayed entries stay
-/// well within the in-memory log.
-const DELAYED_TAIL_DIVISOR: u64 = 8;
 
 impl Subscriber {
     /// A new subscriber gets its first response immediately, which shows that this source works.
@@ -59,6 +46,13 @@ impl Subscriber {
     fn needs_response(&self, last: Index) -> bool {
         self.wants_after.is_some_and(|after| self.heartbeat_due || after < last)
     }
+}
+
+/// Why a source ends a subscription.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DropCause {
+    LearnerSilent,
+    CannotFeed,
 }
 
 impl Node {
@@ -89,137 +83,6 @@ impl Node {
         }
     }
 
-    pub(super) fn on_subscriber_end(&mut self, from: NodeId, number: u64) {
-        if let Some(subscriber) = self.relay.subscribers.get(&from)
-            && subscriber.request.assignment == number
-        {
-            self.relay.subscribers.remove(&from);
-        }
-    }
-
-    /// The lowest index sent to any subscriber. Entries after it may use another `tail_bytes_max`
-    /// of memory. Otherwise a few large values would be evicted within one round trip, and healthy
-    /// learners would need a copy of the store.
-    pub(in crate::raft) fn oldest_relayed(&self) -> Option<Index> {
-        self.relay.subscribers.values().map(|subscriber| subscriber.sent).min()
-    }
-
-    /// Returns whether this member is healthy and has heard from the leader within an election
-    /// timeout.
-    fn may_feed(&self) -> bool {
-        self.may_relay() && self.election.elapsed_ticks < self.options.election_ticks
-    }
-
-    /// Forwards a heartbeat from the leader to the subscribers. A voter receives one at every tick,
-    /// so it forwards only as many as learners need.
-    pub(in crate::raft) fn forward_heartbeat(&mut self) {
-        if self.relay.subscribers.is_empty() {
-            return;
-        }
-
-        let is_voter = self.members.is_voter(self.options.id);
-        let interval_ticks = if is_voter { self.learner_heartbeat_ticks() } else { 1 };
-        for subscriber in self.relay.subscribers.values_mut() {
-            if subscriber.quiet_ticks >= interval_ticks {
-                subscriber.heartbeat_due = true;
-            }
-        }
-    }
-
-    /// Drops subscribers that have stopped sending requests, and reports them to the leader. If
-    /// this member can no longer be a source, it ends the other subscriptions too.
-    pub(super) fn tick_subscribers(&mut self) {
-        let may_feed = self.may_feed();
-        let timeout_ticks = self.options.election_ticks;
-
-        let mut ended = Vec::new();
-        for (&learner, subscriber) in &mut self.relay.subscribers {
-            subscriber.quiet_ticks = subscriber.quiet_ticks.saturating_add(1);
-            let is_silent =
-                subscriber.wants_after.is_none() && subscriber.quiet_ticks > timeout_ticks;
-            if is_silent || !may_feed {
-                ended.push((learner, is_silent));
-            }
-        }
-
-        for (learner, is_silent) in ended {
-            self.drop_subscriber(learner, is_silent);
-        }
-    }
-
-    /// Ends a subscription. Notifies the leader if the learner is silent, and otherwise the
-    /// learner.
-    fn drop_subscriber(&mut self, learner: NodeId, is_silent: bool) {
-        let Some(subscriber) = self.relay.subscribers.remove(&learner) else { return };
-        let number = subscriber.request.assignment;
-
-        if is_silent && let Some(leader) = self.leader {
-            self.send_relay(leader, RelayMessage::Silent { number, learner });
-        } else {
-            self.send_relay(learner, RelayMessage::End { number });
-        }
-    }
-
-    /// The longest time since a subscriber was answered. `idle_ticks` subtracts it from the time
-    /// for which this member may sleep.
-    ///
-    /// After a commit it is `u32::MAX`, which prevents sleeping, because the throttle may be
-    /// holding the new entries for the next tick.
-    pub(super) fn subscribers_quiet_ticks(&self) -> u32 {
-        if self.relay.throttle.commit < self.log.commit() {
-            return u32::MAX;
-        }
-
-        let subscribers = self.relay.subscribers.values();
-        subscribers.map(|subscriber| subscriber.quiet_ticks).max().unwrap_or(0)
-    }
-
-    /// Counts consecutive busy ticks: those in which a root of a large cluster commits
-    /// `relay_busy_entries` or more.
-    pub(super) fn tick_throttle(&mut self) {
-        let commit = self.log.commit();
-        let throttle = self.relay.throttle;
-
-        let new_entries = commit.0.saturating_sub(throttle.commit.0);
-        let is_large = self.members.latest().learners.len() > 2 * self.options.relay_fanout;
-        let is_root = self.subscribed_to().is_none();
-        let is_busy = new_entries >= self.options.relay_busy_entries && is_large && is_root;
-
-        let busy_ticks = if is_busy { throttle.busy_ticks.saturating_add(1) } else { 0 };
-        self.relay.throttle = RelayThrottle { commit, busy_ticks };
-    }
-
-    /// The last entry that may be relayed now. Normally that is the commit index. Under sustained
-    /// load it is the commit index of the last tick, so that a tick's entries share one message.
-    /// The delay is skipped if the entries could leave the in-memory log meanwhile.
-    fn last_to_relay(&self) -> Index {
-        // Tests turn on this deliberate fault to show that they detect it.
-        if self.options.bugs.has(Bug::RelayUncommitted) {
-            return self.log.last().index;
-        }
-
-        let commit = self.log.commit();
-        let throttle = self.relay.throttle;
-        if throttle.busy_ticks < SUSTAINED_TICKS || throttle.commit < self.log.before().index {
-            return commit;
-        }
-
-        let delayed_bytes = self.log.bytes_between(throttle.commit, commit);
-        let may_wait = delayed_bytes < self.options.tail_bytes_max / DELAYED_TAIL_DIVISOR;
-        if may_wait { throttle.commit } else { commit }
-    }
-
-    pub(in crate::raft) fn has_relay_work(&self) -> bool {
-        self.next_to_feed(self.last_to_relay()).is_some()
-    }
-
-    /// The first subscriber for which a response is due.
-    fn next_to_feed(&self, last: Index) -> Option<NodeId> {
-        let mut subscribers = self.relay.subscribers.iter();
-        let (&id, _) = subscribers.find(|(_, subscriber)| subscriber.needs_response(last))?;
-        Some(id)
-    }
-
     /// Answers each request for which there are entries or a heartbeat. Ends the subscription
     /// instead if the entries are no longer in memory, or if this member can no longer be a source.
     pub(in crate::raft) fn feed_subscribers(&mut self) {
@@ -228,10 +91,16 @@ impl Node {
             if let Some(response) = self.take_response(id, last) {
                 self.send_relay(id, response);
             } else {
-                let is_silent = false;
-                self.drop_subscriber(id, is_silent);
+                self.drop_subscriber(id, DropCause::CannotFeed);
             }
         }
+    }
+
+    /// The first subscriber for which a response is due.
+    fn next_to_feed(&self, last: Index) -> Option<NodeId> {
+        let mut subscribers = self.relay.subscribers.iter();
+        let (&id, _) = subscribers.find(|(_, subscriber)| subscriber.needs_response(last))?;
+        Some(id)
     }
 
     /// Builds the response to a subscriber's request, with entries up to `last`, and records it as
@@ -256,5 +125,98 @@ impl Node {
         let request = subscriber.request;
         let silent_ticks = self.election.elapsed_ticks;
         Some(RelayMessage::Entries { request, leader, silent_ticks, prev, entries })
+    }
+
+    /// Forwards a heartbeat from the leader to the subscribers. A voter receives one at every tick,
+    /// so it forwards only as many as learners need.
+    pub(in crate::raft) fn forward_heartbeat(&mut self) {
+        if self.relay.subscribers.is_empty() {
+            return;
+        }
+
+        let is_voter = self.members.is_voter(self.options.id);
+        let interval_ticks = if is_voter { self.learner_heartbeat_ticks() } else { 1 };
+        for subscriber in self.relay.subscribers.values_mut() {
+            if subscriber.quiet_ticks >= interval_ticks {
+                subscriber.heartbeat_due = true;
+            }
+        }
+    }
+
+    /// Returns whether this member is healthy and has heard from the leader within an election
+    /// timeout.
+    fn may_feed(&self) -> bool {
+        self.may_relay() && self.election.elapsed_ticks < self.options.election_ticks
+    }
+
+    /// Drops subscribers that have stopped sending requests, and reports them to the leader. If
+    /// this member can no longer be a source, it ends the other subscriptions too.
+    pub(super) fn tick_subscribers(&mut self) {
+        let may_feed = self.may_feed();
+        let timeout_ticks = self.options.election_ticks;
+
+        let mut ended = Vec::new();
+        for (&learner, subscriber) in &mut self.relay.subscribers {
+            subscriber.quiet_ticks = subscriber.quiet_ticks.saturating_add(1);
+            let is_silent =
+                subscriber.wants_after.is_none() && subscriber.quiet_ticks > timeout_ticks;
+            if is_silent {
+                ended.push((learner, DropCause::LearnerSilent));
+            } else if !may_feed {
+                ended.push((learner, DropCause::CannotFeed));
+            }
+        }
+
+        for (learner, cause) in ended {
+            self.drop_subscriber(learner, cause);
+        }
+    }
+
+    /// Ends a subscription. Notifies the leader if the learner is silent, and otherwise the
+    /// learner.
+    fn drop_subscriber(&mut self, learner: NodeId, cause: DropCause) {
+        let Some(subscriber) = self.relay.subscribers.remove(&learner) else { return };
+        let number = subscriber.request.assignment;
+
+        if cause == DropCause::LearnerSilent
+            && let Some(leader) = self.leader
+        {
+            self.send_relay(leader, RelayMessage::Silent { number, learner });
+        } else {
+            self.send_relay(learner, RelayMessage::End { number });
+        }
+    }
+
+    pub(super) fn on_subscriber_end(&mut self, from: NodeId, number: u64) {
+        if let Some(subscriber) = self.relay.subscribers.get(&from)
+            && subscriber.request.assignment == number
+        {
+            self.relay.subscribers.remove(&from);
+        }
+    }
+
+    pub(in crate::raft) fn has_relay_work(&self) -> bool {
+        self.next_to_feed(self.last_to_relay()).is_some()
+    }
+
+    /// The lowest index sent to any subscriber. Entries after it may use another `tail_bytes_max`
+    /// of memory. Otherwise a few large values would be evicted within one round trip, and healthy
+    /// learners would need a copy of the store.
+    pub(in crate::raft) fn oldest_relayed(&self) -> Option<Index> {
+        self.relay.subscribers.values().map(|subscriber| subscriber.sent).min()
+    }
+
+    /// The longest time since a subscriber was answered. `idle_ticks` subtracts it from the time
+    /// for which this member may sleep.
+    ///
+    /// After a commit it is `u32::MAX`, which prevents sleeping, because the throttle may be
+    /// holding the new entries for the next tick.
+    pub(super) fn subscribers_quiet_ticks(&self) -> u32 {
+        if self.has_committed_since_tick() {
+            return u32::MAX;
+        }
+
+        let subscribers = self.relay.subscribers.values();
+        subscribers.map(|subscriber| subscriber.quiet_ticks).max().unwrap_or(0)
     }
 }

@@ -19,7 +19,7 @@ use solder_base::types::{Entry, EntryId, NodeId};
 use self::SubscriptionState::{Direct, Returning, Subscribed};
 use super::{Node, RelayMessage, RelayRequest};
 use crate::raft::Notice;
-use crate::raft::replication::is_valid_append;
+use crate::raft::log_merge::is_valid_append;
 
 /// Election timeouts allowed for a source's first response, which may need a new connection and a
 /// handshake.

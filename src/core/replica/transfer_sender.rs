@@ -1,0 +1,261 @@
+//! The leader's side of store transfers.
+//!
+//! A *transfer* copies the leader's store to a member that is too far behind for the log. The
+//! *cursor* (`after`) is the position in the store's history up to which the receiver has all
+//! records. `catch_up` has the protocol.
+//!
+//! ```text
+//!   Opening --store ready--> Offered --Want--> Reading --chunk read--> Sent --Done--> closed
+//!                                                 ^---- Want, or no response ---'
+//! ```
+//!
+//! The store does its work as a `TransferJob`, and the result returns through `on_job_done`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use solder_base::types::{KeyRev, NodeId};
+
+use super::{
+    Effect, Options, PeerMessage, TransferChunk, TransferDone, TransferJob, TransferMessage,
+    TransferSession,
+};
+use crate::raft::Node;
+use crate::store::TransferBase;
+
+/// The leader's side: the members that it brings up to date.
+#[derive(Debug)]
+pub(super) struct TransferSender {
+    id: NodeId,
+    transfers: BTreeMap<NodeId, OutgoingTransfer>,
+    /// Members that need a transfer but must wait, because `transfers_max` are already running.
+    queue: BTreeSet<NodeId>,
+    transfers_max: usize,
+    resend_ticks: u64,
+    give_up_ticks: u64,
+    rng: fastrand::Rng,
+}
+
+#[derive(Debug)]
+struct OutgoingTransfer {
+    session: TransferSession,
+    stage: SendState,
+    /// Ticks since the receiver's cursor moved.
+    stuck_ticks: u64,
+    /// Ticks since anything was sent, or requested from the store.
+    silent_ticks: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SendState {
+    /// The store was asked for its state.
+    Opening,
+    /// The offer was sent.
+    Offered { base: TransferBase },
+    /// The store is reading what comes after the cursor.
+    Reading(KeyRev),
+    /// The chunk after the cursor was sent, or the store had nothing to send yet.
+    Sent(KeyRev),
+}
+
+impl TransferSender {
+    pub(super) fn new(id: NodeId, options: &Options, rng: fastrand::Rng) -> TransferSender {
+        TransferSender {
+            id,
+            transfers: BTreeMap::new(),
+            queue: BTreeSet::new(),
+            transfers_max: options.transfers_max,
+            resend_ticks: options.transfer_resend_ticks,
+            give_up_ticks: options.transfer_give_up_ticks,
+            rng,
+        }
+    }
+
+    pub(super) fn set_timeouts(&mut self, options: &Options) {
+        self.resend_ticks = options.transfer_resend_ticks;
+        self.give_up_ticks = options.transfer_give_up_ticks;
+    }
+
+    /// Starts or queues a transfer to a peer that needs entries older than the log.
+    pub(super) fn start(&mut self, peer: NodeId, effects: &mut Vec<Effect>) {
+        if self.transfers.contains_key(&peer) {
+            return;
+        }
+        if self.transfers.len() >= self.transfers_max {
+            self.queue.insert(peer);
+            return;
+        }
+
+        let session = TransferSession(self.rng.u64(..));
+        let transfer = OutgoingTransfer {
+            session,
+            stage: SendState::Opening,
+            stuck_ticks: 0,
+            silent_ticks: 0,
+        };
+        self.transfers.insert(peer, transfer);
+        effects.push(Effect::Transfer(TransferJob::Open { peer, session }));
+    }
+
+    /// Cancels all transfers after a loss of leadership. The next leader resumes from each
+    /// receiver's cursor.
+    pub(super) fn stop(&mut self, effects: &mut Vec<Effect>) {
+        self.queue.clear();
+        while let Some((peer, _)) = self.transfers.pop_first() {
+            effects.push(Effect::Transfer(TransferJob::Close { peer }));
+        }
+    }
+
+    /// Abandons the transfers that make no progress, and repeats messages that may have been lost.
+    pub(super) fn tick(&mut self, node: &mut Node, effects: &mut Vec<Effect>) {
+        let peers: Vec<NodeId> = self.transfers.keys().copied().collect();
+        for peer in peers {
+            let transfer = self.transfers.get_mut(&peer).expect("listed above");
+            transfer.stuck_ticks += 1;
+            transfer.silent_ticks += 1;
+
+            if transfer.stuck_ticks >= self.give_up_ticks || !node.membership().contains(peer) {
+                self.close(peer, node, effects);
+            } else if transfer.silent_ticks >= self.resend_ticks {
+                self.resend(peer, effects);
+            }
+        }
+    }
+
+    /// Repeats the last message when no answer has come. A chunk is read again rather than kept in
+    /// memory.
+    fn resend(&mut self, peer: NodeId, effects: &mut Vec<Effect>) {
+        let Some(transfer) = self.transfers.get_mut(&peer) else { return };
+        let session = transfer.session;
+
+        match transfer.stage {
+            SendState::Opening | SendState::Reading(_) => {}
+            SendState::Offered { base } => {
+                transfer.silent_ticks = 0;
+                effects.push(self.send_effect(peer, session, TransferMessage::Offer { base }));
+            }
+            SendState::Sent(after) => {
+                let job = transfer.start_read(peer, after);
+                effects.push(job);
+            }
+        }
+    }
+
+    pub(super) fn on_message(
+        &mut self,
+        from: NodeId,
+        session: TransferSession,
+        message: &TransferMessage,
+        node: &mut Node,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(transfer) = self.current(from, session) else { return };
+
+        match *message {
+            TransferMessage::Want { after, committed } => {
+                node.learn_committed(committed);
+                if !transfer.has_reached(after) {
+                    transfer.stuck_ticks = 0;
+                    let job = transfer.start_read(from, after);
+                    effects.push(job);
+                }
+            }
+            TransferMessage::Decline { committed } => {
+                node.learn_committed(committed);
+                self.close(from, node, effects);
+            }
+            TransferMessage::Done => self.close(from, node, effects),
+            // These are for `TransferReceiver`.
+            TransferMessage::Offer { .. } | TransferMessage::Slice(_) => {}
+        }
+    }
+
+    /// The store has finished a job.
+    pub(super) fn on_job_done(
+        &mut self,
+        done: &TransferDone,
+        node: &mut Node,
+        effects: &mut Vec<Effect>,
+    ) {
+        match *done {
+            TransferDone::Opened { peer, session, base } => {
+                if let Some(transfer) = self.current(peer, session) {
+                    transfer.stage = SendState::Offered { base };
+                    effects.push(self.send_effect(peer, session, TransferMessage::Offer { base }));
+                }
+            }
+            TransferDone::Read { peer, session, ref piece } => {
+                self.on_chunk_read(peer, session, piece.as_deref(), node, effects);
+            }
+            // These are for `TransferReceiver`.
+            TransferDone::Begun { .. }
+            | TransferDone::Stored { .. }
+            | TransferDone::Finished { .. } => {}
+        }
+    }
+
+    /// Sends the chunk that the store has read. If it had none yet, `resend` asks it again later.
+    fn on_chunk_read(
+        &mut self,
+        peer: NodeId,
+        session: TransferSession,
+        chunk: Option<&TransferChunk>,
+        node: &mut Node,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(transfer) = self.current(peer, session) else { return };
+        let SendState::Reading(cursor) = transfer.stage else { return };
+        transfer.stage = SendState::Sent(cursor);
+        transfer.silent_ticks = 0;
+
+        let Some(chunk) = chunk else { return };
+        if let Some(tail) = &chunk.tail {
+            // After the last chunk, the peer continues from the log, so keep the later entries.
+            node.pin_log_for(peer, tail.at.index);
+        }
+
+        let message = TransferMessage::Slice(Box::new(chunk.clone()));
+        effects.push(self.send_effect(peer, session, message));
+    }
+
+    /// The transfer to `peer`, unless `session` belongs to an earlier one.
+    fn current(&mut self, peer: NodeId, session: TransferSession) -> Option<&mut OutgoingTransfer> {
+        self.transfers.get_mut(&peer).filter(|transfer| transfer.session == session)
+    }
+
+    /// Ends a transfer, and starts the next one in the queue.
+    fn close(&mut self, peer: NodeId, node: &mut Node, effects: &mut Vec<Effect>) {
+        self.transfers.remove(&peer);
+        effects.push(Effect::Transfer(TransferJob::Close { peer }));
+        node.catch_up_ended(peer);
+
+        if let Some(next) = self.queue.pop_first() {
+            self.start(next, effects);
+        }
+    }
+
+    fn send_effect(
+        &self,
+        to: NodeId,
+        session: TransferSession,
+        message: TransferMessage,
+    ) -> Effect {
+        Effect::Send(PeerMessage::Transfer { from: self.id, to, session, message })
+    }
+}
+
+impl OutgoingTransfer {
+    /// Returns whether the receiver has already asked for this cursor, or for a later one.
+    fn has_reached(&self, after: KeyRev) -> bool {
+        match self.stage {
+            SendState::Reading(cursor) | SendState::Sent(cursor) => cursor >= after,
+            SendState::Opening | SendState::Offered { .. } => false,
+        }
+    }
+
+    /// Enters the `Reading` stage, and returns the job that reads the chunk after the cursor.
+    fn start_read(&mut self, peer: NodeId, after: KeyRev) -> Effect {
+        self.stage = SendState::Reading(after);
+        self.silent_ticks = 0;
+        Effect::Transfer(TransferJob::Read { peer, session: self.session, after })
+    }
+}
