@@ -20,8 +20,10 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::time_provider::TimeProvider;
+
+use super::Validity;
 
 /// 2026-11-01, a date before this release was built. Raise it with each release. It is a constant
 /// rather than the build time, so that builds are reproducible.
@@ -55,6 +57,23 @@ impl TimeProvider for Clock {
     fn current_time(&self) -> Option<UnixTime> {
         Some(self.now())
     }
+}
+
+/// Returns the time at which to verify a chain: `now`, or the latest notBefore in the chain if
+/// that is later.
+pub(super) fn verification_time(
+    now: UnixTime,
+    leaf: &CertificateDer<'_>,
+    chain: &[CertificateDer<'_>],
+) -> UnixTime {
+    let mut latest_s = now.as_secs();
+    for der in chain.iter().chain([leaf]) {
+        if let Some(validity) = Validity::parse(der) {
+            latest_s = latest_s.max(validity.not_before_s);
+        }
+    }
+
+    UnixTime::since_unix_epoch(Duration::from_secs(latest_s))
 }
 
 #[cfg(test)]

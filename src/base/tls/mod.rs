@@ -13,6 +13,7 @@ mod clock;
 mod files;
 mod pem;
 mod reload;
+mod rule;
 mod server;
 mod system;
 mod trust;
@@ -23,10 +24,11 @@ pub use self::clock::{Clock, FIXED_CLOCK};
 pub use self::files::{TlsFileError, read_certificates, read_private_key, read_signing_key};
 pub use self::pem::pem;
 pub use self::reload::{Expiry, Reloadable, expiries};
+pub use self::rule::{BOARD_NAME, UnknownBoard, roots, sha256};
 pub use self::server::{ClientPolicy, ClientVerifier, ServerTlsSettings, server_config};
 pub use self::system::system_authorities;
 pub use self::trust::{ClientCertificate, Trust};
-pub use self::verifier::{BOARD_NAME, ServerVerifier, UnknownBoard, roots, sha256};
+pub use self::verifier::ServerVerifier;
 pub use self::x509::{Subject, Validity, authority_key_id, public_key, subject_key_id};
 
 /// The TLS versions that a connection may use.

@@ -13,7 +13,8 @@ use rustls::{
     SupportedProtocolVersion,
 };
 
-use super::{ANY_VERSION, Clock, ONLY_TLS13, ServerVerifier, roots};
+use super::clock::verification_time;
+use super::{ANY_VERSION, Clock, ONLY_TLS13, roots};
 
 /// The TLS settings of a listener for clients.
 pub struct ServerTlsSettings {
@@ -120,7 +121,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let now = ServerVerifier::verification_time(now, end_entity, intermediates);
+        let now = verification_time(now, end_entity, intermediates);
         self.webpki.verify_client_cert(end_entity, intermediates, now)
     }
 

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, Error};
 
-use super::verifier::TrustRule;
+use super::rule::{CaSet, TrustRule};
 use super::{ANY_VERSION, Clock, FIXED_CLOCK, ServerVerifier, Versions, roots};
 
 /// Which servers a client accepts.
@@ -47,23 +47,24 @@ impl Trust {
         client_cert: Option<ClientCertificate>,
         versions: Versions,
     ) -> Result<ClientConfig, String> {
-        let verifier = self.verifier().map_err(|error| error.to_string())?;
+        let rule = self.rule().map_err(|error| error.to_string())?;
+        let verifier = ServerVerifier::with_rule(rule);
 
         verifier.config(client_cert, versions, self.clock()).map_err(|error| {
             format!("the certificate and the key cannot be used together: {error}")
         })
     }
 
-    fn verifier(&self) -> Result<ServerVerifier, Error> {
+    fn rule(&self) -> Result<TrustRule, Error> {
         match self {
-            Trust::Any => Ok(ServerVerifier::with_rule(TrustRule::Any)),
+            Trust::Any => Ok(TrustRule::Any),
             Trust::Authorities(authorities) => {
                 let roots = roots(authorities.iter().cloned())?;
-                ServerVerifier::new(roots)
+                Ok(TrustRule::Authorities(CaSet::new(roots)?))
             }
-            Trust::Listed(listed) => ServerVerifier::from_listed(listed),
-            Trust::Pinned(pin) => Ok(ServerVerifier::with_rule(TrustRule::Pinned(*pin))),
-            Trust::Known(keys) => Ok(ServerVerifier::with_rule(TrustRule::Keys(keys.clone()))),
+            Trust::Listed(listed) => TrustRule::listed(listed),
+            Trust::Pinned(pin) => Ok(TrustRule::Pinned { pin: *pin }),
+            Trust::Known(hashes) => Ok(TrustRule::Known { key_hashes: hashes.clone() }),
         }
     }
 

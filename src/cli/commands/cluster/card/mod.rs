@@ -10,6 +10,7 @@
 //! An invite URL gives access to all data. So everything is validated before the invitation is
 //! created, and the invitation is revoked if it cannot be written.
 
+mod hooks;
 mod image;
 
 use std::fs::{self, OpenOptions};
@@ -60,7 +61,7 @@ pub(super) async fn prepare(
     let (text, settings) = load_config(source.as_deref(), name)?;
     let package =
         args.package.as_deref().map(|path| image::read_package(path, card)).transpose()?;
-    let hooks = if package.is_some() { image::install_hooks(card)? } else { Vec::new() };
+    let hooks = if package.is_some() { hooks::plan(card)? } else { Vec::new() };
 
     let (list, _) = session.client.members().await?;
     if settings.cluster.replaces.is_none()

@@ -17,15 +17,15 @@ pub(super) mod access;
 pub(super) mod next_steps;
 mod probe;
 pub(crate) mod recover;
+mod service;
 mod tokens;
 
 use std::path::{Path, PathBuf};
 
 use async_signal::Signals;
 use clap::Args;
-use rustix::fs::{Access, access};
-use solder_base::types::KeyRange;
-use solder_client::client::{Client, ClientError};
+use solder_base::types::AuthState;
+use solder_client::client::Client;
 use solder_core::snapshot;
 use solder_edge::services::SERVICES_FILE;
 use solder_node::member::CaBackup;
@@ -34,14 +34,13 @@ use solder_node::{board, startup};
 use solder_server::config::Settings;
 use solder_server::run::member_options;
 
-use self::access::{Backup, CurrentData, choose_auth, choose_tokens};
+use self::access::{Backup, ChosenTokens, CurrentData, choose_auth, choose_tokens};
 use self::next_steps::RestoreOutcome;
+use self::service::{Readiness, poll_serving, require_root, roll_back};
 use super::snapshot::ca_copy;
 use crate::support::data_dir::{self, Owner, Replacement};
-use crate::support::error::needs_login;
-use crate::support::systemd::Unit;
-use crate::support::systemd::poll::{self, PollResult};
-use crate::{CliError, CliResult, child, store};
+use crate::support::systemd::{Unit, poll};
+use crate::{CliError, CliResult, child};
 
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
@@ -108,21 +107,162 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
     Ok(())
 }
 
-/// Checks that this user can replace the data directory, and returns the user and group of the
-/// service.
-fn require_root(unit: &Unit, dir: &Path, command: &str) -> CliResult<Owner> {
-    let is_parent_writable =
-        dir.parent().is_some_and(|parent| access(parent, Access::WRITE_OK).is_ok());
-    if !is_parent_writable && !rustix::process::geteuid().is_root() {
-        return Err(CliError::other(format!(
-            "only root can replace {}. Run `sudo solder {command}`",
-            dir.display()
-        )));
+struct RestoreAttempt<'a> {
+    args: &'a RestoreArgs,
+    unit: &'a Unit,
+    settings: &'a Settings,
+    backup: &'a Backup,
+    /// The CA from `FILE.authority`, if that file exists.
+    saved_ca: Option<CaBackup>,
+    owner: Owner,
+    /// Set once the new data directory is in place. It can bring the old directory back.
+    replacement: Option<Replacement>,
+}
+
+/// Who can access the restored cluster.
+struct Credentials {
+    ca: Option<CaBackup>,
+    /// Clients still trust the board: it keeps the CA, or uses the operator's own certificate.
+    keeps_certificate: bool,
+    tokens: ChosenTokens,
+    auth: AuthState,
+}
+
+/// What the new data directory contains.
+struct NewData {
+    board_name: String,
+    keys: u64,
+    has_services: bool,
+}
+
+impl<'a> RestoreAttempt<'a> {
+    /// Stops the service, builds and swaps in the new data directory, and waits for the server.
+    /// Sets `self.replacement` as soon as there is something to roll back. `choice` names the
+    /// access tokens to keep, if the operator has chosen already.
+    fn run(
+        &mut self,
+        choice: Option<String>,
+        client: &Client,
+        stop: &mut Signals,
+    ) -> CliResult<RestoredBoard<'a>> {
+        self.unit.stop()?;
+        let (current, ca) = self.read_current_data();
+        let credentials = self.choose_credentials(current.as_ref(), ca, choice)?;
+        let NewData { board_name, keys, has_services } =
+            self.replace_data(current.as_ref(), &credentials)?;
+
+        let restart = self.unit.restart()?;
+        let poll = async || poll_serving(client, self.is_alone()).await;
+        let readiness = poll::until_interrupted(self.unit, &restart, stop, poll)?;
+        let awaits_quorum = readiness == Readiness::AwaitingQuorum;
+
+        let Credentials { ca, keeps_certificate, tokens, auth } = credentials;
+        let backup = self.backup;
+        let has_unchosen_tokens = keeps_certificate
+            && backup.tokens.token_names().iter().any(|name| tokens.undecided.contains(name));
+        let outcome = RestoreOutcome {
+            backup,
+            settings: self.settings,
+            replaced: current,
+            name: board_name,
+            auth,
+            tokens: tokens.kept,
+            kept_ca: ca.is_some(),
+            has_services,
+        };
+        Ok(RestoredBoard { outcome, keys, awaits_quorum, has_unchosen_tokens })
     }
 
-    // The caller reads the current data, which an interrupted command may have left half moved.
-    board::swap::settle_interrupted(dir)?;
-    unit.owner(dir).ok_or_else(|| CliError::other("cannot find the user that the service runs as"))
+    /// Whether the board starts a cluster alone, and not with others from a static member list.
+    fn is_alone(&self) -> bool {
+        self.settings.peers.initial_cluster.len() <= 1
+    }
+
+    /// Reads the data of the stopped server, and returns it with the CA of the backup's cluster.
+    /// Ignores errors, because damaged data is a common reason to restore.
+    fn read_current_data(&mut self) -> (Option<CurrentData>, Option<CaBackup>) {
+        let dir = &self.settings.data_dir;
+        let saved_ca = self.saved_ca.take();
+        let Ok(Some(store)) = Predecessor::read(dir) else { return (None, saved_ca) };
+
+        let own_ca = CaBackup::from_key_dir(&board::tls_dir(dir), self.backup.cluster.id)
+            .ok()
+            .map(|(ca, _)| ca);
+        let has_same_ca = match (&own_ca, &saved_ca) {
+            (Some(own), Some(saved)) => own.ca_fingerprint() == saved.ca_fingerprint(),
+            _ => false,
+        };
+        let relation = store.cluster.relation_to(&self.backup.cluster, has_same_ca);
+        let current = CurrentData { store, relation };
+
+        // Prefer the saved CA, and fall back to the board's if it is from the backup's cluster. The
+        // exception is a newer copy of the same CA. A copy can include a CA for HTTPS, which
+        // may have been replaced since the backup because an SD card was stolen.
+        let ca = if has_same_ca && current.is_newer() {
+            own_ca
+        } else {
+            saved_ca.or(own_ca.filter(|_| current.is_related()))
+        };
+        (Some(current), ca)
+    }
+
+    fn choose_credentials(
+        &self,
+        current: Option<&CurrentData>,
+        ca: Option<CaBackup>,
+        choice: Option<String>,
+    ) -> CliResult<Credentials> {
+        // The CA is only for a cluster that other boards join by invitation.
+        let uses_invitations = self.is_alone() && self.settings.peers.network.is_some();
+        let ca = if uses_invitations { ca } else { None };
+
+        let keeps_certificate = ca.is_some() || self.settings.clients.client_tls.is_some();
+        let tokens = choose_tokens(self.backup, current, choice, keeps_certificate)?;
+
+        let saved_auth = &self.backup.cluster.auth;
+        let auth = if self.args.auth_from_backup {
+            saved_auth.clone()
+        } else {
+            choose_auth(saved_auth, current)
+        };
+        Ok(Credentials { ca, keeps_certificate, tokens, auth })
+    }
+
+    /// Builds the new data directory and swaps it in.
+    fn replace_data(
+        &mut self,
+        current: Option<&CurrentData>,
+        credentials: &Credentials,
+    ) -> CliResult<NewData> {
+        let dir = &self.settings.data_dir;
+        let Credentials { ca, tokens, auth, .. } = credentials;
+        let config = RestoreConfig {
+            ca: ca.as_ref(),
+            inherited: Some(&tokens.kept),
+            undecided_tokens: &tokens.undecided,
+            auth: Some(auth),
+            replaced: current.map(|current| (&current.store.cluster, current.relation)),
+            ..RestoreConfig::default()
+        };
+
+        let mut options = member_options(self.settings);
+        // The board keeps its current name, unless the settings give it a name.
+        if let Some(name) = board::member_name(dir).filter(|_| self.settings.is_default_name) {
+            options.name = name;
+        }
+
+        let mut keys = 0;
+        let has_services = dir.join(SERVICES_FILE).exists();
+        let replacement = data_dir::replace(dir, self.owner, |new| {
+            new.clone_into(&mut options.data_dir);
+            startup::restore(&self.args.file, &self.backup.cluster, &options, config)?;
+            keys = snapshot::count_keys(new)?;
+            data_dir::copy_services(new, dir)
+        })?;
+        self.replacement = Some(replacement);
+
+        Ok(NewData { board_name: options.name, keys, has_services })
+    }
 }
 
 /// A board that runs with the restored data.
@@ -165,167 +305,4 @@ impl RestoredBoard<'_> {
             );
         }
     }
-}
-
-struct RestoreAttempt<'a> {
-    args: &'a RestoreArgs,
-    unit: &'a Unit,
-    settings: &'a Settings,
-    backup: &'a Backup,
-    /// The CA from `FILE.authority`, if that file exists.
-    saved_ca: Option<CaBackup>,
-    owner: Owner,
-    /// Set once the new data directory is in place. It can bring the old directory back.
-    replacement: Option<Replacement>,
-}
-
-impl<'a> RestoreAttempt<'a> {
-    /// Stops the service, builds and swaps in the new data directory, and waits for the server.
-    /// Sets `self.replacement` as soon as there is something to roll back. `choice` names the
-    /// access tokens to keep, if the operator has chosen already.
-    fn run(
-        &mut self,
-        choice: Option<String>,
-        client: &Client,
-        stop: &mut Signals,
-    ) -> CliResult<RestoredBoard<'a>> {
-        self.unit.stop()?;
-        let dir = &self.settings.data_dir;
-        let backup = self.backup;
-
-        // The CA is for a cluster that other boards join by invitation. It does not apply to a
-        // static member list, or to a board without peer networking.
-        let (current, ca) = self.read_current_data();
-        let is_alone = self.settings.peers.initial_cluster.len() <= 1;
-        let ca = ca.filter(|_| is_alone && self.settings.peers.network.is_some());
-
-        // Clients still trust the board if it keeps the CA, or uses the operator's own certificate.
-        let keeps_certificate = ca.is_some() || self.settings.clients.client_tls.is_some();
-        let tokens = choose_tokens(backup, current.as_ref(), choice, keeps_certificate)?;
-        let auth = choose_auth(
-            &backup.cluster.auth,
-            current.as_ref().filter(|_| !self.args.auth_from_backup),
-        );
-        let config = RestoreConfig {
-            ca: ca.as_ref(),
-            inherited: Some(&tokens.kept),
-            undecided_tokens: &tokens.undecided,
-            auth: Some(&auth),
-            replaced: current.as_ref().map(|current| (&current.store.cluster, current.relation)),
-            ..RestoreConfig::default()
-        };
-
-        let mut options = member_options(self.settings);
-        // The board keeps its current name, unless the settings give it a name.
-        if let Some(name) = board::member_name(dir).filter(|_| self.settings.is_default_name) {
-            options.name = name;
-        }
-        let mut keys = 0;
-        let has_services = dir.join(SERVICES_FILE).exists();
-        let replacement = data_dir::replace(dir, self.owner, |new| {
-            new.clone_into(&mut options.data_dir);
-            startup::restore(&self.args.file, &backup.cluster, &options, config)?;
-            keys = snapshot::count_keys(new)?;
-            data_dir::copy_services(new, dir)
-        })?;
-        self.replacement = Some(replacement);
-
-        let restart = self.unit.restart()?;
-        let poll = async || poll_serving(client, is_alone).await;
-        let readiness = poll::until_interrupted(self.unit, &restart, stop, poll)?;
-        let awaits_quorum = readiness == Readiness::AwaitingQuorum;
-
-        let has_unchosen_tokens = keeps_certificate
-            && backup.tokens.token_names().iter().any(|name| tokens.undecided.contains(name));
-        let outcome = RestoreOutcome {
-            backup,
-            settings: self.settings,
-            replaced: current,
-            name: options.name,
-            auth,
-            tokens: tokens.kept,
-            kept_ca: ca.is_some(),
-            has_services,
-        };
-        Ok(RestoredBoard { outcome, keys, awaits_quorum, has_unchosen_tokens })
-    }
-
-    /// Reads the data of the stopped server, and returns it with the CA of the backup's cluster.
-    /// Ignores errors, because damaged data is a common reason to restore.
-    fn read_current_data(&mut self) -> (Option<CurrentData>, Option<CaBackup>) {
-        let dir = &self.settings.data_dir;
-        let saved_ca = self.saved_ca.take();
-        let Ok(Some(store)) = Predecessor::read(dir) else { return (None, saved_ca) };
-
-        let own_ca = CaBackup::from_key_dir(&board::tls_dir(dir), self.backup.cluster.id)
-            .ok()
-            .map(|(ca, _)| ca);
-        let has_same_ca = match (&own_ca, &saved_ca) {
-            (Some(own), Some(saved)) => own.ca_fingerprint() == saved.ca_fingerprint(),
-            _ => false,
-        };
-        let relation = store.cluster.relation_to(&self.backup.cluster, has_same_ca);
-        let current = CurrentData { store, relation };
-
-        // Prefer the saved CA, and fall back to the board's if it is from the backup's cluster. The
-        // exception is a newer copy of the same CA. A copy can include a CA for HTTPS, which
-        // may have been replaced since the backup because an SD card was stolen.
-        let ca = if has_same_ca && current.is_newer() {
-            own_ca
-        } else {
-            saved_ca.or(own_ca.filter(|_| current.is_related()))
-        };
-        (Some(current), ca)
-    }
-}
-
-#[derive(PartialEq)]
-enum Readiness {
-    Serving,
-    /// The server waits for other boards to be restored too.
-    AwaitingQuorum,
-}
-
-/// Checks whether the restored server serves, by reading an arbitrary key. A demand for a login
-/// also shows that it does. A board that is not alone cannot serve until others are restored.
-async fn poll_serving(
-    client: &Client,
-    is_alone: bool,
-) -> Result<PollResult<Readiness>, ClientError> {
-    match client.range(&store::range_at(KeyRange::single(b"solder"), 0)).await {
-        Ok(_) => Ok(PollResult::Done(Readiness::Serving)),
-        Err(error) if needs_login(&error) => Ok(PollResult::Done(Readiness::Serving)),
-        Err(ClientError::Refused { .. } | ClientError::DeadlineExceeded) if !is_alone => {
-            Ok(PollResult::Done(Readiness::AwaitingQuorum))
-        }
-        Err(ClientError::Refused { message, .. }) => Ok(PollResult::Pending(message)),
-        Err(error) => Err(error),
-    }
-}
-
-/// Rolls back to the old data, and returns an error that reports both the failure and the result of
-/// the rollback. `verb` completes the sentence "Nothing was ...".
-fn roll_back(
-    unit: &Unit,
-    replacement: Option<Replacement>,
-    error: CliError,
-    verb: &str,
-) -> CliError {
-    let revert = || -> CliResult {
-        unit.stop()?;
-        if let Some(replacement) = replacement {
-            replacement.undo()?;
-        }
-        // `is_running` is the state from before this command stopped the service.
-        if unit.is_running {
-            unit.restart()?;
-        }
-        Ok(())
-    };
-
-    let outcome = match revert() {
-        Ok(()) => ". The data is unchanged".to_owned(),
-        Err(rollback_error) => format!(", and the rollback failed: {rollback_error}"),
-    };
-    CliError::other(format!("{error}\nNothing was {verb}{outcome}"))
 }

@@ -22,7 +22,8 @@ use solder_server::config::Settings;
 use solder_server::run::member_options;
 
 use super::probe::{ClusterProbe, ProbedBoard, Prober};
-use super::{poll_serving, require_root, roll_back, tokens};
+use super::service::{poll_serving, require_root, roll_back};
+use super::tokens;
 use crate::support::data_dir::{self, Owner, Replacement};
 use crate::support::prompt;
 use crate::support::systemd::poll::{self, PollResult};

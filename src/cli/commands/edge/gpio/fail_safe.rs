@@ -1,15 +1,16 @@
 //! `fail-safe`: drives outputs to their safe level (their `failsafe` level, or else off) while the
 //! server is not running.
+//!
+//! A server that is killed or crashes may leave a pump or a heater on. This command loads that
+//! server's settings to find its outputs, and drives each of them.
 
 use clap::Args;
-use solder_edge::devices::{GuardFile, drive_to_safe_levels};
+use solder_edge::devices::drive_to_safe_levels;
 use solder_node::board::is_in_use;
-use solder_server::config::{self, Flags, HostInfo, ProgramSettings, Sources};
+use solder_server::config::{Flags, ProgramSettings};
 
-use super::run_device::service_settings;
+use crate::commands::edge::{guards, server_settings};
 use crate::commands::server::crash;
-use crate::support::systemd::config_copy::{self, ConfigCopy};
-use crate::support::systemd::settings::config_context;
 use crate::{CliError, CliResult};
 
 #[derive(Args)]
@@ -28,7 +29,25 @@ pub(crate) struct FailSafeArgs {
     list_guards: bool,
 }
 
+/// Who runs the command, and what for.
+enum Mode {
+    /// A supervisor such as systemd, or a user, after the server has exited.
+    AfterExit,
+    /// The server's crash handler, which has replaced the server's process with this command.
+    DuringCrash { signal: i32 },
+    /// The package before a downgrade. Nothing is switched.
+    ListGuards,
+}
+
 impl FailSafeArgs {
+    fn mode(&self) -> Mode {
+        match self.after_signal {
+            Some(signal) => Mode::DuringCrash { signal },
+            None if self.list_guards => Mode::ListGuards,
+            None => Mode::AfterExit,
+        }
+    }
+
     fn flags(&self) -> Flags {
         Flags::from_pairs([
             ("config-file", self.config_file.clone()),
@@ -38,20 +57,21 @@ impl FailSafeArgs {
 }
 
 pub(crate) fn run(args: &FailSafeArgs) -> CliResult {
-    // A crashing server replaces itself with this command, and passes its settings on standard
-    // input. The process then dies of the original signal, so that its parent sees the crash.
-    if let Some(signal) = args.after_signal {
-        if let Err(error) = finish_crash() {
-            errln!("{}", error.line());
+    match args.mode() {
+        Mode::AfterExit => drive_after_exit(&args.flags()),
+        Mode::DuringCrash { signal } => {
+            if let Err(error) = drive_during_crash() {
+                errln!("{}", error.line());
+            }
+            // The parent process must still see the crash.
+            crash::die_of(signal)
         }
-        crash::die_of(signal);
+        Mode::ListGuards => guards::list(&args.flags()),
     }
+}
 
-    if args.list_guards {
-        return list_guards(args);
-    }
-
-    let settings = load_settings(args).inspect_err(|_| {
+fn drive_after_exit(flags: &Flags) -> CliResult {
+    let settings = server_settings::of_selected_server(flags).inspect_err(|_| {
         errln!(
             "Warning: no output was switched, so some may still be on. Correct the config file, \
              and run this again."
@@ -73,49 +93,18 @@ pub(crate) fn run(args: &FailSafeArgs) -> CliResult {
              server's --data-dir."
         );
     }
+
     drive_outputs(&settings)
 }
 
-fn finish_crash() -> CliResult {
+/// The crash handler passes the server's settings on standard input.
+fn drive_during_crash() -> CliResult {
     let sources = crash::fail_safe::resume()
         .map_err(|error| CliError::other(format!("cannot read the server's settings: {error}")))?;
     drive_outputs(&sources.program_settings()?)
 }
 
-/// Prefers the saved settings with which `solder.service` was started (`ConfigCopy`) if this
-/// process is part of that unit, or if no flag or environment variable selects other settings.
-fn load_settings(args: &FailSafeArgs) -> CliResult<ProgramSettings> {
-    let flags = args.flags();
-    let acts_for_service = config_copy::own_invocation().is_some()
-        || !config::has_explicit_settings(&flags, &HostInfo::detect()?);
-    service_settings(&flags, ConfigCopy::current().as_ref(), acts_for_service)
-}
-
-/// Prints `limit NAME` and `off NAME` lines, which the package reads before a downgrade.
-fn list_guards(args: &FailSafeArgs) -> CliResult {
-    let settings = if ConfigCopy::current().is_some_and(|copy| copy.is_complete) {
-        load_settings(args)?
-    } else {
-        // The package runs outside the service, whose environment names the data directory.
-        let flags = args.flags();
-        Sources::read(&flags, &config_context(&flags)?, None)?.program_settings()?
-    };
-
-    let Some(devices) = &settings.devices else { return Ok(()) };
-    let file = GuardFile::new(&settings.data_dir, devices);
-    let guards = file.read().map_err(|error| CliError::other(error.to_string()))?;
-
-    for (name, guard) in guards {
-        if guard.limit.is_some() {
-            outln!("limit {name}");
-        }
-        if guard.off.is_some() {
-            outln!("off {name}");
-        }
-    }
-    Ok(())
-}
-
+/// Tries every output, and reports all failures together.
 fn drive_outputs(settings: &ProgramSettings) -> CliResult {
     let Some(devices) = &settings.devices else { return Ok(()) };
 

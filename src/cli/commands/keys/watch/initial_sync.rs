@@ -1,10 +1,8 @@
 //! `watch --now`: handles the current keys first, and then each change.
 //!
-//! ```text
-//!   read at revision R --differences to the last run--> command     watch from R + 1 --events--> command
-//!        ^                                                                |
-//!        +----------- history was compacted, or the cluster restored -----+
-//! ```
+//! 1. Read all keys at one revision, and handle those that differ from what was handled before.
+//! 2. Watch from the next revision, and handle each event.
+//! 3. If the history was compacted or the cluster was restored, go back to step 1.
 //!
 //! To *handle* a change is to print it and pass it to the user's command (the *hook*), if any.
 //!
@@ -33,6 +31,14 @@ const PAGE_KEYS: i64 = 8;
 /// The revision at which each key was last handled.
 type HandledKeys = BTreeMap<Bytes, i64>;
 
+/// Why a watch has ended without an error.
+enum WatchEnd {
+    /// With `--once`, the first change was handled.
+    Done,
+    Compacted,
+    HistoryChanged,
+}
+
 /// Runs forever, or until the first change if `once` is set.
 pub(super) async fn run(
     request: WatchCreateRequest,
@@ -48,43 +54,18 @@ pub(super) async fn run(
         // after a restore. `patient` keeps it retrying while no server is reachable.
         watcher.watch = session.client.watch(request).after(seen).patient(warn_disconnected);
 
-        loop {
-            let response = match watcher.next().await? {
-                Ok(response) => watcher.handle(response, session).await?,
-                Err(error) if store::has_code(&error, ClientError::HISTORY_CHANGED) => {
-                    errln!("{error}");
-                    // Equal revisions no longer mean equal values. No key has revision 0, so all
-                    // keys are handled again. Their names stay, to detect deletions.
-                    for revision in handled.values_mut() {
-                        *revision = 0;
-                    }
-                    break;
+        match follow(&mut handled, &mut watcher, once, session).await? {
+            WatchEnd::Done => return watcher.hook.finish().await,
+            WatchEnd::Compacted => {}
+            WatchEnd::HistoryChanged => {
+                // Equal revisions no longer mean equal values. No key has revision 0, so all
+                // keys are handled again. Their names stay, to detect deletions.
+                for revision in handled.values_mut() {
+                    *revision = 0;
                 }
-                Err(error) => return Err(error.into()),
-            };
-
-            record_events(&mut handled, &response);
-            if response.canceled && response.compact_revision > 0 {
-                break;
-            }
-            if response.canceled {
-                return Err(canceled_error(&response));
-            }
-            if once && !response.events.is_empty() {
-                return watcher.hook.finish().await;
             }
         }
         errln!("continuing with the current keys");
-    }
-}
-
-fn record_events(handled: &mut HandledKeys, response: &WatchResponse) {
-    for event in &response.events {
-        let Some(kv) = &event.kv else { continue };
-        match event.kind {
-            EventType::Delete => handled.remove(&kv.key),
-            _ => handled.insert(kv.key.clone(), kv.mod_revision),
-        };
     }
 }
 
@@ -98,30 +79,50 @@ async fn sync_current(
 ) -> CliResult<(i64, Seen)> {
     let keys = KeyRange::new(request.key.clone(), request.range_end.clone());
     let all = RangeRequest { limit: PAGE_KEYS, ..store::range_at(keys, 0) };
-
-    // Keys that still exist move from `handled` to `current`, page by page.
-    let mut current = HandledKeys::new();
-    let mut range = all.clone();
-    let mut first_header = None;
-    let mut backoff = None;
     let mut seen = Seen::default();
+    let mut backoff = None;
 
     loop {
-        let page = match read(&range, session).await {
-            Ok(page) => page,
-            // The revision of a page was compacted, or the next endpoint does not have it yet. Read
-            // everything again.
-            Err(error) if store::is_retryable(&error) => {
-                // Remember what this attempt has handled, so that the command does not run twice.
-                handled.append(&mut current);
-                range = all.clone();
-                first_header = None;
-
+        match sync_pages(all.clone(), handled, &mut seen, watcher, session).await? {
+            SyncOutcome::Complete { revision } => return Ok((revision, seen)),
+            SyncOutcome::Interrupted(error) => {
                 if backoff.is_none() {
                     warn_disconnected(&error);
                 }
                 Timer::after(backoff.get_or_insert(RECONNECT).next_pause()).await;
-                continue;
+            }
+        }
+    }
+}
+
+enum SyncOutcome {
+    Complete {
+        revision: i64,
+    },
+    /// A page could not be read, for example because its revision was compacted or the next
+    /// endpoint does not have it yet. All pages must be read again.
+    Interrupted(ClientError),
+}
+
+/// Makes one attempt to read and handle all pages, at the revision of the first page.
+async fn sync_pages(
+    mut range: RangeRequest,
+    handled: &mut HandledKeys,
+    seen: &mut Seen,
+    watcher: &mut Watcher<'_>,
+    session: &Session,
+) -> CliResult<SyncOutcome> {
+    // Keys that still exist move from `handled` to `current`, page by page.
+    let mut current = HandledKeys::new();
+    let mut first_header = None;
+
+    let header = loop {
+        let page = match read(&range, session).await {
+            Ok(page) => page,
+            Err(error) if store::is_retryable(&error) => {
+                // Remember what this attempt has handled, so that the command does not run twice.
+                handled.append(&mut current);
+                return Ok(SyncOutcome::Interrupted(error));
             }
             Err(error) => return Err(error.into()),
         };
@@ -137,20 +138,60 @@ async fn sync_current(
             }
         }
 
-        if page.more
-            && let Some(last) = last
-        {
-            range.revision = header.revision;
-            range.key = KeyRange::key_after(&last);
-            continue;
+        match last {
+            Some(last) if page.more => {
+                range.revision = header.revision;
+                range.key = KeyRange::key_after(&last);
+            }
+            _ => break header,
         }
+    };
 
-        // The keys that are left in `handled` were not found, so they have been deleted.
-        for key in std::mem::replace(handled, current).into_keys() {
-            let kv = KeyValue { key, mod_revision: header.revision, ..KeyValue::default() };
-            watcher.handle(event(&header, EventType::Delete, kv), session).await?;
+    // The keys that are left in `handled` were not found, so they have been deleted.
+    for key in std::mem::replace(handled, current).into_keys() {
+        let kv = KeyValue { key, mod_revision: header.revision, ..KeyValue::default() };
+        watcher.handle(event(&header, EventType::Delete, kv), session).await?;
+    }
+    Ok(SyncOutcome::Complete { revision: header.revision })
+}
+
+/// Handles the watch's events until it ends.
+async fn follow(
+    handled: &mut HandledKeys,
+    watcher: &mut Watcher<'_>,
+    once: bool,
+    session: &Session,
+) -> CliResult<WatchEnd> {
+    loop {
+        let response = match watcher.next().await? {
+            Ok(response) => watcher.handle(response, session).await?,
+            Err(error) if store::has_code(&error, ClientError::HISTORY_CHANGED) => {
+                errln!("{error}");
+                return Ok(WatchEnd::HistoryChanged);
+            }
+            Err(error) => return Err(error.into()),
+        };
+
+        record_events(handled, &response);
+        if response.canceled && response.compact_revision > 0 {
+            return Ok(WatchEnd::Compacted);
         }
-        return Ok((header.revision, seen));
+        if response.canceled {
+            return Err(canceled_error(&response));
+        }
+        if once && !response.events.is_empty() {
+            return Ok(WatchEnd::Done);
+        }
+    }
+}
+
+fn record_events(handled: &mut HandledKeys, response: &WatchResponse) {
+    for event in &response.events {
+        let Some(kv) = &event.kv else { continue };
+        match event.kind {
+            EventType::Delete => handled.remove(&kv.key),
+            _ => handled.insert(kv.key.clone(), kv.mod_revision),
+        };
     }
 }
 

@@ -14,6 +14,7 @@
 //! - `writer` stores changes together with the `checkpoint`, in one transaction that succeeds only
 //!   if the stored checkpoint is unchanged. So nothing is written twice, even after a lost response
 //!   or with two mirrors running.
+//! - `identity` recognizes a cluster, and `topology` finds other mirrors of the same keys.
 //! - `leases` copies leases for `--once`.
 //! - `remote` connects to the other cluster, and `route` holds the clients of both clusters.
 //!
@@ -23,10 +24,12 @@
 mod checkpoint;
 mod compare;
 mod follow;
+mod identity;
 mod leases;
 mod preflight;
 mod remote;
 mod route;
+mod topology;
 mod writer;
 
 use std::cell::Cell;

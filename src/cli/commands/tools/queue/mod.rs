@@ -1,9 +1,12 @@
 //! `solder queue`: job queues, where each job goes to one worker. `keys` describes how they are
 //! stored.
 
+mod failed;
+mod job;
 mod keys;
 mod list;
 mod take;
+mod transitions;
 
 use std::ffi::OsString;
 use std::io;

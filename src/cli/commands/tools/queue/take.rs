@@ -2,7 +2,7 @@
 //!
 //! Workers wait in line as for a lock. A `Turn` is a worker's place in that line, with a lease that
 //! is also used to hold the job. Each job gets a new turn. If the lease is lost, other workers can
-//! take the job, so the worker stops the command. The `keys` module has the transactions.
+//! take the job, so the worker stops the command. `transitions` has the transactions.
 
 use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
@@ -25,7 +25,8 @@ use solder_base::signal::{Signal, sleep_until};
 use solder_base::types::Bytes;
 use solder_client::client::{ClientError, Turn};
 
-use super::keys::{Job, KeyKind, NextJob, QUEUES, Queue, QueueName, WORKER_LOST};
+use super::job::{Job, NextJob};
+use super::keys::{KeyKind, QUEUES, Queue, QueueName, WORKER_LOST};
 use crate::support::backoff::RECONNECT;
 use crate::{CliError, CliResult, Output, Session, child, go, store, values};
 

@@ -78,7 +78,7 @@ pub(super) fn add(jinja: &mut Environment<'_>, context: &RenderContext) {
         validator.add_to(jinja, context.clone());
     }
 
-    // `raw` changes nothing. The `lines` module wraps it to allow the value's line breaks.
+    // `raw` changes nothing. `line_filters` wraps it to allow the value's line breaks.
     jinja.add_filter("raw", |value: &Value| require_defined(value).cloned());
     jinja.add_filter("int", to_int);
     jinja.add_filter("float", to_float);

@@ -16,43 +16,18 @@
 //! A stored line break is accepted if it passes through an allowing filter such as `raw`, or ends a
 //! line. Without `--strict`, it is also accepted if its value stands alone on its line, as for a
 //! key that holds a block of lines.
+//!
+//! The engine reports to the `LineTracker` what the template reads (`track`) and prints (`print`).
+//! The wrappers in `line_filters` report what happens in between. `check` then gives the verdict.
 
 use std::collections::{HashMap, HashSet};
-use std::slice;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use minijinja::value::{Rest, ValueOrKwargs};
-use minijinja::{Environment, Error, Value};
-use minijinja_contrib::pycompat;
+use minijinja::Value;
 
 use super::marks::{
-    first_string_index, has_break, has_mark, map_strings, mark, restore_marks, unmark, unmark_char,
-    unmark_value,
+    first_string_index, has_break, has_mark, map_strings, mark, unmark, unmark_char, unmark_value,
 };
-
-/// The filters whose output may contain stored line breaks ("allowing filters").
-const ALLOWING_FILTERS: [&str; 8] =
-    ["raw", "indent", "shell", "json", "to_json", "tojson", "yaml", "pprint"];
-
-/// The filters that would treat a mark differently from a line break ("inspecting filters").
-const INSPECTING_FILTERS: [&str; 16] = [
-    "trim",
-    "split",
-    "lines",
-    "replace",
-    "title",
-    "capitalize",
-    "int",
-    "float",
-    "bool",
-    "word",
-    "address",
-    "hostname",
-    "ini",
-    "systemd",
-    "format",
-    "string",
-];
 
 /// Why the output is rejected, with the stored string that is responsible.
 pub(super) enum Violation {
@@ -77,18 +52,41 @@ struct TrackerState {
     indexes: HashMap<Value, usize>,
     /// The strings that consist of nothing but stored data, with and without marks, in the form
     /// that `normalize` returns.
-    stored_lines: HashSet<String>,
+    purely_stored: HashSet<String>,
     /// The last output of an allowing filter.
     allowed: Option<Value>,
-    /// An expression has printed a line break that may be stored data, so a second pass is needed.
-    has_printed_break: bool,
+    /// An expression has printed a line break that may be stored data.
+    needs_second_pass: bool,
     /// The first violation within a block that was passed to `indent`.
-    violation: Option<Violation>,
+    indent_violation: Option<Violation>,
 }
 
 impl LineTracker {
-    fn state(&self) -> MutexGuard<'_, TrackerState> {
-        self.0.lock().expect("one thread uses it")
+    /// Checks the output of the first pass. `render` runs the template again, and returns `None` if
+    /// that fails. The second pass is skipped if no stored string has a line break, or no
+    /// expression has printed a line break.
+    pub(super) fn check(
+        &self,
+        output: &str,
+        is_strict: bool,
+        render: impl FnOnce() -> Option<String>,
+    ) -> Option<Violation> {
+        let first = self.state().strings.first().cloned()?;
+        if !self.state().needs_second_pass {
+            return None;
+        }
+
+        self.state().is_second_pass = true;
+        let marked = match render() {
+            Some(marked) if unmark(&marked) == output => marked,
+            _ => return Some(Violation::Untraceable(first)),
+        };
+
+        let mut state = self.state();
+        if let Some(violation) = state.indent_violation.take() {
+            return Some(violation);
+        }
+        state.find_violation(&marked, is_strict)
     }
 
     /// Records a stored value, and in the second pass marks its line breaks. Every value that a
@@ -112,121 +110,48 @@ impl LineTracker {
         let mut state = self.state();
         let allowed = state.allowed.take();
         if allowed.as_ref() != Some(value) && has_break(text) {
-            state.has_printed_break = true;
+            state.needs_second_pass = true;
         }
         value.clone()
     }
 
-    /// Wraps the filters and methods that deal with line breaks. Call it after all filters are
-    /// added.
-    pub(super) fn install(&self, jinja: &mut Environment<'static>) {
-        self.wrap_filters(jinja);
-        self.wrap_methods(jinja);
+    pub(super) fn is_second_pass(&self) -> bool {
+        self.state().is_second_pass
     }
 
-    fn wrap_filters(&self, jinja: &mut Environment<'static>) {
-        // The wrappers call the filters that they replace through this copy.
-        let original = Arc::new(jinja.clone());
-        for name in ALLOWING_FILTERS.into_iter().chain(INSPECTING_FILTERS) {
-            let tracker = self.clone();
-            let original = original.clone();
-            jinja.add_filter(name, move |args: Rest<ValueOrKwargs>| {
-                let args = args.into_values();
-                let call = |args: &[Value]| original.empty_state().apply_filter(name, args);
-                if ALLOWING_FILTERS.contains(&name) {
-                    tracker.allow(name, &args, call)
-                } else {
-                    tracker.inspect(&args, call)
-                }
-            });
+    /// Records the output of an allowing filter. Printing it next needs no second pass.
+    pub(super) fn record_allowed(&self, output: &Value) {
+        self.state().allowed = Some(output.clone());
+    }
+
+    /// Whatever a filter derives from a purely stored `subject` may also stand alone on a line.
+    pub(super) fn record_derived(&self, subject: &str, result: &Value) {
+        let mut state = self.state();
+        if !state.is_purely_stored(subject) {
+            return;
         }
-    }
 
-    /// Adds Python's methods, such as `splitlines`. A string method is treated like an inspecting
-    /// filter, with the string as its first argument.
-    fn wrap_methods(&self, jinja: &mut Environment<'static>) {
-        let tracker = self.clone();
-        jinja.set_unknown_method_callback(move |state, receiver, name, method_args| {
-            let mut call = |args: &[Value]| {
-                pycompat::unknown_method_callback(state, &args[0], name, &args[1..])
-            };
-            let args = [slice::from_ref(receiver), method_args].concat();
-            if receiver.as_str().is_some() { tracker.inspect(&args, call) } else { call(&args) }
+        // This only visits the strings. The converted value is not used.
+        map_strings(result, has_mark, &mut |part| {
+            state.purely_stored.insert(normalize(&part.to_string()));
+            String::new()
         });
     }
 
-    /// Calls an allowing filter. The marks are removed from its arguments, so its line breaks count
-    /// as the template's own.
-    fn allow(
-        &self,
-        name: &str,
-        args: &[Value],
-        call: impl Fn(&[Value]) -> Result<Value, Error>,
-    ) -> Result<Value, Error> {
-        let plain_args: Vec<Value> = args.iter().map(|argument| self.unmarked(argument)).collect();
-        let mut output = call(&plain_args)?;
-
-        if name == "indent" {
-            let indentation = measure_indentation(plain_args, call)?;
-            output = indent_rare_breaks(&output.to_string(), &indentation).into();
-
-            if let Some(block) = args[0].as_str()
-                && block.contains('\n')
-            {
-                self.state().check_indented_block(block);
-            }
-        }
-
-        self.state().allowed = Some(output.clone());
-        Ok(output)
-    }
-
-    /// Calls an inspecting filter or a string method, so that both passes get the same result
-    /// apart from the marks. The first argument is the *subject*: the value that is filtered.
-    fn inspect(
-        &self,
-        args: &[Value],
-        mut call: impl FnMut(&[Value]) -> Result<Value, Error>,
-    ) -> Result<Value, Error> {
-        let is_second_pass = self.state().is_second_pass;
-        if !is_second_pass {
-            return call(args);
-        }
-        let Some(index) = args.iter().filter_map(Value::as_str).find_map(first_string_index) else {
-            return call(args);
-        };
-
-        let result = call_keeping_marks(args, index, call)?;
-        let subject = args[0].as_str().unwrap_or_default();
-        self.state().record_derived(subject, &result);
-        Ok(result)
-    }
-
-    /// Checks the output of the first pass. `render` runs the template again, and returns `None` if
-    /// that fails. The second pass is skipped if no stored string has a line break, or no
-    /// expression has printed a line break.
-    pub(super) fn check(
-        &self,
-        output: &str,
-        is_strict: bool,
-        render: impl FnOnce() -> Option<String>,
-    ) -> Option<Violation> {
-        let first = self.state().strings.first().cloned()?;
-        if !self.state().has_printed_break {
-            return None;
-        }
-
-        self.state().is_second_pass = true;
-        let marked = match render() {
-            Some(marked) if unmark(&marked) == output => marked,
-            _ => return Some(Violation::Untraceable(first)),
-        };
-
+    /// Checks the input of `indent`, whose output has no marks. Indenting a block of the template
+    /// does not make the values within its lines safe.
+    pub(super) fn check_indented_block(&self, block: &str) {
         let mut state = self.state();
-        if let Some(violation) = state.violation.take() {
-            return Some(violation);
+        if !state.is_purely_stored(block) {
+            state.needs_second_pass = true;
         }
-        state.find_violation(&marked, is_strict)
+        if state.is_second_pass && state.indent_violation.is_none() {
+            state.indent_violation = state.find_violation(block, false);
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, TrackerState> {
+        self.0.lock().expect("one thread uses it")
     }
 }
 
@@ -241,37 +166,13 @@ impl TrackerState {
 
         let text = string.as_str().unwrap_or_default();
         let marked = mark(text, index);
-        self.stored_lines.insert(normalize(&marked));
-        self.stored_lines.insert(normalize(text));
+        self.purely_stored.insert(normalize(&marked));
+        self.purely_stored.insert(normalize(text));
         marked
     }
 
-    /// Whatever a filter derives from a purely stored `subject` may also stand alone on a line.
-    fn record_derived(&mut self, subject: &str, result: &Value) {
-        if !self.is_purely_stored(subject) {
-            return;
-        }
-
-        // This only visits the strings. The converted value is not used.
-        map_strings(result, has_mark, &mut |part| {
-            self.stored_lines.insert(normalize(&part.to_string()));
-            String::new()
-        });
-    }
-
     fn is_purely_stored(&self, text: &str) -> bool {
-        self.stored_lines.contains(&normalize(text))
-    }
-
-    /// Checks the input of `indent`, whose output has no marks. Indenting a block of the template
-    /// does not make the values within its lines safe.
-    fn check_indented_block(&mut self, block: &str) {
-        if !self.is_purely_stored(block) {
-            self.has_printed_break = true;
-        }
-        if self.is_second_pass && self.violation.is_none() {
-            self.violation = self.find_violation(block, false);
-        }
+        self.purely_stored.contains(&normalize(text))
     }
 
     /// Finds the first line with a mark before its end that is not allowed. Such a line is allowed
@@ -291,62 +192,6 @@ impl TrackerState {
         }
         None
     }
-}
-
-/// Returns what `call` gives for the unmarked arguments, with the marks put back. `index` is the
-/// stored string that new marks are attributed to.
-fn call_keeping_marks(
-    args: &[Value],
-    index: usize,
-    mut call: impl FnMut(&[Value]) -> Result<Value, Error>,
-) -> Result<Value, Error> {
-    let plain_args: Vec<Value> = args.iter().map(unmark_value).collect();
-    let plain = call(&plain_args)?;
-
-    // The first argument after the subject may be a pattern, as in `replace('\n', '\n# ')`.
-    let mut with_marked_pattern = args.to_vec();
-    if let Some(pattern) = with_marked_pattern.get_mut(1) {
-        *pattern = map_strings(pattern, has_break, &mut |text| mark(&text.to_string(), index));
-    }
-
-    // If marked arguments give the same result, it shows exactly where the marks belong.
-    for marked_args in [args, &with_marked_pattern] {
-        let Ok(marked) = call(marked_args) else { continue };
-        if unmark_value(&marked) == plain {
-            return Ok(marked);
-        }
-    }
-
-    let subject = args[0].as_str().unwrap_or_default();
-    let mut restore = |part: &Value| restore_marks(&part.to_string(), subject, index);
-    Ok(map_strings(&plain, has_break, &mut restore))
-}
-
-/// Finds the indentation that the `indent` filter adds with these arguments, by indenting a
-/// two-line sample.
-fn measure_indentation(
-    mut args: Vec<Value>,
-    indent: impl Fn(&[Value]) -> Result<Value, Error>,
-) -> Result<String, Error> {
-    args[0] = "a\nb".into();
-    let sample = indent(&args)?.to_string();
-    let last_line = sample.lines().last().unwrap_or_default();
-    Ok(last_line.trim_end_matches('b').to_owned())
-}
-
-/// The engine indents only after LF, but YAML also starts a new line after these characters.
-fn indent_rare_breaks(text: &str, indentation: &str) -> String {
-    const RARE_BREAKS: [char; 4] = ['\r', '\u{85}', '\u{2028}', '\u{2029}'];
-
-    let mut indented = String::new();
-    for part in text.split_inclusive(RARE_BREAKS) {
-        // If an LF follows, as in CRLF, the engine has already indented the next line.
-        if !indented.is_empty() && !part.starts_with('\n') {
-            indented.push_str(indentation);
-        }
-        indented.push_str(part);
-    }
-    indented
 }
 
 fn is_line_end(char: char) -> bool {

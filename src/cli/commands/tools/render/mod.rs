@@ -11,6 +11,7 @@
 mod file;
 mod filters;
 mod functions;
+mod line_filters;
 mod lines;
 mod locked_file;
 mod marks;

@@ -14,8 +14,8 @@ use solder_client::client::Client;
 use super::filters::{self, BYTE_ORDER_MARK, require_defined};
 use super::functions::RenderContext;
 use super::lines::Violation;
-use super::missing;
 use super::reader::{KeyReader, ReadSet};
+use super::{line_filters, missing};
 use crate::{CliError, CliResult, go};
 
 /// The step limit of the template engine. It allows a hundred thousand lines, and takes seconds on
@@ -144,7 +144,7 @@ fn environment(context: &RenderContext) -> Result<Environment<'static>, Error> {
     filters::add(&mut jinja, context);
     missing::add_defaults(&mut jinja);
     // This wraps existing filters for the line break check, so it must come last.
-    context.lines.install(&mut jinja);
+    line_filters::install(&context.lines, &mut jinja);
     Ok(jinja)
 }
 

@@ -1,0 +1,46 @@
+//! `fail-safe --list-guards`: lists what keeps this board's outputs off, and switches nothing.
+//!
+//! The package's `prerm` script reads the list, so that it can refuse a downgrade to a version that
+//! would ignore these *guards*. They are read from a file in the data directory.
+//!
+//! ```text
+//!   limit burner    the output has a limit: conditions without which it stays off
+//!   off vent        a command keeps the output off
+//! ```
+
+use solder_edge::devices::GuardFile;
+use solder_server::config::{Flags, ProgramSettings, Sources};
+
+use super::server_settings;
+use crate::support::systemd::config_copy::ConfigCopy;
+use crate::support::systemd::settings::config_context;
+use crate::{CliError, CliResult};
+
+pub(super) fn list(flags: &Flags) -> CliResult {
+    let settings = load_settings(flags)?;
+    let Some(devices) = &settings.devices else { return Ok(()) };
+    let file = GuardFile::new(&settings.data_dir, devices);
+    let guards = file.read().map_err(|error| CliError::other(error.to_string()))?;
+
+    for (name, guard) in guards {
+        if guard.limit.is_some() {
+            outln!("limit {name}");
+        }
+        if guard.off.is_some() {
+            outln!("off {name}");
+        }
+    }
+    Ok(())
+}
+
+fn load_settings(flags: &Flags) -> CliResult<ProgramSettings> {
+    let are_settings_saved = ConfigCopy::current().is_some_and(|copy| copy.is_complete);
+    if are_settings_saved {
+        return server_settings::of_selected_server(flags);
+    }
+
+    // The service's environment names the data directory. `prerm` runs outside the service, so
+    // rebuild that environment from the unit.
+    let host = config_context(flags)?;
+    Ok(Sources::read(flags, &host, None)?.program_settings()?)
+}

@@ -1,0 +1,107 @@
+//! `service run`: runs a command and registers it as a temporary service until it exits. If this
+//! process is killed, the board notices the missing heartbeats.
+//!
+//! An invalid description is rejected before the command starts. Later errors from the board do not
+//! stop the command, which may need to run while the server restarts.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::Command as Process;
+use std::time::Duration;
+
+use async_io::Timer;
+use futures_lite::future::or;
+use solder_edge::services::{Service, validate_name};
+
+use super::ServiceArgs;
+use super::local_board::LocalBoard;
+use crate::{CliError, CliResult, Session, child, go};
+
+/// The heartbeat interval of `service run`. The service counts as healthy until three heartbeats
+/// are missed.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) async fn run(
+    description: ServiceArgs,
+    command: &[OsString],
+    session: &Session,
+) -> CliResult {
+    let settings = heartbeat_settings(&description)?;
+    let board = LocalBoard::find(session).await?;
+
+    // On a stop signal, wait for the command to exit, so that the service can be removed
+    // immediately afterwards.
+    let mut signals = child::stop_signals()?;
+    let (_, exit) = child::spawn(Process::new(&command[0]).args(&command[1..]), &mut signals)?;
+
+    let status = or(exit, keep_registered(&board, &description.service, &settings)).await;
+
+    // Ignore errors: if the server has stopped, it has already dropped the temporary service.
+    let _ = board.remove_temporary(&description.service).await;
+    match status {
+        Ok(status) if status.success() => Ok(()),
+        // Exit as a shell would: with the command's status, or 128 plus the signal number.
+        Ok(status) => std::process::exit(
+            status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default()),
+        ),
+        Err(error) => Err(CliError::other(go::reason(&error))),
+    }
+}
+
+/// Builds and validates the settings of a temporary service with a heartbeat check.
+fn heartbeat_settings(description: &ServiceArgs) -> CliResult<BTreeMap<String, String>> {
+    let ServiceArgs { check, interval, timeout, failures, .. } = description;
+    let given =
+        [("check", check), ("interval", interval), ("timeout", timeout), ("failures", failures)];
+    if let Some((flag, _)) = given.iter().find(|(_, value)| value.is_some()) {
+        let message =
+            format_args!("the service is healthy as long as the command runs. Omit --{flag}");
+        return Err(CliError::usage(message));
+    }
+
+    let interval = format!("{}s", HEARTBEAT_INTERVAL.as_secs());
+    let extra = [
+        ("temporary", "true"),
+        ("check", "heartbeat"),
+        ("interval", &*interval),
+        ("failures", "3"),
+    ];
+    let pairs = description.pairs(&extra);
+
+    validate_name(&description.service).map_err(CliError::usage)?;
+    // `false`: the description is not from the board's config file, so it may not name a check
+    // program.
+    Service::parse(&pairs, false).map_err(CliError::usage)?;
+    Ok(pairs)
+}
+
+/// Registers a temporary service and sends its heartbeats. Never returns.
+async fn keep_registered<T>(
+    board: &LocalBoard<'_>,
+    service: &str,
+    settings: &BTreeMap<String, String>,
+) -> T {
+    let mut is_added = false;
+    let mut last_printed = String::new();
+
+    loop {
+        // A restarted server forgets temporary services, so register again if the heartbeat
+        // fails.
+        if is_added {
+            is_added = board.send_heartbeat(service).await.is_ok();
+        }
+
+        if !is_added {
+            match board.add(service, settings).await {
+                Ok(()) => is_added = true,
+                Err(error) if error.line() == last_printed => {}
+                Err(error) => {
+                    last_printed = error.line();
+                    errln!("{last_printed}. The command keeps running");
+                }
+            }
+        }
+        Timer::after(HEARTBEAT_INTERVAL).await;
+    }
+}
