@@ -6,11 +6,6 @@
 //! ```text
 //!   a key's versions   90 .. 75 | 74 .. 31 | 30 .. 12
 //!   its rows           key, 75    key, 31    key, 12      each begins with the newest version
-//!
-//!   row   | postcard(Version) |                               one version, at the row's revision
-//!         | postcard(Version) | main ahead | sub | older ..   the newest version, then the others
-//!   older | 2 * back |                                        the short form, with sub 0
-//!         | 2 * back + 1 | sub | postcard(Version) |          the long form
 //! ```
 //!
 //! A put modifies the page that holds its key. Packing keeps the table small, so that many puts in
@@ -24,10 +19,23 @@
 //! - In format 1, every row holds a single version. Such rows are still valid, and later versions
 //!   are added to them.
 //!
-//! In the diagram, `main ahead` is the newest version's revision minus the revision in the row's
-//! key, `back` is the number of revisions between a version and the next newer one, and `sub`
-//! numbers the changes within a revision. The short form of `older` is used if the version differs
-//! from the next newer one only by a version number that is one lower.
+//! # Encoding
+//!
+//! A position in history is a revision (`main`) and a change within it (`sub`). A row starts with
+//! its newest version. `ahead` is that version's revision minus the revision in the row's key:
+//!
+//! ```text
+//!   | postcard(Version) |                           the only version, at the row's position
+//!   | postcard(Version) | ahead | sub | older ..    otherwise
+//! ```
+//!
+//! Each older version is relative to the next newer version, and lies `back` revisions before it.
+//! The short form means that `sub` is 0, the version number is one lower, and the rest is equal:
+//!
+//! ```text
+//!   | 2 * back |                                    short form: even
+//!   | 2 * back + 1 | sub | postcard(Version) |      long form: odd
+//! ```
 //!
 //! For example, a key that was put at revisions 12, 15 and 20 has one row, under `key, 12`:
 //!
@@ -101,7 +109,7 @@ impl<'a> Versions<'a> {
 
     /// Decodes the version before `current`. An odd code means that its fields follow, and an even
     /// code that they are as predicted.
-    fn take_older(&mut self) -> Result<KeyVersion, StoreError> {
+    fn decode_older(&mut self) -> Result<KeyVersion, StoreError> {
         let code: u64 = take(&mut self.older)?;
         let back = code / 2;
         let is_long_form = code % 2 == 1;
@@ -130,7 +138,7 @@ impl Iterator for Versions<'_> {
             return None;
         }
 
-        let result = self.take_older();
+        let result = self.decode_older();
         match &result {
             Ok(found) => self.current = *found,
             // Nothing after a damaged version can be decoded.
@@ -138,48 +146,6 @@ impl Iterator for Versions<'_> {
         }
         Some(result)
     }
-}
-
-/// Predicts the predecessor of `newer` in the common case: the same fields, with the version number
-/// one lower.
-fn predict_older(newer: &KeyVersion, main: Revision) -> KeyVersion {
-    let version = newer.version.version.saturating_sub(1);
-    KeyVersion { rev: KeyRev { main, sub: 0 }, version: Version { version, ..newer.version } }
-}
-
-/// Decodes a value, and advances `bytes` past it.
-fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, StoreError> {
-    let (value, rest) = postcard::take_from_bytes(bytes).map_err(|_| bad_row())?;
-    *bytes = rest;
-    Ok(value)
-}
-
-fn bad_row() -> StoreError {
-    StoreError::Corrupt { what: "the versions in a row of table keys".into() }
-}
-
-/// Begins a row with its newest version.
-fn encode_newest(row_rev: KeyRev, found: &KeyVersion) -> Vec<u8> {
-    let mut bytes = format::encode_version(&found.version);
-    if found.rev != row_rev {
-        let ahead = (found.rev.main.0 - row_rev.main.0) as u64;
-        push(&mut bytes, &(ahead, found.rev.sub));
-    }
-    bytes
-}
-
-/// Appends `older` to a row that ends with `newer`.
-fn encode_older(bytes: &mut Vec<u8>, newer: &KeyVersion, older: &KeyVersion) {
-    let back = (newer.rev.main.0 - older.rev.main.0) as u64;
-    if *older == predict_older(newer, older.rev.main) {
-        push(bytes, &(2 * back));
-    } else {
-        push(bytes, &(2 * back + 1, older.rev.sub, older.version));
-    }
-}
-
-fn push<T: Serialize>(bytes: &mut Vec<u8>, value: &T) {
-    postcard::to_io(value, bytes).expect("writing to a Vec cannot fail");
 }
 
 /// Adds versions to the database. The caller must pass them grouped by key, oldest first.
@@ -290,7 +256,7 @@ pub(super) fn remove(
 
         let row_rev = format::decode_version_rev(key, prefix.len())?;
         let revs_in_row = revs.iter().take_while(|&&rev| rev >= row_rev).count();
-        let remaining = without(row_rev, versions, &revs[..revs_in_row])?;
+        let remaining = encode_without(row_rev, versions, &revs[..revs_in_row])?;
 
         let key = key.to_vec();
         match remaining {
@@ -303,7 +269,7 @@ pub(super) fn remove(
 }
 
 /// Re-encodes a row without the versions in `revs`. Returns `None` if no versions are left.
-fn without(
+fn encode_without(
     row_rev: KeyRev,
     versions: &[u8],
     revs: &[KeyRev],
@@ -324,6 +290,48 @@ fn without(
     }
 
     if last_kept.is_some() { Ok(Some(bytes)) } else { Ok(None) }
+}
+
+/// Begins a row with its newest version.
+fn encode_newest(row_rev: KeyRev, found: &KeyVersion) -> Vec<u8> {
+    let mut bytes = format::encode_version(&found.version);
+    if found.rev != row_rev {
+        let ahead = (found.rev.main.0 - row_rev.main.0) as u64;
+        push(&mut bytes, &(ahead, found.rev.sub));
+    }
+    bytes
+}
+
+/// Appends `older` to a row that ends with `newer`.
+fn encode_older(bytes: &mut Vec<u8>, newer: &KeyVersion, older: &KeyVersion) {
+    let back = (newer.rev.main.0 - older.rev.main.0) as u64;
+    if *older == predict_older(newer, older.rev.main) {
+        push(bytes, &(2 * back));
+    } else {
+        push(bytes, &(2 * back + 1, older.rev.sub, older.version));
+    }
+}
+
+/// Predicts the predecessor of `newer` in the common case: the same fields, with the version number
+/// one lower.
+fn predict_older(newer: &KeyVersion, main: Revision) -> KeyVersion {
+    let version = newer.version.version.saturating_sub(1);
+    KeyVersion { rev: KeyRev { main, sub: 0 }, version: Version { version, ..newer.version } }
+}
+
+/// Decodes a value, and advances `bytes` past it.
+fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, StoreError> {
+    let (value, rest) = postcard::take_from_bytes(bytes).map_err(|_| bad_row())?;
+    *bytes = rest;
+    Ok(value)
+}
+
+fn push<T: Serialize>(bytes: &mut Vec<u8>, value: &T) {
+    postcard::to_io(value, bytes).expect("writing to a Vec cannot fail");
+}
+
+fn bad_row() -> StoreError {
+    StoreError::Corrupt { what: "the versions in a row of table keys".into() }
 }
 
 #[cfg(test)]

@@ -79,10 +79,7 @@ impl Bounds {
 /// key if they have many.
 pub(super) struct KeyWalk<'a> {
     view: View<'a>,
-    /// The open scan while the walk steps. `None` while it seeks.
-    stepping: Option<MergedRows<'a>>,
-    /// The next row is at or after this one. Used only while seeking.
-    from: Vec<u8>,
+    mode: WalkMode<'a>,
     until: Vec<u8>,
     at: KeyRev,
     /// The prefix of the last key handled. Its remaining rows are older versions and are skipped.
@@ -93,6 +90,14 @@ pub(super) struct KeyWalk<'a> {
     skipped_rows: u32,
     /// The distance between the last two keys found. The method `gap_bytes` returns it.
     gap_bytes: u64,
+}
+
+/// How a walk reaches its next row.
+enum WalkMode<'a> {
+    /// Takes the next row of this open scan.
+    Stepping(MergedRows<'a>),
+    /// Searches for the first row at or after `from`.
+    Seeking { from: Vec<u8> },
 }
 
 /// The per-row overhead in a database page.
@@ -125,8 +130,7 @@ impl<'a> KeyWalk<'a> {
     ) -> Result<KeyWalk<'a>, StoreError> {
         Ok(KeyWalk {
             view,
-            stepping: Some(view.scan(Table::Keys, &bounds.from)?),
-            from: Vec::new(),
+            mode: WalkMode::Stepping(view.scan(Table::Keys, &bounds.from)?),
             until: bounds.until.clone(),
             at,
             last_prefix: Vec::new(),
@@ -151,8 +155,8 @@ impl<'a> KeyWalk<'a> {
                 self.skip_row(&row[..self.last_prefix.len()], Skip::TooOld);
                 continue;
             }
-            let (prefix, first) = format::split_version_key(row)?;
-            if first > self.at {
+            let (prefix, row_rev) = format::split_version_key(row)?;
+            if row_rev > self.at {
                 self.skip_row(prefix, Skip::TooNew);
                 continue;
             }
@@ -161,7 +165,7 @@ impl<'a> KeyWalk<'a> {
             self.last_prefix.extend_from_slice(prefix);
             self.move_past_key()?;
 
-            if let Some(found) = self.view.newest_in(first, value, self.at)?
+            if let Some(found) = self.view.newest_in(row_rev, value, self.at)?
                 && !found.version.tombstone
             {
                 return Ok(Some(found));
@@ -179,13 +183,16 @@ impl<'a> KeyWalk<'a> {
     /// them. If that is unknown, as while seeking, it is `PAGE_GAP_BYTES`, the distance at which
     /// rows count as being on different pages.
     pub(super) fn gap_bytes(&self) -> u64 {
-        if self.stepping.is_some() { self.gap_bytes } else { PAGE_GAP_BYTES }
+        match self.mode {
+            WalkMode::Stepping(_) => self.gap_bytes,
+            WalkMode::Seeking { .. } => PAGE_GAP_BYTES,
+        }
     }
 
     fn next_row(&mut self) -> Result<Option<Row<'a>>, StoreError> {
-        match &mut self.stepping {
-            Some(rows) => rows.next(),
-            None => self.view.seek_version(&self.from),
+        match &mut self.mode {
+            WalkMode::Stepping(rows) => rows.next(),
+            WalkMode::Seeking { from } => self.view.seek_version(from),
         }
     }
 
@@ -193,34 +200,36 @@ impl<'a> KeyWalk<'a> {
     /// rows of this key.
     fn skip_row(&mut self, prefix: &[u8], reason: Skip) {
         self.skipped_rows += 1;
-        let skipped_max = STEPS_PER_SEEK * (self.keys + ALLOWANCE_KEYS);
-        if self.stepping.is_some() && self.skipped_rows <= skipped_max {
+        if self.should_keep_stepping() {
             return;
         }
 
-        self.stepping = None;
-        self.from = match reason {
+        let from = match reason {
             Skip::TooOld => format::after_prefix(prefix),
             Skip::TooNew => format::with_rev(prefix.to_vec(), self.at),
         };
+        self.mode = WalkMode::Seeking { from };
+    }
+
+    fn should_keep_stepping(&self) -> bool {
+        let skipped_max = STEPS_PER_SEEK * (self.keys + ALLOWANCE_KEYS);
+        matches!(self.mode, WalkMode::Stepping(_)) && self.skipped_rows <= skipped_max
     }
 
     /// Counts the key in `last_prefix` as handled. A seeking walk continues after its rows, and
     /// tries stepping again once `KEYS_PER_TRIAL` keys are counted.
     fn move_past_key(&mut self) -> Result<(), StoreError> {
         self.keys += 1;
-        if self.stepping.is_some() {
-            return Ok(());
-        }
+        let WalkMode::Seeking { from } = &mut self.mode else { return Ok(()) };
 
-        self.from.clear();
-        self.from.extend_from_slice(&self.last_prefix);
-        self.from.extend(format::AFTER_REVISIONS);
+        from.clear();
+        from.extend_from_slice(&self.last_prefix);
+        from.extend(format::AFTER_REVISIONS);
 
         if self.keys >= KEYS_PER_TRIAL {
             self.keys = 0;
             self.skipped_rows = 0;
-            self.stepping = Some(self.view.scan(Table::Keys, &self.from)?);
+            self.mode = WalkMode::Stepping(self.view.scan(Table::Keys, from)?);
         }
         Ok(())
     }

@@ -91,6 +91,18 @@ pub struct Wal<D> {
     failed: Option<WalError>,
 }
 
+/// How a write treats the format of the current segment. A format 1 segment must not get commit
+/// marks, because the version that started it cannot read them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WriteFormat {
+    /// The segment has the current format.
+    Current,
+    /// The segment is old, so the write starts the next segment early.
+    Upgrade,
+    /// The segment is old and there is no spare, as on a full disk. The write omits its marks.
+    OldWithoutMarks,
+}
+
 /// A batch that is ready to be written, and the WAL's state after it.
 struct PackedBatch {
     payload: Vec<u8>,
@@ -220,58 +232,6 @@ impl<D: Disk> Wal<D> {
         self.latch_error(result)
     }
 
-    fn write_records(&mut self, records: &[Record], members: &Membership) -> Result<(), WalError> {
-        // A format 1 segment must not get commit marks, because the version that started it cannot
-        // read them. Start a new segment early instead. If there is no spare segment, as on a full
-        // disk, write without marks.
-        let is_old_format = self.header.version < VERSION;
-        let upgrades_format = is_old_format && self.usable_spares() > 0;
-        let with_marks = !is_old_format || upgrades_format;
-
-        let batches = self.pack(records, with_marks);
-        if batches.is_empty() {
-            return Ok(());
-        }
-
-        let remaining = if upgrades_format { 0 } else { self.segment_remaining() };
-        self.reserve_segments(&batches, remaining)?;
-        if upgrades_format {
-            self.start_segment(members)?;
-        }
-
-        for (index, batch) in batches.into_iter().enumerate() {
-            self.sync()?;
-            match self.write_batch(batch, members) {
-                Ok(()) => {}
-                Err(error) if index == 0 => return Err(error),
-                // `Full` promises that nothing was written, which is no longer true.
-                Err(error) => return Err(error.into_fatal()),
-            }
-        }
-        Ok(())
-    }
-
-    /// Writes an unsynced commit mark where the next batch will go. Version 0.1 did this, and tests
-    /// use it to check that its WALs are still readable.
-    #[cfg(feature = "testing")]
-    pub fn write_unsynced_mark(&mut self, committed: EntryId) -> Result<(), WalError> {
-        self.check_not_failed()?;
-        assert!(!self.unsynced, "a mark is written before batch {} is durable", self.next_batch);
-        if self.header.version < VERSION || self.segment_remaining() < BLOCK {
-            return Ok(());
-        }
-
-        let batches = self.pack(&[Record::Committed(committed)], true);
-        let mark = batches.first().expect("one record makes one batch");
-        let result = self.encode_batch(mark).and_then(|blocks| self.write_blocks(&blocks));
-
-        match result {
-            // The mark is optional.
-            Err(WalError::Full { .. }) => Ok(()),
-            result => self.latch_error(result),
-        }
-    }
-
     /// Makes all written batches durable. Does nothing if there are no new batches.
     pub fn sync(&mut self) -> Result<(), WalError> {
         self.check_not_failed()?;
@@ -328,51 +288,45 @@ impl<D: Disk> Wal<D> {
         self.ring.counts()
     }
 
-    fn check_not_failed(&self) -> Result<(), WalError> {
-        match &self.failed {
-            Some(error) => Err(error.clone()),
-            None => Ok(()),
+    fn write_records(&mut self, records: &[Record], members: &Membership) -> Result<(), WalError> {
+        let format = self.write_format();
+        let batches = self.pack(records, format);
+        if batches.is_empty() {
+            return Ok(());
         }
-    }
 
-    /// Remembers a fatal error, so that all later calls fail too.
-    fn latch_error<T>(&mut self, result: Result<T, WalError>) -> Result<T, WalError> {
-        if let Err(error) = &result
-            && !matches!(error, WalError::Full { .. })
-        {
-            self.failed = Some(error.clone());
+        if format == WriteFormat::Upgrade {
+            self.reserve_segments(&batches, 0)?;
+            self.start_segment(members)?;
+        } else {
+            self.reserve_segments(&batches, self.segment_remaining())?;
         }
-        result
+
+        for (index, batch) in batches.into_iter().enumerate() {
+            self.sync()?;
+            match self.write_batch(batch, members) {
+                Ok(()) => {}
+                Err(error) if index == 0 => return Err(error),
+                // `Full` promises that nothing was written, which is no longer true.
+                Err(error) => return Err(error.into_fatal()),
+            }
+        }
+        Ok(())
     }
 
-    fn usable_spares(&self) -> usize {
-        self.ring.usable_spares(self.options.segment_bytes)
-    }
-
-    /// The bytes that a new segment has for batches.
-    fn segment_capacity(&self) -> u64 {
-        u64::from(self.options.segment_bytes) - BATCHES_START
-    }
-
-    /// The bytes that the current segment has left for batches.
-    fn segment_remaining(&self) -> u64 {
-        u64::from(self.header.segment_bytes) - self.end
-    }
-
-    /// Treats the current segment as full, so that the next batch starts a new segment.
-    fn close_segment(&mut self) {
-        self.end = self.header.segment_bytes.into();
-    }
-
-    /// The size on disk of a batch with this payload, including its header and padding.
-    fn disk_bytes(&self, payload: &[u8]) -> u64 {
-        let unpadded_bytes = (BATCH_HEADER_BYTES + payload.len()) as u64;
-        unpadded_bytes.next_multiple_of(batch_alignment(self.options.bugs))
+    fn write_format(&self) -> WriteFormat {
+        if self.header.version >= VERSION {
+            WriteFormat::Current
+        } else if self.usable_spares() > 0 {
+            WriteFormat::Upgrade
+        } else {
+            WriteFormat::OldWithoutMarks
+        }
     }
 
     /// Encodes the records, in order, into batches of up to `BATCH_BYTES_MAX` that each fit into
-    /// one segment. Commit marks are left out unless `with_marks` is set.
-    fn pack(&self, records: &[Record], with_marks: bool) -> Vec<PackedBatch> {
+    /// one segment.
+    fn pack(&self, records: &[Record], format: WriteFormat) -> Vec<PackedBatch> {
         let capacity = self.segment_capacity() - BATCH_HEADER_BYTES as u64;
         let mut batches: Vec<PackedBatch> = Vec::new();
         let mut last = self.last;
@@ -381,7 +335,7 @@ impl<D: Disk> Wal<D> {
 
         for record in records {
             let is_mark = matches!(record, Record::Committed(_));
-            if is_mark && !with_marks {
+            if is_mark && format == WriteFormat::OldWithoutMarks {
                 continue;
             }
 
@@ -517,6 +471,69 @@ impl<D: Disk> Wal<D> {
         self.disk
             .write(*slot, *start, bytes)
             .map_err(|error| WalError::from_write(&self.disk, *slot, bytes.len(), &error))
+    }
+
+    fn check_not_failed(&self) -> Result<(), WalError> {
+        match &self.failed {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
+    }
+
+    /// Remembers a fatal error, so that all later calls fail too.
+    fn latch_error<T>(&mut self, result: Result<T, WalError>) -> Result<T, WalError> {
+        if let Err(error) = &result
+            && !matches!(error, WalError::Full { .. })
+        {
+            self.failed = Some(error.clone());
+        }
+        result
+    }
+
+    fn usable_spares(&self) -> usize {
+        self.ring.usable_spares(self.options.segment_bytes)
+    }
+
+    /// The bytes that a new segment has for batches.
+    fn segment_capacity(&self) -> u64 {
+        u64::from(self.options.segment_bytes) - BATCHES_START
+    }
+
+    /// The bytes that the current segment has left for batches.
+    fn segment_remaining(&self) -> u64 {
+        u64::from(self.header.segment_bytes) - self.end
+    }
+
+    /// Treats the current segment as full, so that the next batch starts a new segment.
+    fn close_segment(&mut self) {
+        self.end = self.header.segment_bytes.into();
+    }
+
+    /// The size on disk of a batch with this payload, including its header and padding.
+    fn disk_bytes(&self, payload: &[u8]) -> u64 {
+        let unpadded_bytes = (BATCH_HEADER_BYTES + payload.len()) as u64;
+        unpadded_bytes.next_multiple_of(batch_alignment(self.options.bugs))
+    }
+
+    /// Writes an unsynced commit mark where the next batch will go. Version 0.1 did this, and tests
+    /// use it to check that its WALs are still readable.
+    #[cfg(feature = "testing")]
+    pub fn write_unsynced_mark(&mut self, committed: EntryId) -> Result<(), WalError> {
+        self.check_not_failed()?;
+        assert!(!self.unsynced, "a mark is written before batch {} is durable", self.next_batch);
+        if self.header.version < VERSION || self.segment_remaining() < BLOCK {
+            return Ok(());
+        }
+
+        let batches = self.pack(&[Record::Committed(committed)], WriteFormat::Current);
+        let mark = batches.first().expect("one record makes one batch");
+        let result = self.encode_batch(mark).and_then(|blocks| self.write_blocks(&blocks));
+
+        match result {
+            // The mark is optional.
+            Err(WalError::Full { .. }) => Ok(()),
+            result => self.latch_error(result),
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The hub tracks all watches, and what each stream has yet to send. This file adds and removes
 //! watchers, and moves them between states. The hub's other methods are in `publish`, `catch_up`,
-//! `messages`, `progress` and `pinned`.
+//! `slice`, `messages`, `progress` and `pinned`.
 //!
 //! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the
 //! watches of one connection. A watcher is in one of these states:
@@ -295,17 +295,20 @@ impl<E: HubEvent> Hub<E> {
         let watcher = &self.watchers[slot];
         if watcher.loses_history(self.compacted) {
             self.set_compacted(slot);
-            return;
-        }
-        if watcher.cursor.main <= self.revision {
+        } else if watcher.cursor.main <= self.revision {
             self.set_behind(slot);
-            return;
+        } else {
+            self.on_caught_up(slot);
         }
+    }
 
+    /// Handles a watcher that has sent everything up to the hub's revision.
+    fn on_caught_up(&mut self, slot: WatcherSlot) {
+        let watcher = &self.watchers[slot];
         let range = self.index.range(watcher.group);
         let is_published = self.catch_up.is_published(range, watcher.filter.prev_kv);
 
-        // The watcher has sent everything, so a pending progress request may now get its response.
+        // A pending progress request may now get its response.
         let stream_id = watcher.stream;
         if self.streams[stream_id].progress.is_some() {
             self.wake(stream_id);

@@ -41,6 +41,7 @@ mod progress;
 mod publish;
 mod range_tree;
 mod slab;
+mod slice;
 mod stream;
 mod watcher;
 mod window;

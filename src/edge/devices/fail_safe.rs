@@ -80,25 +80,6 @@ pub fn retire_programs(
     drive_all_with_retries(old, retired)
 }
 
-/// Drives the outputs, and retries those that fail for up to `RETIRE_RETRY_TIME`.
-fn drive_all_with_retries(
-    settings: &DeviceSettings,
-    mut outputs: BTreeMap<String, DeviceConfig>,
-) -> Results {
-    let started_at = Instant::now();
-    let mut results = BTreeMap::new();
-
-    loop {
-        results.extend(drive_all(settings, &outputs));
-        outputs.retain(|name, _| results[name].is_err());
-
-        if outputs.is_empty() || started_at.elapsed() >= RETIRE_RETRY_TIME {
-            return results.into_iter().collect();
-        }
-        thread::sleep(RETIRE_RETRY_DELAY);
-    }
-}
-
 /// Returns the outputs that must be driven to their safe level.
 fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String, DeviceConfig> {
     let recorded = StateFiles::new(data_dir, ANY_MEMBER).read_live().unwrap_or_default();
@@ -117,12 +98,7 @@ fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String
     let guarded = GuardFile::new(data_dir, settings).guarded_outputs().ok();
     for (name, device) in &mut devices {
         if is_guarded(name, guarded.as_ref(), recorded.outputs.get(name)) {
-            device.rules.failsafe = Some(Failsafe { level: Level::OFF, after: None });
-
-            // An extra run of its program could trigger a momentary output.
-            if device.rules.pulse.is_none() {
-                device.rules.runs_at_startup = true;
-            }
+            apply_guarded_rules(device);
         }
     }
 
@@ -145,6 +121,15 @@ fn is_guarded(name: &str, guarded: Option<&BTreeSet<String>>, saved: Option<&Sav
     }
 }
 
+fn apply_guarded_rules(device: &mut DeviceConfig) {
+    device.rules.failsafe = Some(Failsafe { level: Level::OFF, after: None });
+
+    // An extra run of its program could trigger a momentary output.
+    if device.rules.pulse.is_none() {
+        device.rules.runs_at_startup = true;
+    }
+}
+
 /// Applies the two rules at the top of this file to one output.
 fn is_unsafe(name: &str, output: &DeviceConfig, recorded: &LiveFile, data_dir: &Path) -> bool {
     let saved = recorded.outputs.get(name);
@@ -157,11 +142,34 @@ fn is_unsafe(name: &str, output: &DeviceConfig, recorded: &LiveFile, data_dir: &
     let was_timed = !is_on && Marker::timed(data_dir, name).is_set();
     let needs_supervision = was_timed || output.rules.needs_supervision();
 
+    needs_supervision && !is_exempt(name, output, recorded)
+}
+
+/// The exception to rule 2.
+fn is_exempt(name: &str, output: &DeviceConfig, recorded: &LiveFile) -> bool {
+    let saved = recorded.outputs.get(name);
     let is_at_safe_level = saved.is_some_and(|saved| saved.level() == output.rules.safe_level());
     let has_failed = recorded.failed.iter().any(|failed| failed == name);
-    let is_exempt = !output.rules.runs_at_startup && is_at_safe_level && !has_failed;
+    !output.rules.runs_at_startup && is_at_safe_level && !has_failed
+}
 
-    needs_supervision && !is_exempt
+/// Drives the outputs, and retries those that fail for up to `RETIRE_RETRY_TIME`.
+fn drive_all_with_retries(
+    settings: &DeviceSettings,
+    mut outputs: BTreeMap<String, DeviceConfig>,
+) -> Results {
+    let started_at = Instant::now();
+    let mut results = BTreeMap::new();
+
+    loop {
+        results.extend(drive_all(settings, &outputs));
+        outputs.retain(|name, _| results[name].is_err());
+
+        if outputs.is_empty() || started_at.elapsed() >= RETIRE_RETRY_TIME {
+            return results.into_iter().collect();
+        }
+        thread::sleep(RETIRE_RETRY_DELAY);
+    }
 }
 
 /// Uses one thread for each output, so that a program that hangs delays no other output.

@@ -1,10 +1,13 @@
 //! Moves the keys of renamed devices to their new names. The `rename` module plans the move, and
 //! this module does the I/O.
 //!
-//! At startup, the controller (the state machine of this board's devices) receives the keys as if
-//! they had already been moved. The board then moves them in the cluster before it first reports on
-//! its devices. The order matters, because that report replaces the board's *list*, the key
-//! `devices/<board>`, which records which line each device had.
+//! For example, the config now calls the device on GPIO17 `light` instead of `lamp`:
+//!
+//! 1. `begin` plans from this board's own store, which needs no quorum. The devices start as if
+//!    `devices/hall/lamp/set` were already `devices/hall/light/set`.
+//! 2. `finish` plans again from the cluster's current keys, and moves them in one transaction.
+//! 3. Only then does the board report on its devices. The report replaces `devices/hall`, which
+//!    recorded that GPIO17 was `lamp`, so the rename can no longer be detected afterwards.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,12 +28,23 @@ use super::sync::{LATEST_REVISION, key_row};
 pub(super) struct KeyMigration {
     devices: Rc<BTreeMap<String, DeviceConfig>>,
     data_dir: PathBuf,
-    /// The checksums of the devices' command lines, as read from `programs.json` at startup.
-    programs: Checksums,
-    /// The revision of this board's store when it started.
-    revision: Revision,
-    is_done: Rc<Cell<bool>>,
-    is_stuck: Rc<Cell<bool>>,
+    /// A checksum of each device's command line, under its name before any rename. Devices that
+    /// run the same program have no line by which to recognize them, but differ in their arguments.
+    old_checksums: Checksums,
+    /// The revision of this board's store at startup. If two devices have swapped their names,
+    /// keys up to this revision use the old names, and later keys use the new names.
+    startup_revision: Revision,
+    state: Rc<Cell<MoveState>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MoveState {
+    Pending,
+    /// The last attempt was too large for one transaction, and cannot be skipped, because an output
+    /// would lose its limit.
+    Stuck,
+    /// The keys were moved, the move was skipped, or there was nothing to move.
+    Done,
 }
 
 /// Returns what was renamed according to this board's own store.
@@ -39,7 +53,7 @@ pub(super) async fn begin(
     devices: &BTreeMap<String, DeviceConfig>,
     data_dir: &Path,
 ) -> (RenamePlan, KeyMigration) {
-    let (rows, revision) = match read_keys(cluster).await {
+    let (rows, startup_revision) = match read_keys(cluster).await {
         Ok(keys) => keys,
         Err(error) => {
             log::info!("cannot read the device keys yet: {error}. Outputs start without them");
@@ -49,15 +63,14 @@ pub(super) async fn begin(
     };
 
     let dir = data_dir.to_owned();
-    let programs = smol::unblock(move || program_file::read(&dir)).await;
+    let old_checksums = smol::unblock(move || program_file::read(&dir)).await;
 
     let migration = KeyMigration {
         data_dir: data_dir.to_owned(),
-        programs,
+        old_checksums,
         devices: Rc::new(devices.clone()),
-        revision,
-        is_done: Rc::default(),
-        is_stuck: Rc::default(),
+        startup_revision,
+        state: Rc::new(Cell::new(MoveState::Pending)),
     };
     let plan = migration.plan(cluster, &rows);
 
@@ -68,6 +81,92 @@ pub(super) async fn begin(
         log::warn!("{warning}");
     }
     (plan, migration)
+}
+
+impl KeyMigration {
+    /// Returns whether the last call of `finish` failed because the move is too large.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.state.get() == MoveState::Stuck
+    }
+
+    /// Moves the keys in the cluster, unless that is done, and then forgets the old names.
+    pub(super) async fn finish(&self, cluster: &Cluster) -> Result<(), Error> {
+        if self.state.get() != MoveState::Done {
+            self.state.set(MoveState::Pending);
+            self.move_keys(cluster).await?;
+            self.state.set(MoveState::Done);
+        }
+
+        cluster.forget_former_name();
+        self.save_checksums().await;
+        Ok(())
+    }
+
+    async fn move_keys(&self, cluster: &Cluster) -> Result<(), Error> {
+        loop {
+            let plan = self.current_plan(cluster).await?;
+            let Some(request) = plan.request else { return Ok(()) };
+
+            match cluster.txn_with_reserve(request, ReservePurpose::Report).await {
+                Ok(committed) if committed.succeeded => return Ok(()),
+                // A key has changed since it was read, so plan again.
+                Ok(_) => {}
+                Err(error) if is_too_large(&error) && plan.moves_limit => {
+                    self.state.set(MoveState::Stuck);
+                    return Err(error);
+                }
+                Err(error) if is_too_large(&error) => {
+                    log::warn!(
+                        "the commands and wires of renamed devices keep their old names, because \
+                         they are too many or too long to move"
+                    );
+                    return Ok(());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Plans from the cluster's current keys.
+    async fn current_plan(&self, cluster: &Cluster) -> Result<RenamePlan, Error> {
+        cluster.read_barrier().await?;
+        let (rows, _) = read_keys(cluster).await?;
+        Ok(self.plan(cluster, &rows))
+    }
+
+    fn plan(&self, cluster: &Cluster, rows: &[KeyRow]) -> RenamePlan {
+        let former_name = cluster.former_name();
+        let identity = BoardIdentity {
+            board: &cluster.name(),
+            member: cluster.id(),
+            former_name: former_name.as_deref(),
+            others: &other_member_names(cluster),
+            devices: &self.devices,
+            programs: &self.old_checksums,
+            revision: self.startup_revision,
+        };
+        plan_renames(&identity, rows)
+    }
+
+    /// Must follow the move, because a restart before the move still needs the old names.
+    async fn save_checksums(&self) {
+        let checksums = argument_checksums(&self.devices);
+        if checksums == self.old_checksums {
+            return;
+        }
+
+        let dir = self.data_dir.clone();
+        if let Err(error) = smol::unblock(move || program_file::update(&dir, &checksums)).await {
+            log::warn!(
+                "cannot record the programs of this board's devices: {error}. A device that \
+                 shares its program loses its rules and its limit if you rename it"
+            );
+        }
+    }
+}
+
+fn is_too_large(error: &Error) -> bool {
+    matches!(error, Error::TooManyOps | Error::KeyTooLong { .. } | Error::RequestTooLarge)
 }
 
 /// Reads the lists, rules, limits and commands of all boards, and all keys of the names that this
@@ -90,85 +189,4 @@ fn other_member_names(cluster: &Cluster) -> BTreeSet<String> {
     let mut members = cluster.named_members();
     members.remove(&cluster.id());
     members.into_values().collect()
-}
-
-impl KeyMigration {
-    fn plan(&self, cluster: &Cluster, rows: &[KeyRow]) -> RenamePlan {
-        let former_name = cluster.former_name();
-        let identity = BoardIdentity {
-            board: &cluster.name(),
-            member: cluster.id(),
-            former_name: former_name.as_deref(),
-            others: &other_member_names(cluster),
-            devices: &self.devices,
-            programs: &self.programs,
-            revision: self.revision,
-        };
-        plan_renames(&identity, rows)
-    }
-
-    /// Plans from the cluster's current keys.
-    async fn current_plan(&self, cluster: &Cluster) -> Result<RenamePlan, Error> {
-        cluster.read_barrier().await?;
-        let (rows, _) = read_keys(cluster).await?;
-        Ok(self.plan(cluster, &rows))
-    }
-
-    /// Returns whether the last call of `finish` failed because the move is too large.
-    pub(super) fn is_stuck(&self) -> bool {
-        self.is_stuck.get()
-    }
-
-    /// Moves the keys in the cluster to their current names. A move that is too large for one
-    /// transaction is skipped with a warning. If it includes a limit, this fails instead.
-    pub(super) async fn finish(&self, cluster: &Cluster) -> Result<(), Error> {
-        self.is_stuck.set(false);
-
-        // The transaction fails only if a client has changed one of the keys since they were read.
-        while !self.is_done.get() {
-            let plan = self.current_plan(cluster).await?;
-            let Some(request) = plan.request else { break };
-
-            match cluster.txn_with_reserve(request, ReservePurpose::Report).await {
-                Ok(committed) => self.is_done.set(committed.succeeded),
-                Err(
-                    error @ (Error::TooManyOps | Error::KeyTooLong { .. } | Error::RequestTooLarge),
-                ) => {
-                    // Giving up would leave an output without its limit.
-                    if plan.moves_limit {
-                        self.is_stuck.set(true);
-                        return Err(error);
-                    }
-
-                    log::warn!(
-                        "the commands and wires of renamed devices keep their old names, because \
-                         they are too many or too long to move"
-                    );
-                    break;
-                }
-                Err(error) => return Err(error),
-            }
-        }
-
-        cluster.forget_former_name();
-        self.is_done.set(true);
-        self.record_programs().await;
-        Ok(())
-    }
-
-    /// Must follow the move, because a restart before the move still needs the old names.
-    async fn record_programs(&self) {
-        let checksums = argument_checksums(&self.devices);
-        if checksums == self.programs {
-            return;
-        }
-
-        let dir = self.data_dir.clone();
-        if let Err(error) = smol::unblock(move || program_file::update(&dir, &checksums)).await {
-            log::warn!(
-                "cannot record the programs of this board's devices: {error}. A device that \
-                 shares its program loses its rules and its limit if you rename it"
-            );
-        }
-    }
 }

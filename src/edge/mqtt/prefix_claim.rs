@@ -55,10 +55,14 @@ pub(super) fn hardware_id(data_dir: &Path) -> String {
     format!("{:08x}", crc32fast::hash(&origin))
 }
 
-/// Returns true if a stored origin names both other hardware and another board.
-fn is_other_origin(stored: &str, hardware_id: &str, board: &str) -> bool {
-    let Some((stored_hardware_id, stored_board)) = stored.split_once(' ') else { return false };
-    stored_hardware_id != hardware_id && stored_board != board
+/// How the stored origin of this member compares with the board that it now runs on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OriginStatus {
+    Current,
+    /// The origin is missing or invalid, or only one of the hardware and the name has changed.
+    Outdated,
+    /// Both have changed, so the data was copied from another board.
+    Copied,
 }
 
 /// A cluster's owner ID, and the topic prefix that the cluster uses.
@@ -94,19 +98,24 @@ impl PrefixClaim {
             let (rows, _) = cluster.read_local(KeyRange::single(CLAIM_KEY.as_bytes())).await?;
             let (origins, _) = cluster.read_local(KeyRange::single(origin_key.clone())).await?;
 
-            let stored_origin = origins.first().map(|row| String::from_utf8_lossy(&row.value));
-            let is_origin_current = stored_origin.as_deref() == Some(origin.as_str());
-            let is_copy = stored_origin
-                .is_some_and(|stored| is_other_origin(&stored, hardware_id, &cluster.name()));
+            let status = match origins.first().map(|row| String::from_utf8_lossy(&row.value)) {
+                Some(stored) if stored == origin => OriginStatus::Current,
+                Some(stored) if is_other_origin(&stored, hardware_id, &cluster.name()) => {
+                    OriginStatus::Copied
+                }
+                _ => OriginStatus::Outdated,
+            };
+
             let valid_claim = match rows.first() {
-                Some(row) if !is_copy => PrefixClaim::decode(&row.value),
+                Some(row) if status != OriginStatus::Copied => PrefixClaim::decode(&row.value),
                 _ => None,
             };
 
             let mut writes = vec![put(origin_key.clone(), origin.as_str(), LeaseId::NONE)];
             match valid_claim {
+                Some(claim) if status == OriginStatus::Current => return Ok(claim),
                 // Without a quorum, the origin cannot be updated now.
-                Some(claim) if is_origin_current || !cluster.is_current() => return Ok(claim),
+                Some(claim) if !cluster.is_current() => return Ok(claim),
                 Some(_) => {}
                 None => writes.push(PrefixClaim::generate().put_op()),
             }
@@ -114,7 +123,7 @@ impl PrefixClaim {
             // Another board may have written a claim that this board has not seen yet.
             let revision = rows.first().map_or(Revision(0), |row| row.rev.main);
             let response = cluster.txn(if_unchanged(CLAIM_KEY.into(), revision, writes)).await?;
-            if response.succeeded && is_copy {
+            if response.succeeded && status == OriginStatus::Copied {
                 log::warn!(
                     "MQTT: this board has a copy of another board's data, so it takes a new \
                      identity at the broker"
@@ -128,57 +137,6 @@ impl PrefixClaim {
         let request = TxnRequest { success: vec![self.put_op()], ..TxnRequest::default() };
         cluster.txn(request).await?;
         Ok(())
-    }
-
-    fn encode(&self) -> String {
-        format!("{} {}", self.owner_id, self.prefix)
-    }
-
-    fn put_op(&self) -> TxnOp {
-        put(CLAIM_KEY.into(), &*self.encode(), LeaseId::NONE)
-    }
-
-    /// Returns `None` if the value is invalid, which means that another program wrote the key.
-    fn decode(value: &[u8]) -> Option<PrefixClaim> {
-        let (owner_id, prefix) = str::from_utf8(value).ok()?.split_once(' ')?;
-        let is_hexadecimal = owner_id.bytes().all(|byte| byte.is_ascii_hexdigit());
-        if owner_id.len() != OWNER_ID_DIGITS || !is_hexadecimal {
-            return None;
-        }
-
-        let claim = PrefixClaim { owner_id: owner_id.to_owned(), prefix: prefix.to_owned() };
-        if !claim.candidate_prefixes().contains(&claim.prefix) {
-            return None;
-        }
-
-        Some(claim)
-    }
-
-    /// Returns the prefixes that this cluster may use, in the order in which it tries them.
-    fn candidate_prefixes(&self) -> Vec<String> {
-        let mut prefixes = vec![DEFAULT_PREFIX.to_owned()];
-        for count in PREFIX_DIGITS {
-            let digits = self.owner_id.get(..count).unwrap_or(&self.owner_id);
-            prefixes.push(format!("{DEFAULT_PREFIX}-{digits}"));
-        }
-        prefixes
-    }
-
-    /// Returns the claim with the next prefix to try, after another cluster was found at this one.
-    /// After the last prefix comes the first again.
-    pub(super) fn with_next_prefix(&self) -> PrefixClaim {
-        let candidates = self.candidate_prefixes();
-        let next = match candidates.iter().position(|prefix| *prefix == self.prefix) {
-            Some(current) => (current + 1) % candidates.len(),
-            None => 0,
-        };
-
-        PrefixClaim { owner_id: self.owner_id.clone(), prefix: candidates[next].clone() }
-    }
-
-    /// Returns true if this is the owner ID of another cluster.
-    pub(super) fn is_other_owner(&self, owner_id: &[u8]) -> bool {
-        !owner_id.is_empty() && owner_id != self.owner_id.as_bytes()
     }
 
     /// Publishes the owner ID if the prefix has no owner yet. Returns false if it belongs to
@@ -204,6 +162,63 @@ impl PrefixClaim {
 
         Ok(!self.is_other_owner(&owner_id))
     }
+
+    /// Returns true if this is the owner ID of another cluster.
+    pub(super) fn is_other_owner(&self, owner_id: &[u8]) -> bool {
+        !owner_id.is_empty() && owner_id != self.owner_id.as_bytes()
+    }
+
+    /// Returns the claim with the next prefix to try, after another cluster was found at this one.
+    /// After the last prefix comes the first again.
+    pub(super) fn with_next_prefix(&self) -> PrefixClaim {
+        let candidates = self.candidate_prefixes();
+        let next = match candidates.iter().position(|prefix| *prefix == self.prefix) {
+            Some(current) => (current + 1) % candidates.len(),
+            None => 0,
+        };
+
+        PrefixClaim { owner_id: self.owner_id.clone(), prefix: candidates[next].clone() }
+    }
+
+    /// Returns the prefixes that this cluster may use, in the order in which it tries them.
+    fn candidate_prefixes(&self) -> Vec<String> {
+        let mut prefixes = vec![DEFAULT_PREFIX.to_owned()];
+        for count in PREFIX_DIGITS {
+            let digits = self.owner_id.get(..count).unwrap_or(&self.owner_id);
+            prefixes.push(format!("{DEFAULT_PREFIX}-{digits}"));
+        }
+        prefixes
+    }
+
+    fn encode(&self) -> String {
+        format!("{} {}", self.owner_id, self.prefix)
+    }
+
+    fn put_op(&self) -> TxnOp {
+        put(CLAIM_KEY.into(), &*self.encode(), LeaseId::NONE)
+    }
+
+    /// Returns `None` if the value is invalid, which means that another program wrote the key.
+    fn decode(value: &[u8]) -> Option<PrefixClaim> {
+        let (owner_id, prefix) = str::from_utf8(value).ok()?.split_once(' ')?;
+        let is_hexadecimal = owner_id.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if owner_id.len() != OWNER_ID_DIGITS || !is_hexadecimal {
+            return None;
+        }
+
+        let claim = PrefixClaim { owner_id: owner_id.to_owned(), prefix: prefix.to_owned() };
+        if !claim.candidate_prefixes().contains(&claim.prefix) {
+            return None;
+        }
+
+        Some(claim)
+    }
+}
+
+/// Returns true if a stored origin names both other hardware and another board.
+fn is_other_origin(stored: &str, hardware_id: &str, board: &str) -> bool {
+    let Some((stored_hardware_id, stored_board)) = stored.split_once(' ') else { return false };
+    stored_hardware_id != hardware_id && stored_board != board
 }
 
 #[cfg(test)]

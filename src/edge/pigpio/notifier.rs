@@ -61,13 +61,20 @@ struct NotifierState {
 /// A client's subscription to the lines in the bit mask `lines`.
 struct NotifyHandle {
     lines: LevelMask,
-    /// The client compares each report with the levels that it knew before.
-    compares: bool,
-    /// An unwatched line has changed, and the client has not received a report of that yet.
-    is_behind: bool,
+    baseline: Baseline,
     last_sent: Instant,
     reports: Sender<(u16, Notification)>,
     sequence: u16,
+}
+
+/// The state of the levels with which a client compares its next report.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Baseline {
+    /// The client has neither read nor watched any line, so it needs no reports.
+    Absent,
+    Current,
+    /// An unwatched line has changed, and `flush` has yet to report that.
+    Outdated,
 }
 
 struct Watchdog {
@@ -89,8 +96,8 @@ impl NotifyHandle {
 
         // Only a level report brings the client up to date. Clients ignore the levels in watchdog
         // and keep-alive reports.
-        if report.flags == Notification::LEVELS {
-            self.is_behind = false;
+        if report.flags == Notification::LEVELS && self.baseline == Baseline::Outdated {
+            self.baseline = Baseline::Current;
         }
 
         let _ = self.reports.force_send((self.sequence, report));
@@ -134,8 +141,7 @@ impl Notifier {
         let now = Instant::now();
         let mut handle = NotifyHandle {
             lines: 0,
-            compares: last_read.is_some(),
-            is_behind: false,
+            baseline: if last_read.is_some() { Baseline::Current } else { Baseline::Absent },
             last_sent: now,
             reports,
             sequence: 0,
@@ -162,8 +168,8 @@ impl Notifier {
         let exists = match state.handles.get_mut(&handle) {
             Some(handle) => {
                 handle.lines = lines;
-                if lines != 0 {
-                    handle.compares = true;
+                if lines != 0 && handle.baseline == Baseline::Absent {
+                    handle.baseline = Baseline::Current;
                 }
                 true
             }
@@ -203,7 +209,9 @@ impl Notifier {
         let tick = self.tick();
         let mut state = self.state.borrow_mut();
         let report = Notification { flags: Notification::LEVELS, tick, levels: state.levels };
-        for handle in state.handles.values_mut().filter(|handle| handle.is_behind) {
+        for handle in
+            state.handles.values_mut().filter(|handle| handle.baseline == Baseline::Outdated)
+        {
             handle.send(now, report);
         }
     }
@@ -236,8 +244,8 @@ impl Notifier {
     }
 
     /// Records new levels, and restarts the watchdogs of the changed lines. A client that watches a
-    /// changed line gets a report now. A client that only compares it is marked as behind, and gets
-    /// a report from `flush`.
+    /// changed line gets a report now. A client that only compares it is marked `Outdated`, and
+    /// gets a report from `flush`.
     fn apply_levels(&self, levels: LevelMask) {
         let now = Instant::now();
         let report = Notification { flags: Notification::LEVELS, tick: self.tick(), levels };
@@ -254,8 +262,8 @@ impl Notifier {
 
         for handle in state.handles.values_mut() {
             let unwatched_line_changed = toggled & !handle.lines != 0;
-            if handle.compares && unwatched_line_changed {
-                handle.is_behind = true;
+            if handle.baseline != Baseline::Absent && unwatched_line_changed {
+                handle.baseline = Baseline::Outdated;
                 state.unwatched_changes += 1;
             }
 

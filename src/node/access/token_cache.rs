@@ -30,6 +30,195 @@ use crate::threads::token_feed::TokenRow;
 /// The number of expired tokens to remember: as many as can exist at one time.
 const EXPIRED_MAX: usize = 1000;
 
+/// The name prefix of the boards' own tokens. It is reserved: a client's token cannot have such a
+/// name.
+pub(crate) const BOARD_PREFIX: &str = "~";
+
+/// Returns whether `name` belongs to a token that an operator has created.
+pub(super) fn is_client_token(name: &str) -> bool {
+    !name.starts_with(BOARD_PREFIX)
+}
+
+/// All access tokens by name.
+#[derive(Default)]
+pub(super) struct TokenCache {
+    tokens: BTreeMap<String, CachedToken>,
+    /// The hashes of the tokens that this board has found expired, oldest first. Loading such a
+    /// token again does not give it a new lifetime.
+    expired: VecDeque<[u8; 32]>,
+}
+
+impl TokenCache {
+    /// The rights of this credential. A board's token is valid only while the board is a member. A
+    /// browser's credential is valid only while its underlying access token is.
+    pub(super) fn effective_rights(
+        &self,
+        credential: &Credential,
+        membership: &Membership,
+    ) -> Option<&Rights> {
+        let rights = self.rights(credential)?;
+
+        // This comes first, because `BROWSER_PREFIX` starts with `BOARD_PREFIX`.
+        if let Some(parent_name) = credential.name.strip_prefix(BROWSER_PREFIX) {
+            let parent = self.unexpired_token(parent_name)?;
+            return Some(&parent.access.rights);
+        }
+
+        if let Some(id) = credential.name.strip_prefix(BOARD_PREFIX) {
+            let id = u64::from_str_radix(id, 16).ok()?;
+            if !membership.contains(NodeId(id)) {
+                return None;
+            }
+        }
+        Some(rights)
+    }
+
+    /// The rights of a client with this credential. The comparison need not be constant-time,
+    /// because a client cannot choose a secret that has a given hash.
+    fn rights(&self, credential: &Credential) -> Option<&Rights> {
+        let token = self.unexpired_token(&credential.name)?;
+        if token.access.hash != credential.secret.hash() {
+            return None;
+        }
+        Some(&token.access.rights)
+    }
+
+    fn unexpired_token(&self, name: &str) -> Option<&CachedToken> {
+        self.tokens.get(name).filter(|token| !token.is_expired())
+    }
+
+    /// Replaces the contents with the rows from the store. `cluster_ids` holds the ids of this
+    /// cluster and of the cluster it was restored from.
+    pub(super) fn update(&mut self, rows: &[TokenRow], cluster_ids: [ClusterId; 2]) {
+        let mut tokens = BTreeMap::new();
+        for row in rows {
+            if let Some(token) = self.decode_row(row, cluster_ids) {
+                tokens.insert(row.name.clone(), token);
+            }
+        }
+        self.tokens = tokens;
+    }
+
+    /// Returns `None` if the row is not a token of one of these clusters.
+    fn decode_row(&self, row: &TokenRow, cluster_ids: [ClusterId; 2]) -> Option<CachedToken> {
+        // Other modules store rows under the same prefix. Those do not decode as tokens.
+        let record: TokenRecord = serde_json::from_slice(&row.value).ok()?;
+        let is_ours = cluster_ids.iter().any(|cluster| cluster.to_string() == record.cluster);
+        if !is_ours {
+            return None;
+        }
+        let access = record.access()?;
+
+        // Loading a token again must not extend its life.
+        let deadline = match self.tokens.get(&row.name) {
+            Some(known) if known.access.hash == access.hash => known.deadline,
+            _ if self.expired.contains(&access.hash) => Some(Duration::ZERO),
+            _ => record.latest_deadline(),
+        };
+        Some(CachedToken { access, lease: row.lease, record, stored: row.value.clone(), deadline })
+    }
+
+    /// Rejects the tokens with these hashes from now on. Returns whether any hash is new.
+    pub(super) fn mark_expired(&mut self, mut hashes: Vec<[u8; 32]>) -> bool {
+        hashes.retain(|hash| !self.expired.contains(hash));
+        if hashes.is_empty() {
+            return false;
+        }
+
+        for token in self.tokens.values_mut() {
+            if hashes.contains(&token.access.hash) {
+                token.deadline = Some(Duration::ZERO);
+            }
+        }
+
+        self.expired.extend(hashes);
+        let excess = self.expired.len().saturating_sub(EXPIRED_MAX);
+        self.expired.drain(..excess);
+        true
+    }
+
+    pub(super) fn expired(&self) -> impl Iterator<Item = &[u8; 32]> {
+        self.expired.iter()
+    }
+
+    pub(super) fn has_client_tokens(&self) -> bool {
+        self.tokens.keys().any(|name| is_client_token(name))
+    }
+
+    /// The hash of the HTTPS key that `member` has published, or an empty string if it has
+    /// published none.
+    pub(super) fn https_key(&self, member: NodeId) -> &str {
+        match self.tokens.get(&format!("{BOARD_PREFIX}{member}")) {
+            Some(token) => &token.record.https_key,
+            None => "",
+        }
+    }
+
+    pub(super) fn tokens(&self) -> &BTreeMap<String, CachedToken> {
+        &self.tokens
+    }
+}
+
+/// A decoded access token, with its lease and expiry time.
+#[derive(Clone, Debug)]
+pub(super) struct CachedToken {
+    pub(super) access: AccessToken,
+    pub(super) lease: LeaseId,
+    pub(super) record: TokenRecord,
+    /// The bytes of `record` in the store.
+    pub(super) stored: Bytes,
+    /// The uptime from which this board rejects the token.
+    deadline: Option<Duration>,
+}
+
+impl CachedToken {
+    /// The longest time that the token can have left, or `None` if this board knows no limit.
+    pub(super) fn remaining(&self) -> Option<Duration> {
+        let by_uptime = self.deadline.map(|deadline| deadline.saturating_sub(clock::uptime()));
+        let by_date = self.remaining_by_date();
+
+        match (by_uptime, by_date) {
+            (Some(by_uptime), Some(by_date)) => Some(by_uptime.min(by_date)),
+            _ => by_uptime.or(by_date),
+        }
+    }
+
+    /// The time until the expiry date, if the token has a date and this board knows the time.
+    fn remaining_by_date(&self) -> Option<Duration> {
+        if self.record.until_s == 0 {
+            return None;
+        }
+
+        let now_s = clock::earliest_now_s()?;
+        Some(Duration::from_secs(self.record.until_s.saturating_sub(now_s)))
+    }
+
+    pub(super) fn is_expired(&self) -> bool {
+        self.remaining() == Some(Duration::ZERO)
+    }
+
+    /// Returns whether this board should store an expiry date for a token that has a lease, because
+    /// the date is missing or too early.
+    pub(super) fn needs_date(&self) -> bool {
+        let Some(earliest_now_s) = clock::earliest_now_s() else { return false };
+        self.record.until_s == 0 || self.was_dated_by_slow_clock(earliest_now_s)
+    }
+
+    /// Suppose that an RTC that is a day behind confirms the clock, and this board dates a token.
+    /// NTP then sets the clock forward. The date is a day too early, and other boards would reject
+    /// the token. Only the issuing board can tell, from its exact deadline.
+    fn was_dated_by_slow_clock(&self, earliest_now_s: u64) -> bool {
+        let until_s = self.record.until_s;
+        let Some(deadline) = self.record.exact_deadline() else { return false };
+        let correct_until_s = clock::booted_at_s().saturating_add(deadline.as_secs());
+
+        // `is_step` means that two times differ by more than a minute.
+        let has_clock_jumped = clock::is_step(earliest_now_s, clock::unix_time().as_secs());
+        let is_too_early = correct_until_s > until_s && clock::is_step(until_s, correct_until_s);
+        has_clock_jumped && is_too_early
+    }
+}
+
 /// An access token as it is stored under its key, such as `/_solder/access/laptop`.
 ///
 /// ```text
@@ -125,194 +314,6 @@ impl TokenRecord {
     fn access(&self) -> Option<AccessToken> {
         let rights = Rights { read_only: self.read_only, prefix: decode_hex(&self.prefix)?.into() };
         Some(AccessToken { hash: from_hex(&self.hash)?, rights })
-    }
-}
-
-/// The name prefix of the boards' own tokens. It is reserved: a client's token cannot have such a
-/// name.
-pub(crate) const BOARD_PREFIX: &str = "~";
-
-/// Returns whether `name` belongs to a token that an operator has created.
-pub(super) fn is_client_token(name: &str) -> bool {
-    !name.starts_with(BOARD_PREFIX)
-}
-
-/// A decoded access token, with its lease and expiry time.
-#[derive(Clone, Debug)]
-pub(super) struct CachedToken {
-    pub(super) access: AccessToken,
-    pub(super) lease: LeaseId,
-    pub(super) record: TokenRecord,
-    /// The bytes of `record` in the store.
-    pub(super) stored: Bytes,
-    /// The uptime from which this board rejects the token.
-    deadline: Option<Duration>,
-}
-
-impl CachedToken {
-    /// The longest time that the token can have left, or `None` if this board knows no limit.
-    pub(super) fn remaining(&self) -> Option<Duration> {
-        let by_uptime = self.deadline.map(|deadline| deadline.saturating_sub(clock::uptime()));
-        let by_date = self.remaining_by_date();
-
-        match (by_uptime, by_date) {
-            (Some(by_uptime), Some(by_date)) => Some(by_uptime.min(by_date)),
-            _ => by_uptime.or(by_date),
-        }
-    }
-
-    /// The time until the expiry date, if the token has a date and this board knows the time.
-    fn remaining_by_date(&self) -> Option<Duration> {
-        if self.record.until_s == 0 {
-            return None;
-        }
-
-        let now_s = clock::earliest_now_s()?;
-        Some(Duration::from_secs(self.record.until_s.saturating_sub(now_s)))
-    }
-
-    pub(super) fn is_expired(&self) -> bool {
-        self.remaining() == Some(Duration::ZERO)
-    }
-
-    /// Returns whether this board should store an expiry date for a token that has a lease, because
-    /// the date is missing or too early.
-    pub(super) fn needs_date(&self) -> bool {
-        let Some(earliest_now_s) = clock::earliest_now_s() else { return false };
-        let until_s = self.record.until_s;
-        if until_s == 0 {
-            return true;
-        }
-
-        // Suppose that an RTC that is a day behind confirms the clock, and this board dates a
-        // token. NTP then sets the clock forward. The date is a day too early, and other boards
-        // would reject the token. Only the issuing board can tell, from its exact deadline.
-        // `is_step` means that two times differ by more than a minute.
-        let Some(deadline) = self.record.exact_deadline() else { return false };
-        let correct_until_s = clock::booted_at_s().saturating_add(deadline.as_secs());
-        let has_clock_jumped = clock::is_step(earliest_now_s, clock::unix_time().as_secs());
-        let is_too_early = correct_until_s > until_s && clock::is_step(until_s, correct_until_s);
-        has_clock_jumped && is_too_early
-    }
-}
-
-/// All access tokens by name.
-#[derive(Default)]
-pub(super) struct TokenCache {
-    tokens: BTreeMap<String, CachedToken>,
-    /// The hashes of the tokens that this board has found expired, oldest first. Loading such a
-    /// token again does not give it a new lifetime.
-    expired: VecDeque<[u8; 32]>,
-}
-
-impl TokenCache {
-    /// Replaces the contents with the rows from the store. `cluster_ids` holds the ids of this
-    /// cluster and of the cluster it was restored from.
-    pub(super) fn update(&mut self, rows: &[TokenRow], cluster_ids: [ClusterId; 2]) {
-        let mut tokens = BTreeMap::new();
-        for row in rows {
-            if let Some(token) = self.decode_row(row, cluster_ids) {
-                tokens.insert(row.name.clone(), token);
-            }
-        }
-        self.tokens = tokens;
-    }
-
-    /// Returns `None` if the row is not a token of one of these clusters.
-    fn decode_row(&self, row: &TokenRow, cluster_ids: [ClusterId; 2]) -> Option<CachedToken> {
-        // Other modules store rows under the same prefix. Those do not decode as tokens.
-        let record: TokenRecord = serde_json::from_slice(&row.value).ok()?;
-        let is_ours = cluster_ids.iter().any(|cluster| cluster.to_string() == record.cluster);
-        if !is_ours {
-            return None;
-        }
-        let access = record.access()?;
-
-        // Loading a token again must not extend its life.
-        let deadline = match self.tokens.get(&row.name) {
-            Some(known) if known.access.hash == access.hash => known.deadline,
-            _ if self.expired.contains(&access.hash) => Some(Duration::ZERO),
-            _ => record.latest_deadline(),
-        };
-        Some(CachedToken { access, lease: row.lease, record, stored: row.value.clone(), deadline })
-    }
-
-    /// Rejects the tokens with these hashes from now on. Returns whether any hash is new.
-    pub(super) fn mark_expired(&mut self, mut hashes: Vec<[u8; 32]>) -> bool {
-        hashes.retain(|hash| !self.expired.contains(hash));
-        if hashes.is_empty() {
-            return false;
-        }
-
-        for token in self.tokens.values_mut() {
-            if hashes.contains(&token.access.hash) {
-                token.deadline = Some(Duration::ZERO);
-            }
-        }
-
-        self.expired.extend(hashes);
-        let excess = self.expired.len().saturating_sub(EXPIRED_MAX);
-        self.expired.drain(..excess);
-        true
-    }
-
-    pub(super) fn expired(&self) -> impl Iterator<Item = &[u8; 32]> {
-        self.expired.iter()
-    }
-
-    pub(super) fn has_client_tokens(&self) -> bool {
-        self.tokens.keys().any(|name| is_client_token(name))
-    }
-
-    /// The hash of the HTTPS key that `member` has published, or an empty string if it has
-    /// published none.
-    pub(super) fn https_key(&self, member: NodeId) -> &str {
-        match self.tokens.get(&format!("{BOARD_PREFIX}{member}")) {
-            Some(token) => &token.record.https_key,
-            None => "",
-        }
-    }
-
-    pub(super) fn tokens(&self) -> &BTreeMap<String, CachedToken> {
-        &self.tokens
-    }
-
-    fn unexpired_token(&self, name: &str) -> Option<&CachedToken> {
-        self.tokens.get(name).filter(|token| !token.is_expired())
-    }
-
-    /// The rights of a client with this credential. The comparison need not be constant-time,
-    /// because a client cannot choose a secret that has a given hash.
-    fn rights(&self, credential: &Credential) -> Option<&Rights> {
-        let token = self.unexpired_token(&credential.name)?;
-        if token.access.hash != credential.secret.hash() {
-            return None;
-        }
-        Some(&token.access.rights)
-    }
-
-    /// The rights of this credential. A board's token is valid only while the board is a member. A
-    /// browser's credential is valid only while its underlying access token is.
-    pub(super) fn effective_rights(
-        &self,
-        credential: &Credential,
-        membership: &Membership,
-    ) -> Option<&Rights> {
-        let rights = self.rights(credential)?;
-
-        // This comes first, because `BROWSER_PREFIX` starts with `BOARD_PREFIX`.
-        if let Some(parent_name) = credential.name.strip_prefix(BROWSER_PREFIX) {
-            let parent = self.unexpired_token(parent_name)?;
-            return Some(&parent.access.rights);
-        }
-
-        if let Some(id) = credential.name.strip_prefix(BOARD_PREFIX) {
-            let id = u64::from_str_radix(id, 16).ok()?;
-            if !membership.contains(NodeId(id)) {
-                return None;
-            }
-        }
-        Some(rights)
     }
 }
 

@@ -20,6 +20,9 @@
 //! the registry is complete (it was read with a quorum), and never from an offline board that runs
 //! version 0.1, whose devices may not all be known.
 
+mod cleanup;
+mod configs;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::mem;
@@ -40,9 +43,6 @@ pub(super) const OFFLINE: &str = "offline";
 /// The maximum number of retained messages to track, enough for 100 boards with 40 devices each.
 /// Untracked messages are sent again, and are never removed.
 const TOPICS_MAX: usize = 20_000;
-
-/// The maximum number of removed components to remember per board. Each takes about 40 bytes.
-const REMOVED_MAX: usize = 32;
 
 /// MQTT has two bytes for the length of a topic.
 const TOPIC_BYTES_MAX: usize = 65_535;
@@ -260,22 +260,6 @@ impl Reconciler {
         self.ids.assign(&entities);
     }
 
-    /// Queues a message, unless the broker already retains this payload. An empty payload deletes
-    /// the retained message.
-    fn put(&mut self, topic: String, text: &str) {
-        let is_changed = if text.is_empty() {
-            self.retained.remove(&topic).is_some()
-        } else {
-            let new = digest(text.as_bytes());
-            let previous = self.retained.insert(topic.clone(), new);
-            previous != Some(new)
-        };
-
-        if is_changed && topic.len() <= TOPIC_BYTES_MAX {
-            self.messages.push(Message { topic, payload: text.to_owned() });
-        }
-    }
-
     /// Publishes a device's attributes, level (in percent, only if it is dimmable), state and
     /// availability.
     fn put_device(&mut self, name: &DeviceName, state: &DeviceState) {
@@ -331,98 +315,6 @@ impl Reconciler {
         self.put(self.ids.topics.board(board), available);
     }
 
-    /// Publishes a board's config, or deletes it if the board has no devices. Remembers the
-    /// components that the config no longer has, for `repeat_removals`.
-    fn put_config(&mut self, topic: &str, board: &str, devices: &BTreeMap<String, EntitySpec>) {
-        if devices.is_empty() {
-            self.configs.remove(topic);
-            self.put(topic.to_owned(), "");
-            return;
-        }
-
-        let components = discovery::components(&self.ids, board, devices);
-        let platforms = discovery::platforms(&components);
-
-        // The components of the retained config that were removed, or that now have another
-        // platform.
-        let mut outdated = match self.configs.get(topic) {
-            Some(retained) => retained.components.clone(),
-            None => BTreeMap::new(),
-        };
-        outdated.retain(|key, platform| platforms.get(key) != Some(platform));
-
-        self.remember_removals(board, &outdated, &platforms);
-        self.send_config(board, &components, &outdated);
-
-        let config = RetainedConfig { board: board.to_owned(), components: platforms };
-        self.configs.insert(topic.to_owned(), config);
-    }
-
-    /// Remembers the outdated components that no longer exist, and forgets those that exist again.
-    /// Both maps hold platforms by component key.
-    fn remember_removals(
-        &mut self,
-        board: &str,
-        outdated: &BTreeMap<String, String>,
-        current: &BTreeMap<String, String>,
-    ) {
-        let removed = self.removed.entry(board.to_owned()).or_default();
-        removed.retain(|key, _| !current.contains_key(key));
-
-        for (key, platform) in outdated {
-            if current.contains_key(key) {
-                continue;
-            }
-
-            if removed.len() >= REMOVED_MAX {
-                removed.pop_first();
-            }
-            removed.insert(key.clone(), platform.clone());
-        }
-    }
-
-    /// Publishes a board's config. If components were removed, a config with their stubs goes
-    /// first, because Home Assistant removes a component only if it is listed with just its
-    /// platform.
-    fn send_config(
-        &mut self,
-        board: &str,
-        components: &Map<String, Value>,
-        removed: &BTreeMap<String, String>,
-    ) {
-        let topic = discovery::topic(&self.ids, board);
-        let area = self.boards.get(board).and_then(discovery::area);
-
-        if !removed.is_empty() {
-            let mut with_stubs = components.clone();
-            for (key, platform) in removed {
-                with_stubs.insert(key.clone(), json!({ "platform": platform }));
-            }
-
-            let config = discovery::config(&self.ids, board, area.as_deref(), &with_stubs);
-            self.put(topic.clone(), &config);
-        }
-
-        let config = discovery::config(&self.ids, board, area.as_deref(), components);
-        self.put(topic, &config);
-    }
-
-    /// Repeats the removal of the components that were removed while this server was publishing.
-    /// Home Assistant may have missed them before it reconnected.
-    pub(super) fn repeat_removals(&mut self) -> Vec<Message> {
-        for (board, removed) in self.removed.clone() {
-            if removed.is_empty() {
-                continue;
-            }
-
-            let Some(devices) = self.boards.get(&board) else { continue };
-            let components = discovery::components(&self.ids, &board, devices);
-            self.send_config(&board, &components, &removed);
-        }
-
-        mem::take(&mut self.messages)
-    }
-
     fn remove_device(&mut self, name: &DeviceName) {
         // Remove the availability last, because `remove_unknown` uses it to recognize this
         // cluster's boards.
@@ -438,98 +330,19 @@ impl Reconciler {
         }
     }
 
-    /// Removes the retained messages of boards and devices that no longer exist.
-    ///
-    /// It touches only boards that certainly belong to this cluster. Configs are deleted first and
-    /// the availability of devices last, so that the board is still recognized after an
-    /// interruption. Offline boards that run version 0.1 keep their topics, and are marked as
-    /// offline.
-    fn remove_unknown(&mut self, registry: &DeviceRegistry) {
-        let unlisted_boards = offline_v0_1(registry);
-        let retained_topics = self.retained_topics();
-        let mut boards = self.own_boards(&retained_topics);
-        boards.retain(|board| !unlisted_boards.contains(board));
+    /// Queues a message, unless the broker already retains this payload. An empty payload deletes
+    /// the retained message.
+    fn put(&mut self, topic: String, text: &str) {
+        let is_changed = if text.is_empty() {
+            self.retained.remove(&topic).is_some()
+        } else {
+            let new = digest(text.as_bytes());
+            let previous = self.retained.insert(topic.clone(), new);
+            previous != Some(new)
+        };
 
-        let mut obsolete = self.obsolete_configs(&boards);
-        obsolete.extend(self.obsolete_topics(&retained_topics, &boards));
-        for topic in obsolete {
-            self.configs.remove(&topic);
-            self.put(topic, "");
-        }
-
-        for board in unlisted_boards {
-            let topic = self.ids.topics.board(board);
-            if self.retained.contains_key(&topic) {
-                self.put(topic, OFFLINE);
-            }
-        }
-    }
-
-    /// Returns the retained topics of boards and devices, each as text and parsed.
-    fn retained_topics(&self) -> Vec<(String, Topic)> {
-        let mut topics = Vec::new();
-        for text in self.retained.keys() {
-            if let Some(topic) = self.ids.topics.parse(text) {
-                topics.push((text.clone(), topic));
-            }
-        }
-        topics
-    }
-
-    /// Returns the boards that certainly belong to this cluster, or have belonged to it.
-    fn own_boards<'a>(&'a self, retained_topics: &'a [(String, Topic)]) -> BTreeSet<&'a str> {
-        let mut boards: BTreeSet<&str> = self.boards.keys().map(String::as_str).collect();
-
-        // Version 0.1 does not publish the availability of a device, and all its clusters share one
-        // prefix. So a board without such a topic may belong to another cluster.
-        for (_, topic) in retained_topics {
-            if let Topic::Device(name, TopicPart::Availability) = topic {
-                boards.insert(&name.board);
-            }
-        }
-        boards
-    }
-
-    /// Returns the topics of the configs that these boards no longer use.
-    fn obsolete_configs(&self, boards: &BTreeSet<&str>) -> Vec<String> {
-        let mut obsolete = Vec::new();
-        for (topic, RetainedConfig { board, .. }) in &self.configs {
-            let is_current =
-                self.boards.contains_key(board) && *topic == discovery::topic(&self.ids, board);
-            if !is_current && boards.contains(board.as_str()) {
-                obsolete.push(topic.clone());
-            }
-        }
-        obsolete
-    }
-
-    /// Returns the retained topics that these boards no longer use, with the availability of
-    /// devices last.
-    fn obsolete_topics(
-        &self,
-        retained_topics: &[(String, Topic)],
-        boards: &BTreeSet<&str>,
-    ) -> Vec<String> {
-        let mut obsolete: Vec<_> = retained_topics
-            .iter()
-            .filter(|(_, topic)| boards.contains(topic.board()) && !self.is_in_use(topic))
-            .collect();
-
-        obsolete
-            .sort_by_key(|(_, topic)| matches!(topic, Topic::Device(_, TopicPart::Availability)));
-        obsolete.into_iter().map(|(text, _)| text.clone()).collect()
-    }
-
-    /// Returns true if a published board or device has this topic.
-    fn is_in_use(&self, topic: &Topic) -> bool {
-        let Some(devices) = self.boards.get(topic.board()) else { return false };
-
-        match topic {
-            Topic::Board(_) => true,
-            Topic::Device(name, TopicPart::Level) => {
-                devices.get(&name.name).is_some_and(|spec| spec.dims)
-            }
-            Topic::Device(name, _) => devices.contains_key(&name.name),
+        if is_changed && topic.len() <= TOPIC_BYTES_MAX {
+            self.messages.push(Message { topic, payload: text.to_owned() });
         }
     }
 }

@@ -1,0 +1,248 @@
+//! Writes one command to a device's keys, and waits for its board to respond.
+//!
+//! For example, the client `phone` switches on `hall/lamp`:
+//!
+//! 1. This server writes `on` to the device's key `set`, and `phone` to `asked`.
+//! 2. The board `hall` *claims* the command by rewriting `set`, and acknowledges it in `reason`.
+//! 3. The board publishes the result in `info`, which this server watches.
+//!
+//! If the board does not respond, this server withdraws the command by restoring the previous value
+//! of `set`. `Delivery` lists the variations for older boards, offline boards and a full store.
+
+use std::future::pending;
+use std::time::{Duration, Instant};
+
+use solder_base::signal::within;
+use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnRequest};
+use solder_control::device::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
+use solder_control::device::txn::put;
+use solder_control::device::{
+    Action, Command, DeviceName, DeviceRegistry, KeyPart, Level, Outcome, Report, StoredCommand,
+};
+use solder_node::member::{WatchStream, into_events};
+
+use super::IfOffline;
+use super::withdraw::{withdraw_command, withdraw_press};
+use crate::devices::{CommandError, CommandReply, OfflineError, ReplyState, Uncertainty, View};
+
+/// If its server dies, a command expires after between half of this time and all of it.
+const LEASE_TTL: Duration = Duration::from_secs(20);
+
+/// The lease that this server's recent commands share.
+#[derive(Clone, Copy)]
+pub(in crate::devices) struct CommandLease {
+    id: LeaseId,
+    granted_at: Instant,
+}
+
+/// A command that is about to be written to the keys of another board's device.
+pub(super) struct OutgoingCommand<'a> {
+    pub(super) device: &'a DeviceName,
+    pub(super) payload: Payload,
+    /// The client's name.
+    pub(super) by: &'a str,
+    pub(super) delivery: Delivery,
+}
+
+/// The key that a command is written to, and its value.
+#[derive(Clone, Copy)]
+pub(super) enum Payload {
+    Set(StoredCommand),
+    Press(Level),
+}
+
+/// How a command is written to the keys. This depends on the version of the receiving board.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Delivery {
+    /// On a lease. The board claims and answers the command.
+    Claimed,
+    /// On a lease, but not claimed. This is for presses, and for early 0.2.0.
+    Leased,
+    /// Without a lease, and withdrawn if the board does not respond.
+    Unleased,
+    /// Without a lease, and left for the board if it does not respond.
+    Queued,
+    /// A command for the safe level while the store is full: without a lease, and never withdrawn.
+    Reserved(ReservePurpose),
+}
+
+impl Delivery {
+    /// Chooses the best delivery that the board's version supports.
+    pub(super) fn choose(
+        registry: &DeviceRegistry,
+        board: &str,
+        command: &Command,
+        if_offline: IfOffline,
+    ) -> Delivery {
+        let may_lease = !matches!(command, Command::Input(_));
+        if may_lease && registry.claims_commands(board) {
+            return Delivery::Claimed;
+        }
+
+        match if_offline {
+            // Version 0.1 does not acknowledge. It forgets the level of an output when the lease of
+            // its command expires.
+            IfOffline::Fail if may_lease && registry.acknowledges(board) => Delivery::Leased,
+            IfOffline::Fail => Delivery::Unleased,
+            IfOffline::Wait => Delivery::Queued,
+        }
+    }
+}
+
+impl OutgoingCommand<'_> {
+    /// A board that claims commands answers them explicitly. Otherwise the result is inferred from
+    /// the reported state.
+    fn confirmation(&self) -> Confirmation {
+        if self.delivery == Delivery::Claimed {
+            return Confirmation::Answer;
+        }
+
+        match self.payload {
+            Payload::Set(StoredCommand::Action(Action::Level(level))) => Confirmation::Level(level),
+            Payload::Set(_) | Payload::Press(_) => Confirmation::KnownState,
+        }
+    }
+
+    /// Returns the transaction that writes the command.
+    fn request(&self, lease: LeaseId) -> TxnRequest {
+        let put_part = |part, value: &str| put(self.device.key(&part), value, lease);
+        let success = match self.payload {
+            Payload::Set(command) => {
+                vec![
+                    put_part(KeyPart::Asked, self.by),
+                    put_part(KeyPart::Set, &command.to_string()),
+                ]
+            }
+            Payload::Press(level) => vec![put_part(KeyPart::Press, &level.to_string())],
+        };
+        TxnRequest { success, ..TxnRequest::default() }
+    }
+}
+
+impl View {
+    /// Writes a command and waits for its result.
+    pub(super) async fn send(
+        &self,
+        outgoing: &OutgoingCommand<'_>,
+    ) -> Result<CommandReply, CommandError> {
+        let mut result = self.try_send(outgoing).await;
+        // `Late` means that the board has dropped the command as possibly too old, for example
+        // just after an outage. It has not executed the command, so a second attempt is safe.
+        if matches!(result, Ok((Outcome::Late, _))) {
+            result = self.try_send(outgoing).await;
+        }
+
+        let (outcome, reply) = result?;
+        reply.with_outcome(outcome)
+    }
+
+    /// Makes one attempt: writes the command, and then does what `RemoteCommand` decides. Returns
+    /// the outcome of the command with the reply for a success.
+    async fn try_send(
+        &self,
+        outgoing: &OutgoingCommand<'_>,
+    ) -> Result<(Outcome, CommandReply), CommandError> {
+        let OutgoingCommand { device, payload, delivery, .. } = *outgoing;
+        let board = device.board.clone();
+        let revision = self.write_command(outgoing).await?;
+
+        let (mut command, mut step) = match delivery {
+            Delivery::Reserved(_) => RemoteCommand::safe(revision),
+            _ => RemoteCommand::new(revision, outgoing.confirmation()),
+        };
+        let report_key = KeyRange::single(device.key(&KeyPart::Info));
+        let mut reports = self.cluster().watch_after(report_key, revision).ok();
+
+        loop {
+            step = match step {
+                NextStep::Wait(timeout) => {
+                    let answer = within(timeout, next_outcome(&command, &mut reports)).await;
+                    if let Some(answer) = answer {
+                        return Ok(answer);
+                    }
+                    command.timed_out()
+                }
+                NextStep::Withdraw => {
+                    let withdrawal = match payload {
+                        Payload::Set(command) if delivery == Delivery::Queued => {
+                            return Ok((Outcome::Done, CommandReply::waiting(command, board)));
+                        }
+                        Payload::Set(_) => withdraw_command(self.cluster(), device, revision).await,
+                        Payload::Press(_) => withdraw_press(self.cluster(), device, revision).await,
+                    };
+                    command.withdrawn(withdrawal.unwrap_or(Withdrawal::Failed))
+                }
+                NextStep::ReportWithdrawn => return Err(OfflineError::Withdrawn { board }.into()),
+                NextStep::ReportUnconfirmed => return Err(Uncertainty::NoAnswer { board }.into()),
+            }
+        }
+    }
+
+    /// Writes a command to the device's keys, and returns its revision.
+    pub(super) async fn write_command(
+        &self,
+        outgoing: &OutgoingCommand<'_>,
+    ) -> Result<Revision, CommandError> {
+        let lease = match outgoing.delivery {
+            Delivery::Claimed | Delivery::Leased => self.shared_lease().await?,
+            Delivery::Unleased | Delivery::Queued | Delivery::Reserved(_) => LeaseId::NONE,
+        };
+
+        let request = outgoing.request(lease);
+        let result = match outgoing.delivery {
+            Delivery::Reserved(purpose) => self.cluster().txn_with_reserve(request, purpose).await,
+            _ => self.cluster().txn(request).await,
+        };
+
+        match result {
+            Ok(committed) => Ok(committed.revision),
+            Err(
+                error @ (Error::Timeout | Error::LeaderChanged | Error::NoLeader | Error::NotReady),
+            ) => Err(Uncertainty::UnconfirmedWrite(error).into()),
+            Err(error) => {
+                // The lease may be the cause, so the next command gets a new lease.
+                self.0.command_lease.set(None);
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Commands that follow each other share a lease, because granting one is a write on every
+    /// board.
+    async fn shared_lease(&self) -> Result<LeaseId, Error> {
+        if let Some(lease) = self.0.command_lease.get()
+            && lease.granted_at.elapsed() < LEASE_TTL / 2
+        {
+            return Ok(lease.id);
+        }
+
+        let id = self.cluster().ensure_lease(None, LEASE_TTL).await?;
+        self.0.command_lease.set(Some(CommandLease { id, granted_at: Instant::now() }));
+        Ok(id)
+    }
+}
+
+/// Waits for the report that answers a command. It waits forever if the watch has failed, so the
+/// command times out.
+async fn next_outcome(
+    command: &RemoteCommand,
+    reports: &mut Option<WatchStream>,
+) -> (Outcome, CommandReply) {
+    while let Some(watch) = reports {
+        let Ok(message) = watch.next().await else { break };
+        let Some(events) = into_events(message.payload) else { break };
+
+        for event in &events {
+            if let Some(report) = Report::parse(&event.record.value)
+                && let Some(outcome) = command.outcome_in(&report)
+            {
+                let state = ReplyState::Reported(report.state);
+                let reply = CommandReply { state, is_replicated: true, control: report.control };
+                return (outcome, reply);
+            }
+        }
+    }
+
+    *reports = None;
+    pending().await
+}
