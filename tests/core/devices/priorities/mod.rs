@@ -90,6 +90,13 @@ fn rare_races_around_a_sync_agree_with_the_model() {
     }
 }
 
+/// A schedule switches off while a wire wants "on". After a power cut, the board's own store lacks
+/// the schedule. The wire has not changed, so the output stays off.
+#[test]
+fn off_from_a_lost_rule_agrees_with_the_model() {
+    assert_eq!(run(88_570, Bugs::default()).err(), None);
+}
+
 #[test]
 fn bugs_are_found() {
     for (bug, symptom) in [

@@ -246,9 +246,7 @@ impl Model {
 
     pub(super) fn restart(&mut self, view: &View) {
         self.has_lagged |= self.has_lost_plain_wire(view);
-        self.rules = Rules::default();
-        self.rules.mode = view.mode();
-        self.rules.replace(&view.rules());
+        self.rules.restart(view);
         self.rules.may_lag = self.has_lagged;
         if self.has_lagged || self.rules.len() == 0 && view.has_had_rules {
             self.base = Maybe;

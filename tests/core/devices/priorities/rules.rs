@@ -162,6 +162,8 @@ pub(super) struct Rules {
     pub(super) level: Fact,
     /// Under `latest`, the level may be one that no rule wants, until the next change.
     pub(super) may_lag: bool,
+    /// Under `latest`, the last change may be the "off" of a rule that the board's store has lost.
+    may_stay_off: bool,
     /// No rule has acted in the last update.
     pub(super) is_quiet: bool,
 }
@@ -194,6 +196,16 @@ impl Rules {
             }
         }
         self.level = Maybe;
+    }
+
+    /// Starts again with the rules in the board's own store, which may be outdated.
+    pub(super) fn restart(&mut self, view: &View) {
+        let rules = view.rules();
+        let has_lost_rule = self.iter().any(|rule| !rules.contains(&rule));
+        let may_stay_off = self.may_stay_off || has_lost_rule;
+
+        *self = Rules { mode: view.mode(), may_stay_off, ..Rules::default() };
+        self.replace(&rules);
     }
 
     /// Updates the level, and returns whether that was a change that ends a plain override.
@@ -239,8 +251,9 @@ impl Rules {
         }
 
         self.may_lag &= has_changed != Yes;
+        self.may_stay_off &= has_changed != Yes;
         if self.level == Maybe && !self.may_lag {
-            self.level = consensus;
+            self.level = if self.may_stay_off { consensus.min(Maybe) } else { consensus };
         }
         has_changed
     }
