@@ -15,6 +15,7 @@ mod board;
 mod checks;
 mod clients;
 mod full_store;
+mod guards;
 mod installations;
 mod limits;
 mod outputs;

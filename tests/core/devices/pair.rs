@@ -11,7 +11,7 @@ use solder_control::device::controller::{
 };
 use solder_control::device::txn::{delete, put};
 use solder_control::device::{
-    Action, BoardList, Calendar, EffectError, Failure, Location, Outcome, Report,
+    Action, BoardList, Calendar, EffectError, Failure, KeyRow, Location, Outcome, Report,
 };
 
 use super::store::Store;
@@ -108,6 +108,13 @@ impl Pair {
     }
 
     pub(super) fn start(&mut self, at: usize) {
+        let rows = Vec::from_iter(self.store.rows.values().cloned());
+        self.start_offline(at, &rows);
+        self.connect(at, true);
+    }
+
+    /// Starts a board without a quorum. `rows` are the keys in its own store.
+    pub(super) fn start_offline(&mut self, at: usize, rows: &[KeyRow]) {
         let board = &mut self.boards[at];
         board.starts += 1;
         board.watched = self.store.history.len();
@@ -123,12 +130,10 @@ impl Pair {
             guards: Some(board.guard_file.clone()),
             bugs: Bugs::default(),
         };
-        let rows = Vec::from_iter(self.store.rows.values().cloned());
         let local = board.durable_file.clone().into_iter().chain(board.live_file.clone()).collect();
-        board.controller = Some(Controller::new(config, &rows, local, &board.durable_file));
+        board.controller = Some(Controller::new(config, rows, local, &board.durable_file));
         (board.started, board.is_connected) = (self.now, false);
         self.settle();
-        self.connect(at, true);
     }
 
     pub(super) fn connect(&mut self, at: usize, is_connected: bool) {

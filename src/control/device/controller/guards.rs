@@ -97,24 +97,23 @@ impl Controller {
         }
     }
 
-    /// Drops the guards that are no longer needed. An empty guard records the end of an override
-    /// until the cluster has that too.
+    /// Drops the guards that are no longer needed. An empty guard records the end of an override.
+    /// It stays even when the cluster has that too, because a power cut can return this board's own
+    /// store to a state that still has the override.
     pub(super) fn prune_guards(&mut self) {
         if !self.link.has_synced {
             return;
         }
 
         self.guards.wanted.retain(|name, guard| {
-            let keys = self.keys.device(name);
             if self.devices.get(name).is_some_and(|device| device.output.is_some()) {
-                let is_unreplicated = guard.version > keys.saved_version();
-                return guard.limit.is_some() || guard.off.is_some() || is_unreplicated;
+                return guard.limit.is_some() || guard.off.is_some() || guard.version != NO_VERSION;
             }
 
             // If the output returns to the config, its limit and its rules return from their keys.
             guard.limit = None;
             guard.limit_revision = 0;
-            guard.off.is_some() && keys.rows.keys().any(KeyPart::is_automation)
+            guard.off.is_some() && self.keys.device(name).rows.keys().any(KeyPart::is_automation)
         });
     }
 
