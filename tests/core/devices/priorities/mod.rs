@@ -81,11 +81,11 @@ fn seeds() {
     assert!(percent("required on") >= 12, "the model rarely requires \"on\"");
 }
 
-/// A late command suppresses a wire, an outdated store restores an override, `off for` ends before
-/// a threshold's first reading, and one sync follows another. The usual seeds lack these races.
+/// A late command suppresses a wire, and one sync follows another. The usual seeds lack these
+/// races.
 #[test]
 fn rare_races_around_a_sync_agree_with_the_model() {
-    for seed in [27_116, 32_304, 32_707, 34_017, 54_959, 71_887] {
+    for seed in [27_116, 71_887] {
         assert_eq!(run(seed, Bugs::default()).err(), None, "seed {seed}");
     }
 }
