@@ -2,6 +2,8 @@
 //!
 //! The target is the cluster that the mirror writes. The checkpoint records how far the source has
 //! been copied, and which target revisions are *foreign*, which means written by other clients.
+//! The mirror must not delete their keys. The checkpoint also keeps a sample of a copied value, by
+//! which a restarted mirror recognizes its source.
 //!
 //! The transaction succeeds only if the stored checkpoint is unchanged. So the keys and the
 //! checkpoint stay in step, even after a crash, a lost response, or the start of a second mirror.
