@@ -36,6 +36,15 @@ pub(in crate::devices) enum Observation<'a> {
     Answered(usize, &'a Outcome),
 }
 
+/// The seconds since noon, rounded as by a process that has run since `started`.
+fn read_clock(offset_s: Option<i64>, started: Duration, now: Duration) -> Reading {
+    let elapsed_ms = started.as_millis() + (now - started).as_millis();
+    match offset_s {
+        Some(offset_s) => Reading::Number(offset_s + elapsed_ms as i64 / 1000),
+        None => Reading::Unknown,
+    }
+}
+
 impl World {
     pub(in crate::devices) fn observe(&mut self, at: usize, observation: Observation<'_>) {
         let is_running = self.is_running(at);
@@ -43,6 +52,9 @@ impl World {
         let board = &self.boards[at];
         let Some(observer) = self.observers.get_mut(at) else { return };
         observer.view.now = now;
+        if let Some(process) = &board.process {
+            observer.view.clock = read_clock(self.clock_offset_s, process.started, now);
+        }
 
         match observation {
             Observation::Started(rows) => {
@@ -126,12 +138,8 @@ impl World {
         let Some(observer) = self.observers.get_mut(at) else { return };
         let Some(process) = &board.process else { return };
 
-        let elapsed_ms = process.started.as_millis() + (now - process.started).as_millis();
         observer.view.now = now;
-        observer.view.clock = match self.clock_offset_s {
-            Some(offset_s) => Reading::Number(offset_s + elapsed_ms as i64 / 1000),
-            None => Reading::Unknown,
-        };
+        observer.view.clock = read_clock(self.clock_offset_s, process.started, now);
 
         if process.cut_off_since.is_some_and(|since| now >= since + CUT_OFF_AFTER)
             || observer.unsynced_since.is_some_and(|since| now >= since + LEASE_TTL)

@@ -97,6 +97,12 @@ fn off_from_a_lost_rule_agrees_with_the_model() {
     assert_eq!(run(88_570, Bugs::default()).err(), None);
 }
 
+/// A schedule arrives just after its window has closed, so it does not end a manual "on".
+#[test]
+fn a_window_that_has_just_closed_agrees_with_the_model() {
+    assert_eq!(run(25_153, Bugs::default()).err(), None);
+}
+
 #[test]
 fn bugs_are_found() {
     for (bug, symptom) in [
