@@ -18,6 +18,8 @@ direction = "output"
 [devices.lamp]
 line = "GPIO18"
 direction = "output"
+[devices.fan]
+virtual = true
 "#;
 
 const THERMOSTAT: &str = "wire house/temp house/heater --below 25 --until 26";
@@ -197,4 +199,86 @@ fn limited_users_cannot_change_limits_or_read_through_conditions() {
     house.rejects(&format!("{guest} put devices/house/heater/schedule '{rule}'"), "house/temp");
     house.prints(&format!("combine house/heater any {guest}"), "any rule");
     assert!(!house.prints(&format!("automations {guest}"), "limit").contains("house/gone"));
+}
+
+#[test]
+fn rejects_cycles_in_which_an_output_undoes_its_own_change() {
+    let Some(house) = House::start() else { return };
+    let cycle = "house/heater -> house/fan -> house/heater";
+    house.prints("wire house/heater house/fan", "switches");
+    house.rejects("gpio limit house/heater --while 'house/fan off'", cycle);
+    house.rejects(&format!("gpio {THERMOSTAT} --while 'house/fan off'"), cycle);
+
+    // A wire or an edit can close the cycle too.
+    house.prints("limit house/heater --while 'house/lamp on'", "only while");
+    house.prints("wire house/fan house/lamp", "switches");
+    house.rejects("gpio wire house/fan house/lamp --invert", "cycle (loop)");
+}
+
+#[test]
+fn accepts_mutual_interlocks() {
+    let Some(house) = House::start() else { return };
+    let outputs = ["house/heater", "house/lamp", "house/fan"];
+    for output in outputs {
+        for other in outputs.into_iter().filter(|other| *other != output) {
+            house.prints(&format!("limit {output} --while '{other} off'"), "only while");
+        }
+    }
+
+    house.prints("set house/fan on", "is on");
+    house.rejects("gpio set house/lamp on", "it needs house/fan off");
+}
+
+#[test]
+fn accepts_lockouts_and_edits_of_stored_cycles() {
+    let Some(house) = House::start() else { return };
+    let thermostat = "wire house/temp house/heater";
+    house.prints(&format!("{thermostat} --below 5 --until 6 --while 'house/fan off'"), "switches");
+    house.prints("wire house/heater house/fan --hold 10m", "switches");
+    house.prints("wire house/heater house/fan --set on", "switches");
+
+    house.0.run("solder put devices/house/fan/wire/house/heater follow");
+    for edit in ["--below 7 --until 8", "--pause", "--resume"] {
+        house.prints(&format!("{thermostat} {edit}"), "below 7 until 8 while house/fan off");
+    }
+}
+
+#[test]
+fn unrelated_commands_do_not_mention_a_dangling_wire() {
+    let Some(house) = House::start() else { return };
+    let note = "house has no device gone";
+    house.0.run("solder put devices/house/lamp/wire/house/gone toggle");
+    for related in ["list", "automations", "set house/lamp on"] {
+        house.prints(related, note);
+    }
+
+    for unrelated in
+        ["set house/fan on", "get house/fan", "why house/fan", THERMOSTAT, WINDOW_LIMIT]
+    {
+        let printed = house.0.run(&format!("solder gpio {unrelated} 2>&1"));
+        assert!(!printed.contains(note), "{unrelated}: {printed}");
+    }
+}
+
+#[test]
+fn a_mistyped_command_lists_auto() {
+    let Some(house) = House::start() else { return };
+    house.rejects("gpio set house/lamp atuo", "auto, toggle or pulse");
+}
+
+#[test]
+fn why_explains_the_unknown_devices_of_rules() {
+    let Some(house) = House::start() else { return };
+    house.prints(THERMOSTAT, "switches");
+    house.prints("wire house/window house/lamp --while 'house/temp below 5 until 6'", "switches");
+    house.0.run("solder put devices/house/fan/wire/house/gone 'above 25 until 24'");
+    house.prints("why house/fan", "Note: house/gone is unknown: it does not exist");
+
+    house.0.set_degrees("garbage");
+    house.0.shows(
+        "solder gpio why house/heater",
+        "is off: threshold on house/temp: house/temp is unknown",
+    );
+    house.prints("why house/heater", "Note: house/temp is unknown: ");
+    house.prints("why house/lamp", "Note: house/temp is unknown: ");
 }

@@ -72,7 +72,7 @@ fn an_invalid_command_names_the_valid_commands() {
     let server = board(&["--name=kitchen"]);
     let response = call(&server, "PUT", "/devices/kitchen/GPIO17?command=onn", "");
     let expected =
-        "is not a valid level. Use on, off or a percentage such as 40%, or toggle or pulse";
+        "is not a valid level. Use on, off or a percentage such as 40%, or auto, toggle or pulse";
     assert!(response.status == 400 && response.text().contains(expected), "{}", response.text());
 }
 

@@ -33,7 +33,7 @@ pub enum Command {
 /// A text that is not a valid command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseCommandError {
-    #[error("{0}, or toggle or pulse")]
+    #[error("{0}, or auto, toggle or pulse")]
     UnknownWord(ActionError),
     #[error(transparent)]
     Action(#[from] ActionError),
@@ -165,7 +165,7 @@ mod tests {
         }
 
         let message = Command::parse("blink").unwrap_err().to_string();
-        assert!(message.ends_with("such as 40%, or toggle or pulse"), "{message}");
+        assert!(message.ends_with("such as 40%, or auto, toggle or pulse"), "{message}");
     }
 
     #[test]

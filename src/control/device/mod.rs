@@ -28,6 +28,7 @@ mod command;
 mod compat;
 mod control;
 pub mod controller;
+mod feedback;
 mod gate;
 mod level;
 mod limit;

@@ -9,7 +9,7 @@ use super::report::is_zero;
 use super::wiring::{Inventory, WiringCheck};
 use super::{
     Action, Automation, BoardList, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Feature,
-    KeyPart, Limit, ListedLine, WiringError,
+    KeyPart, Limit, ListedLine, WiringError, feedback,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -92,7 +92,8 @@ impl Overview {
             stored.is_some_and(|stored| Automation { is_paused: true, ..stored } == *automation);
 
         if !only_pauses {
-            return check.automation(part, automation);
+            check.automation(part, automation)?;
+            return feedback::check(self, output, part, &automation.to_string());
         }
         if self.boards.contains_key(&output.board) {
             check.require(output, Feature::Pausing)?;
@@ -103,7 +104,8 @@ impl Overview {
     /// Checks that the devices of a limit exist and fit it, and that the output's board enforces
     /// it.
     pub fn check_limit(&self, output: &DeviceName, limit: &Limit) -> Result<(), WiringError> {
-        WiringCheck { inventory: self, output }.limit(limit)
+        WiringCheck { inventory: self, output }.limit(limit)?;
+        feedback::check(self, output, &KeyPart::Limit, &limit.to_string())
     }
 
     /// Checks that the device is an output whose board can combine rules.

@@ -252,7 +252,7 @@ impl DeviceState {
     }
 
     /// Returns the automations that are valid and not paused.
-    pub(super) fn active_automations(&self) -> impl Iterator<Item = (KeyPart, Automation)> {
+    pub fn active_automations(&self) -> impl Iterator<Item = (KeyPart, Automation)> {
         self.automation_keys().filter_map(|(part, value)| match Automation::parse(&part, value) {
             Ok(automation) if !automation.is_paused => Some((part, automation)),
             _ => None,

@@ -31,6 +31,13 @@ pub enum WiringError {
     /// Each device switches the next. The first device is also the last.
     #[error("the wire would form a cycle (loop): {}", format_path(.0))]
     Cycle(Vec<DeviceName>),
+    /// Like `Cycle`, but through a condition of a rule or a limit.
+    #[error(
+        "this would form a cycle (loop) in which an output undoes its own change: {}. Remove one \
+         of its wires or conditions",
+        format_path(.0)
+    )]
+    UnstableCycle(Vec<DeviceName>),
 
     // Conditions.
     #[error("a condition needs {0}, which is not a device. `solder gpio list` shows all devices")]
@@ -176,8 +183,8 @@ impl WiringCheck<'_> {
         Ok(())
     }
 
-    /// Returns the shortest cycle that a wire from `input` closes. Conditions do not count, because
-    /// two outputs that name each other are the way to say "not both".
+    /// Returns the shortest cycle that a wire from `input` closes. `feedback` finds the cycles
+    /// through conditions.
     fn find_cycle(&self, input: &DeviceName) -> Option<Vec<DeviceName>> {
         // Search backwards along the wires. Each path ends at the output.
         let mut paths = VecDeque::from([vec![input.clone(), self.output.clone()]]);

@@ -48,7 +48,7 @@ fn problems(registry: &DeviceRegistry) -> Vec<ControlProblem> {
 }
 
 #[test]
-fn rejects_cycles_of_wires_but_not_of_conditions() {
+fn rejects_cycles_of_wires() {
     let wires = [("new/b/wire/new/a", "follow"), ("new/c/wire/new/b", "paused toggle")];
     let overview = cluster(&wires).overview();
 
@@ -57,7 +57,6 @@ fn rejects_cycles_of_wires_but_not_of_conditions() {
     assert!(matches!(check(&overview, "new/a", "new/a", "paused"), Err(WiringError::Cycle(_))));
 
     assert_eq!(check(&overview, "new/a", "new/c", "follow"), Ok(()));
-    assert_eq!(check(&overview, "new/door", "new/a", "follow while new/b off"), Ok(()));
 }
 
 #[test]

@@ -252,11 +252,7 @@ impl ReadScope {
 
 /// Describes the wires and access tokens that refer to a renamed or removed board or device.
 fn dangling_notes(api: &Api, registry: &DeviceRegistry) -> Vec<String> {
-    let boards: dangling::DevicesByBoard = registry
-        .boards()
-        .map(|(board, list)| (board.to_owned(), list.and_then(dangling::names)))
-        .collect();
-
+    let boards = devices_by_board(registry);
     let wires: Vec<(DeviceName, DeviceName)> = registry.wires().collect();
     let mut notes = dangling::wires(wires.iter().map(|(output, input)| (output, input)), &boards);
 
@@ -269,4 +265,31 @@ fn dangling_notes(api: &Api, registry: &DeviceRegistry) -> Vec<String> {
 
     notes.truncate(NOTES_MAX);
     notes
+}
+
+/// Describes the wires between `device` and a renamed or removed device.
+async fn dangling_notes_of(
+    api: &Api,
+    caller: &Caller,
+    device: &DeviceName,
+) -> HandlerResult<Vec<String>> {
+    if !matches!(caller, Caller::Trusted) {
+        return Ok(Vec::new());
+    }
+
+    let registry = view(api)?.read_stale().await?;
+    let wires: Vec<(DeviceName, DeviceName)> =
+        registry.wires().filter(|(output, input)| output == device || input == device).collect();
+
+    let boards = devices_by_board(&registry);
+    let mut notes = dangling::wires(wires.iter().map(|(output, input)| (output, input)), &boards);
+    notes.truncate(NOTES_MAX);
+    Ok(notes)
+}
+
+fn devices_by_board(registry: &DeviceRegistry) -> dangling::DevicesByBoard {
+    registry
+        .boards()
+        .map(|(board, list)| (board.to_owned(), list.and_then(dangling::names)))
+        .collect()
 }

@@ -22,7 +22,7 @@ use solder_edge::devices::{Command, IfOffline, resolve_device, sensor_names};
 
 use super::{
     Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerError, HandlerResult, bad_request,
-    client, overview, send_command, withdraw,
+    client, dangling_notes_of, overview, send_command, withdraw,
 };
 use crate::api::codec::query::{self, Query};
 use crate::api::codec::send_error;
@@ -98,11 +98,11 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     };
     let sender = client(api, caller, exchange, client_name);
     let command = Command::parse(&text).map_err(bad_request)?;
-    let reply = send_command(api, caller, &device, &command, &sender, when).await?;
 
-    let mut notes = overview.notes.clone();
+    let mut notes = dangling_notes_of(api, caller, &device).await?;
     notes.extend(old_board_note(&overview, &device, &command));
 
+    let reply = send_command(api, caller, &device, &command, &sender, when).await?;
     let mut response = json!({
         "device": device.to_string(),
         "state": reply.state.to_string(),

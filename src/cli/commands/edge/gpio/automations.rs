@@ -12,7 +12,7 @@ use super::list::filter_board;
 use super::output_key::OutputKey;
 use super::schedule::{self, ScheduleArgs};
 use super::wire::{self, WireArgs};
-use super::{combine, limit, lookup_stored, overview_with_notes, requests, rule};
+use super::{combine, limit, lookup_stored, requests, rule};
 use crate::{CliResult, Format, Output, Session};
 
 pub(super) const SCHEDULE_SOURCE: &str = "schedule";
@@ -85,7 +85,7 @@ pub(super) async fn run(command: RulesCommand, session: &Session) -> CliResult {
 }
 
 async fn remove(args: &RemoveArgs, session: &Session) -> CliResult {
-    let overview = &overview_with_notes(session).await?;
+    let overview = &requests::overview(session).await?;
     let part = match &*args.input {
         SCHEDULE_SOURCE => KeyPart::Schedule,
         LIMIT_SOURCE => KeyPart::Limit,

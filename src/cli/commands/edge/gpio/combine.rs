@@ -7,7 +7,7 @@ use clap::Args;
 use solder_control::device::{Combine, DeviceName, KeyPart, Overview};
 
 use super::output_key::OutputKey;
-use super::{lookup, output_state, overview_with_notes, require_current_server};
+use super::{lookup, output_state, requests, require_current_server};
 use crate::support::prompt;
 use crate::{CliError, CliResult, Session, print_line};
 
@@ -22,7 +22,7 @@ pub(crate) struct CombineArgs {
 }
 
 pub(super) async fn run(args: CombineArgs, session: &Session) -> CliResult {
-    let overview = &overview_with_notes(session).await?;
+    let overview = &requests::overview(session).await?;
     require_current_server(overview, "`gpio combine`")?;
     let output = lookup(&args.output, overview)?;
     overview.check_combine(&output)?;

@@ -17,8 +17,8 @@ use solder_control::device::{
 use super::automations::{LIMIT_SOURCE, ORPHAN_STATUS};
 use super::output_key::{OutputKey, conflict};
 use super::{
-    conditions, is_current_server, is_orphan, lookup, lookup_stored, output_state,
-    overview_with_notes, requests, require_current_server,
+    conditions, is_current_server, is_orphan, lookup, lookup_stored, output_state, requests,
+    require_current_server,
 };
 use crate::{CliError, CliResult, Format, Output, Session, print_line};
 
@@ -52,7 +52,7 @@ impl LimitArgs {
 }
 
 pub(super) async fn run(args: LimitArgs, session: &Session) -> CliResult {
-    let overview = &overview_with_notes(session).await?;
+    let overview = &requests::overview(session).await?;
 
     // Removal works through any server, so that a user can clean up after a downgrade.
     if !args.remove {

@@ -161,7 +161,7 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
         GpioCommand::List { board, all } => {
             list::print(&requests::overview(session).await?, board.as_deref(), all, session)
         }
-        GpioCommand::Get { device } => get(&device, &overview_with_notes(session).await?, session),
+        GpioCommand::Get { device } => get(&device, &requests::overview(session).await?, session),
         GpioCommand::Set(args) => set::run(args, session).await,
         GpioCommand::Why { output } => why::run(&output, session).await,
         GpioCommand::Pulse { device } => print_line(
@@ -188,13 +188,6 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
     }
 }
 
-/// Fetches the overview, and prints its notes.
-async fn overview_with_notes(session: &Session) -> CliResult<Overview> {
-    let overview = requests::overview(session).await?;
-    print_notes(overview.notes.iter().map(String::as_str));
-    Ok(overview)
-}
-
 /// Servers before version 0.3 report no protocol. They also omit limits and overrides.
 fn is_current_server(overview: &Overview) -> bool {
     overview.protocol != 0
@@ -208,14 +201,6 @@ fn require_current_server(overview: &Overview, feature: &str) -> CliResult {
         "the server runs an older version of Solder, which has no {feature}. Upgrade that server, \
          or use another board"
     )))
-}
-
-/// Prints notes, such as references to missing devices, to standard error. They are easy to
-/// overlook in a list.
-fn print_notes<'a>(notes: impl IntoIterator<Item = &'a str>) {
-    for note in notes {
-        errln!("Note: {note}");
-    }
 }
 
 /// Resolves a device name. A malformed name is a usage error. An unknown name is an ordinary error,

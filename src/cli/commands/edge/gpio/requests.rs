@@ -15,7 +15,7 @@ use solder_control::device::{
     Action, Command, Control, DeviceName, DeviceState, Opinion, Overview, Priority,
 };
 
-use super::{compat, print_notes, require_current_server};
+use super::{compat, require_current_server};
 use crate::{CliError, CliResult, Session, store};
 
 /// The timeout of a device command. It is long because a device can be an external program.
@@ -245,6 +245,8 @@ async fn request(
     let response = session.client.page_of_led(method, &path, timeout).await?;
 
     let response: Value = serde_json::from_str(&response).unwrap_or_default();
-    print_notes(response["notes"].as_array().into_iter().flatten().filter_map(Value::as_str));
+    for note in response["notes"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        errln!("Note: {note}");
+    }
     Ok(CommandResponse::decode(&response))
 }

@@ -7,7 +7,7 @@ use solder_control::device::{Automation, Days, KeyPart, Rule, TimeOfDay, Window}
 
 use super::conditions::ConditionArgs;
 use super::output_key::OutputKey;
-use super::overview_with_notes;
+use super::requests;
 use super::rule::{self, ChangeArgs};
 use crate::{CliError, CliResult, Session};
 
@@ -73,7 +73,7 @@ pub(super) async fn run(args: ScheduleArgs, session: &Session) -> CliResult {
         ));
     }
 
-    let overview = &overview_with_notes(session).await?;
+    let overview = &requests::overview(session).await?;
     let output = args.change.lookup(&args.output, overview)?;
     let key = OutputKey::read(output, KeyPart::Schedule, session).await?;
     if removes_all {

@@ -14,6 +14,8 @@
 //! priority. The first priority that wants a level decides. An *override* is a command that holds a
 //! level against the rules. This module only adds the stored rules and the current readings.
 
+use std::collections::BTreeSet;
+
 use solder_control::device::{
     Control, DeviceName, DeviceState, Feature, Gate, GateStatus, Health, Opinion, Overview,
     Priority,
@@ -21,7 +23,7 @@ use solder_control::device::{
 
 use super::automations::{SCHEDULE_SOURCE, describe_progress};
 use super::list::describe_cause;
-use super::{limit, lookup, output_state, overview_with_notes, require_current_server, with_unit};
+use super::{limit, lookup, output_state, requests, require_current_server, with_unit};
 use crate::{CliResult, Format, Output, Session, print_line};
 
 const PRIORITIES: [(Priority, &str); 5] = [
@@ -33,7 +35,7 @@ const PRIORITIES: [(Priority, &str); 5] = [
 ];
 
 pub(super) async fn run(name: &str, session: &Session) -> CliResult {
-    let overview = &overview_with_notes(session).await?;
+    let overview = &requests::overview(session).await?;
     require_current_server(overview, "`gpio why`")?;
 
     let output = &lookup(name, overview)?;
@@ -217,14 +219,7 @@ impl Explanation<'_> {
         if let Some(wanted) = &self.state.wanted {
             notes.push(format!("'{}' was requested: {}", wanted.level, wanted.why));
         }
-
-        for input in self.state.wires.keys() {
-            if let Some(state) = self.overview.devices.get(input)
-                && state.health != Health::Healthy
-            {
-                notes.push(format!("{input} is unknown: {}", state.reason));
-            }
-        }
+        notes.extend(self.unknown_inputs());
 
         let Some(control) = &self.control else { return notes };
         if control.needs_clock {
@@ -236,6 +231,26 @@ impl Explanation<'_> {
                 "to let the rules decide, run `solder gpio set {} auto`",
                 self.output
             ));
+        }
+        notes
+    }
+
+    /// Explains each unknown device that an active rule reads, as its input or in a condition.
+    fn unknown_inputs(&self) -> Vec<String> {
+        let mut inputs = BTreeSet::new();
+        for (part, automation) in self.state.active_automations() {
+            inputs.extend(automation.inputs(&part).map(DeviceName::to_string));
+        }
+
+        let mut notes = Vec::new();
+        for input in inputs {
+            let reason = match self.overview.devices.get(&input) {
+                None => "it does not exist, or you may not read it",
+                Some(state) if state.health == Health::Healthy => continue,
+                Some(state) if state.reason.is_empty() => "its board has not read it yet",
+                Some(state) => &state.reason,
+            };
+            notes.push(format!("{input} is unknown: {reason}"));
         }
         notes
     }

@@ -16,7 +16,7 @@ use solder_control::device::{
 use super::automations::SCHEDULE_SOURCE;
 use super::conditions::ConditionArgs;
 use super::output_key::OutputKey;
-use super::overview_with_notes;
+use super::requests;
 use super::rule::{self, ChangeArgs};
 use crate::{CliError, CliResult, Session, values};
 
@@ -168,7 +168,7 @@ pub(super) async fn run(args: WireArgs, session: &Session) -> CliResult {
         ));
     }
 
-    let overview = &overview_with_notes(session).await?;
+    let overview = &requests::overview(session).await?;
     let part = match &*args.input {
         SCHEDULE_SOURCE if pause || resume || remove => KeyPart::Schedule,
         input => KeyPart::Wire(args.change.lookup(input, overview)?),
