@@ -225,3 +225,18 @@ fn check_config_reads_the_settings_of_the_service() {
     );
     assert!(!check(&["--log-level=debug"]).contains("kitchen"), "flags describe another server");
 }
+
+#[test]
+fn join_changes_the_drop_in_that_has_the_url() {
+    let settings = "listen-client-urls = \"http://ADDRESS\"\n";
+    let service = Service::new("ActiveState=active\nSubState=running\n", settings);
+    let main_file = service.read("solder.toml");
+    fs::create_dir(service.dir.path().join("conf.d")).unwrap();
+    fs::write(service.dir.path().join("conf.d/cluster.toml"), "discovery = 'mdns'\n").unwrap();
+
+    let (status, _, errors) = service.join("", &[URL]);
+
+    assert_eq!(status, 0, "{errors}");
+    assert_eq!(service.read("conf.d/cluster.toml"), format!("discovery = \"{URL}\"\n"));
+    assert_eq!(service.read("solder.toml"), main_file);
+}

@@ -10,7 +10,8 @@ use super::board::Ended;
 use crate::support::runner;
 use crate::support::server::free_address;
 
-/// With a file `broken`, each start fails.
+/// With a file `broken`, the next start and each reload fail. A reload does not wait for the
+/// server.
 const SYSTEMCTL: &str = r#"#!/bin/sh
 cd "$SYSTEMD"
 runs() { grep -qs 'State:.[RSDT]' "/proc/$(cat pid)/status"; }
@@ -20,6 +21,7 @@ stop() {
 }
 case "$1" in
     stop) stop ;;
+    reload) [ ! -e broken ] && runs && kill -HUP "$(cat pid)" ;;
     restart)
         stop
         echo x >>restarts

@@ -186,7 +186,7 @@ fn every_help_has_an_example_and_the_main_help_groups_its_flags() {
 #[test]
 fn a_mistaken_verb_gets_a_tip() {
     let mut cases = vec![("rm foo", "'solder del'"), ("list", "'solder ls'")];
-    cases.extend(cfg!(feature = "gpio").then_some(("device add foo", "config file")));
+    cases.extend(cfg!(feature = "gpio").then_some(("device add foo", "--line")));
     for (line, tip) in cases {
         let output = runner::command(env!("CARGO_BIN_EXE_solder"))
             .args(line.split(' '))

@@ -186,8 +186,16 @@ fn check_config_tells_what_this_machine_does_not_have() {
         let output =
             command.args(["check-config", "--config-file", &file(&directory, text)]).output();
         let output = output.expect("solder runs");
-        assert_eq!((output.status.code(), &*output.stderr), (Some(0), &[][..]));
-        String::from_utf8(output.stdout).expect("UTF-8")
+        assert_eq!(output.status.code(), Some(0));
+
+        // The hardware warnings also go to standard error.
+        let stdout = String::from_utf8(output.stdout).expect("UTF-8");
+        let (_, warnings) = stdout.split_once("# This machine\n").unwrap_or_default();
+        assert_eq!(
+            String::from_utf8_lossy(&output.stderr),
+            warnings.replace("# warning", "Warning")
+        );
+        stdout
     };
     let told = check(
         "[devices.lamp]\nline = 'no such line'\ndirection = output\n[devices.act]\nled = 'no such LED'\n\
@@ -298,7 +306,8 @@ fn a_time_that_was_meant_in_milliseconds() {
     };
     let expected =
         "line 3: device bell: debounce = 20 means 20 seconds. For milliseconds, write \"20ms\"";
-    assert_eq!(warnings("20"), [expected]);
+    let path = directory.path().join("solder.toml");
+    assert_eq!(warnings("20"), [format!("{}: {expected}", path.display())]);
     for clear in ["20ms", "0.02", "'2 s'"] {
         assert_eq!(warnings(clear), [""; 0], "{clear}");
     }
@@ -382,4 +391,18 @@ fn virtual_switches_do_not_share_a_line() {
 fn warns_about_a_missing_alert_program() {
     let report = check_config("on-alert = '/none/notify'").expect("valid");
     assert!(report.contains("# warning: on-alert: cannot run /none/notify"), "{report}");
+}
+
+#[test]
+fn pwm_accepts_a_line_with_hardware_pwm() {
+    let directory = TempDir::new().expect("a temporary directory");
+    let arguments = |pwm: &str| {
+        format!("--config-file {}", file(&directory, &format!("[devices.fan]\npwm = '{pwm}'")))
+    };
+
+    for pwm in ["GPIO18", "gpio 18", "pin12"] {
+        let devices = settings(&arguments(pwm)).devices.expect("a device").devices;
+        assert_eq!(devices["fan"].line, "GPIO18");
+    }
+    assert!(refusal(&arguments("GPIO17")).contains("GPIO12, GPIO13, GPIO18 or GPIO19"));
 }

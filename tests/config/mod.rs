@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use crate::support::{golden, runner};
 
 mod devices;
+mod drop_ins;
 mod service;
 mod services;
 mod state_directory;

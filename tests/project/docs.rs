@@ -141,10 +141,14 @@ fn the_two_commands() {
     Store::start(&args.split(' ').collect::<Vec<_>>());
 }
 
-/// The board of the README's examples, with the README's config file and simulated GPIO lines.
+/// The board of the README's examples, with the README's lamp and simulated GPIO lines.
 fn kitchen_board() -> Store {
+    // This command needs a service. `cli::gpio_add` checks that it writes this table.
+    assert!(readme().contains("sudo solder gpio add lamp --line GPIO17 --output\n"));
+    let lamp = "[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n";
+
     let config = tempfile::NamedTempFile::new().expect("a temporary file");
-    fs::write(&config, blocks(&readme(), "toml").join("\n")).expect("a writable file");
+    fs::write(&config, lamp).expect("a writable file");
     let config = config.path().to_str().expect("UTF-8");
     Store::start(&["serve", "--name", "kitchen", "--gpio", "simulated", "--config-file", config])
 }

@@ -100,10 +100,6 @@ run_block() {
         [[ $1 =~ $prompt ]] || die "$page: expected a prompt: $1"
         machine=${BASH_REMATCH[1]} command=${BASH_REMATCH[2]} expected=''
         shift
-        while [[ $command == *'<<EOF'* && $command != *$'\nEOF' ]]; do
-            command+=$'\n'${1?a here-document has no end}
-            shift
-        done
         while [[ $# -gt 0 && ! $1 =~ $prompt ]]; do
             expected+=$1$'\n'
             shift

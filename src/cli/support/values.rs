@@ -94,7 +94,10 @@ pub(crate) fn allow_dashes(command: Command, args: &[OsString]) -> Command {
 
 fn allow_hyphen_values(command: Command) -> Command {
     let allow = |arg: Arg| {
-        if arg.get_action().takes_values() && !arg.is_last_set() {
+        // A flag whose value is optional would take the next flag as its value.
+        let is_optional =
+            !arg.is_positional() && arg.get_num_args().is_some_and(|count| count.min_values() == 0);
+        if arg.get_action().takes_values() && !arg.is_last_set() && !is_optional {
             arg.allow_hyphen_values(true)
         } else {
             arg

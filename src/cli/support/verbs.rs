@@ -16,7 +16,7 @@ struct Tip {
     text: &'static str,
 }
 
-const TIPS: [Tip; 4] = [
+const TIPS: [Tip; 3] = [
     Tip {
         usage: "solder [",
         verbs: &["rm", "remove", "delete"],
@@ -27,11 +27,6 @@ const TIPS: [Tip; 4] = [
         usage: "solder check [",
         verbs: &["config"],
         text: "to validate the settings, use 'solder check-config'",
-    },
-    Tip {
-        usage: "solder gpio [",
-        verbs: &["add", "rm", "remove"],
-        text: "add and remove devices in the board's config file",
     },
 ];
 

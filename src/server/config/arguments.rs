@@ -35,6 +35,11 @@ impl Flags {
         Flags { values, discovery_only: false }
     }
 
+    /// Sets `--config-file`.
+    pub fn set_config_file(&mut self, path: String) {
+        self.values.insert("config-file", path);
+    }
+
     /// Like `from_pairs`, but with the defaults of a standalone discovery service.
     pub fn for_discovery(pairs: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Flags {
         Flags { discovery_only: true, ..Flags::from_pairs(pairs) }

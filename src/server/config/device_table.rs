@@ -25,7 +25,7 @@ use solder_control::device::{
     DeviceKind, Failsafe, Interlock, Level, OutputRules, RulesError, parse_level,
 };
 use solder_edge::devices::{
-    Bias, DeviceConfig, Drive, HardwareKind, NameError, Pwm, SensorConfig, SensorSource,
+    Bias, DeviceConfig, Drive, HardwareKind, NameError, Pwm, PwmTarget, SensorConfig, SensorSource,
     parse_line_name, unit_of_sensor, validate_name,
 };
 use solder_edge::mqtt::{classes, units_of};
@@ -217,6 +217,17 @@ pub enum DeviceTableError {
     Rules(RulesError),
 }
 
+/// Returns every key that some kind of device allows.
+pub fn device_keys() -> Vec<&'static str> {
+    let mut keys = Vec::new();
+    for key in KINDS.iter().flat_map(Kind::allowed_keys) {
+        if !keys.contains(&key) {
+            keys.push(key);
+        }
+    }
+    keys
+}
+
 /// Returns the device's name and configuration.
 pub(super) fn parse(section: &Section<'_>) -> Result<(String, DeviceConfig), ConfigError> {
     let name = validate_name(section.name)
@@ -299,8 +310,7 @@ impl Section<'_> {
             if let Some(entry) = self.entry("pin").or_else(|| self.entry("gpio")) {
                 return Err(self.unknown_key(entry, Hint::Similar("line")));
             }
-            let all_keys: Vec<_> = KINDS.iter().flat_map(Kind::allowed_keys).collect();
-            self.reject_unknown_keys(&all_keys)?;
+            self.reject_unknown_keys(&device_keys())?;
             return Err(self.error(DeviceTableError::NoLine));
         };
 
@@ -363,7 +373,7 @@ impl Section<'_> {
 
     fn pwm_output(&self) -> Result<DeviceConfig, ConfigError> {
         let pwm = self.pwm()?;
-        let channel_name = format!("{}:{}", pwm.chip, pwm.channel);
+        let channel_name = pwm.target.to_string();
         let line = self.get("line", parse_line_name)?.unwrap_or(channel_name);
         let is_active_low = self.get("active-low", parse_bool)?.unwrap_or(false);
 
@@ -411,7 +421,7 @@ impl Section<'_> {
     }
 
     fn pwm(&self) -> Result<Pwm, ConfigError> {
-        let (chip, channel) = self.get("pwm", parse_pwm_channel)?.unwrap_or_default();
+        let target = self.get("pwm", parse_pwm_target)?.expect("this key selects the kind");
         let servo_range = self.servo_range()?;
 
         let default_period =
@@ -424,7 +434,7 @@ impl Section<'_> {
             return Err(self.error(DeviceTableError::PulseExceedsPeriod));
         }
 
-        Ok(Pwm { chip, channel, period, servo_range })
+        Ok(Pwm { target, period, servo_range })
     }
 
     /// Returns the shortest and longest pulse, or `None` if the output is not a servo.
@@ -601,12 +611,19 @@ fn parse_number(text: &str) -> Result<f64, ValueError> {
     }
 }
 
-/// Parses `pwmchip0:1` into the chip and the channel.
-fn parse_pwm_channel(text: &str) -> Result<(String, u32), ValueError> {
+/// Parses a chip and channel such as `pwmchip0:1`, or a line with hardware PWM such as `GPIO18`.
+fn parse_pwm_target(text: &str) -> Result<PwmTarget, ValueError> {
     let invalid = || ValueError::InvalidPwmChannel { text: text.into() };
-    let (chip, channel) = input::unquote(text).rsplit_once(':').ok_or_else(invalid)?;
-    let channel = channel.parse().map_err(|_| invalid())?;
-    Ok((chip.to_owned(), channel))
+    if let Some((chip, channel)) = input::unquote(text).rsplit_once(':') {
+        let channel = channel.parse().map_err(|_| invalid())?;
+        return Ok(PwmTarget::Channel { chip: chip.to_owned(), channel });
+    }
+
+    let line = parse_line_name(text).map_err(|_| invalid())?;
+    match line.strip_prefix("GPIO").map(str::parse) {
+        Some(Ok(number @ (12 | 13 | 18 | 19))) => Ok(PwmTarget::Gpio(number)),
+        _ => Err(invalid()),
+    }
 }
 
 /// Returns `None` for `never`.

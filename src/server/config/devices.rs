@@ -168,8 +168,9 @@ fn warn_about_missing_units(section: &Section<'_>, warnings: &mut Vec<String>) {
 
         if seconds >= 1.0 {
             warnings.push(format!(
-                "line {line}: device {}: {key} = {text} means {text} seconds. For milliseconds, \
-                 write \"{text}ms\"",
+                "{}: line {line}: device {}: {key} = {text} means {text} seconds. For \
+                 milliseconds, write \"{text}ms\"",
+                section.path.display(),
                 section.name
             ));
         }

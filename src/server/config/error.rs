@@ -3,7 +3,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use solder_base::input::{
@@ -18,6 +18,7 @@ use solder_edge::services::{self, DefinitionError};
 use solder_node::join::JoinUrlError;
 
 use super::authentication::TokenOptionError;
+use super::definitions::Definition;
 #[cfg(feature = "gpio")]
 use super::device_table::DeviceTableError;
 use super::file::{FileError, TableName};
@@ -36,8 +37,22 @@ pub enum ConfigError {
     Conflict(#[from] ConflictError),
     #[error("{}: {source}", path.display())]
     File { path: PathBuf, source: FileError },
-    #[error("{}: cannot read the config file: {source}{}", path.display(), read_advice(source))]
+    #[error("{}: cannot read the config file: {source}{}", path.display(), read_advice(path, source))]
     ReadFile { path: PathBuf, source: io::Error },
+    #[error(
+        "{}: line {line}: {} is already defined in {}, line {}. Remove one of the definitions",
+        path.display(), first.item, first.path.display(), first.line
+    )]
+    Duplicate { path: PathBuf, line: usize, first: Box<Definition> },
+    #[error("{}: not a regular file. Put the settings in a regular file", path.display())]
+    NotRegularFile { path: PathBuf },
+    #[error("{}: the file name is not UTF-8. Rename the file", path.display())]
+    FileNameNotUtf8 { path: PathBuf },
+    #[error(
+        "{path} belongs to user {owner}, who does not own solder.toml. If you trust its files, run \
+         `sudo chown -R root {path}`"
+    )]
+    UntrustedDirectory { path: PathBuf, owner: u32 },
     #[error(
         "{}: this build of Solder does not support devices. Remove them from the file",
         path.display()
@@ -61,11 +76,16 @@ impl ConfigError {
         }
     }
 
+    /// Returns a function for `map_err` that adds `path` to an I/O error.
+    pub(super) fn reading(path: &Path) -> impl FnOnce(io::Error) -> ConfigError {
+        move |source| ConfigError::ReadFile { path: path.to_owned(), source }
+    }
+
     /// Returns the line, flag or variable to fix, or `None` if the error is not about a single one.
     pub fn origin(&self) -> Option<Origin> {
         match self {
             Self::Setting { location, .. } => Some(location.origin.clone()),
-            Self::Table { path, line, .. } => {
+            Self::Table { path, line, .. } | Self::Duplicate { path, line, .. } => {
                 Some(Origin::File { path: path.clone(), line: *line })
             }
             Self::File { path, source } => {
@@ -74,17 +94,25 @@ impl ConfigError {
             Self::VariableNotUtf8 { name } => Some(Origin::Variable { name: name.clone() }),
             Self::Conflict(_)
             | Self::ReadFile { .. }
+            | Self::NotRegularFile { .. }
+            | Self::FileNameNotUtf8 { .. }
+            | Self::UntrustedDirectory { .. }
             | Self::DevicesUnsupported { .. }
             | Self::CurrentDir(_) => None,
         }
     }
 }
 
-fn read_advice(error: &io::Error) -> &'static str {
-    match error.kind() {
-        io::ErrorKind::PermissionDenied => ". Run this command with sudo",
-        _ => "",
+fn read_advice(path: &Path, error: &io::Error) -> String {
+    if error.kind() != io::ErrorKind::PermissionDenied {
+        return String::new();
     }
+
+    let path = path.display();
+    format!(
+        ". Run this command with sudo. If the service cannot read it, run \
+         `sudo chgrp solder {path} && sudo chmod g+rX {path}`"
+    )
 }
 
 /// Settings that are valid separately, but not together.
@@ -226,7 +254,10 @@ pub enum ValueError {
         "unknown value {text:?}. Use auto, off or a simulation such as simulated:GPIO22=GPIO27"
     )]
     InvalidGpioBackend { text: String },
-    #[error("{text:?} is not a valid channel. Use CHIP:CHANNEL, such as pwmchip0:0")]
+    #[error(
+        "{text:?} is not a valid channel. Use CHIP:CHANNEL, such as pwmchip0:0, or a line with \
+         hardware PWM: GPIO12, GPIO13, GPIO18 or GPIO19"
+    )]
     InvalidPwmChannel { text: String },
     #[cfg(feature = "gpio")]
     #[error(transparent)]

@@ -39,6 +39,8 @@ pub struct KeySpec {
     pub help: &'static str,
     /// A *board profile*, a file of defaults for a kind of board, may set the key.
     pub in_profiles: bool,
+    /// A reload applies a change of the key. Other keys keep their value until a restart.
+    pub reloadable: bool,
 }
 
 impl Key {
@@ -52,7 +54,14 @@ impl Key {
         name: &'static str,
         value_name: &'static str,
     ) -> Key {
-        let spec = KeySpec { default: "", group, value_name, help: "", in_profiles: false };
+        let spec = KeySpec {
+            default: "",
+            group,
+            value_name,
+            help: "",
+            in_profiles: false,
+            reloadable: false,
+        };
         Key::new(name, Handling::Supported(spec))
     }
 
@@ -93,6 +102,11 @@ impl Key {
         self
     }
 
+    pub(super) const fn reloadable(mut self) -> Key {
+        self.spec_mut().reloadable = true;
+        self
+    }
+
     const fn spec_mut(&mut self) -> &mut KeySpec {
         match &mut self.handling {
             Handling::Supported(spec) => spec,
@@ -120,6 +134,10 @@ impl Key {
 
     pub(super) fn is_allowed_in_profiles(&self) -> bool {
         self.spec().is_some_and(|spec| spec.in_profiles)
+    }
+
+    pub(super) fn needs_restart(&self) -> bool {
+        self.spec().is_some_and(|spec| !spec.reloadable)
     }
 
     /// Looks up a key by its name or alias, ignoring case.

@@ -8,6 +8,7 @@
 //! - `ignored` takes the name, and the reason that the warning gives.
 //! - `switch` makes `--key` alone mean `--key=true`.
 //! - `in_profiles` lets a board profile, a file of defaults for a kind of board, set the key.
+//! - `reloadable` lets a reload change the key.
 
 use super::Key;
 
@@ -30,7 +31,7 @@ const ALWAYS_HASHED: &str = "Solder compares hashes at every compaction";
 pub const KEYS: &[Key] = &[
     Key::supported("Member", "config-file", "FILE").help(
         "TOML config file whose keys are the flag names. Flags and environment variables \
-         override it",
+         override it. If it is named solder.toml, Solder also reads conf.d/*.toml beside it",
     ),
     Key::supported("Member", "name", "NAME").help("Name of this member; default: the host name"),
     Key::supported("Member", "data-dir", "DIR").help(
@@ -228,7 +229,7 @@ pub const KEYS: &[Key] = &[
         "Do not publish healthy services as names like web.local, or this board while an \
          invitation is open",
     ),
-    Key::supported("Services", "on-alert", "PROGRAM").help(
+    Key::supported("Services", "on-alert", "PROGRAM").reloadable().help(
         "Run this program when a problem from `solder status` has lasted a minute, and \
          again when it is resolved",
     ),
@@ -245,12 +246,13 @@ pub const KEYS: &[Key] = &[
          kitchen/GPIO17",
     ),
     #[cfg(feature = "gpio")]
-    Key::supported("Devices", "location", "DEGREES").help(
+    Key::supported("Devices", "location", "DEGREES").reloadable().help(
         "Latitude and longitude of this board, such as 52.52,13.40, for sunrise and sunset \
          in schedules",
     ),
     #[cfg(feature = "gpio")]
     Key::supported("Devices", "trust-clock", "BOOL")
+        .reloadable()
         .default("false")
         .switch()
         .help("Run schedules even if neither NTP nor a real-time clock confirms the time"),
@@ -280,12 +282,12 @@ pub const KEYS: &[Key] = &[
          startup",
     ),
     #[cfg(feature = "gpio")]
-    Key::supported("Devices", "mqtt", "URL").help(
+    Key::supported("Devices", "mqtt", "URL").reloadable().help(
         "MQTT broker that receives the devices of all boards, for Home Assistant: \
          mqtt://USER:PASSWORD@HOST, or mqtts:// for TLS",
     ),
     #[cfg(feature = "gpio")]
-    Key::supported("Devices", "mqtt-ca", "FILE").help(
+    Key::supported("Devices", "mqtt-ca", "FILE").reloadable().help(
         "CA certificate for mqtts://, or the broker's own certificate; default: the \
          system's trusted CAs",
     ),

@@ -9,7 +9,8 @@
 //!            Settings: typed, absolute, checked                    settings.rs
 //! ```
 //!
-//! A *board profile* is a file of defaults for a kind of board, selected by `--board`.
+//! A *board profile* is a file of defaults for a kind of board, selected by `--board`. The config
+//! file can be extended by the files in `conf.d` (see `drop_ins.rs`).
 //!
 //! One table in `keys.rs` lists all keys, their meaning, and how Solder handles them. The flags,
 //! environment variables, config file keys and the output of `solder check-config` are generated
@@ -29,10 +30,12 @@ mod authentication;
 mod clients;
 mod cluster;
 mod compat;
+mod definitions;
 #[cfg(feature = "gpio")]
 mod device_table;
 #[cfg(feature = "gpio")]
 mod devices;
+mod drop_ins;
 mod edit;
 mod endurance;
 mod error;
@@ -60,6 +63,9 @@ mod suggest;
 mod yaml;
 
 pub use arguments::{Flags, normalize_args};
+pub use definitions::{Definition, DropIn, Item};
+#[cfg(feature = "gpio")]
+pub use device_table::device_keys;
 pub use edit::with_setting;
 pub use error::{ConfigError, ConflictError, TableError, ValueError};
 pub use file::{FileError, LineError, TableKind, TableName};
@@ -74,6 +80,7 @@ pub use settings::{
     ApiSettings, BoardSettings, ClientSettings, ClientTls, ClusterSettings, IntegrationSettings,
     PeerSettings, ResourceLimits, Settings, StoreSettings,
 };
+use sources::ConfigFile;
 pub use sources::{ProgramSettings, Sources};
 
 /// Loads the settings of `solder serve` on this machine.
@@ -83,7 +90,9 @@ pub fn load(flags: &Flags) -> Result<Settings, ConfigError> {
 
 /// Like `load`, but for the machine that `host` describes.
 pub fn resolve(flags: &Flags, host: &HostInfo) -> Result<Settings, ConfigError> {
-    let raw = RawSettings::load(flags, host)?;
+    let mut raw = RawSettings::merge(flags, host, &sources::read_files(flags, host)?)?;
+    raw.add_profile(host)?;
+
     let (settings, _) = resolve::settings(&raw, host)?;
     Ok(settings)
 }
@@ -94,10 +103,18 @@ pub fn has_explicit_settings(flags: &Flags, host: &HostInfo) -> bool {
     !overrides.is_empty() || host.environment.contains_key("CONFIGURATION_DIRECTORY")
 }
 
-/// The output of `solder check-config`: a configuration file with all settings, each with its
-/// source.
+/// The output of `solder check-config`: a config file with all settings, each with its source.
 pub fn check(flags: &Flags, host: &HostInfo) -> Result<String, ConfigError> {
-    let raw = RawSettings::load(flags, host)?;
+    check_with_settings(flags, host).map(|(_, text)| text)
+}
+
+/// Like `check`, but also returns the settings.
+pub fn check_with_settings(
+    flags: &Flags,
+    host: &HostInfo,
+) -> Result<(Settings, String), ConfigError> {
+    let mut raw = RawSettings::merge(flags, host, &files_to_check(flags, host)?)?;
+    raw.add_profile(host)?;
     let (mut settings, report) = resolve::settings(&raw, host)?;
 
     if let Some(program) = &settings.integrations.on_alert
@@ -105,5 +122,18 @@ pub fn check(flags: &Flags, host: &HostInfo) -> Result<String, ConfigError> {
     {
         settings.warnings.push(format!("on-alert: {error}"));
     }
-    Ok(report::text(&settings, &report, &raw))
+
+    let text = report::text(&settings, &report, &raw);
+    Ok((settings, text))
+}
+
+/// A drop-in is checked as the server reads it: with its main file and the other drop-ins.
+fn files_to_check(flags: &Flags, host: &HostInfo) -> Result<Vec<ConfigFile>, ConfigError> {
+    // Read the named file in any case, so that a mistyped name is an error.
+    let named = sources::read_files(flags, host)?;
+
+    match raw::config_path(flags, host)?.as_deref().and_then(drop_ins::main_file_of) {
+        Some(main_file) => sources::read_with_drop_ins(main_file, sources::MainFile::Optional),
+        None => Ok(named),
+    }
 }

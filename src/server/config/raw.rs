@@ -1,16 +1,16 @@
-//! Merges flags, environment variables, the config file and the *board profile*, which has the
+//! Merges flags, environment variables, the config files and the *board profile*, which has the
 //! defaults for a kind of board. The result is one unparsed value per key, with its source.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use solder_base::input;
 
 use super::error::{ConfigError, ValueError};
-use super::file::{self, FileEntry, FileError, LineError, Section, TableKind};
-use super::sources::{self, ConfigFile};
+use super::file::{FileEntry, FileError, LineError, Section, TableKind};
+use super::sources::ConfigFile;
 use super::suggest::{Hint, nearest};
-use super::{Flags, HostInfo, KEYS, Key, Origin, Profile};
+use super::{Flags, HostInfo, KEYS, Key, Origin, Profile, definitions, drop_ins};
 
 /// The defaults that differ for a standalone discovery service. It serves other boards, has no
 /// peers, and needs no history.
@@ -43,24 +43,14 @@ pub(super) struct RawSettings {
     /// The settings are for a standalone discovery service.
     pub(super) discovery_only: bool,
     pub(super) profile: Option<Profile>,
-    /// Empty if there is no config file.
-    pub(super) config_file: PathBuf,
-    /// The entries of the config file's device and service tables.
-    pub(super) tables: Vec<FileEntry>,
+    /// Each config file, with the entries of its device and service tables.
+    pub(super) tables: Vec<(PathBuf, Vec<FileEntry>)>,
     pub(super) warnings: Vec<String>,
 }
 
 impl RawSettings {
-    /// Reads and merges all sources. A source with higher precedence overrides the lower ones.
-    pub(super) fn load(flags: &Flags, host: &HostInfo) -> Result<RawSettings, ConfigError> {
-        let files = sources::read_files(flags, host)?;
-        let mut raw = RawSettings::merge(flags, host, &files)?;
-        raw.add_profile(host)?;
-        Ok(raw)
-    }
-
     /// Merges all sources except the board profile. Reads no file: `files` holds the content of the
-    /// config file, if there is one.
+    /// config files.
     pub(super) fn merge(
         flags: &Flags,
         host: &HostInfo,
@@ -72,10 +62,14 @@ impl RawSettings {
             ..RawSettings::default()
         };
 
+        let mut defined = Vec::new();
         for file in files {
-            raw.add_file(file)
+            let entries = file.entries()?;
+            defined.extend(definitions::list(&file.path, &entries));
+            raw.add_file(&file.path, entries)
                 .map_err(|source| ConfigError::File { path: file.path.clone(), source })?;
         }
+        definitions::reject_duplicates(&defined)?;
 
         // Flags and variables override the file.
         raw.values.extend(RawSettings::from_flags_and_env(flags, host));
@@ -109,8 +103,7 @@ impl RawSettings {
         overrides
     }
 
-    fn add_file(&mut self, ConfigFile { path, content }: &ConfigFile) -> Result<(), FileError> {
-        let entries = file::parse_entries(content)?;
+    fn add_file(&mut self, path: &Path, entries: Vec<FileEntry>) -> Result<(), FileError> {
         let (tables, settings): (Vec<FileEntry>, Vec<FileEntry>) =
             entries.into_iter().partition(|entry| entry.table.is_some());
 
@@ -123,12 +116,11 @@ impl RawSettings {
                 return Err(LineError::NestedConfigFile.at(line));
             }
 
-            let source = Origin::File { path: path.clone(), line };
+            let source = Origin::File { path: path.to_owned(), line };
             self.values.insert(key.name, RawValue::new(&text, source));
         }
 
-        self.config_file.clone_from(path);
-        self.tables = tables;
+        self.tables.push((path.to_owned(), tables));
         Ok(())
     }
 
@@ -168,19 +160,43 @@ impl RawSettings {
         if self.discovery_only { "solder-discovery".to_owned() } else { format!("{name}.solder") }
     }
 
-    /// The devices or services that the file describes, by their names.
+    /// The devices or services that the files describe, ordered by file and then by name.
     pub(super) fn sections(&self, kind: TableKind) -> Vec<Section<'_>> {
-        let path = &self.config_file;
-        let mut sections: BTreeMap<&str, Vec<&FileEntry>> = BTreeMap::new();
-        for entry in &self.tables {
-            if let Some(table) = &entry.table
-                && table.kind == kind
-            {
-                sections.entry(&table.name).or_default().push(entry);
+        let mut sections = Vec::new();
+        for (path, entries) in &self.tables {
+            let mut entries_by_name: BTreeMap<&str, Vec<&FileEntry>> = BTreeMap::new();
+            for entry in entries {
+                if let Some(table) = &entry.table
+                    && table.kind == kind
+                {
+                    entries_by_name.entry(&table.name).or_default().push(entry);
+                }
+            }
+
+            for (name, entries) in entries_by_name {
+                sections.push(Section { path, kind, name, entries });
             }
         }
+        sections
+    }
 
-        sections.into_iter().map(|(name, entries)| Section { path, kind, name, entries }).collect()
+    /// Undoes the changes since `started` that need a restart, and returns their keys.
+    pub(super) fn revert_restart_keys(&mut self, mut started: RawSettings) -> Vec<&'static str> {
+        let mut reverted = Vec::new();
+        for key in KEYS.iter().filter(|key| key.needs_restart()) {
+            let old = started.values.remove(key.name);
+            let new = self.values.get(key.name);
+            if old.as_ref().map(|old| &old.as_written) == new.map(|new| &new.as_written) {
+                continue;
+            }
+
+            reverted.push(key.name);
+            match old {
+                Some(value) => self.values.insert(key.name, value),
+                None => self.values.remove(key.name),
+            };
+        }
+        reverted
     }
 
     /// All keys that were set.
@@ -195,7 +211,7 @@ pub(super) fn config_path(flags: &Flags, host: &HostInfo) -> Result<Option<PathB
     let overrides = RawSettings::from_flags_and_env(flags, host);
     let Some(RawValue { text, source, .. }) = overrides.get("config-file") else {
         let directory = host.systemd_directory("CONFIGURATION_DIRECTORY");
-        return Ok(directory.map(|directory| directory.join("solder.toml")));
+        return Ok(directory.map(|directory| directory.join(drop_ins::MAIN_FILE)));
     };
 
     if text.is_empty() {

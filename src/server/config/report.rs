@@ -2,11 +2,13 @@
 //! settings.
 
 use std::fmt::Write as _;
+use std::path::Path;
 
 use solder_base::logging::hide_secrets;
 use toml::Value;
 
 use super::Settings;
+use super::file::FileEntry;
 use super::keys::KEYS;
 use super::raw::RawSettings;
 use super::reader::{ReportEntry, SettingsReport};
@@ -20,7 +22,9 @@ pub(super) fn text(settings: &Settings, report: &SettingsReport, raw: &RawSettin
         let _ = writeln!(text, "# warning: {warning}");
     }
     write_settings(&mut text, report);
-    write_tables(&mut text, raw);
+    for (path, entries) in &raw.tables {
+        write_tables(&mut text, path, entries);
+    }
 
     hide_secrets(text.trim_start())
 }
@@ -40,10 +44,10 @@ fn write_settings(text: &mut String, report: &SettingsReport) {
     }
 }
 
-/// Writes the device and service tables, in the order of the config file.
-fn write_tables(text: &mut String, raw: &RawSettings) {
+/// Writes the device and service tables of one config file, in their order.
+fn write_tables(text: &mut String, path: &Path, entries: &[FileEntry]) {
     let mut current_table = None;
-    for entry in &raw.tables {
+    for entry in entries {
         if let Some(table) = &entry.table
             && current_table != Some(table)
         {
@@ -53,7 +57,7 @@ fn write_tables(text: &mut String, raw: &RawSettings) {
         }
 
         if !entry.is_placeholder() {
-            let origin = format!("{} line {}", raw.config_file.display(), entry.line);
+            let origin = format!("{} line {}", path.display(), entry.line);
             write_setting(text, &entry.key, &Value::from(entry.text.as_str()), &origin);
         }
     }

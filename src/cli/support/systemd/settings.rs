@@ -7,7 +7,7 @@ use std::{fs, io};
 use solder_base::input::{self, TextError};
 use solder_base::system::if_exists;
 use solder_node::board::is_in_use;
-use solder_server::config::{self, ConfigError, Flags, HostInfo, Settings};
+use solder_server::config::{self, ConfigError, Flags, HostInfo, Settings, Sources};
 
 use super::Unit;
 use super::config_copy::ConfigCopy;
@@ -39,7 +39,7 @@ pub(crate) enum SettingsError {
 pub(crate) fn config_context(flags: &Flags) -> Result<HostInfo, SettingsError> {
     let current = HostInfo::detect()?;
     match Unit::find() {
-        Some(unit) if !config::has_explicit_settings(flags, &current) => unit.config_context(None),
+        Some(unit) if !config::has_explicit_settings(flags, &current) => unit.config_context(),
         _ => Ok(current),
     }
 }
@@ -72,14 +72,19 @@ impl Unit {
         directory("STATE_DIRECTORY", "/var/lib", self.property("StateDirectory"))
     }
 
-    /// Loads the service's settings. `file` overrides the path of the config file.
-    pub(crate) fn settings(&self, file: Option<&Path>) -> Result<Settings, SettingsError> {
-        Ok(config::resolve(&Flags::default(), &self.config_context(file)?)?)
+    /// Loads the service's settings.
+    pub(crate) fn settings(&self) -> Result<Settings, SettingsError> {
+        Ok(config::resolve(&Flags::default(), &self.config_context()?)?)
+    }
+
+    /// Reads the config files in the service's environment.
+    pub(crate) fn sources(&self, flags: &Flags) -> Result<Sources, SettingsError> {
+        Ok(Sources::read(flags, &self.config_context()?, None)?)
     }
 
     /// Rebuilds the service's environment. Later sources win: `Environment=`, the environment file,
-    /// then the variables for directories, the config file and `HOME`.
-    fn config_context(&self, file: Option<&Path>) -> Result<HostInfo, SettingsError> {
+    /// then the variables for directories and `HOME`.
+    fn config_context(&self) -> Result<HostInfo, SettingsError> {
         let mut environment = parse_environment(self.property("Environment"));
         let env_file =
             if_exists(fs::read(ENVIRONMENT_FILE)).map_err(SettingsError::ReadEnvironment)?;
@@ -89,9 +94,6 @@ impl Unit {
             |name: &str, path: PathBuf| environment.insert(name.into(), path.display().to_string());
         set("CONFIGURATION_DIRECTORY", self.config_dir());
         set("STATE_DIRECTORY", self.state_dir());
-        if let Some(file) = file {
-            set("SOLDER_CONFIG_FILE", file.to_owned());
-        }
 
         let users = fs::read_to_string(PASSWD_FILE).unwrap_or_default();
         let home = lookup_field(&users, self.property("User"), PASSWD_HOME_FIELD);

@@ -22,7 +22,7 @@ use clap::Args;
 use solder_base::input;
 use solder_base::system::{if_exists, rename_durably};
 use solder_client::rpc::{InviteRequest, InviteRevokeRequest};
-use solder_server::config::{self, Flags, HostInfo, Settings};
+use solder_server::config::{self, Flags, HostInfo, Settings, Sources};
 
 use crate::output::print::time_left;
 use crate::{CliError, CliResult, Session};
@@ -144,7 +144,15 @@ fn load_config(path: Option<&Path>, name: &str) -> CliResult<(String, Settings)>
 
     // This machine's SOLDER_... variables do not apply to the board.
     let host = HostInfo { environment: Default::default(), ..HostInfo::detect()? };
-    let settings = config::resolve(&flags, &host)?;
+    let mut sources = Sources::read(&flags, &host, None)?;
+    for drop_in in sources.drop_ins()? {
+        errln!(
+            "Warning: the board will not get {}. Copy it to /etc/solder/conf.d there",
+            drop_in.path.display()
+        );
+        sources.set_content(&drop_in.path, None);
+    }
+    let settings = sources.settings()?;
 
     let original = match path {
         Some(path) => fs::read(path).map_err(|error| CliError::file(path, &error))?,

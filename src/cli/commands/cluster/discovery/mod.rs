@@ -76,5 +76,5 @@ fn serve(args: DiscoveryServeArgs) -> CliResult {
         ("log-format", args.log_format),
     ]);
     let settings = config::load(&flags)?;
-    Ok(run::serve(&settings)?)
+    Ok(run::serve_discovery(settings)?)
 }

@@ -19,7 +19,7 @@ use solder_node::board;
 use solder_node::join::{Discovery, JoinUrl};
 use solder_server::config::Settings;
 
-use self::config_file::ConfigFile;
+use self::config_file::ConfigFiles;
 use self::error::JoinError;
 use self::wait::Joined;
 use crate::support::data_dir::{self, Replacement};
@@ -51,7 +51,7 @@ pub(crate) fn run(args: JoinArgs) -> CliResult {
     let Some(unit) = Unit::find() else {
         return Err(no_service_error(replaces.as_deref()));
     };
-    let file = ConfigFile::open(&unit)?;
+    let mut files = ConfigFiles::open(&unit)?;
 
     let prompt = "Invite URL (run `solder invite` on a member)";
     let url = prompt::secret_url(url_arg, prompt, |text| JoinUrl::parse(text).is_ok())?;
@@ -63,7 +63,7 @@ pub(crate) fn run(args: JoinArgs) -> CliResult {
         ));
     }
 
-    let settings = file.write_discovery(&url, &parsed, replaces.as_deref())?;
+    let settings = files.write_discovery(&url, &parsed, replaces.as_deref())?;
     let mut backup = None;
     match join(&unit, &settings, args.fresh, &mut backup) {
         Ok(Joined { message, replace_error }) => {
@@ -78,20 +78,20 @@ pub(crate) fn run(args: JoinArgs) -> CliResult {
         }
         Err(error) => {
             let had_backup = backup.is_some();
-            roll_back(&unit, &file, backup)?;
+            roll_back(&unit, &files, backup)?;
             Err(explain_failure(&error, had_backup))
         }
     }
 }
 
 /// Restores the data and the config file. Restarts the service even if the data cannot be restored.
-fn roll_back(unit: &Unit, file: &ConfigFile<'_>, backup: Option<Replacement>) -> CliResult {
+fn roll_back(unit: &Unit, files: &ConfigFiles<'_>, backup: Option<Replacement>) -> CliResult {
     let data_restored = backup.map_or(Ok(()), |backup| {
         unit.stop()?;
         backup.undo()
     });
 
-    file.restore()?;
+    files.restore()?;
     unit.restart()?;
     data_restored
 }

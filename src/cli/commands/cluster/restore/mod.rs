@@ -66,7 +66,7 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
             file.display()
         )));
     };
-    let settings = unit.settings(None)?;
+    let settings = unit.settings()?;
     let dir = &settings.data_dir;
     let owner = require_root(&unit, dir, &format!("restore '{}'", file.display()))?;
 

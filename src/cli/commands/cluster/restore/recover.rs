@@ -48,7 +48,7 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
              --force-new-cluster",
         ));
     };
-    let settings = unit.settings(None)?;
+    let settings = unit.settings()?;
     let owner = require_root(&unit, &settings.data_dir, "recover")?;
     let client = poll::client(&settings)?;
     let prober = Prober::new(&settings)?;

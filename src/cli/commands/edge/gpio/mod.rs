@@ -14,6 +14,7 @@ mod automations;
 mod combine;
 mod compat;
 mod conditions;
+mod define;
 pub(crate) mod fail_safe;
 mod limit;
 mod list;
@@ -30,8 +31,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use solder_control::device::{DeviceKind, DeviceName, DeviceState, Health, Overview};
-use solder_edge::devices::{check_hardware, parse_device_name, resolve_device};
-use solder_server::config::{self, ConfigError, Flags, HostInfo};
+use solder_edge::devices::{parse_device_name, resolve_device};
 
 use self::automations::{ListArgs, RulesCommand, WiresCommand};
 use self::requests::UserCommand;
@@ -51,6 +51,20 @@ pub(crate) enum GpioCommand {
         /// List the free lines instead of only counting them.
         #[arg(long, short)]
         all: bool,
+    },
+    /// Add a device to this board
+    ///
+    /// Writes /etc/solder/conf.d/NAME.toml, reloads the service, and prints the device's state.
+    /// Other devices keep running. Each device setting of the config file is a flag. Run this
+    /// command with sudo, on the board that has the device.
+    Add(define::add::AddArgs),
+    /// Remove a device from this board
+    ///
+    /// Deletes the device's file in /etc/solder/conf.d, and reloads the service. An output first
+    /// goes to its safe level. Run this command with sudo, on the board that has the device.
+    Remove {
+        /// The device's name, for example lamp.
+        name: String,
     },
     /// Print a device's state
     ///
@@ -162,6 +176,8 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
             list::print(&requests::overview(session).await?, board.as_deref(), all, session)
         }
         GpioCommand::Get { device } => get(&device, &requests::overview(session).await?, session),
+        GpioCommand::Add(args) => define::add::run(&args, session).await,
+        GpioCommand::Remove { name } => define::remove::run(&name, session).await,
         GpioCommand::Set(args) => set::run(args, session).await,
         GpioCommand::Why { output } => why::run(&output, session).await,
         GpioCommand::Pulse { device } => print_line(
@@ -259,17 +275,4 @@ fn with_unit(state: &DeviceState) -> String {
     } else {
         format!("{} {}", state.state, state.unit)
     }
-}
-
-/// Lists the hardware that the configured devices need but this machine lacks, as comments to print
-/// after the settings. Missing hardware is only a warning: the server starts anyway, and the config
-/// may be meant for another machine.
-pub(crate) fn hardware_warnings(flags: &Flags, host: &HostInfo) -> Result<String, ConfigError> {
-    let settings = config::resolve(flags, host)?;
-
-    let mut warnings = String::new();
-    for problem in settings.devices.iter().flat_map(check_hardware) {
-        warnings += &format!("# warning: {}\n", problem.to_string().replace('\n', " "));
-    }
-    Ok(if warnings.is_empty() { warnings } else { format!("\n# This machine\n{warnings}") })
 }

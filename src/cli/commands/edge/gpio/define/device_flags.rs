@@ -1,0 +1,133 @@
+//! The flags of `gpio add`: one for each key of a device's table in the config file.
+//!
+//! The flags are not interpreted here. They become a table, which the config parser validates.
+
+use std::fmt::Write as _;
+
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, FromArgMatches};
+use solder_base::input;
+use toml::Value;
+
+/// A flag with this placeholder needs no value: `--counter` means `--counter true`.
+const BOOL: &str = "BOOL";
+
+/// The keys that select a device's hardware.
+const HARDWARE_KEYS: [&str; 7] =
+    ["line", "sensor", "sensor-command", "command", "led", "pwm", "virtual"];
+
+/// Each key, with the placeholder of its value and its help text.
+const KEYS: &[(&str, &str, &str)] = &[
+    ("line", "LINE", "GPIO line, such as GPIO17 or pin11"),
+    ("sensor", "SENSOR", "Sensor from 'solder gpio list', or the path of a file"),
+    ("sensor-command", "PROGRAM", "Program that prints the sensor's value"),
+    ("command", "PROGRAM", "Program that switches the output"),
+    ("led", "LED", "LED of the board, such as ACT"),
+    ("pwm", "CHANNEL", "PWM channel, such as GPIO18 or pwmchip0:0"),
+    ("virtual", BOOL, "Add a switch without hardware"),
+    ("direction", "WORD", "'input' or 'output'"),
+    ("active-low", BOOL, "Treat a low voltage as on"),
+    ("bias", "WORD", "'pull-up', 'pull-down', 'none' or 'as-is'"),
+    ("debounce", "DURATION", "Ignore shorter changes of an input"),
+    ("counter", BOOL, "Count how often the input comes on"),
+    ("drive", "WORD", "'push-pull', 'open-drain' or 'open-source'"),
+    ("pulse", "DURATION", "Make the output momentary, with pulses of this length"),
+    ("initial", "LEVEL", "Level at which the output starts"),
+    ("restore", "WORD", "Level after a restart: 'wanted', 'initial' or 'rules'"),
+    ("failsafe", "LEVEL", "Level when Solder stops or the board is cut off"),
+    ("failsafe-after", "DURATION", "Time without a quorum before the failsafe, or 'never'"),
+    ("longest-on", "DURATION", "Maximum time that the output stays on"),
+    ("rest", "DURATION", "Pause after --longest-on before the rules continue"),
+    ("interlock", "GROUP", "Group of outputs of which only one may be on"),
+    ("interlock-pause", "DURATION", "Pause between two outputs of the group"),
+    ("when-cut-off", "WORD", "Commands without a quorum: 'obey' or 'wires-only'"),
+    ("period", "DURATION", "PWM period"),
+    ("shortest-pulse", "DURATION", "Shortest pulse of a servo"),
+    ("longest-pulse", "DURATION", "Longest pulse of a servo"),
+    ("time-limit", "DURATION", "Maximum run time of the program"),
+    ("run-at-startup", BOOL, "Run the output's program when Solder starts"),
+    ("scale", "NUMBER", "Multiply the value by this number"),
+    ("offset", "NUMBER", "Add this number after scaling"),
+    ("unit", "UNIT", "Unit of the value"),
+    ("interval", "DURATION", "Time between two values"),
+    ("change", "NUMBER", "Smallest change to publish"),
+    ("min", "NUMBER", "Treat a lower value as a failed read"),
+    ("max", "NUMBER", "Treat a higher value as a failed read"),
+    ("retries", "N", "How often to repeat a failed read"),
+    ("max-age", "DURATION", "Treat an older sensor file as failed"),
+    ("class", "CLASS", "Device class in Home Assistant, such as light"),
+];
+
+/// The settings that were given, in the order of `KEYS`.
+pub(super) struct DeviceFlags(Vec<(&'static str, Value)>);
+
+impl DeviceFlags {
+    /// Returns the text of a config file that defines the device.
+    pub(super) fn to_toml(&self, name: &str) -> String {
+        let is_bare_key = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
+        let mut text = if is_bare_key {
+            format!("[devices.{name}]\n")
+        } else {
+            // `Value` may choose triple quotes, which a key cannot have.
+            format!("[devices.\"{}\"]\n", name.replace('\\', "\\\\").replace('"', "\\\""))
+        };
+
+        for (key, value) in &self.0 {
+            let _ = writeln!(text, "{key} = {value}");
+        }
+        text
+    }
+}
+
+impl Args for DeviceFlags {
+    fn augment_args(mut command: Command) -> Command {
+        for (name, help) in
+            [("output", "Make the line an output"), ("input", "Make the line an input")]
+        {
+            command = command.arg(Arg::new(name).long(name).action(ArgAction::SetTrue).help(help));
+        }
+
+        for &(key, value_name, help) in KEYS {
+            let mut flag = Arg::new(key).long(key).value_name(value_name).help(help);
+            if value_name == BOOL {
+                flag = flag.num_args(0..=1).default_missing_value("true");
+            }
+            command = command.arg(flag);
+        }
+
+        command
+            .group(ArgGroup::new("hardware").args(HARDWARE_KEYS).required(true).multiple(true))
+            .group(ArgGroup::new("directions").args(["output", "input", "direction"]))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        DeviceFlags::augment_args(command)
+    }
+}
+
+impl FromArgMatches for DeviceFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<DeviceFlags, clap::Error> {
+        let mut settings = Vec::new();
+        for &(key, value_name, _) in KEYS {
+            let Some(text) = given_text(matches, key) else { continue };
+            let value = match input::parse_bool(text) {
+                Some(boolean) if value_name == BOOL => Value::from(boolean),
+                _ => Value::from(text),
+            };
+            settings.push((key, value));
+        }
+        Ok(DeviceFlags(settings))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = DeviceFlags::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+fn given_text<'a>(matches: &'a ArgMatches, key: &str) -> Option<&'a str> {
+    match key {
+        "direction" if matches.get_flag("output") => Some("output"),
+        "direction" if matches.get_flag("input") => Some("input"),
+        _ => matches.get_one::<String>(key).map(String::as_str),
+    }
+}

@@ -1,0 +1,63 @@
+//! Why a device cannot be added or removed.
+
+use std::path::PathBuf;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DefineError {
+    #[error(
+        "Solder does not run as a service here. Run this command on the board that has the \
+         device.\nWithout the service, edit the server's config file and send the server SIGHUP"
+    )]
+    NoService,
+    #[error(
+        "{target} is not this board's service, and devices cannot be changed over the network. Run \
+         this command on the board that has the device, without --endpoints or a saved login"
+    )]
+    OtherServer { target: String },
+    #[error("this board is {own}, not {named}. Run this command on the board that has the device")]
+    OtherBoard { own: String, named: String },
+    #[error(
+        "the service reads no conf.d, because its config file is not named solder.toml. Edit that \
+         file, then run `sudo systemctl reload solder`"
+    )]
+    NoDropIns,
+    #[error(
+        "this board has `gpio = \"off\"`. Change it to \"auto\" in the config file, then run \
+         `sudo systemctl restart solder`"
+    )]
+    GpioOff,
+    #[error(
+        "this machine has no GPIO chip. To simulate one, set `gpio = \"simulated\"` in the config \
+         file, then run `sudo systemctl restart solder`"
+    )]
+    NoChips,
+    #[error("the name {name:?} starts with a dot, which would hide its file. Choose another name")]
+    HiddenName { name: String },
+    #[error("{path} already exists, and does not define {name}. Rename that file or the device")]
+    FileExists { name: String, path: PathBuf },
+    #[error(
+        "{name} is defined in {path}, line {line}, and not in a file of its own in conf.d. Edit \
+         that file, then run `sudo systemctl reload solder`"
+    )]
+    SharedFile { name: String, path: PathBuf, line: usize },
+    #[error(
+        "{name} is defined in {path}, which is a symlink. Change the link or its target, then run \
+         `sudo systemctl reload solder`"
+    )]
+    LinkedFile { name: String, path: PathBuf },
+    #[error("{name} already has other settings in {path}. To replace them, add --replace")]
+    AlreadyDefined { name: String, path: PathBuf },
+    #[error("{other} already uses {line}. Choose another line, or remove {other} first")]
+    LineTaken { line: String, other: String },
+    #[error(
+        "this board's config files have no device {name:?}. Check the name and the board with \
+         `solder gpio list`"
+    )]
+    NotDefined { name: String },
+    #[error(
+        "{name} is defined, but does not work: {reason}\nCorrect the problem, or remove the device \
+         with `sudo solder gpio remove {}`",
+        shlex::try_quote(name).unwrap_or_default()
+    )]
+    DeviceFailed { name: String, reason: String },
+}

@@ -1,0 +1,151 @@
+//! The service's config files while one command changes a device in them.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::{env, io};
+
+use rustix::fs::{FlockOperation, flock};
+use solder_base::system::sync_directory;
+use solder_server::config::{ConfigError, Definition, Item, Settings, Sources};
+
+use super::error::DefineError;
+use crate::support::systemd::config_copy::ConfigCopy;
+use crate::support::systemd::config_edit::{FileEdit, require_permission};
+use crate::support::systemd::{Unit, exec_start, reload_service};
+use crate::{CliError, CliResult};
+
+/// A file in `conf.d` that defines one device and nothing else.
+pub(super) struct DeviceFile {
+    /// The device's name as the file spells it.
+    pub(super) name: String,
+    pub(super) path: PathBuf,
+}
+
+pub(super) struct ServiceFiles {
+    pub(super) unit: Unit,
+    sources: Sources,
+    directory: PathBuf,
+    /// Keeps other commands from validating against files that are about to change.
+    _lock: File,
+}
+
+impl ServiceFiles {
+    /// Waits for other commands to finish, and reads the files.
+    pub(super) fn lock(command: &'static str) -> CliResult<ServiceFiles> {
+        let unit = Unit::find().ok_or(DefineError::NoService)?;
+        require_permission(&unit.config_dir().join("conf.d"), command)?;
+
+        let directory = read_sources(&unit)?.drop_in_directory().ok_or(DefineError::NoDropIns)?;
+        let lock =
+            lock_directory(&directory).map_err(|error| CliError::file(&directory, &error))?;
+
+        // The service and its files may have changed while this command waited.
+        let unit = Unit::find().ok_or(DefineError::NoService)?;
+        let sources = read_sources(&unit)?;
+        Ok(ServiceFiles { unit, sources, directory, _lock: lock })
+    }
+
+    /// Finds the file of a device. Fails if replacing that file would lose anything else.
+    pub(super) fn find(&self, name: &str) -> CliResult<Option<DeviceFile>> {
+        let definitions = self.sources.definitions()?;
+        let device = Item::device(name);
+
+        // The main file comes first. If a drop-in duplicates its device, choose the drop-in.
+        let found = definitions.iter().rfind(|definition| definition.item.matches(&device));
+        let Some(Definition { item: Item::Table(table), path, line }) = found.cloned() else {
+            return Ok(None);
+        };
+
+        let name = table.name;
+        let items_in_file = definitions.iter().filter(|other| other.path == path).count();
+        if items_in_file > 1 || !path.starts_with(&self.directory) {
+            return Err(DefineError::SharedFile { name, path, line }.into());
+        }
+        if path.is_symlink() {
+            return Err(DefineError::LinkedFile { name, path }.into());
+        }
+        Ok(Some(DeviceFile { name, path }))
+    }
+
+    /// Returns a file that defines the device, whatever else it contains.
+    pub(super) fn path_of(&self, name: &str) -> Result<Option<PathBuf>, ConfigError> {
+        let device = Item::device(name);
+        let mut definitions = self.sources.definitions()?.into_iter();
+        Ok(definitions.find(|found| found.item.matches(&device)).map(|found| found.path))
+    }
+
+    /// Chooses the file for a new device. A valid name has no slash, so the file is in `conf.d`.
+    pub(super) fn new_file(&self, name: String) -> Result<DeviceFile, DefineError> {
+        if name.starts_with('.') {
+            return Err(DefineError::HiddenName { name });
+        }
+
+        let path = self.directory.join(format!("{name}.toml"));
+        if path.exists() {
+            return Err(DefineError::FileExists { name, path });
+        }
+        Ok(DeviceFile { name, path })
+    }
+
+    /// Returns the settings that a reload would result in. The files must also suit a restart.
+    pub(super) fn settings(&self) -> Result<Settings, ConfigError> {
+        self.sources.for_restart().settings()?;
+        self.sources.settings()
+    }
+
+    /// Changes or deletes a file in memory.
+    pub(super) fn stage(&mut self, file: &DeviceFile, text: Option<&str>) {
+        self.sources.set_content(&file.path, text.map(str::as_bytes));
+    }
+
+    /// Writes the staged change and reloads the service. Undoes the change if the reload fails.
+    pub(super) fn commit(&self, file: &DeviceFile) -> CliResult {
+        let edit = FileEdit::apply(&self.unit, &file.path, self.sources.content(&file.path))?;
+        let Err(error) = self.reload() else { return Ok(()) };
+
+        let outcome = match edit.undo() {
+            Ok(()) => {
+                // The server may have applied the change before the reload failed. If this reload
+                // fails too, `solder status` reports it.
+                let _ = self.reload();
+                format!("The change to {} was undone", file.path.display())
+            }
+            Err(undo_error) => format!("The change could not be undone: {undo_error}"),
+        };
+        Err(CliError::other(format!("{error}\n{outcome}")))
+    }
+
+    /// Reloads the service if it is running.
+    pub(super) fn reload(&self) -> CliResult {
+        if self.unit.is_running { reload_service() } else { Ok(()) }
+    }
+}
+
+/// Reads the current files with the service's flags and environment. Root's copy also has the
+/// values of the running server for settings that were edited but need a restart, such as `gpio`.
+fn read_sources(unit: &Unit) -> CliResult<Sources> {
+    let selects_other_directory = env::var_os("CONFIGURATION_DIRECTORY").is_some();
+    if unit.is_running
+        && !selects_other_directory
+        && let Some(copy) = ConfigCopy::current()
+    {
+        return Ok(copy.sources.with_current_files()?);
+    }
+
+    Ok(unit.sources(&exec_start::flags().unwrap_or_default())?)
+}
+
+/// Creates the directory if necessary, and locks it until the returned file is closed.
+fn lock_directory(path: &Path) -> io::Result<File> {
+    if !path.exists() {
+        fs::create_dir_all(path)?;
+        // The service must be able to list the directory, whatever root's umask is.
+        fs::set_permissions(path, Permissions::from_mode(0o755))?;
+        sync_directory(path.parent().unwrap_or(path))?;
+    }
+
+    let directory = File::open(path)?;
+    flock(&directory, FlockOperation::LockExclusive)?;
+    Ok(directory)
+}

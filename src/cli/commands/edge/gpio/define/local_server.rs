@@ -1,0 +1,75 @@
+//! Reads device states from this board's service.
+//!
+//! The files that `gpio add` and `gpio remove` change are always on this board. So this module also
+//! rejects a command whose endpoints or device name refer to another board.
+
+use std::net::SocketAddr;
+
+use solder_base::system::is_own_address;
+use solder_client::client::{Client, Endpoint, Options};
+use solder_control::device::Overview;
+use solder_server::config::Settings;
+
+use super::error::DefineError;
+use crate::support::systemd::Unit;
+use crate::{CliResult, Session};
+
+pub(super) struct LocalServer {
+    client: Client,
+    /// The board's name. The cluster may have chosen another name than the configured one.
+    pub(super) board: String,
+}
+
+impl LocalServer {
+    /// `named_board` is the board in the `BOARD/NAME` that the user typed.
+    pub(super) async fn find(
+        session: &Session,
+        unit: &Unit,
+        settings: &Settings,
+        named_board: Option<&str>,
+    ) -> CliResult<LocalServer> {
+        let endpoint = local_endpoint(session, unit, settings).await?;
+        let options = Options { endpoints: vec![endpoint], ..session.client.options().clone() };
+        let client = Client::new(options);
+
+        // Root may change the files even if the server does not respond, or demands a login.
+        let mut board = settings.name.clone();
+        if unit.is_running
+            && let Ok(name) = client.page("GET", "/self/board").await
+        {
+            board = name.trim_end().to_owned();
+        }
+
+        if let Some(named) = named_board
+            && named.to_lowercase() != board.to_lowercase()
+        {
+            return Err(DefineError::OtherBoard { own: board, named: named.to_owned() }.into());
+        }
+        Ok(LocalServer { client, board })
+    }
+
+    pub(super) async fn overview(&self) -> CliResult<Overview> {
+        let body = self.client.page("GET", "/devices").await?;
+        Ok(serde_json::from_str(&body)?)
+    }
+}
+
+async fn local_endpoint(
+    session: &Session,
+    unit: &Unit,
+    settings: &Settings,
+) -> Result<Endpoint, DefineError> {
+    // Another port on this machine may be a tunnel to another board. A stopped service does not
+    // announce its port, so the session has the default one.
+    let ports: Vec<u16> = settings.clients.listen_client.iter().map(SocketAddr::port).collect();
+    let is_service = |address: &SocketAddr| {
+        is_own_address(address.ip()) && (ports.contains(&address.port()) || !unit.is_running)
+    };
+
+    for endpoint in session.endpoints() {
+        if endpoint.resolve().await.unwrap_or_default().iter().any(is_service) {
+            return Ok(endpoint.clone());
+        }
+    }
+    Err(DefineError::OtherServer { target: session.endpoint_list() })
+}

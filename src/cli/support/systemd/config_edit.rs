@@ -1,0 +1,111 @@
+//! Changes the service's config files durably, and undoes the changes if a later step fails.
+//!
+//! Callers validate an edit in memory first, with `Sources::set_content`.
+
+use std::fs::{self, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+use solder_base::system::{create_private, if_exists, rename_durably, sync_directory};
+
+use super::Unit;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EditError {
+    #[error("only root can change {path}. Run `sudo solder {command}`")]
+    NeedsRoot { path: PathBuf, command: &'static str },
+    #[error(
+        "cannot find the service's group, which needs to read the config file. Run `sudo \
+         systemctl start solder` once, then try again"
+    )]
+    NoGroup,
+    #[error("cannot write {path}: {source}")]
+    Write { path: PathBuf, source: io::Error },
+}
+
+/// Fails if this user may not replace or create `path`. `command` is the one to repeat with sudo.
+pub(crate) fn require_permission(path: &Path, command: &'static str) -> Result<(), EditError> {
+    let path = follow_links(path);
+    let nearest_directory = path.ancestors().skip(1).find(|directory| directory.exists());
+
+    // Other obstacles, such as a read-only file system, are reported by the write.
+    match nearest_directory.map(|directory| access(directory, Access::WRITE_OK)) {
+        Some(Err(Errno::ACCESS)) => Err(EditError::NeedsRoot { path, command }),
+        _ => Ok(()),
+    }
+}
+
+/// A change that was made to one file.
+pub(crate) struct FileEdit {
+    path: PathBuf,
+    group: u32,
+    /// `None`: there was no file.
+    original: Option<Vec<u8>>,
+}
+
+impl FileEdit {
+    /// Writes the file, or deletes it if `content` is `None`. A symlink stands for its target.
+    pub(crate) fn apply(
+        unit: &Unit,
+        path: &Path,
+        content: Option<&[u8]>,
+    ) -> Result<FileEdit, EditError> {
+        let path = follow_links(path);
+        let group = unit.group().ok_or(EditError::NoGroup)?;
+        let original = if_exists(fs::read(&path))
+            .map_err(|source| EditError::Write { path: path.clone(), source })?;
+
+        let edit = FileEdit { path, group, original };
+        edit.set_content(content)?;
+        Ok(edit)
+    }
+
+    pub(crate) fn undo(&self) -> Result<(), EditError> {
+        self.set_content(self.original.as_deref())
+    }
+
+    fn set_content(&self, content: Option<&[u8]>) -> Result<(), EditError> {
+        let result = match content {
+            Some(content) => self.replace(content),
+            None => fs::remove_file(&self.path).and_then(|()| sync_directory(self.directory())),
+        };
+        result.map_err(|source| EditError::Write { path: self.path.clone(), source })
+    }
+
+    fn replace(&self, content: &[u8]) -> io::Result<()> {
+        fs::create_dir_all(self.directory())?;
+
+        // The server ignores a file with this name, so it never reads a partial drop-in.
+        let name = self.path.file_name().unwrap_or_default();
+        let temporary = self.path.with_file_name(format!(".{}.new", name.display()));
+
+        let result =
+            self.write(&temporary, content).and_then(|()| rename_durably(&temporary, &self.path));
+        if result.is_err() {
+            let _ = fs::remove_file(&temporary);
+        }
+        result
+    }
+
+    /// Only the owner and the service can read the file, because it may contain secrets.
+    fn write(&self, temporary: &Path, content: &[u8]) -> io::Result<()> {
+        let owner = fs::metadata(&self.path).ok().map(|file| file.uid());
+
+        let mut file = create_private(temporary)?;
+        fchown(&file, owner, Some(self.group))?;
+        file.set_permissions(Permissions::from_mode(0o640))?;
+        file.write_all(content)?;
+        file.sync_all()
+    }
+
+    fn directory(&self) -> &Path {
+        self.path.parent().unwrap_or(Path::new("/"))
+    }
+}
+
+fn follow_links(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
+}

@@ -1,0 +1,221 @@
+//! The files in `conf.d`, and reading the config files again for a reload.
+
+use std::fs;
+use std::os::unix::fs::{chown, symlink};
+
+use rustix::fs::{CWD, FileType, Mode, mknodat};
+use solder_server::config::{ConfigError, DropIn, Flags, Sources};
+use tempfile::TempDir;
+
+use super::{flags, machine, runner};
+use crate::support::skip;
+
+const WEB: &str = "[service.web]\nport = 80\n";
+
+/// Creates a config directory with `conf.d` and these files.
+fn directory(files: &[(&str, &str)]) -> TempDir {
+    let dir = TempDir::new().unwrap();
+    fs::create_dir(dir.path().join("conf.d")).unwrap();
+    for (name, text) in files {
+        write(&dir, name, text);
+    }
+    dir
+}
+
+fn write(dir: &TempDir, name: &str, text: &str) {
+    fs::write(dir.path().join(name), text).unwrap();
+}
+
+/// Reads the files as the systemd service does.
+fn read(dir: &TempDir) -> Result<Sources, ConfigError> {
+    let host = machine(&format!("CONFIGURATION_DIRECTORY={}", dir.path().display()));
+    Sources::read(&Flags::default(), &host, None)
+}
+
+fn service_names(sources: &Sources) -> Vec<String> {
+    sources.settings().unwrap().services.services.into_keys().collect()
+}
+
+/// Returns the error, with paths relative to `dir`.
+fn error(dir: &TempDir) -> String {
+    let error = read(dir).and_then(|sources| sources.settings()).unwrap_err();
+    error.to_string().replace(&format!("{}/", dir.path().display()), "")
+}
+
+/// Runs `solder check-config FILE` in `dir`. Returns its output, or its error message.
+fn check_config(dir: &TempDir, file: &str) -> Result<String, String> {
+    let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+    let output = command.current_dir(dir).args(["check-config", file]).output().unwrap();
+
+    if output.status.success() {
+        Ok(String::from_utf8(output.stdout).unwrap())
+    } else {
+        Err(String::from_utf8(output.stderr).unwrap())
+    }
+}
+
+#[test]
+fn reads_only_toml_files_even_without_a_main_file() {
+    let dir = directory(&[
+        ("conf.d/a.toml", WEB),
+        ("conf.d/b.toml", "\u{feff}name = 'shed'\r\n"),
+        ("conf.d/empty.toml", ""),
+        ("conf.d/.a.toml", WEB),
+        ("conf.d/a.toml~", WEB),
+        ("conf.d/a.toml.dpkg-old", WEB),
+        ("linked", "[service.db]\nport = 5432"),
+    ]);
+    fs::create_dir(dir.path().join("conf.d/old.toml")).unwrap();
+    symlink("../linked", dir.path().join("conf.d/db.toml")).unwrap();
+
+    let sources = read(&dir).unwrap();
+
+    assert_eq!(service_names(&sources), ["db", "web"]);
+    assert_eq!(sources.settings().unwrap().name, "shed");
+}
+
+#[test]
+fn a_duplicate_names_both_files() {
+    for (first, second, item) in [
+        (WEB, "[Services.WEB]\ncheck = '/'", "service web"),
+        ("[devices.lamp]\nline = 'GPIO17'", "[device.' Lamp']\nfailsafe = 'off'", "device lamp"),
+        ("\nmax-learners = 2", "\nExperimental-Max-Learners = 2", "`max-learners`"),
+    ] {
+        for first_file in ["solder.toml", "conf.d/a.toml"] {
+            let dir = directory(&[(first_file, first), ("conf.d/b.toml", second)]);
+
+            let expected = format!(
+                "conf.d/b.toml: line 2: {item} is already defined in {first_file}, line 2. Remove \
+                 one of the definitions"
+            );
+            assert_eq!(error(&dir), expected);
+        }
+    }
+}
+
+#[test]
+fn an_invalid_table_is_reported_in_its_own_file() {
+    let dir = directory(&[("conf.d/a.toml", "[service.db]\nport = 'x'"), ("conf.d/b.toml", WEB)]);
+
+    assert!(error(&dir).starts_with("conf.d/a.toml: line 2: service db: "), "{}", error(&dir));
+}
+
+#[test]
+fn a_dangling_link_is_an_error() {
+    for name in ["solder.toml", "conf.d", "conf.d/pump.toml"] {
+        let dir = TempDir::new().unwrap();
+        let link = dir.path().join(name);
+        fs::create_dir_all(link.parent().unwrap()).unwrap();
+        symlink("missing", link).unwrap();
+
+        assert!(error(&dir).starts_with(&format!("{name}: cannot read")), "{}", error(&dir));
+    }
+}
+
+#[test]
+fn a_reload_does_not_wait_for_a_pipe() {
+    for name in ["solder.toml", "conf.d/pump.toml"] {
+        let dir = directory(&[]);
+        let started = read(&dir).unwrap();
+        mknodat(CWD, dir.path().join(name), FileType::Fifo, Mode::RWXU, 0).unwrap();
+
+        assert!(matches!(started.reread(), Err(ConfigError::NotRegularFile { .. })), "{name}");
+    }
+}
+
+#[test]
+fn rejects_the_directory_of_another_user() {
+    let dir = directory(&[("solder.toml", ""), ("conf.d/web.toml", WEB)]);
+    if chown(dir.path().join("conf.d"), Some(4242), None).is_err() {
+        skip::missing("root, to change the owner of a directory");
+        return;
+    }
+
+    assert!(error(&dir).starts_with("conf.d belongs to user 4242"), "{}", error(&dir));
+}
+
+#[test]
+fn check_config_checks_a_drop_in_with_the_other_files() {
+    let dir = directory(&[("solder.toml", "name = 'shed'"), ("conf.d/web.toml", WEB)]);
+
+    let report = check_config(&dir, "conf.d/web.toml").unwrap();
+    assert!(report.contains("\"shed\"") && report.contains("conf.d/web.toml line 2"), "{report}");
+    assert!(check_config(&dir, "conf.d/wbe.toml").unwrap_err().contains("cannot read"));
+
+    write(&dir, "conf.d/copy.toml", WEB);
+    for file in ["solder.toml", "conf.d/web.toml"] {
+        assert!(check_config(&dir, file).unwrap_err().contains("already defined"), "{file}");
+    }
+}
+
+#[test]
+fn a_file_with_another_name_has_no_drop_ins() {
+    let dir = directory(&[("other.toml", WEB), ("fragment", WEB), ("conf.d/web.toml", WEB)]);
+
+    for file in ["other.toml", "fragment"] {
+        let report = check_config(&dir, file).unwrap();
+        assert!(!report.contains("conf.d"), "{report}");
+    }
+}
+
+#[test]
+fn reloads_keep_the_settings_that_need_a_restart() {
+    let dir = directory(&[("solder.toml", "data-dir = '/old'\nname = 'shed'")]);
+    let started = read(&dir).unwrap();
+    assert!(started.reread().unwrap() == started);
+
+    write(&dir, "solder.toml", "data-dir = '/new'\nvoters = 3\non-alert = '/bin/true'");
+    write(&dir, "conf.d/web.toml", WEB);
+    let reloaded = started.reread().unwrap().reread().unwrap();
+
+    // Other processes receive the sources as JSON.
+    let copy: Sources = serde_json::from_value(serde_json::to_value(reloaded).unwrap()).unwrap();
+    let running = copy.program_settings().unwrap();
+    assert_eq!(copy.needs_restart(), ["name", "data-dir", "voters"]);
+    assert_eq!(running.data_dir.to_str(), Some("/old"));
+    assert_eq!(running.name, "shed");
+    assert!(running.on_alert.is_some());
+    assert_eq!(service_names(&copy), ["web"]);
+    assert_eq!(copy.for_restart().settings().unwrap().data_dir.to_str(), Some("/new"));
+
+    // Moving a setting to another file does not change it.
+    write(&dir, "solder.toml", "data-dir = '/old'");
+    write(&dir, "conf.d/name.toml", "name = 'shed'");
+    assert!(copy.reread().unwrap().needs_restart().is_empty());
+}
+
+#[test]
+fn a_reload_rejects_files_that_would_break_the_next_start() {
+    let dir = directory(&[("solder.toml", "name = 'shed'")]);
+    let started = read(&dir).unwrap();
+
+    write(&dir, "solder.toml", "name = 'a/b'");
+
+    assert!(matches!(started.reread(), Err(ConfigError::Setting { .. })));
+}
+
+#[test]
+fn a_variable_still_overrides_an_edited_file() {
+    let dir = directory(&[("solder.toml", "name = 'a'")]);
+    let flags = flags(&format!("--config-file {}/solder.toml", dir.path().display()));
+    let started = Sources::read(&flags, &machine("SOLDER_NAME=shed"), None).unwrap();
+
+    write(&dir, "solder.toml", "name = 'b'");
+
+    assert!(started.reread().unwrap().needs_restart().is_empty());
+    let changed = started.changed_variables(&machine("SOLDER_VOTERS=3 HOME=/root"));
+    assert_eq!(changed, ["SOLDER_NAME", "SOLDER_VOTERS"]);
+}
+
+#[test]
+fn lists_what_a_downgrade_would_ignore() {
+    let text = "data-dir = '/x'\non-alert = '/bin/true'\n[devices.pump]\nvirtual = true";
+    let dir = directory(&[("solder.toml", "name = 'shed'"), ("conf.d/a.toml", text)]);
+
+    let expected = DropIn {
+        path: dir.path().join("conf.d/a.toml"),
+        devices: vec!["pump".to_owned()],
+        restart_keys: vec!["data-dir"],
+    };
+    assert_eq!(read(&dir).unwrap().drop_ins().unwrap(), [expected]);
+}
