@@ -41,13 +41,29 @@ pub(super) fn lists(cluster: &Cluster, boards: &[&str]) {
 }
 
 pub(super) fn value(cluster: &Cluster, key: &str) -> String {
-    let rows = (0..3).find_map(|place| cluster.client(place).get(key.as_bytes()).ok());
+    let rows = (0..cluster.size()).find_map(|place| cluster.client(place).get(key.as_bytes()).ok());
     let row = rows.and_then(|mut rows| rows.rows.pop());
     row.map(|row| String::from_utf8(row.value).expect("text")).unwrap_or_default()
 }
 
 pub(super) fn is(cluster: &Cluster, key: &str, expected: &str) {
     until(&format!("{key} is {expected}"), || value(cluster, key) == expected);
+}
+
+/// Removes the note that a board adds when the cluster needs more than 500 ms to confirm a local
+/// command. On a busy machine, that can happen at any time.
+pub(super) fn without_delay_note(stdout: &str) -> String {
+    stdout.replace(". Applied locally: the cluster has not confirmed it yet", "")
+}
+
+/// Runs `gpio set` with `args`, which start with the device and its level. Checks the response, and
+/// waits until the cluster has the level.
+#[track_caller]
+pub(super) fn assert_sets(cluster: &Cluster, args: &[&str], expected: &str) {
+    let stdout = ok(cluster, &[&["gpio", "set"], args].concat());
+    assert_eq!(without_delay_note(&stdout), expected);
+
+    is(cluster, &format!("devices/{}", args[0]), args[1]);
 }
 
 /// Status and text; 0 while the board does not listen yet.
@@ -69,8 +85,12 @@ fn a_button_of_one_board_switches_a_lamp_of_another() {
     }
     let mut cluster = boards();
     lists(&cluster, &["m0", "m1", "m2"]);
-    assert_eq!(ok(&cluster, &["gpio", "set", "m1/pin29", "input"]), "m1/GPIO5 is off\n");
-    assert_eq!(ok(&cluster, &["gpio", "set", "m0/GPIO6", "off"]), "m0/GPIO6 is off\n");
+    let stdout = ok(&cluster, &["gpio", "set", "m1/pin29", "input"]);
+    assert_eq!(without_delay_note(&stdout), "m1/GPIO5 is off\n");
+    assert_sets(&cluster, &["m0/GPIO6", "off"], "m0/GPIO6 is off\n");
+    until("the cluster confirms a local command in time", || {
+        run_at(&cluster, 0..1, &["gpio", "set", "m0/GPIO6", "off"]).1 == "m0/GPIO6 is off\n"
+    });
     let wired = ok(&cluster, &["gpio", "wire", "m1/GPIO5", "m0/GPIO6", "--toggle"]);
     assert_eq!(wired, "m1/GPIO5 switches m0/GPIO6: toggle\n");
     // A board handles its keys in order, so it has loaded the wire when it confirms a later command
@@ -316,11 +336,14 @@ fn programs_are_devices() {
     cluster.stop(0);
     cluster.start(0);
     is(&cluster, "devices/m0/level", "1.25");
-    assert_eq!(ok(&cluster, &["gpio", "set", "m0/blinds", "on"]), "m0/blinds is on\n");
+    is(&cluster, "devices/m0/blinds", "off");
+    let stdout = ok(&cluster, &["gpio", "set", "m0/blinds", "on"]);
+    assert_eq!(without_delay_note(&stdout), "m0/blinds is on\n");
     let log = || fs::read_to_string(file("log")).unwrap_or_default();
     assert_eq!(log(), "left off\nleft on\n", "the answer comes after the program");
+    is(&cluster, "devices/m0/blinds", "on");
     let (_, _, error) = run_at(&cluster, 0..3, &["gpio", "set", "m0/blinds", "40%"]);
     assert!(error.contains("they are stuck"), "{error}");
-    assert_eq!(ok(&cluster, &["gpio", "set", "m0/blinds", "off"]), "m0/blinds is off\n");
+    assert_sets(&cluster, &["m0/blinds", "off"], "m0/blinds is off\n");
     assert_eq!(log(), "left off\nleft on\nleft off\n");
 }

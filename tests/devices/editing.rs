@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::commands::without_delay_note;
 use super::recipes::Board;
 use crate::support::http::{Answer, Connection};
 use crate::support::server::skip_on_etcd;
@@ -42,9 +43,15 @@ impl House {
     /// Asserts that `solder gpio ARGS` succeeds and prints `expected` to either stream.
     #[track_caller]
     fn prints(&self, args: &str, expected: &str) -> String {
-        let printed = self.0.run(&format!("solder gpio {args} 2>&1"));
+        let printed = without_delay_note(&self.0.run(&format!("solder gpio {args} 2>&1")));
         assert!(printed.contains(expected), "{args}: {printed}");
         printed
+    }
+
+    /// Repeats `solder gpio ARGS` until it prints `expected`. The board loads a stored rule
+    /// asynchronously.
+    fn shows(&self, args: &str, expected: &str) {
+        self.0.shows(&format!("solder gpio {args} 2>&1"), expected);
     }
 
     /// Asserts that `solder ARGS` fails with `expected` in its error.
@@ -143,7 +150,7 @@ fn competing_rules_cause_a_warning_until_a_mode_is_chosen() {
     house.prints("combine house/heater", "latest");
 
     house.prints("combine house/heater all", "all rules");
-    house.prints("why house/heater", "4 rules (all)");
+    house.shows("why house/heater", "4 rules (all)");
     assert!(!house.prints(schedule, "switches").contains("Warning"));
 }
 
@@ -152,7 +159,7 @@ fn lists_and_removes_the_limit_of_a_missing_output() {
     let Some(house) = House::start() else { return };
     house.prints(WINDOW_LIMIT, "only while");
     house.0.run("solder put devices/house/Heater/limit 'while house/window on'");
-    house.prints("automations", "the output does not exist");
+    house.shows("automations", "the output does not exist");
 
     house.prints("automations remove limit house/Heater", "house/Heater no longer has a limit");
     assert!(!house.prints("limits", "house/heater").contains("house/Heater"));
@@ -272,7 +279,7 @@ fn why_explains_the_unknown_devices_of_rules() {
     house.prints(THERMOSTAT, "switches");
     house.prints("wire house/window house/lamp --while 'house/temp below 5 until 6'", "switches");
     house.0.run("solder put devices/house/fan/wire/house/gone 'above 25 until 24'");
-    house.prints("why house/fan", "Note: house/gone is unknown: it does not exist");
+    house.shows("why house/fan", "Note: house/gone is unknown: it does not exist");
 
     house.0.set_degrees("garbage");
     house.0.shows(
@@ -280,5 +287,5 @@ fn why_explains_the_unknown_devices_of_rules() {
         "is off: threshold on house/temp: house/temp is unknown",
     );
     house.prints("why house/heater", "Note: house/temp is unknown: ");
-    house.prints("why house/lamp", "Note: house/temp is unknown: ");
+    house.shows("why house/lamp", "Note: house/temp is unknown: ");
 }

@@ -134,6 +134,15 @@ fn a_panic_switches_outputs_off() {
 fn a_crash_report_leads_to_the_interrupted_function() {
     with_board(|server| {
         server.start();
+
+        // The main thread blocks signals while it starts a thread, and a busy stack can be deeper
+        // than a backtrace. So let it finish its startup work.
+        assert!(solder(server, &["put", "key", "value"]).status.success());
+        let stat = format!("/proc/{}/stat", server.id());
+        until("the main thread sleeps", || {
+            fs::read_to_string(&stat).is_ok_and(|stat| stat.contains(") S "))
+        });
+
         server.signal(Signal::SEGV);
         assert_eq!(server.wait_for_exit().signal(), Some(Signal::SEGV.as_raw()));
 

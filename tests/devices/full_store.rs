@@ -141,6 +141,7 @@ fn other_boards_can_command_only_the_safe_level() {
             .is_err_and(|error| error.contains("outcome is unknown"))
     );
     cluster.start(0);
+    until("the board serves", || cluster.serves(0));
     is(&cluster, "devices/m0/pump", "unknown");
     gpio(&cluster, 0, "set m0/pump on").expect("a local command");
     assert_eq!(gpio(&cluster, 2, "set m0/pump off").as_deref(), Ok("m0/pump is off"));
@@ -149,6 +150,7 @@ fn other_boards_can_command_only_the_safe_level() {
 
     free_space(&cluster);
     is(&cluster, "devices/m0/pump", "off");
+    until("m2 has applied the report", || cluster.serves(2));
     assert_eq!(gpio(&cluster, 2, "set m0/pump on").as_deref(), Ok("m0/pump is on"));
 }
 

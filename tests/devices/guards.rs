@@ -10,7 +10,7 @@ use crate::cluster::members::commands::{ok, run_at};
 use crate::support::cluster::Cluster;
 use crate::support::runner::{self, write_script};
 use crate::support::server::{binary, free_address, skip_on_etcd};
-use crate::support::wait::until;
+use crate::support::wait::{TIMEOUT, until, until_ok};
 
 const PIGPIO_SET_MODE: u32 = 0;
 const PIGPIO_SET_PULL: u32 = 2;
@@ -67,6 +67,7 @@ fn fail_safe_switches_guarded_outputs_off_after_a_power_cut() {
                   [devices.vent]\ncommand = 'HOME/relay vent'\nfailsafe = 'on'\n";
     restart_with(&mut cluster, 0, config);
     is(&cluster, "devices/m0/holiday", "off");
+    is(&cluster, "devices/m0/heater", "off");
     ok(&cluster, &["gpio", "limit", "m0/heater", "--while", "m0/holiday off"]);
     ok(&cluster, &["gpio", "set", "m0/heater", "on"]);
     ok(&cluster, &["gpio", "set", "m0/pump", "off", "--keep"]);
@@ -119,7 +120,7 @@ fn pigpio_clients_on_any_board_cannot_override_a_limit() {
     ok(&cluster, &["gpio", "limit", "m0/pump", "--while", "m0/valve on"]);
 
     for address in [local, remote] {
-        let mut client = TcpStream::connect(address).expect("the board listens");
+        let mut client = until_ok(TIMEOUT, || TcpStream::connect(address));
         let mut write = |level| pigpio(&mut client, PIGPIO_WRITE, 10, level);
 
         until("the write is rejected", || write(1) == PIGPIO_NOT_PERMITTED);
@@ -163,10 +164,14 @@ fn a_sensor_file_expires_even_if_the_clock_is_behind() {
         wait_for_failure(name);
     }
 
-    for name in ["future", "ageing"] {
-        write(name, SystemTime::now() + day);
-        is(&cluster, &format!("devices/m0/{name}"), "15");
-    }
+    write("future", SystemTime::now() + day);
+    is(&cluster, "devices/m0/future", "15");
+
+    // A single update could expire again before a busy machine sees the reading.
+    until("the sensor recovers", || {
+        write("ageing", SystemTime::now() + day);
+        cluster.value(0, "devices/m0/ageing").as_deref() == Some("15")
+    });
     wait_for_failure("ageing");
 
     write("past", SystemTime::now());
@@ -202,6 +207,7 @@ fn fail_safe_does_not_trigger_a_limited_momentary_output() {
                   [devices.door]\ncommand = 'HOME/door'\npulse = '50ms'\nrun-at-startup = false\n";
     restart_with(&mut cluster, 0, config);
     is(&cluster, "devices/m0/holiday", "off");
+    is(&cluster, "devices/m0/door", "off");
     ok(&cluster, &["gpio", "limit", "m0/door", "--while", "m0/holiday off"]);
 
     cluster.kill(0);
@@ -218,7 +224,7 @@ fn pigpio_line_settings_do_not_end_an_override() {
     let mut cluster = Cluster::of(1);
     let address = free_address();
     restart_with(&mut cluster, 0, &format!("pigpio = '{address}'\n{}", outputs(&[])));
-    let mut client = TcpStream::connect(address).expect("the board listens");
+    let mut client = until_ok(TIMEOUT, || TcpStream::connect(address));
     until("PWM starts", || pigpio(&mut client, PIGPIO_SET_DUTY_CYCLE, 17, 255) == 0);
     is(&cluster, "devices/m0/GPIO17", "on");
     ok(&cluster, &["gpio", "set", "m0/GPIO17", "off", "--keep"]);
@@ -297,7 +303,7 @@ fn a_limited_free_line_goes_off_when_its_script_exits() {
     let mut cluster = Cluster::of(1);
     let address = free_address();
     restart_with(&mut cluster, 0, &format!("pigpio = '{address}'\n{}", outputs(&["valve"])));
-    let mut client = TcpStream::connect(address).expect("the board listens");
+    let mut client = until_ok(TIMEOUT, || TcpStream::connect(address));
     until("the write is accepted", || pigpio(&mut client, PIGPIO_WRITE, 17, 1) == 0);
     is(&cluster, "devices/m0/GPIO17", "on");
     ok(&cluster, &["gpio", "limit", "m0/GPIO17", "--while", "m0/valve off"]);

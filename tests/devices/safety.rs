@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use super::commands::is;
+use super::commands::{assert_sets, is};
 use crate::cluster::members::commands::{ok, run_at};
 use crate::support::cluster::Cluster;
 use crate::support::runner::write_script;
@@ -53,10 +53,7 @@ impl Shed {
     fn switch_all_on(&self) {
         ok(&self.cluster, &["gpio", "set", "m0/lamp", "on"]);
         ok(&self.cluster, &["gpio", "set", "m0/valve", "on"]);
-        assert_eq!(
-            ok(&self.cluster, &["gpio", "set", "m0/pump", "on", "--for", "1h"]),
-            "m0/pump is on for 1h\n"
-        );
+        assert_sets(&self.cluster, &["m0/pump", "on", "--for", "1h"], "m0/pump is on for 1h\n");
     }
 
     fn assert_safe_and_restart(&mut self) {

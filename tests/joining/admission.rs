@@ -64,7 +64,7 @@ fn boards_that_ask_at_once_get_different_names() {
     assert_eq!(chosen.len(), 1, "{refused:?}\n{}", site.log_tails());
     assert!(refused[0].contains("\"chosen\" already"), "{refused:?}");
     is_one_cluster(&site, &[0, 1, 2, 3, 4, 5, 6, chosen[0]], 3, &book);
-    let members = site.members(0);
+    let members = site.members_in_time(0);
     let names: BTreeSet<&str> =
         members.iter().filter_map(|member| member["name"].as_str()).collect();
     assert!(members.len() == 8 && names.len() == 8, "{members:?}");
@@ -81,7 +81,7 @@ fn identical_boards_found_a_cluster_together() {
     let url = site.new_token(3);
     site.all().iter().for_each(|place| site.serve(*place, &["--discovery", &url]));
     is_one_cluster(&site, &site.all(), 3, &Book::new());
-    let members = site.members(0);
+    let members = site.members_in_time(0);
     let names: BTreeSet<&str> =
         members.iter().filter_map(|member| member["name"].as_str()).collect();
     assert!(members.len() == 3 && names.len() == 3, "{members:?}");
@@ -144,7 +144,7 @@ fn voters_have_the_ca_key_from_the_start() {
     let url = site.invite(1, &[]);
     site.join(3, &url);
     let told = ["n2", "n3"].map(|name| name.to_owned());
-    let members = site.members(3);
+    let members = site.members_in_time(3);
     assert!(
         told.iter().all(|name| members.iter().any(|one| one["name"] == name.as_str())),
         "{members:?}"
@@ -163,7 +163,7 @@ fn a_forced_new_cluster_without_the_ca_key_gets_a_new_ca() {
     // A member without a key is refused, because any board could claim its id.
     let said = site.command(0, &["member", "add", "x", "--peer-urls=https://10.77.0.9:2380"]);
     assert!(said.status != 0 && said.errors.contains("solder invite"), "{said:?}");
-    assert_eq!(site.members(0).len(), 2);
+    assert_eq!(site.members_in_time(0).len(), 2);
     let was = site.status_in_time(1).cluster;
     site.boards[0].kill();
     // A learner can apply entries before it has written them. A clean stop saves them.

@@ -68,6 +68,6 @@ fn etcd_members_and_solder_boards_use_one_discovery_service() {
         let put =
             |site: &Site| site.ask(place, "/v3/kv/put", &json!({"key": "YQ==", "value": "YQ=="}));
         until_ok(TIMEOUT, || put(&site));
-        assert_eq!(site.members(place).len(), 3);
+        assert_eq!(site.members_in_time(place).len(), 3);
     }
 }

@@ -128,6 +128,6 @@ fn a_board_with_data_ignores_the_url() {
     // No client has written to this store, so the board discards it and joins.
     site.boards[2].kill();
     site.join(2, &urls[0]);
-    let members: Vec<Value> = site.members(0);
+    let members: Vec<Value> = site.members_in_time(0);
     assert!(members.iter().any(|member| member["name"] == name(2)), "{members:?}");
 }

@@ -96,7 +96,7 @@ fn boards_come(boards: usize, together: bool) {
 fn assert_keys_are_where_they_belong(site: &Site) {
     for place in site.all() {
         let id = site.status_in_time(place).id;
-        let members = site.members(place);
+        let members = site.members_in_time(place);
         let votes = members.iter().any(|member| unsigned(&member["ID"]) == id && is_voter(member));
         let folder = site.boards[place].data_dir().join("tls");
         until("every voter has the CA key", || !votes || folder.join("ca.key").exists());

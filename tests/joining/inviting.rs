@@ -74,7 +74,7 @@ fn an_invitation_fails_cleanly_if_the_port_is_taken() {
             "{}",
             site.log_tails()
         );
-        let urls = site.members(0)[0]["peerURLs"].clone();
+        let urls = site.members_in_time(0)[0]["peerURLs"].clone();
         assert!(urls[0].as_str().is_some_and(|url| url.starts_with("http://")), "{urls}");
     }
     let said = site.boards[0].log_text();
@@ -122,7 +122,7 @@ fn an_invite_url_has_the_second_address_of_every_board() {
     let url = site.invite(0, &[]);
     site.join(1, &url);
     is_one_cluster(&site, &site.all(), 1, &book);
-    for (index, member) in site.members(0).iter().enumerate() {
+    for (index, member) in site.members_in_time(0).iter().enumerate() {
         let (name, own) = (
             member["name"].as_str().expect("a name"),
             member["peerURLs"][0].as_str().expect("a URL"),

@@ -1,6 +1,7 @@
 //! Checks that the boards are one cluster, and that it is in order.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -8,6 +9,10 @@ use super::site::Site;
 use crate::support::client::Trouble;
 use crate::support::cluster::{name, unsigned};
 use crate::support::wait::{TIMEOUT, until_ok};
+
+/// Forming a cluster takes many steps in a row. A learner that stalls on a busy machine must also
+/// become stable and test its connections again before it is promoted.
+const FORMATION_TIMEOUT: Duration = TIMEOUT.saturating_mul(3);
 
 /// The keys and values that clients were told are stored.
 pub(crate) type Book = BTreeMap<String, String>;
@@ -22,7 +27,7 @@ pub(crate) fn voters_of(boards: usize, most: usize) -> usize {
 /// voters. Then each board must accept a write, hold everything that the book holds, and have the
 /// same hash as the others.
 pub(crate) fn is_one_cluster(site: &Site, who: &[usize], voters: usize, book: &Book) {
-    until_ok(TIMEOUT, || looks_right(site, who, voters));
+    until_ok(FORMATION_TIMEOUT, || looks_right(site, who, voters));
     let (first, all_write) = (who[0], who.iter().map(|place| write(site, *place)));
     let last = all_write.max().expect("there are boards");
     let of_first = hash(site, first, last);

@@ -309,7 +309,7 @@ fn let_in_and_off(site: &mut Site, url: &str) -> u64 {
     site.wait_for_log(1, "serving clients at");
     site.boards[1].kill();
     let own = id_of(site, 0);
-    let mut others = site.members(0).into_iter().map(|member| unsigned(&member["ID"]));
+    let mut others = site.members_in_time(0).into_iter().map(|member| unsigned(&member["ID"]));
     others.find(|id| *id != own).expect("it was let in")
 }
 

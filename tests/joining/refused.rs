@@ -168,7 +168,7 @@ fn boards_with_equal_names_get_suffixes() {
     is_refused(&mut site, 1, &chosen, &["\"door\" already", "--name"]);
     (1..4).for_each(|place| site.join(place, &url));
     is_one_cluster(&site, &site.all(), 3, &book);
-    let members = site.members(0);
+    let members = site.members_in_time(0);
     let mut names: Vec<&str> =
         members.iter().filter_map(|member| member["name"].as_str()).collect();
     names.sort();

@@ -75,7 +75,7 @@ fn a_restored_ca_keeps_old_urls_valid() {
     assert!(said.contains(&format!("CA of the snapshot's cluster: SHA-256 {pin}")), "{said}");
     // All data is lost, except for the card of board 1.
     let old = site.status_in_time(0);
-    let old_id = unsigned(&site.members(0)[0]["ID"]);
+    let old_id = unsigned(&site.members_in_time(0)[0]["ID"]);
     site.boards[0].kill();
     site.boards[1].kill();
     let offline = text(&scratch.join("offline"));

@@ -18,7 +18,7 @@ use crate::support::cluster::{Cluster, STATUS_TIMEOUT, name};
 use crate::support::http::{Answer, Connection, Request};
 use crate::support::runner;
 use crate::support::server::Server;
-use crate::support::wait::until;
+use crate::support::wait::{TIMEOUT, until, until_ok};
 
 const HERE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 2379);
 
@@ -196,6 +196,18 @@ impl Site {
     pub(crate) fn members(&self, place: usize) -> Vec<Value> {
         let answer = self.ask(place, "/v3/cluster/member/list", &json!({"linearizable": false}));
         answer.ok().and_then(|answer| answer["members"].as_array().cloned()).unwrap_or_default()
+    }
+
+    /// Like [`Site::members`], but waits until the board responds.
+    pub(crate) fn members_in_time(&self, place: usize) -> Vec<Value> {
+        until_ok(TIMEOUT, || {
+            let members = self.members(place);
+            if members.is_empty() {
+                Err("the board does not list its members")
+            } else {
+                Ok(members)
+            }
+        })
     }
 
     /// Deletes the data but keeps the keys, as a person may do to repair a damaged store.

@@ -191,7 +191,7 @@ impl Beginning {
         let put =
             self.site.client(place, HASTE, |client| client.put(key.as_bytes(), value.as_bytes()));
         if put.is_ok() {
-            let members = self.site.members(place);
+            let members = self.site.members_in_time(place);
             assert!(
                 members.len() >= self.size,
                 "{} has taken a write with {} members of {}: {members:?}\n{}",

@@ -158,7 +158,7 @@ fn a_newcomer_that_asks_again_is_the_same_member() {
         assert_eq!(own, Some(newcomer.tls.key_hash()));
     }
     assert!(welcomed.iter().all(|one| *one == welcomed[0]), "{welcomed:?}");
-    assert_eq!(site.members(0).len(), 2);
+    assert_eq!(site.members_in_time(0).len(), 2);
     assert_listed(&site, &twice, "1 of 2");
     // Another board with another key becomes another member, and gets another name.
     let other = Newcomer::new(&scratch.path().join("two"), &twice, &here.replace("2380", "2390"));
@@ -199,7 +199,7 @@ fn invalid_requests_of_a_newcomer_are_refused() {
         let JoinResponse::Refused { why } = &answer else { panic!("{answer:?}") };
         assert!(why.contains(word), "{why}");
     }
-    assert_eq!(site.members(0).len(), 1);
+    assert_eq!(site.members_in_time(0).len(), 1);
     assert_listed(&site, &url, " 0");
     let answer = good.asks(&site);
     assert!(matches!(answer, JoinResponse::Welcome { .. }), "{answer:?}");

@@ -62,13 +62,22 @@ impl House {
             "[...{DIALOG}.querySelectorAll('button, label')]
                 .find(element => element.offsetWidth && element.innerText.startsWith({text:?}))"
         );
-        self.browser.until(&format!("{target} && !document.querySelector('[aria-busy]')"));
-        self.browser.value(&format!("{target}.focus(); {target}.click()"));
+
+        // One evaluation finds and taps the target, so that the page cannot change in between.
+        self.browser.until(&format!(
+            "(target => {{
+                if (!target || document.querySelector('[aria-busy]')) return false;
+                target.focus();
+                target.click();
+                return true;
+            }})({target})"
+        ));
     }
 
     /// Fills in fields, which are given by their labels.
     fn fill(&mut self, fields: &[(&str, &str)]) {
         for (label, value) in fields {
+            self.wait_for_text("label", label);
             self.browser.value(&format!(
                 "{{
                     const labels = [...{DIALOG}.querySelectorAll('label')];

@@ -71,7 +71,7 @@ impl Writer {
     ) -> Outcome {
         let mut client = Client::new(address);
         let mut outcome = Outcome::default();
-        while !stop.load(Ordering::Relaxed) {
+        loop {
             match self.put(&mut client, &mut outcome) {
                 Put::Acknowledged => (),
                 Put::Refused => thread::sleep(Duration::from_millis(2)),
@@ -81,6 +81,11 @@ impl Writer {
                     }
                     break;
                 }
+            }
+
+            // Checked last, so that a writer whose thread starts late still sends a put.
+            if stop.load(Ordering::Relaxed) {
+                break;
             }
         }
         outcome

@@ -256,8 +256,8 @@ fn resume(scene: &mut Scene) -> Outcome {
 
 /// Waits until the writers have used up what the server had reserved, which takes a slow machine
 /// longer. Some servers find room again and again in what they free.
-fn until_refused(server: &Server) {
-    let deadline = Instant::now() + RESERVED;
+fn until_refused(server: &Server, timeout: Duration) {
+    let deadline = Instant::now() + timeout;
     let has_alarm = || {
         let alarms = server.client().call("/v3/maintenance/alarm", &json!({}));
         alarms.is_ok_and(|alarms| {
@@ -274,11 +274,13 @@ fn writes_resume_when_a_full_disk_has_space_again() {
     let Some(disk) = small_disk() else { return };
     let mut scene = Scene::new(Server::stopped(disk.path(), &[]), LARGE);
     let mut refused = 0;
-    for _ in 0..rounds() {
+    for round in 1..=rounds() {
+        // At least one round must use up the reserved space, even if the writers are slow.
+        let timeout = if round == rounds() && refused == 0 { PATIENCE } else { RESERVED };
         let outcome = scene.write(|server, rng, _| {
             thread::sleep(some_time(rng));
             disk.fill(some_spare(rng));
-            until_refused(server);
+            until_refused(server, timeout);
             thread::sleep(FULL);
         });
         assert_clear(&outcome);
