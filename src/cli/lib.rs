@@ -37,7 +37,7 @@ use self::commands::cluster::{discovery, join, login, restore, snapshot};
 #[cfg(feature = "gpio")]
 use self::commands::edge::gpio::{fail_safe, run_device};
 pub use self::commands::keys::txn::{ParseTxnError, parse as parse_txn};
-use self::commands::server::{check_config, copy_config, serve, wal};
+use self::commands::server::{check_config, copy_config, reload, serve, wal};
 use self::commands::tools::demo;
 // The other modules import the most common of these items from here, as in
 // `use crate::{Output, Session, go}`.
@@ -97,7 +97,12 @@ enum Command {
     /// Validate the server's settings
     ///
     /// Also shows where each value comes from.
-    CheckConfig(config::Flags),
+    CheckConfig(check_config::CheckConfigArgs),
+    /// Apply the edited config files to the running service
+    ///
+    /// Does the same as 'systemctl reload solder', and prints what has changed or why the reload
+    /// has failed.
+    Reload,
     /// Save the configuration that the service starts with
     ///
     /// The systemd service runs this command as root before each start. Device programs and 'solder
@@ -200,6 +205,7 @@ const LOCAL_COMMANDS: &[&str] = &[
     "login",
     "logout",
     "check-config",
+    "reload",
     "copy-config",
     "demo",
     "wal",
@@ -237,8 +243,9 @@ fn run(args: Cli) -> CliResult {
         Command::Recover(args) => restore::recover::run(&args),
         Command::Login(login_args) => login::run(login_args, &args.globals),
         Command::Logout => login::logout(),
+        Command::Reload => reload::run(),
         Command::CopyConfig(args) => copy_config::run(&args).map_err(CliError::daemon),
-        Command::CheckConfig(flags) => check_config::run(&flags).map_err(CliError::daemon),
+        Command::CheckConfig(args) => check_config::run(args).map_err(CliError::daemon),
         #[cfg(feature = "gpio")]
         Command::RunDevice(args) => run_device::run(&args),
         #[cfg(feature = "gpio")]

@@ -149,7 +149,13 @@ if [ -n "$old_package" ]; then
     run 'mv /root/solder-config.json /run'
     add_typo
     expect_refused 'dpkg -i'
-    run 'solder gpio limit cellar/heater --remove'
+    run 'mv /run/solder-config.json /root'
+    expect_refused 'dpkg -i'
+    run 'mv /root/solder-config.json /run; solder gpio limit cellar/heater --remove'
+
+    say '== an override that has ended is no limit, even without a usable configuration'
+    run 'solder gpio set cellar/lamp off --keep; solder gpio set cellar/lamp on; systemctl stop solder'
+    run 'test -e /var/lib/solder/past/guards.json; rm /run/solder-config.json; /var/lib/dpkg/info/solder.prerm upgrade 0.2.0'
 
     scenario 'a typo, then a downgrade'
     add_typo

@@ -21,7 +21,17 @@ pub(crate) const GET_STARTED: &str = "Get started:
 const GROUPS: [(&str, &[&str]); 8] = [
     (
         "Run a board",
-        &["status", "serve", "join", "restore", "recover", "check-config", "discovery", "demo"],
+        &[
+            "status",
+            "serve",
+            "join",
+            "restore",
+            "recover",
+            "check-config",
+            "reload",
+            "discovery",
+            "demo",
+        ],
     ),
     ("Devices and services", &["gpio", "service", "run-device", "fail-safe", "copy-config"]),
     ("Keys", &["get", "put", "del", "ls", "txn", "watch", "lease"]),

@@ -6,6 +6,7 @@
 pub mod alert;
 mod check;
 mod error;
+mod output;
 mod run;
 mod runner;
 

@@ -5,17 +5,20 @@
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
 
-use futures_lite::future::zip;
-use futures_lite::{AsyncRead, AsyncReadExt as _, io};
+use futures_lite::future::{or, pending, zip};
+use futures_lite::io;
 use rustix::process::{Pid, Signal, kill_process_group};
 use smol::process::{Child, Command};
 use solder_base::signal::within;
 
+use super::output::Output;
 use super::{Program, ProgramError};
 
-/// The number of bytes of a program's output to keep. The rest is read and discarded.
-const OUTPUT_BYTES_MAX: u64 = 4096;
+/// How long to wait for output after the program has exited. A script's output may still be on its
+/// way through a filter such as `tee`.
+const LATE_OUTPUT_TIME_LIMIT: Duration = Duration::from_millis(200);
 
 /// The process group ID that makes a child the leader of a new group.
 const NEW_GROUP: i32 = 0;
@@ -49,7 +52,7 @@ pub(super) async fn run_with_env(
         .map_err(|source| ProgramError::Start { program: name.clone(), source })?;
     let group_id = killer_id.unwrap_or(child.id());
 
-    let Some(exit) = within(program.time_limit, wait_for_exit(&mut child)).await else {
+    let Some(exit) = wait_for_exit(&mut child, program.time_limit).await else {
         kill_group(group_id, name);
         return Err(ProgramError::TimedOut {
             program: name.clone(),
@@ -115,29 +118,27 @@ impl ProgramExit {
     }
 }
 
-/// Waits until both pipes are closed and the program has exited. A background process that keeps a
-/// pipe open therefore counts towards the time limit.
-async fn wait_for_exit(child: &mut Child) -> ProgramExit {
-    let stdout = child.stdout.take().expect("stdout is piped");
-    let stderr = child.stderr.take().expect("stderr is piped");
+/// Waits for the program, but not for processes that it leaves in the background. Returns `None`
+/// if the program exceeds the time limit.
+async fn wait_for_exit(child: &mut Child, time_limit: Duration) -> Option<ProgramExit> {
+    let mut stdout = Output::new(child.stdout.take().expect("stdout is piped"));
+    let mut stderr = Output::new(child.stderr.take().expect("stderr is piped"));
 
     // Read both pipes concurrently, because the program blocks if either is full.
-    let (stdout, stderr) = zip(read_output(stdout), read_output(stderr)).await;
-    let status = child.status().await;
-    ProgramExit { status, stdout, stderr }
-}
+    let keep_reading = async {
+        zip(stdout.read_to_end(), stderr.read_to_end()).await;
+        pending().await
+    };
+    let status = within(time_limit, or(child.status(), keep_reading)).await?;
 
-/// Reads `source` to its end, and returns the first `OUTPUT_BYTES_MAX` bytes as text.
-pub(super) async fn read_output(mut source: impl AsyncRead + Unpin) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    (&mut source).take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).await?;
-    io::copy(source, io::sink()).await?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    // The pipes end immediately, unless a background process has inherited them.
+    within(LATE_OUTPUT_TIME_LIMIT, zip(stdout.read_to_end(), stderr.read_to_end())).await;
+    Some(ProgramExit { status, stdout: stdout.finish(), stderr: stderr.finish() })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Instant;
     use std::{fs, thread};
 
     use super::*;
@@ -188,6 +189,29 @@ mod tests {
         let script = "head -c 100000 /dev/zero | tr '\\0' x";
         let output = run_with_level(&["/bin/sh", "-c", script], "on").unwrap();
         assert_eq!(output.len(), 4096);
+    }
+
+    #[test]
+    fn a_background_process_does_not_delay_the_result_and_can_still_print() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let hold = dir.path().join("hold");
+        let done = dir.path().join("done");
+        fs::write(&hold, "").unwrap();
+        let script = format!(
+            "(while [ -e {} ]; do sleep 0.05; done; seq 50000 && seq 50000 >&2 && touch {}) &
+            echo 21",
+            hold.display(),
+            done.display()
+        );
+
+        assert_eq!(run_with_level(&["/bin/sh", "-c", &script], "on").unwrap(), "21");
+
+        fs::remove_file(&hold).unwrap();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !done.exists() && Instant::now() < deadline {
+            thread::sleep(Duration::from_millis(5));
+        }
+        assert!(done.exists());
     }
 
     #[test]

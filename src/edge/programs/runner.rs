@@ -21,7 +21,8 @@ use futures_lite::{AsyncWriteExt as _, io};
 use solder_base::signal::within;
 
 use super::alert::{self, Alert};
-use super::run::{read_output, run};
+use super::output::Output;
+use super::run::run;
 use super::{Program, ProgramError};
 
 /// The extra time that the systemd unit gets on top of the program's time limit.
@@ -94,7 +95,10 @@ async fn run_in_unit(
 async fn call_unit(socket: &Path, request: &str) -> io::Result<String> {
     let mut stream = Async::<UnixStream>::connect(socket).await?;
     stream.write_all(request.as_bytes()).await?;
-    read_output(&mut stream).await
+
+    let mut response = Output::new(stream);
+    response.read_to_end().await;
+    response.finish()
 }
 
 /// Encodes a program's result as the unit's response on the socket.

@@ -1,13 +1,14 @@
 //! Finds a server's settings for `run-device` and `fail-safe`, which run outside that server.
 //!
 //! The config file may have been edited since the server started. So root saves a `ConfigCopy` at
-//! each start of `solder.service`, with the flags, the environment and the content of the file. The
-//! copy is *incomplete* if a wrapper starts the server, because the server's flags and environment
-//! are then unknown.
+//! each start and reload of `solder.service`, with the flags, the environment and the content of
+//! the file. The copy is *incomplete* if a wrapper starts the server, because the server's flags
+//! and environment are then unknown.
 
 use solder_server::config::{self, Flags, HostInfo, ProgramSettings, Sources};
 
 use crate::support::systemd::config_copy::{self, ConfigCopy};
+use crate::support::systemd::next_start;
 use crate::{CliError, CliResult};
 
 /// The settings of `solder.service`, unless a caller outside that unit selects another server with
@@ -25,12 +26,20 @@ pub(super) fn of_selected_server(flags: &Flags) -> CliResult<ProgramSettings> {
     }
 }
 
-/// The settings with which `solder.service` was started. Without a complete copy, falls back to
+/// The settings with which `solder.service` is running. Without a complete copy, falls back to
 /// `from_flags`.
 pub(super) fn of_service(flags: &Flags, copy: Option<&ConfigCopy>) -> CliResult<ProgramSettings> {
     match copy {
         Some(copy) if copy.is_complete => copy.sources.program_settings().map_err(CliError::daemon),
         _ => from_flags(flags, copy),
+    }
+}
+
+/// The configuration of `solder.service` with the config files as they are now.
+pub(super) fn edited_sources() -> CliResult<Sources> {
+    match ConfigCopy::current() {
+        Some(copy) => Ok(copy.sources.reread()?),
+        None => next_start::sources(),
     }
 }
 

@@ -10,20 +10,26 @@
 use clap::Args;
 use solder_server::config::{HostInfo, ProgramSettings, Sources};
 
-use crate::support::systemd::config_copy::{self, ConfigCopy, DURABLE_FILE, RUNTIME_FILE};
-use crate::support::systemd::{Unit, exec_start};
+use crate::support::systemd::config_copy::{self, ConfigCopy, RUNTIME_FILE};
+use crate::support::systemd::{Unit, exec_start, next_start};
 use crate::{CliError, CliResult};
 
 #[derive(Args)]
 pub(crate) struct CopyConfigArgs {
-    /// Copy nothing, and fail if the config file has changed since the service started.
+    /// Copy nothing, and fail if a config file has changed since the last start or reload.
     #[arg(long)]
     check: bool,
+    /// Copy nothing, and list what the files in conf.d define.
+    #[arg(long, hide = true, conflicts_with = "check")]
+    list_drop_ins: bool,
 }
 
 pub(crate) fn run(args: &CopyConfigArgs) -> CliResult {
     if args.check {
         return check();
+    }
+    if args.list_drop_ins {
+        return list_drop_ins();
     }
 
     let invocation = config_copy::own_invocation().ok_or_else(|| {
@@ -37,25 +43,46 @@ pub(crate) fn run(args: &CopyConfigArgs) -> CliResult {
             .map_err(|error| CliError::other(format!("cannot write {RUNTIME_FILE}: {error}")))
     };
 
+    let configuration = read_configuration().ok();
+
     // Outputs may still be on after a power cut. Only the previous copy is known to describe them.
-    let previous = ConfigCopy::previous();
-    if let Some(previous) = &previous {
-        activate(previous)?;
+    if let Some(previous) = ConfigCopy::previous() {
+        let settings = configuration.as_ref().map(|(_, settings)| settings);
+        retire_previous(&previous, settings, activate)?;
     }
 
     // The server reports an invalid configuration and exits. `fail-safe` then uses the previous
     // copy.
-    let Ok((copy, settings)) = read_configuration() else { return Ok(()) };
-    if let Some(previous) = previous.and_then(|previous| previous.sources.program_settings().ok()) {
-        retire_outputs(previous, &settings);
+    if let Some((copy, _)) = configuration {
+        activate(&copy)?;
+        copy.persist();
+    }
+    Ok(())
+}
+
+/// Makes the outputs safe that this start leaves behind, and leaves `previous` active. `new` is
+/// `None` if the config files are invalid. A copy must be active for its programs to run.
+fn retire_previous(
+    previous: &ConfigCopy,
+    new: Option<&ProgramSettings>,
+    activate: impl Fn(&ConfigCopy) -> CliResult,
+) -> CliResult {
+    let Ok(old) = previous.sources.program_settings() else { return activate(previous) };
+
+    // A reload was interrupted, so the outputs of its configuration may be on, too.
+    if let Some(next) = &previous.next
+        && let Ok(reloaded) = next.program_settings()
+    {
+        #[cfg(feature = "gpio")]
+        let reloaded = without_shared_devices(reloaded, &old);
+
+        activate(&ConfigCopy::new(next.clone(), previous.is_complete))?;
+        retire_outputs(reloaded, new.unwrap_or(&old));
     }
 
-    activate(&copy)?;
-    if let Err(error) = copy.persist() {
-        errln!(
-            "Warning: cannot write {DURABLE_FILE}: {error}. If the config file is invalid after a \
-             power cut, outputs may stay on."
-        );
+    activate(previous)?;
+    if let Some(new) = new {
+        retire_outputs(old, new);
     }
     Ok(())
 }
@@ -63,13 +90,29 @@ pub(crate) fn run(args: &CopyConfigArgs) -> CliResult {
 fn check() -> CliResult {
     match ConfigCopy::current() {
         Some(copy) if !copy.sources.is_up_to_date() => Err(CliError::other(
-            "the config file has changed. To apply it, run `sudo systemctl restart solder`",
+            "the config file has changed. To apply it, run `sudo solder reload`",
         )),
         Some(_) => Ok(()),
         None => Err(CliError::other(format!(
             "{RUNTIME_FILE} is missing, outdated or unreadable. Restart the service, and use sudo"
         ))),
     }
+}
+
+/// Tells the package's `prerm` script what a version without `conf.d` would ignore. A `setting`
+/// line names a key that needs a restart, such as `data-dir`.
+fn list_drop_ins() -> CliResult {
+    for drop_in in next_start::sources()?.drop_ins()? {
+        let path = drop_in.path.display();
+        outln!("file {path}");
+        for device in &drop_in.devices {
+            outln!("device {device}");
+        }
+        for key in &drop_in.restart_keys {
+            outln!("setting {key} in {path}");
+        }
+    }
+    Ok(())
 }
 
 fn read_configuration() -> CliResult<(ConfigCopy, ProgramSettings)> {
@@ -79,6 +122,19 @@ fn read_configuration() -> CliResult<(ConfigCopy, ProgramSettings)> {
     let sources = Sources::read(&flags.unwrap_or_default(), &HostInfo::detect()?, None)?;
     let settings = sources.program_settings()?;
     Ok((ConfigCopy::new(sources, is_complete), settings))
+}
+
+/// Returns the settings of `next`, without the devices that `previous` defines in the same way.
+/// Their programs would otherwise run twice.
+#[cfg(feature = "gpio")]
+fn without_shared_devices(
+    mut next: ProgramSettings,
+    previous: &ProgramSettings,
+) -> ProgramSettings {
+    if let Some((next, previous)) = next.devices.as_mut().zip(previous.devices.as_ref()) {
+        next.devices.retain(|name, device| previous.devices.get(name) != Some(device));
+    }
+    next
 }
 
 /// Drives the outputs that `new` removes or redefines to their safe level, if they may still be on.

@@ -3,5 +3,6 @@
 pub(crate) mod check_config;
 pub(crate) mod copy_config;
 pub(crate) mod crash;
+pub(crate) mod reload;
 pub(crate) mod serve;
 pub(crate) mod wal;

@@ -3,7 +3,7 @@
 //! Device programs and `fail-safe` run outside the server, and must not depend on a config file
 //! that someone is editing. The server cannot hand them its configuration, because its user must
 //! not be able to choose which program runs. So root writes a [`ConfigCopy`] as JSON before each
-//! start:
+//! start and during each reload:
 //!
 //! ```text
 //!   /run/solder-config.json        root:solder 0640   in use; needs no free disk space
@@ -13,7 +13,7 @@
 use std::env;
 use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{PermissionsExt as _, fchown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ use solder_base::system::{create_private, if_exists, with_suffix, write_atomic};
 use solder_server::config::Sources;
 
 pub(crate) const RUNTIME_FILE: &str = "/run/solder-config.json";
-pub(crate) const DURABLE_FILE: &str = "/etc/solder/.last-start.json";
+const DURABLE_FILE: &str = "/etc/solder/.last-start.json";
 
 /// systemd points this link at the invocation ID, from `ExecStartPre=` until after `ExecStopPost=`.
 const INVOCATION_LINK: &str = "/run/systemd/units/invocation:solder.service";
@@ -33,11 +33,19 @@ pub(crate) struct ConfigCopy {
     /// False if a wrapper starts the server, so that its flags and environment are not known.
     pub(crate) is_complete: bool,
     pub(crate) sources: Sources,
+    /// What a reload is about to replace `sources` with. Only the durable file has this. If it is
+    /// set after a power cut, the server may have run either configuration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) next: Option<Sources>,
 }
 
 impl ConfigCopy {
     pub(crate) fn new(sources: Sources, is_complete: bool) -> ConfigCopy {
-        ConfigCopy { invocation: String::new(), is_complete, sources }
+        ConfigCopy { invocation: String::new(), is_complete, sources, next: None }
+    }
+
+    pub(crate) fn with_next(&self, next: Sources) -> ConfigCopy {
+        ConfigCopy { next: Some(next), ..self.clone() }
     }
 
     /// Returns the copy for the latest start. Unit files of older versions do not make a copy.
@@ -55,7 +63,7 @@ impl ConfigCopy {
 
     /// Makes this the current copy, which the group `gid` may read.
     pub(crate) fn activate(&self, invocation: &str, gid: Option<u32>) -> io::Result<()> {
-        let copy = ConfigCopy { invocation: invocation.to_owned(), ..self.clone() };
+        let copy = ConfigCopy { invocation: invocation.to_owned(), next: None, ..self.clone() };
         let temporary = with_suffix(Path::new(RUNTIME_FILE), ".new");
 
         let mut file = create_private(&temporary)?;
@@ -65,9 +73,28 @@ impl ConfigCopy {
         fs::rename(temporary, RUNTIME_FILE)
     }
 
-    /// Saves this copy for the next boot.
-    pub(crate) fn persist(&self) -> io::Result<()> {
-        let json = serde_json::to_string(self)?;
+    /// Atomically replaces this copy, which must be the current copy. Returns its successor.
+    pub(crate) fn replace(&self, sources: Sources) -> io::Result<ConfigCopy> {
+        let successor = ConfigCopy::new(sources, self.is_complete);
+        let gid = fs::metadata(RUNTIME_FILE)?.gid();
+        successor.activate(&self.invocation, Some(gid))?;
+        Ok(successor)
+    }
+
+    /// Saves this copy for the next boot. A failure is only a warning, because the service must
+    /// also work on a full or read-only disk.
+    pub(crate) fn persist(&self) {
+        if let Err(error) = self.write_durable_file() {
+            errln!(
+                "Warning: cannot write {DURABLE_FILE}: {error}. If the config file is invalid \
+                 after a power cut, outputs may stay on."
+            );
+        }
+    }
+
+    fn write_durable_file(&self) -> io::Result<()> {
+        let copy = ConfigCopy { invocation: String::new(), ..self.clone() };
+        let json = serde_json::to_string(&copy)?;
         if if_exists(fs::read(DURABLE_FILE))?.is_some_and(|saved| saved == json.as_bytes()) {
             return Ok(());
         }

@@ -1,10 +1,13 @@
 //! Queries and controls this board's `solder.service` through `systemctl`. The submodules load the
-//! service's settings, and wait for it after a restart.
+//! service's settings, reload it, and wait for it after a restart.
 
 pub(crate) mod config_copy;
+pub(crate) mod config_edit;
 mod deadline;
 pub(crate) mod exec_start;
+pub(crate) mod next_start;
 pub(crate) mod poll;
+pub(crate) mod reload;
 pub(crate) mod settings;
 
 use std::collections::BTreeMap;
@@ -18,6 +21,8 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::SERVER_DOWN;
 use solder_server::run::notify;
 
+#[cfg(feature = "gpio")]
+pub(crate) use self::reload::reload_service;
 use crate::progress;
 
 const UNIT: &str = "solder.service";

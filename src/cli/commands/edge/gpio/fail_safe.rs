@@ -4,13 +4,20 @@
 //! A server that is killed or crashes may leave a pump or a heater on. This command loads that
 //! server's settings to find its outputs, and drives each of them.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
-use solder_edge::devices::drive_to_safe_levels;
+use solder_control::device::Level;
+use solder_edge::devices::{
+    DeviceSettings, HardwareError, HardwareKind, drive_named_to_safe_levels, drive_to_safe_levels,
+};
 use solder_node::board::is_in_use;
 use solder_server::config::{Flags, ProgramSettings};
 
 use crate::commands::edge::{guards, server_settings};
 use crate::commands::server::crash;
+use crate::support::systemd::config_copy::{self, ConfigCopy};
+use crate::support::systemd::next_start;
 use crate::{CliError, CliResult};
 
 #[derive(Args)]
@@ -27,6 +34,9 @@ pub(crate) struct FailSafeArgs {
     /// Switch nothing, and list the outputs that have a limit or are kept off by a command.
     #[arg(long, hide = true)]
     list_guards: bool,
+    /// Drive all outputs that the service's files in conf.d define, and no others.
+    #[arg(long, hide = true, exclusive = true)]
+    drop_ins: bool,
 }
 
 /// Who runs the command, and what for.
@@ -37,6 +47,8 @@ enum Mode {
     DuringCrash { signal: i32 },
     /// The package before a downgrade. Nothing is switched.
     ListGuards,
+    /// The package before a downgrade to a version that ignores `conf.d`.
+    DropIns,
 }
 
 impl FailSafeArgs {
@@ -44,6 +56,7 @@ impl FailSafeArgs {
         match self.after_signal {
             Some(signal) => Mode::DuringCrash { signal },
             None if self.list_guards => Mode::ListGuards,
+            None if self.drop_ins => Mode::DropIns,
             None => Mode::AfterExit,
         }
     }
@@ -67,6 +80,7 @@ pub(crate) fn run(args: &FailSafeArgs) -> CliResult {
             crash::die_of(signal)
         }
         Mode::ListGuards => guards::list(&args.flags()),
+        Mode::DropIns => drive_drop_ins(),
     }
 }
 
@@ -81,13 +95,9 @@ fn drive_after_exit(flags: &Flags) -> CliResult {
         return Ok(());
     }
 
-    let data_dir = settings.data_dir.display();
-    if is_in_use(&settings.data_dir) {
-        return Err(CliError::other(format!(
-            "a server is running in {data_dir}. Use `solder gpio set`, or stop the server"
-        )));
-    }
+    check_server_is_stopped(&settings)?;
     if !settings.data_dir.is_dir() {
+        let data_dir = settings.data_dir.display();
         errln!(
             "Warning: {data_dir} does not exist, so running timers are not known. Pass the \
              server's --data-dir."
@@ -101,15 +111,65 @@ fn drive_after_exit(flags: &Flags) -> CliResult {
 fn drive_during_crash() -> CliResult {
     let sources = crash::fail_safe::resume()
         .map_err(|error| CliError::other(format!("cannot read the server's settings: {error}")))?;
+
+    // A reload replaces root's copy before it updates the crash handler.
+    let copy = config_copy::own_invocation().and_then(|_| ConfigCopy::current());
+    let sources = match copy {
+        Some(copy) if copy.is_complete => copy.sources,
+        _ => sources,
+    };
     drive_outputs(&sources.program_settings()?)
 }
 
-/// Tries every output, and reports all failures together.
+/// Drives even a plain lamp, because nothing can switch it after the downgrade.
+fn drive_drop_ins() -> CliResult {
+    let sources = match ConfigCopy::current() {
+        Some(copy) => copy.sources,
+        None => next_start::sources()?,
+    };
+    let drop_ins = sources.drop_ins()?;
+    let names: BTreeSet<String> = drop_ins.into_iter().flat_map(|file| file.devices).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+
+    let settings = sources.program_settings()?;
+    let Some(devices) = &settings.devices else { return Ok(()) };
+    check_server_is_stopped(&settings)?;
+
+    let mut selected = names.iter().filter_map(|name| devices.devices.get(name));
+    let has_program = selected.any(|device| matches!(device.kind, HardwareKind::Program(_)));
+    if has_program && devices.command_socket.is_none() {
+        return Err(CliError::other(
+            "the service has no command socket, so the outputs' programs would run as root",
+        ));
+    }
+
+    report(devices, drive_named_to_safe_levels(devices, &settings.data_dir, &names))
+}
+
+fn check_server_is_stopped(settings: &ProgramSettings) -> CliResult {
+    if is_in_use(&settings.data_dir) {
+        return Err(CliError::other(format!(
+            "a server is running in {}. Use `solder gpio set`, or stop the server",
+            settings.data_dir.display()
+        )));
+    }
+    Ok(())
+}
+
 fn drive_outputs(settings: &ProgramSettings) -> CliResult {
     let Some(devices) = &settings.devices else { return Ok(()) };
+    report(devices, drive_to_safe_levels(devices, &settings.data_dir))
+}
 
+/// Prints each output's new level, and returns all failures together.
+fn report(
+    devices: &DeviceSettings,
+    results: Vec<(String, Result<Level, HardwareError>)>,
+) -> CliResult {
     let mut failed = Vec::new();
-    for (name, result) in drive_to_safe_levels(devices, &settings.data_dir) {
+    for (name, result) in results {
         match result {
             Ok(level) => outln!("{name} is {level}"),
             Err(error) if !devices.devices.contains_key(&name) => {

@@ -1,0 +1,180 @@
+//! `solder reload`: applies the edited config files to the running service.
+//!
+//! A user's call only asks systemd for a reload. systemd then runs this command again, as root
+//! inside `solder.service`, and that process leads the reload.
+//!
+//! Device programs and `fail-safe` use root's copy of the configuration, so the server and the copy
+//! must change together:
+//!
+//! 1. Root reads the files, and sends them to the server, which compares them with what it reads.
+//! 2. The server *retires* removed and redefined outputs: it holds them at their safe level.
+//! 3. Root replaces its copy. This is the commit point.
+//! 4. Root closes its side of the connection. The server reads the copy, and applies the new files
+//!    if the copy has them. Otherwise it cancels the reload.
+//!
+//! The connection also closes if root is killed, so the server always follows the copy. Root takes
+//! no settings from the server, because the server's user must not choose which programs run.
+
+mod connection;
+
+use std::time::{Duration, Instant};
+use std::{env, io};
+
+use rustix::process::geteuid;
+use solder_base::logging::hide_secrets;
+use solder_server::config::{ConfigError, HostInfo, Sources};
+use solder_server::run::reload::{Request, Response};
+use solder_server::run::signals;
+
+use self::connection::{Connection, ConnectionError};
+use crate::support::systemd::Unit;
+use crate::support::systemd::config_copy::{self, ConfigCopy, RUNTIME_FILE};
+use crate::support::systemd::reload::{Outcome, reload_with_summary};
+use crate::{CliError, CliResult};
+
+/// systemd kills this command after 90 s, without an explanation.
+const TIME_LIMIT: Duration = Duration::from_secs(80);
+
+/// How often to start over if a file changes between root's read and the server's.
+const RETRIES_MAX: u32 = 3;
+
+#[derive(Debug, thiserror::Error)]
+enum ReloadError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Connection(#[from] ConnectionError),
+    #[error("{message}")]
+    Rejected { message: String },
+    #[error(
+        "the config files kept changing during the reload, so nothing was applied. Try again, or \
+         run `sudo systemctl restart solder` instead"
+    )]
+    FilesChanged,
+    #[error("cannot write {RUNTIME_FILE}: {0}. The previous configuration is still running")]
+    Commit(io::Error),
+    #[error("the server sent an unexpected response. Run `sudo systemctl restart solder` instead")]
+    UnexpectedResponse,
+}
+
+pub(crate) fn run() -> CliResult {
+    if config_copy::own_invocation().is_some() {
+        run_in_service().map_err(CliError::daemon)
+    } else {
+        ask_systemd()
+    }
+}
+
+fn ask_systemd() -> CliResult {
+    // A copy of the unit under another name must not reload `solder.service` in its place.
+    let is_in_other_unit = env::var_os("MAINPID").is_some();
+    if is_in_other_unit || Unit::find().is_none() {
+        return Err(CliError::other(
+            "this command reloads only solder.service. To reload another server, send it SIGHUP",
+        ));
+    }
+    if !geteuid().is_root() {
+        return Err(CliError::other("only root can reload the service. Run `sudo solder reload`"));
+    }
+
+    if let Some(summary) = reload_with_summary()? {
+        outln!("{summary}");
+    }
+    Ok(())
+}
+
+fn run_in_service() -> CliResult {
+    // `systemctl kill --signal HUP` signals every process of the unit. Only the server acts on it.
+    signals::remember_hangups();
+
+    let outcome = match reload_with_retries() {
+        Ok(summary) => Outcome::Applied(summary),
+        Err(error) => Outcome::Failed(hide_secrets(&error.to_string()).to_string()),
+    };
+    if let Err(error) = outcome.save() {
+        errln!("Warning: cannot save the result of the reload: {error}");
+    }
+
+    match outcome {
+        Outcome::Applied(summary) => crate::print_line(summary),
+        Outcome::Failed(message) => Err(CliError::other(message)),
+    }
+}
+
+fn reload_with_retries() -> Result<String, ReloadError> {
+    let deadline = Instant::now() + TIME_LIMIT;
+    for _ in 0..RETRIES_MAX {
+        match reload(deadline) {
+            // With either error, the server has found other files than root.
+            Err(ReloadError::FilesChanged | ReloadError::Config(_)) => {}
+            result => return result,
+        }
+    }
+    reload(deadline)
+}
+
+/// Runs the steps at the top of this file, and returns a summary of the changes.
+fn reload(deadline: Instant) -> Result<String, ReloadError> {
+    let mut server = Connection::open(deadline)?;
+
+    // A unit without `gpio.conf` has no copy, and so nothing to commit.
+    let copy = ConfigCopy::current();
+    let edited = copy.as_ref().map(|copy| copy.sources.reread()).transpose();
+
+    // The server is asked even if the files are invalid, so that `solder status` shows the error.
+    server.send(&Request {
+        sources: edited.as_ref().ok().cloned().flatten(),
+        changed_variables: changed_variables(copy.as_ref())?,
+    })?;
+    let mut response = server.receive()?;
+    if let Response::Failed { message } = response {
+        return Err(ReloadError::Rejected { message });
+    }
+    let edited = edited?;
+
+    if matches!(response, Response::Retired) {
+        if let Some((copy, edited)) = copy.zip(edited) {
+            commit(&copy, edited)?;
+        }
+        server.finish_sending()?;
+        response = server.receive()?;
+    }
+
+    match response {
+        Response::Applied { summary, needs_restart } => Ok(describe(summary, &needs_restart)),
+        Response::Failed { message } => Err(ReloadError::Rejected { message }),
+        Response::Changed => Err(ReloadError::FilesChanged),
+        Response::Retired => Err(ReloadError::UnexpectedResponse),
+    }
+}
+
+/// systemd has read `/etc/default/solder` again for this process, but not for the server.
+fn changed_variables(copy: Option<&ConfigCopy>) -> Result<Vec<String>, ConfigError> {
+    match copy {
+        Some(copy) => Ok(copy.sources.changed_variables(&HostInfo::detect()?)),
+        None => Ok(Vec::new()),
+    }
+}
+
+/// Replaces root's copy. At every step, the durable file includes the configuration in use.
+fn commit(running: &ConfigCopy, edited: Sources) -> Result<(), ReloadError> {
+    if running.sources.has_same_files(&edited) {
+        // This writes only if an earlier attempt to save the copy has failed or was interrupted.
+        running.persist();
+        return Ok(());
+    }
+
+    running.with_next(edited.clone()).persist();
+    let committed = running.replace(edited).map_err(ReloadError::Commit)?;
+    committed.persist();
+    Ok(())
+}
+
+fn describe(summary: String, needs_restart: &[String]) -> String {
+    if needs_restart.is_empty() {
+        return summary;
+    }
+
+    let settings = needs_restart.join(", ");
+    format!("{summary}\nThese settings need `sudo systemctl restart solder`: {settings}")
+}

@@ -1,0 +1,18 @@
+//! Reads the configuration that `solder.service` would have if it started now.
+
+use solder_server::config::{Flags, Sources};
+
+use super::exec_start;
+use super::settings::config_context;
+use crate::CliResult;
+
+/// Reads the config files with the unit's flags and environment, but does not parse them.
+pub(crate) fn sources() -> CliResult<Sources> {
+    let mut host = config_context(&Flags::default())?;
+
+    // In a chroot, no systemd describes the unit.
+    let directory = host.environment.entry("CONFIGURATION_DIRECTORY".to_owned());
+    directory.or_insert_with(|| "/etc/solder".to_owned());
+
+    Ok(Sources::read(&exec_start::flags().unwrap_or_default(), &host, None)?)
+}

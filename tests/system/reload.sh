@@ -1,0 +1,276 @@
+#!/usr/bin/env bash
+# Tests the installed package's reloads, its conf.d directory, and the permissions of device programs.
+#
+# Usage: tests/system/reload.sh PACKAGE.deb [OLD_PACKAGE.deb]
+#
+# With a package of version 0.2.0, it also tests a downgrade and an upgrade with files in conf.d.
+# Requires root. The machine is a container run by tests/tools/debian-host.
+# shellcheck disable=SC2016 # the machine expands the variables in single quotes
+set -euo pipefail
+source "$(dirname "$0")/../tools/common.sh"
+[ $# -ge 1 ] || usage
+package=$(realpath "$1")
+old_package=${2:+$(realpath "$2")}
+cd "$(dirname "$0")/../.."
+require_root
+# shellcheck source=tests/system/machines.sh
+source tests/system/machines.sh
+shed=reload-shed
+boards=("$shed")
+conf_d=/etc/solder/conf.d
+runtime_copy=/run/solder-config.json
+durable_copy=/etc/solder/.last-start.json
+# The relay program appends each level to the file with the relay's name.
+relays=/var/lib/relay
+trap '"$host" rm $shed' EXIT
+
+run() { on $shed sh -ec "$1" || fail "$1"; }
+wait_until() { soon succeeded $shed sh -c "{ $1; } >/dev/null 2>&1 && echo succeeded"; }
+expect_error() { expect "$1" $shed sh -c "! $2"; }
+expect_relay() { expect "$2" $shed tail -n 1 "$relays/$1"; }
+switch_on() { soon 'is on' $shed solder gpio set "shed/$1" on; }
+reload() { run 'systemctl reload solder'; }
+wait_for_service() { soon SubState=running $shed systemctl show --property SubState solder; }
+power_cut() { "$host" kill $shed && "$host" up $shed >/dev/null; }
+
+# signal SIGNAL main|control: signals the server, or root's reload command.
+signal() { run "systemctl kill --signal $1 --kill-who $2 solder"; }
+
+# write FILE LINE...
+write() { printf '%s\n' "${@:2}" | run "cat >$1; chmod 644 $1"; }
+
+# define_output NAME RELAY: `gpio list` hides arguments, so each relay gets a link to the program.
+define_output() {
+    run "ln -sf relay /usr/local/bin/relay-$2"
+    write "$conf_d/$1.toml" "[devices.$1]" "command = \"/usr/local/bin/relay-$2 $2\"" 'failsafe = "off"' 'time-limit = "40s"'
+}
+
+# define_sensor NAME SCRIPT
+define_sensor() {
+    write "/usr/local/bin/$1" '#!/bin/sh -e' "$2"
+    run "chmod 755 /usr/local/bin/$1"
+    write "$conf_d/$1.toml" "[devices.$1]" "sensor-command = \"/usr/local/bin/$1\"" 'time-limit = "40s"'
+}
+
+set_up() {
+    "$host" rm $shed
+    "$host" up $shed 211 >/dev/null
+    "$host" push $shed "$package" /root/solder.deb
+    run "groupadd -fr i2c; install -d -m 777 $relays; mkdir -m 755 /etc/solder"
+    write /usr/local/bin/relay '#!/bin/sh' "cd $relays" \
+        'while [ -e $1.hold ]; do touch $1.waiting; sleep 0.05; done' \
+        '[ ! -e $1.broken ] && echo $2 >>$1'
+    run 'chmod 755 /usr/local/bin/relay'
+    write /etc/solder/solder.toml 'name = "shed"' '[devices.heater]' 'command = "/usr/local/bin/relay heater"' 'failsafe = "off"'
+    install $shed
+    expect 'root:root 755' $shed stat -c '%U:%G %a' $conf_d
+}
+
+test_valid_reloads() {
+    say '== an added output, and a reload without changes'
+    define_output pump old
+    expect pump $shed solder reload
+    switch_on pump
+    run "before=\$(stat -c %z $durable_copy); systemctl reload solder; [ \"\$(stat -c %z $durable_copy)\" = \"\$before\" ]"
+
+    say '== SIGHUP stops a redefined output with its old program'
+    define_output pump new
+    run 'systemctl kill --signal HUP solder'
+    wait_until 'solder copy-config --check'
+    expect_relay old off
+    switch_on pump
+    expect_relay new on
+
+    say '== settings that need a restart'
+    write $conf_d/data.toml 'data-dir = "/var/lib/solder/other"'
+    write /etc/default/solder SOLDER_LOG_LEVEL=debug
+    expect data-dir $shed solder reload
+    expect SOLDER_LOG_LEVEL $shed solder reload
+    run "rm $conf_d/data.toml /etc/default/solder"
+
+    say '== a read-only /etc'
+    define_output fan fan
+    run 'mount --bind -o ro /etc/solder /etc/solder; systemctl reload solder; umount /etc/solder'
+    switch_on fan
+    run "rm $conf_d/fan.toml; systemctl reload solder"
+    expect_relay fan off
+
+    say '== concurrent commands'
+    run 'printf "%s\n" one two three | xargs -P 3 -I NAME solder gpio add NAME --virtual'
+    run 'printf "%s\n" one two three | xargs -P 3 -n 1 solder gpio remove'
+}
+
+test_invalid_reloads() {
+    say '== a typo, and a file that only root can read'
+    run "cp $runtime_copy /root/copy"
+    write $conf_d/typo.toml '[devices.lamp]' 'directon = "output"'
+    run '! systemctl reload solder 2>/dev/null'
+    expect_error typo.toml 'solder reload'
+    soon typo.toml $shed solder status
+
+    define_output typo typo
+    run "chmod 600 $conf_d/typo.toml"
+    expect_error chmod 'solder reload'
+    run "cmp $runtime_copy /root/copy; rm $conf_d/typo.toml; systemctl reload solder"
+    expect_relay new on
+}
+
+test_programs() {
+    say '== programs have a writable directory and the hardware groups'
+    define_sensor probe 'mkfifo pipe; id -Gn | grep i2c | grep dialout | grep -q video; echo 21'
+    reload
+    soon 21 $shed solder gpio get shed/probe
+
+    say "== run-device tests an edit with the service's permissions"
+    define_sensor user 'mkfifo pipe; echo "I am $(id -un)"'
+    expect 'I am solder' $shed solder run-device user
+    expect 'I am solder' $shed solder run-device user --config-file /etc/solder/solder.toml
+    expect 'as root' $shed sh -c "cd /root; cp $conf_d/user.toml .; solder run-device user --config-file user.toml"
+    expect 'only root' $shed runuser -u solder -- perl -MIO::Socket::UNIX -e \
+        '$socket = IO::Socket::UNIX->new("/run/solder-command"); print $socket "test/user\n"; print <$socket>'
+
+    say '== a background process outlives its program'
+    define_sensor user '(relay late off; echo noise; relay late on) & echo 21'
+    run "touch $relays/late.hold"
+    expect 21 $shed solder run-device user
+    run "rm $relays/late.hold"
+    wait_until "grep on $relays/late"
+
+    say '== another user for programs'
+    define_sensor user 'mkfifo pipe; echo "I am $(id -un)"'
+    run 'mkdir /etc/systemd/system/solder-command@.service.d'
+    write /etc/systemd/system/solder-command@.service.d/user.conf '[Service]' User=daemon Group=daemon
+    run 'systemctl daemon-reload'
+    expect 'I am daemon' $shed solder run-device user
+    run "rm -r /etc/systemd/system/solder-command@.service.d $conf_d/user.toml $conf_d/probe.toml; systemctl daemon-reload"
+}
+
+# pause_reload STEP: moves the running pump from the relay `old` to `new`, and pauses that reload.
+# Root pauses if the temporary file that it opens is a named pipe.
+pause_reload() {
+    define_output pump old
+    reload
+    switch_on pump
+    define_output pump new
+
+    if [ "$1" = retiring ]; then
+        run "touch $relays/old.hold; systemctl reload --no-block solder"
+        wait_until "rm $relays/old.waiting"
+        return
+    fi
+
+    run "mkfifo $runtime_copy.new; systemctl reload --no-block solder"
+    wait_until "grep '\"next\"' $durable_copy"
+    if [ "$1" = after-commit ]; then
+        freeze_root
+        run "rm $runtime_copy.new; mkfifo $durable_copy.new"
+        signal CONT control
+        wait_until 'solder copy-config --check'
+    fi
+}
+
+freeze_root() {
+    signal STOP control
+    wait_until 'grep stopped /proc/$(systemctl show --value --property ControlPID solder)/status'
+}
+
+remove_pauses() { run "rm -f $relays/old.hold $relays/old.waiting $runtime_copy.new $durable_copy.new"; }
+
+# expect_pump_uses RELAY: the server lists this relay, and root's copy switches it.
+expect_pump_uses() {
+    wait_for_service
+    soon "relay-$1" $shed solder gpio list
+    wait_until "solder gpio set shed/pump on && tail -n 1 $relays/$1 | grep on"
+}
+
+test_killed_root() {
+    local step=$1 relay=$2
+    say "== root's command is killed: $step"
+    pause_reload "$step"
+    signal KILL control
+    remove_pauses
+    expect_pump_uses "$relay"
+}
+
+test_edit_during_reload() {
+    say '== a file is edited during a reload'
+    pause_reload retiring
+    define_output pump third
+    remove_pauses
+    expect_pump_uses new
+}
+
+test_killed_server() {
+    say "== the server is killed: $1"
+    pause_reload "$1"
+    freeze_root
+    signal KILL main
+    remove_pauses
+    # Some versions of systemd have already stopped the command.
+    on $shed systemctl kill --signal CONT solder || true
+    expect_pump_uses new
+    expect_relay old off
+}
+
+test_power_cut() {
+    say '== a power cut and a typo, before a reload was saved'
+    test_killed_root after-commit new
+    write $conf_d/typo.toml 'nonsense = 1'
+    power_cut
+    soon off $shed tail -n 1 $relays/new
+    run "rm $conf_d/typo.toml; systemctl restart solder"
+}
+
+test_import() {
+    say '== a config file on the boot partition is checked together with conf.d'
+    run "mkdir -p /boot/firmware; cp $conf_d/pump.toml /boot/firmware/solder.toml; systemctl restart solder"
+    expect $conf_d/pump.toml $shed cat /boot/firmware/solder-status.txt
+
+    write $conf_d/board.toml 'board = "none"' 'gpio = "simulated"'
+    run 'cp /etc/solder/solder.toml /boot/firmware; systemctl restart solder; sh /usr/share/solder/import repair'
+    run 'test ! -e /boot/firmware/solder.toml; ! grep -E "^(board|gpio)" /etc/solder/solder.toml'
+}
+
+test_downgrade() {
+    "$host" push $shed "$old_package" /root/old.deb
+    say '== a downgrade is refused if it would lose a setting, or leave an output on'
+    expect_error "board in $conf_d/board.toml" 'dpkg -i /root/old.deb'
+    run "rm $conf_d/board.toml; solder gpio add lamp --command '/usr/local/bin/relay lamp'"
+    switch_on lamp
+    run "touch $relays/lamp.broken"
+    expect_error 'may still be on' 'dpkg -i /root/old.deb'
+    run "systemctl --quiet is-active solder; rm $relays/lamp.broken"
+
+    say '== a downgrade switches the outputs in conf.d off, and an upgrade brings them back'
+    switch_on lamp
+    switch_on pump
+    expect $conf_d/pump.toml $shed dpkg -i /root/old.deb
+    expect_relay lamp off
+    expect_relay new off
+    switch_on heater
+    run '! systemctl --quiet is-active solder-reload.path'
+
+    run 'dpkg -i /root/solder.deb >/dev/null; systemctl --quiet is-active solder-reload.path'
+    soon off $shed solder gpio get shed/lamp
+    expect_relay lamp off
+    expect_relay new off
+    expect_pump_uses new
+}
+
+set_up
+switch_on heater
+run "cp $relays/heater /root/heater"
+test_valid_reloads
+test_invalid_reloads
+test_programs
+test_killed_root retiring old
+test_killed_root before-commit old
+test_edit_during_reload
+say '== no reload has run the program of the unchanged heater'
+run "cmp $relays/heater /root/heater"
+
+for step in retiring before-commit after-commit; do test_killed_server $step; done
+test_power_cut
+test_import
+if [ -n "$old_package" ]; then test_downgrade; fi
+say passed
