@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::hardware::{Hardware, HardwareError};
+use super::hardware::{Hardware, HardwareError, HiddenDir, SensorSource};
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 
 /// A resource that the devices need and this machine lacks, or a conflict between two devices.
@@ -22,6 +22,13 @@ pub enum HardwareProblem {
          of them can work"
     )]
     SharedLine { first: String, first_line: String, second: String, second_line: String },
+    #[error("device {name}: cannot use {path}: {dir}")]
+    HiddenFile { name: String, path: PathBuf, dir: HiddenDir },
+    #[error(
+        "device {name}: a counter on an expander misses short pulses, especially without an \
+         interrupt wire. Use a line of the board itself"
+    )]
+    CounterOnExpander { name: String },
 }
 
 fn list_lines(lines: &BTreeMap<String, String>) -> String {
@@ -48,6 +55,8 @@ pub fn check_hardware(settings: &DeviceSettings) -> Vec<HardwareProblem> {
         if device.has_line() && !can_check_lines {
             continue;
         }
+
+        problems.extend(check_suitability(&hardware, name, device));
 
         let address = match check_device(&hardware, device) {
             Ok(Some(address)) => address,
@@ -81,7 +90,23 @@ fn configured_lines(settings: &DeviceSettings) -> BTreeMap<String, String> {
     devices.map(|(name, device)| (name.clone(), device.line.clone())).collect()
 }
 
-/// Checks one device. Returns the address of its line, if it has a line.
+/// Looks for a reason why a device would not work well, even if its hardware exists.
+fn check_suitability(
+    hardware: &Hardware,
+    name: &str,
+    device: &DeviceConfig,
+) -> Option<HardwareProblem> {
+    if device.counter.is_some() && hardware.is_on_expander(device) {
+        return Some(HardwareProblem::CounterOnExpander { name: name.to_owned() });
+    }
+
+    let HardwareKind::Sensor(sensor) = &device.kind else { return None };
+    let SensorSource::File(path) = &sensor.source else { return None };
+    let dir = HiddenDir::of_installed_service(path)?;
+    Some(HardwareProblem::HiddenFile { name: name.to_owned(), path: path.clone(), dir })
+}
+
+/// Checks one device. Returns the address of its line or PWM channel, if it has one.
 fn check_device(
     hardware: &Hardware,
     device: &DeviceConfig,
@@ -108,7 +133,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::devices::{GpioBackend, SensorConfig, SensorSource};
+    use crate::devices::{GpioBackend, SensorConfig};
     use crate::programs::Program;
 
     fn program(words: &str) -> Program {
@@ -135,7 +160,7 @@ mod tests {
     }
 
     fn problems_of(devices: &[(&str, DeviceConfig)]) -> Vec<String> {
-        let problems = check_hardware(&DeviceSettings {
+        let mut problems = check_hardware(&DeviceSettings {
             chips: GpioBackend::Simulated(Vec::new()),
             allows_free_lines: false,
             report_bytes_per_day: 0,
@@ -147,6 +172,9 @@ mod tests {
             location: None,
             trusts_clock: false,
         });
+
+        // Whether temporary files are hidden depends on the machine that runs the tests.
+        problems.retain(|problem| !matches!(problem, HardwareProblem::HiddenFile { .. }));
         problems.iter().map(ToString::to_string).collect()
     }
 

@@ -42,6 +42,12 @@ impl OpenLines {
         }
     }
 
+    /// Returns the `chip:offset` name of a device's GPIO line, which is the same for all names of
+    /// that line. `None`: the device has no line, or the line does not exist.
+    pub(super) fn address(&self, device: &DeviceConfig) -> Option<String> {
+        self.hardware.address(device)
+    }
+
     /// Sets an output. If its line is not open or does not respond, this opens it with that level.
     pub(super) fn drive(
         &mut self,

@@ -13,7 +13,7 @@ use solder_control::device::{EffectError, Level};
 use super::agent::DeviceAgent;
 use super::handle::PinError;
 use super::hardware::HardwareError;
-use super::settings::{DeviceConfig, HardwareKind, Pwm};
+use super::settings::{DeviceConfig, HardwareKind, Pwm, PwmTarget};
 
 /// pigpio's default PWM frequency.
 const DEFAULT_FREQUENCY_HZ: u32 = 800;
@@ -77,7 +77,7 @@ impl DeviceAgent {
             Some(HardwareKind::Pwm(pwm)) => pwm.clone(),
             _ if self.lines.is_simulated() => {
                 let period = period(DEFAULT_FREQUENCY_HZ);
-                Pwm { chip: String::new(), channel: line, period, servo_range: None }
+                Pwm { target: PwmTarget::Gpio(line), period, servo_range: None }
             }
             _ => return None,
         };

@@ -77,11 +77,20 @@ pub enum HardwareKind {
 /// A channel of `/sys/class/pwm`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pwm {
-    pub chip: String,
-    pub channel: u32,
+    pub target: PwmTarget,
     pub period: Duration,
     /// For a servo, the pulse widths at 0 % and 100 %. With `None`, the level is the duty cycle.
     pub servo_range: Option<(Duration, Duration)>,
+}
+
+/// How the config selects a PWM channel.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+pub enum PwmTarget {
+    #[display("{chip}:{channel}")]
+    Channel { chip: String, channel: u32 },
+    /// The channel that a Raspberry Pi connects to this GPIO line.
+    #[display("GPIO{_0}")]
+    Gpio(u32),
 }
 
 /// The voltages that an output actively drives: both, only low, or only high.

@@ -2,10 +2,13 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::line_names::LineNameError;
+use super::sandbox::HiddenDir;
 use super::sensor_channels::SensorNameError;
 use crate::devices::names::list_or;
+use crate::devices::settings::PwmTarget;
 use crate::programs::{ProgramError, ProgramFileError};
 
 /// Why the hardware of a device cannot be found, opened or driven.
@@ -46,6 +49,31 @@ pub enum HardwareError {
     NoSuchPwmChip { name: String, known: Vec<String> },
     #[error("{chip} has no channel {channel}. It has {channels}, numbered from 0")]
     NoSuchPwmChannel { chip: String, channel: u32, channels: u32 },
+    #[error("GPIO{gpio} has no hardware PWM. Use GPIO12, GPIO13, GPIO18 or GPIO19")]
+    NoPwmOnLine { gpio: u32 },
+    #[error(
+        "PWM is not enabled on GPIO{gpio}. On a Raspberry Pi, add \
+         `dtoverlay=pwm,pin={gpio},func={function}` to /boot/firmware/config.txt and reboot. For \
+         two lines, use the overlay pwm-2chan instead"
+    )]
+    NoPwmOverlay { gpio: u32, function: u32 },
+    #[error(
+        "waiting for write access to the PWM channel. If this lasts, check that Solder's udev \
+         rules are installed"
+    )]
+    PwmNotReady,
+    #[error("another device uses the same PWM channel as {other}. Choose another channel")]
+    PwmChannelInUse { other: PwmTarget },
+    #[error(
+        "all channels of this PWM chip share one period, and {other} uses {period:?}. Give their \
+         devices the same `period`"
+    )]
+    PwmPeriodInUse { other: PwmTarget, period: Duration },
+    #[error(
+        "all channels of this PWM chip share one period, and {other} is still running with \
+         another. Use the same `period`, or reboot to reset the chip"
+    )]
+    PwmChipBusy { other: PathBuf },
     #[error(transparent)]
     SensorName(#[from] SensorNameError),
     #[error("{path} is a directory, not a file that contains a number")]
@@ -62,6 +90,12 @@ pub enum HardwareError {
     ProgramFile(#[from] ProgramFileError),
     #[error(transparent)]
     Program(#[from] ProgramError),
+}
+
+impl HardwareError {
+    pub(super) fn is_failed_write(&self, kind: io::ErrorKind) -> bool {
+        matches!(self, HardwareError::Write { error, .. } if error.kind() == kind)
+    }
 }
 
 fn write_advice(error: &io::Error) -> &'static str {
@@ -94,6 +128,8 @@ pub(in crate::devices) enum SensorError {
 pub(in crate::devices) enum FileProblem {
     #[error("does not exist. Check that the sensor is connected, or that its program is running")]
     Missing,
+    #[error("does not exist or is hidden: {0}")]
+    Hidden(HiddenDir),
     #[error("cannot be read: {0}")]
     Unreadable(io::Error),
     #[error(
@@ -108,6 +144,8 @@ pub(in crate::devices) enum FileProblem {
     InvalidNumber(#[from] InvalidNumber),
     #[error("has a wrong checksum. Check the cable and the pull-up resistor of the 1-Wire bus")]
     WrongChecksum,
+    #[error("has no valid reading. Check the cable and the pull-up resistor of the 1-Wire bus")]
+    NoResponse,
     #[error("has only zeros. The data line of the 1-Wire bus is shorted to ground")]
     Grounded,
     #[error(

@@ -5,8 +5,9 @@
 //! behind a slow bus.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use async_io::Async;
 use gpiocdev::chip::{Chip, chips};
@@ -16,12 +17,18 @@ use gpiocdev::request::Builder;
 use gpiocdev::{Error, Request};
 use solder_control::device::{Bias, Level, ListedLine, direction};
 
+use super::expander::ExpanderInput;
+use super::input_tracker::{Interrupt, POLL_INTERVAL};
 use super::line_names::{self, ChipNames, LinePosition};
 use super::{EdgeChange, HardwareError, InputLine, OutputLine};
 use crate::devices::settings::{DeviceConfig, Drive, HardwareKind};
 
 /// The kernel truncates consumer names to this length.
 const CONSUMER_BYTES_MAX: usize = 31;
+
+/// An expander is recognized by the start of its label, or of a directory above it in sysfs.
+const EXPANDER_LABELS: [&str; 3] = ["mcp23", "pcf857", "pca9"];
+const EXPANDER_BUSES: [&str; 3] = ["i2c-", "spi_master", "usb"];
 
 /// An open chip with the information about its lines.
 struct OpenChip {
@@ -84,38 +91,129 @@ fn open_chip(path: &Path) -> Option<(OpenChip, ChipNames)> {
 
 /// Returns the name of the chip's parent device, such as the address of an I2C expander.
 fn parent_device(chip: &str) -> Option<String> {
-    let dir = Path::new("/sys/bus/gpio/devices").join(chip).canonicalize().ok()?;
+    let dir = sysfs_dir(chip)?;
     let name = dir.parent()?.file_name()?;
     Some(name.to_string_lossy().into_owned())
 }
 
-/// Requests a device's line from the kernel. An output starts at `level`.
-pub(super) fn request(
+fn sysfs_dir(chip: &str) -> Option<PathBuf> {
+    Path::new("/sys/bus/gpio/devices").join(chip).canonicalize().ok()
+}
+
+/// Tells whether a line exists and belongs to an expander.
+pub(super) fn is_on_expander(line: &str) -> bool {
+    let Ok((_, names)) = open_chips() else { return false };
+    line_names::find(&names, line).is_ok_and(|(position, _)| is_expander(&names[position.chip]))
+}
+
+fn is_expander(chip: &ChipNames) -> bool {
+    if EXPANDER_LABELS.iter().any(|label| chip.label.starts_with(label)) {
+        return true;
+    }
+
+    let dir = sysfs_dir(&chip.file_name).unwrap_or_default();
+    let is_bus = |name: &str| EXPANDER_BUSES.iter().any(|bus| name.starts_with(bus));
+    dir.iter().any(|name| is_bus(&name.to_string_lossy()))
+}
+
+/// Requests the line of an output, which starts at `level`.
+pub(super) fn open_output(
     name: &str,
     device: &DeviceConfig,
     level: Level,
 ) -> Result<KernelLine, HardwareError> {
-    let (chips, names) = open_chips()?;
-    let (position, ambiguity) = line_names::find(&names, &device.line)?;
-    if let Some(ambiguity) = ambiguity {
-        log::warn!("device {name}: {ambiguity}");
-    }
-    let chip = &chips[position.chip].chip;
+    FoundLine::find(name, device)?.request(Usage::Output(level))
+}
 
-    let mut builder = Request::builder();
-    builder.on_chip(chip.path()).with_line(position.offset).with_consumer(consumer_name(name));
-    configure(&mut builder, device, level);
+/// Requests the line of an input. If its chip cannot report edges, the line is polled.
+pub(super) fn open_input(
+    name: &str,
+    device: &DeviceConfig,
+) -> Result<Box<dyn InputLine>, HardwareError> {
+    let found = FoundLine::find(name, device)?;
+    let debounce = match device.kind {
+        HardwareKind::Input(debounce) => debounce,
+        _ => Duration::ZERO,
+    };
+    let kernel_debounce = if found.is_on_expander { Duration::ZERO } else { debounce };
 
-    let request = builder.request().map_err(|error| match chip.line_info(position.offset) {
-        Ok(info) if info.used => {
-            HardwareError::LineInUse { line: device.line.clone(), consumer: info.consumer }
+    let (line, interrupt) = match found.request(Usage::Edges { debounce: kernel_debounce }) {
+        Ok(line) if found.is_on_expander => (line, Interrupt::Trusted),
+        Ok(line) => return Ok(Box::new(line)),
+        Err(HardwareError::RequestLine { error, .. }) if means_no_interrupt(&error) => {
+            (found.request(Usage::Levels)?, Interrupt::Missing)
         }
-        _ => HardwareError::RequestLine { line: device.line.clone(), error: io_error(error) },
-    })?;
+        Err(error) => return Err(error),
+    };
 
-    let request = Async::new(request)
-        .map_err(|error| HardwareError::WatchLine { line: device.line.clone(), error })?;
-    Ok(KernelLine { request, last_seqno: 0 })
+    let input = ExpanderInput::new(name, line, debounce, interrupt)
+        .map_err(|error| HardwareError::ReadLine { line: device.line.clone(), error })?;
+    if interrupt == Interrupt::Missing {
+        log::info!("device {name}: the line has no interrupt, and is read every {POLL_INTERVAL:?}");
+    }
+    Ok(Box::new(input))
+}
+
+fn means_no_interrupt(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::ENXIO | libc::EOPNOTSUPP))
+}
+
+/// What a line is requested for.
+#[derive(Clone, Copy)]
+enum Usage {
+    Output(Level),
+    /// An input with events, which needs an interrupt.
+    Edges {
+        debounce: Duration,
+    },
+    /// An input that can only be read.
+    Levels,
+}
+
+/// The line of a device, before it is requested.
+struct FoundLine<'a> {
+    name: &'a str,
+    device: &'a DeviceConfig,
+    chip: Chip,
+    offset: u32,
+    is_on_expander: bool,
+}
+
+impl<'a> FoundLine<'a> {
+    fn find(name: &'a str, device: &'a DeviceConfig) -> Result<Self, HardwareError> {
+        let (mut chips, names) = open_chips()?;
+        let (position, ambiguity) = line_names::find(&names, &device.line)?;
+        if let Some(ambiguity) = ambiguity {
+            log::warn!("device {name}: {ambiguity}");
+        }
+
+        Ok(FoundLine {
+            name,
+            device,
+            chip: chips.swap_remove(position.chip).chip,
+            offset: position.offset,
+            is_on_expander: is_expander(&names[position.chip]),
+        })
+    }
+
+    fn request(&self, usage: Usage) -> Result<KernelLine, HardwareError> {
+        let FoundLine { name, device, chip, .. } = self;
+
+        let mut builder = Request::builder();
+        builder.on_chip(chip.path()).with_line(self.offset).with_consumer(consumer_name(name));
+        configure(&mut builder, device, usage);
+
+        let request = builder.request().map_err(|error| match chip.line_info(self.offset) {
+            Ok(info) if info.used => {
+                HardwareError::LineInUse { line: device.line.clone(), consumer: info.consumer }
+            }
+            _ => HardwareError::RequestLine { line: device.line.clone(), error: io_error(error) },
+        })?;
+
+        let request = Async::new(request)
+            .map_err(|error| HardwareError::WatchLine { line: device.line.clone(), error })?;
+        Ok(KernelLine { request, last_seqno: 0 })
+    }
 }
 
 /// Returns the name under which the kernel lists the user of a device's line.
@@ -128,16 +226,22 @@ fn consumer_name(device: &str) -> String {
 }
 
 /// Adds the device's direction and electrical settings to a request.
-fn configure(builder: &mut Builder, device: &DeviceConfig, level: Level) {
-    if let HardwareKind::Input(debounce) = device.kind {
-        builder.as_input().with_edge_detection(BothEdges);
-        if !debounce.is_zero() {
-            builder.with_debounce_period(debounce);
+fn configure(builder: &mut Builder, device: &DeviceConfig, usage: Usage) {
+    match usage {
+        Usage::Output(level) => {
+            builder.as_output(level.is_on().into());
+            if let Some(drive) = kernel_drive(&device.kind) {
+                builder.with_drive(drive);
+            }
         }
-    } else {
-        builder.as_output(level.is_on().into());
-        if let Some(drive) = kernel_drive(&device.kind) {
-            builder.with_drive(drive);
+        Usage::Edges { debounce } => {
+            builder.as_input().with_edge_detection(BothEdges);
+            if !debounce.is_zero() {
+                builder.with_debounce_period(debounce);
+            }
+        }
+        Usage::Levels => {
+            builder.as_input();
         }
     }
 
@@ -184,6 +288,22 @@ pub(super) struct KernelLine {
     last_seqno: u32,
 }
 
+impl KernelLine {
+    /// Polls for the next change of an input, with its time on the monotonic clock.
+    pub(super) fn poll_dated_change(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<(Duration, EdgeChange)>> {
+        let event = ready!(poll_event(&self.request, context))?;
+
+        let edges = event.line_seqno.wrapping_sub(self.last_seqno);
+        self.last_seqno = event.line_seqno;
+
+        let change = EdgeChange { is_on: event.kind == EdgeKind::Rising, edges: edges.max(1) };
+        Poll::Ready(Ok((Duration::from_nanos(event.timestamp_ns), change)))
+    }
+}
+
 impl OutputLine for KernelLine {
     fn set(&mut self, level: Level) -> io::Result<()> {
         self.request.get_ref().set_lone_value(level.is_on().into()).map_err(io_error)
@@ -206,17 +326,14 @@ impl InputLine for KernelLine {
     }
 
     fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<io::Result<EdgeChange>> {
-        let event = ready!(poll_event(&self.request, context))?;
-
-        let edges = event.line_seqno.wrapping_sub(self.last_seqno);
-        self.last_seqno = event.line_seqno;
-        Poll::Ready(Ok(EdgeChange { is_on: event.kind == EdgeKind::Rising, edges: edges.max(1) }))
+        self.poll_dated_change(context).map_ok(|(_, change)| change)
     }
 }
 
 /// Keeps only the cause of the error, because the name of the failed call means nothing to a user.
 fn io_error(error: Error) -> io::Error {
     match error {
+        Error::Uapi(_, gpiocdev_uapi::Error::Os(errno)) => io::Error::from_raw_os_error(errno.0),
         Error::Uapi(_, cause) => io::Error::other(cause),
         error => io::Error::other(error),
     }

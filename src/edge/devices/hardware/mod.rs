@@ -4,13 +4,21 @@
 //! or an [`InputLine`]. Sensors are not kept open: [`SensorSource`] reads them on demand.
 
 mod error;
+mod expander;
+mod input_tracker;
 mod kernel;
+mod led;
 mod line_names;
+mod pwm;
+mod pwm_chips;
+mod pwm_names;
+mod sandbox;
 mod sensor;
 mod sensor_age;
 mod sensor_channels;
 mod sensor_file;
 mod sensor_number;
+mod sensor_units;
 mod simulated;
 mod sysfs;
 
@@ -21,11 +29,13 @@ use std::task::{Context, Poll};
 use solder_control::device::{Level, ListedLine};
 
 pub use self::error::HardwareError;
+use self::led::Led;
+use self::pwm_chips::PwmChips;
+pub(super) use self::sandbox::HiddenDir;
 pub(super) use self::sensor::SensorMemory;
 pub use self::sensor::{SensorConfig, SensorSource};
 pub use self::sensor_channels::{sensor_names, unit_of_sensor};
 use self::simulated::{SimulatedChip, SimulatedDimmer};
-use self::sysfs::{Led, PwmChannel};
 use super::settings::{DeviceConfig, GpioBackend, HardwareKind};
 
 const SYSFS_ROOT: &str = "/sys";
@@ -71,14 +81,14 @@ pub(super) struct EdgeChange {
 }
 
 pub(super) enum Hardware {
-    Kernel,
+    Kernel(PwmChips),
     Simulated(SimulatedChip),
 }
 
 impl Hardware {
     pub(super) fn new(chips: &GpioBackend) -> Hardware {
         match chips {
-            GpioBackend::Kernel => Hardware::Kernel,
+            GpioBackend::Kernel => Hardware::Kernel(PwmChips::default()),
             GpioBackend::Simulated(pairs) => Hardware::Simulated(SimulatedChip::new(pairs)),
         }
     }
@@ -87,29 +97,45 @@ impl Hardware {
     /// error explains why no line can be used.
     pub(super) fn lines(&self) -> Result<Vec<ListedLine>, HardwareError> {
         match self {
-            Hardware::Kernel => kernel::lines(),
+            Hardware::Kernel(_) => kernel::lines(),
             Hardware::Simulated(simulated) => Ok(simulated.lines()),
         }
     }
 
+    /// Returns the `chip:offset` name of the GPIO line that a device uses, if there is one.
+    pub(super) fn address(&self, device: &DeviceConfig) -> Option<String> {
+        let may_have_line = device.has_line() || matches!(device.kind, HardwareKind::Pwm(_));
+        if may_have_line { self.line_address(device).ok() } else { None }
+    }
+
+    fn line_address(&self, device: &DeviceConfig) -> Result<String, HardwareError> {
+        match self {
+            Hardware::Kernel(_) => kernel::line_address(&device.line),
+            Hardware::Simulated(_) => simulated::line_address(device),
+        }
+    }
+
+    pub(super) fn is_on_expander(&self, device: &DeviceConfig) -> bool {
+        matches!(self, Hardware::Kernel(_)) && kernel::is_on_expander(&device.line)
+    }
+
     /// Checks that a device's line, LED, PWM channel or sensor exists, without claiming it. For a
-    /// GPIO line, returns its `chip:offset` name.
+    /// GPIO line or a PWM channel, returns a name that is the same however the config spells it.
     pub(super) fn locate(&self, device: &DeviceConfig) -> Result<Option<String>, HardwareError> {
         if device.has_line() {
-            let address = match self {
-                Hardware::Kernel => kernel::line_address(&device.line)?,
-                Hardware::Simulated(_) => simulated::line_address(device)?,
-            };
-            return Ok(Some(address));
+            return self.line_address(device).map(Some);
         }
 
         let sys = Path::new(SYSFS_ROOT);
         match (&device.kind, self) {
             (HardwareKind::Sensor(sensor), _) => sensor.source.check()?,
-            (HardwareKind::Led(name), Hardware::Kernel) => {
-                sysfs::find_led(sys, name)?;
+            (HardwareKind::Led(name), Hardware::Kernel(_)) => {
+                led::find_led(sys, name)?;
             }
-            (HardwareKind::Pwm(pwm), Hardware::Kernel) => sysfs::check_channel(sys, pwm)?,
+            (HardwareKind::Pwm(pwm), Hardware::Kernel(_)) => {
+                let channel = pwm_names::find(sys, &pwm.target)?;
+                return Ok(Some(channel.dir().display().to_string()));
+            }
             // The simulation has every LED and PWM channel, and the other kinds need no hardware.
             _ => {}
         }
@@ -130,10 +156,10 @@ impl Hardware {
                 Box::new(SimulatedDimmer)
             }
             (HardwareKind::Led(name), _) => Box::new(Led::open(sys, name, level)?),
-            (HardwareKind::Pwm(pwm), _) => {
-                Box::new(PwmChannel::open(sys, pwm, device.is_active_low, level)?)
+            (HardwareKind::Pwm(pwm), Hardware::Kernel(pwm_chips)) => {
+                Box::new(pwm_chips.open(sys, pwm, device.is_active_low, level)?)
             }
-            (_, Hardware::Kernel) => Box::new(kernel::request(name, device, level)?),
+            (_, Hardware::Kernel(_)) => Box::new(kernel::open_output(name, device, level)?),
             (_, Hardware::Simulated(simulated)) => Box::new(simulated.output(name, device, level)?),
         })
     }
@@ -144,7 +170,7 @@ impl Hardware {
         device: &DeviceConfig,
     ) -> Result<Box<dyn InputLine>, HardwareError> {
         match self {
-            Hardware::Kernel => Ok(Box::new(kernel::request(name, device, Level::OFF)?)),
+            Hardware::Kernel(_) => kernel::open_input(name, device),
             Hardware::Simulated(simulated) => Ok(Box::new(simulated.request(name, device)?)),
         }
     }
@@ -156,7 +182,7 @@ impl Hardware {
         level: Level,
     ) -> Result<(), HardwareError> {
         match self {
-            Hardware::Kernel => Err(HardwareError::NotSimulated),
+            Hardware::Kernel(_) => Err(HardwareError::NotSimulated),
             Hardware::Simulated(simulated) => simulated.simulate_press(device, level),
         }
     }

@@ -83,7 +83,8 @@ impl SensorConfig {
         name: String,
         memory: &mut SensorMemory,
     ) -> Result<f64, SensorError> {
-        let measurement = self.source.clone().read(runner, name, memory.last_raw).await?;
+        let measurement =
+            self.source.clone().read(runner, name, memory.last_raw, self.scale).await?;
         memory.last_raw = Some(measurement.raw);
 
         if let SensorSource::File(path) = &self.source
@@ -138,11 +139,14 @@ impl SensorSource {
         runner: ProgramRunner,
         name: String,
         previous: Option<f64>,
+        config_scale: f64,
     ) -> Result<Measurement, SensorError> {
         match self {
             // A sensor on a slow bus takes up to a second, and one on a broken bus may never
             // return.
-            SensorSource::File(file) => smol::unblock(move || read_scaled(&file, previous)).await,
+            SensorSource::File(file) => {
+                smol::unblock(move || read_scaled(&file, previous, config_scale)).await
+            }
             SensorSource::Program(program) => {
                 let output = runner.run(name, program, None).await?;
                 if output.is_empty() {
@@ -167,13 +171,17 @@ fn named_channel(file: &Path) -> Result<Option<SensorChannel>, SensorNameError> 
     Ok(Some(channel))
 }
 
-fn read_scaled(file: &Path, previous: Option<f64>) -> Result<Measurement, SensorError> {
+fn read_scaled(
+    file: &Path,
+    previous: Option<f64>,
+    config_scale: f64,
+) -> Result<Measurement, SensorError> {
     let Some(channel) = named_channel(file)? else {
         return read_number(file, previous).map(Measurement::unscaled);
     };
 
     let raw = read_number(&channel.file, previous)?;
-    Ok(Measurement { raw, scaled: (raw + channel.offset) * channel.scale })
+    Ok(Measurement { raw, scaled: channel.value(raw, config_scale) })
 }
 
 #[cfg(test)]
@@ -183,7 +191,7 @@ mod tests {
     fn read_script(script: &str) -> Result<Measurement, SensorError> {
         let argv = vec!["/bin/sh".to_owned(), "-c".to_owned(), script.to_owned()];
         let source = SensorSource::Program(Program { argv, time_limit: Duration::from_secs(60) });
-        smol::block_on(source.read(ProgramRunner::default(), "a".to_owned(), None))
+        smol::block_on(source.read(ProgramRunner::default(), "a".to_owned(), None, 1.0))
     }
 
     #[test]

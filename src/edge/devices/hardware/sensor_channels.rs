@@ -12,11 +12,12 @@
 //! Paths are relative to `/sys`. IIO (Industrial I/O) and hwmon are the kernel's two subsystems for
 //! sensor chips. A *channel* is one value that a chip measures.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::SYSFS_ROOT;
 use super::sensor_file::is_thermometer_id;
+use super::sensor_units::UnitQuirk;
+use super::sysfs::{list_dir, read_attribute};
 use crate::devices::names::list_or;
 
 /// Something that sensors measure.
@@ -138,20 +139,30 @@ pub enum SensorNameError {
     Ambiguous { name: String, known: Vec<String> },
 }
 
-/// A sensor's value is `(number in file + offset) * scale`.
+/// A sensor's value is `(number in file + offset) * scale`, corrected for the driver's quirk.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct SensorChannel {
-    /// The shortest name first.
+    /// The preferred name first.
     names: Vec<String>,
     pub(super) file: PathBuf,
-    pub(super) offset: f64,
-    pub(super) scale: f64,
+    offset: f64,
+    scale: f64,
+    quirk: UnitQuirk,
 }
 
 impl SensorChannel {
     /// Returns a channel whose file has thousandths of a degree.
     fn thermometer(name: String, file: PathBuf) -> SensorChannel {
-        SensorChannel { names: vec![name], file, offset: 0.0, scale: 1e-3 }
+        SensorChannel { names: vec![name], file, offset: 0.0, scale: 1e-3, quirk: UnitQuirk::None }
+    }
+
+    /// Converts a number from the file to the quantity's unit. The caller applies `config_scale`.
+    pub(super) fn value(&self, number: f64, config_scale: f64) -> f64 {
+        let value = (number + self.offset) * self.scale;
+
+        // A config that was written for version 0.2 may already make the same correction.
+        let correction = self.quirk.correction(number);
+        if config_scale == correction { value } else { value * correction }
     }
 
     fn has_name(&self, name: &str) -> bool {
@@ -193,7 +204,7 @@ pub(super) fn find(sys: &Path, name: &str) -> Result<SensorChannel, SensorNameEr
     }
 }
 
-/// The shortest unique name of each channel.
+/// The first unique name of each channel.
 fn unique_names(channels: &[SensorChannel]) -> Vec<String> {
     let is_unique =
         |name: &&String| channels.iter().filter(|other| other.names.contains(name)).count() == 1;
@@ -251,7 +262,9 @@ fn cpu_temperature_file(sys: &Path) -> Option<PathBuf> {
 /// An IIO or hwmon chip.
 struct SensorChip {
     dir: PathBuf,
-    /// The model, such as `bme280`.
+    /// The model, such as `ads1115`.
+    model: String,
+    /// What the driver calls the chip. This may also be another model, or the address.
     name: String,
     /// Where the chip is connected, such as `1-0077` on an I2C bus.
     address: String,
@@ -262,14 +275,25 @@ impl SensorChip {
         // Some drivers put the address in the name, as in `dht11@4`.
         let name = read_attribute(&dir.join("name"));
         if let Some((name, address)) = name.split_once('@') {
-            return SensorChip { dir, name: name.to_owned(), address: address.to_owned() };
+            return SensorChip {
+                dir,
+                model: name.to_owned(),
+                name: name.to_owned(),
+                address: address.to_owned(),
+            };
         }
 
         // An IIO device is a child of its chip. An hwmon device links to it.
         let linked = dir.join("device").canonicalize();
         let parent = linked.or_else(|_| dir.join("..").canonicalize()).unwrap_or_default();
         let address = parent.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        SensorChip { dir, name, address }
+
+        // An I2C device is named after the model in its overlay.
+        let mut model = read_attribute(&parent.join("name"));
+        if model.is_empty() || !is_i2c_address(&address) {
+            model.clone_from(&name);
+        }
+        SensorChip { dir, model, name, address }
     }
 
     fn channels(&self, subsystem: Subsystem) -> Vec<SensorChannel> {
@@ -317,22 +341,30 @@ impl SensorChip {
             file: self.dir.join(file_name),
             offset: 0.0,
             scale: factor,
+            quirk: UnitQuirk::of_processed(&self.model, quantity),
         };
         if is_raw {
+            let scale = self.calibration(stem, prefix, "scale");
             channel.offset = self.calibration(stem, prefix, "offset").unwrap_or(0.0);
-            channel.scale *= self.calibration(stem, prefix, "scale").unwrap_or(1.0);
+            channel.scale *= scale.unwrap_or(1.0);
+            channel.quirk = UnitQuirk::of_raw(&self.model, quantity, scale);
         }
         Some(channel)
     }
 
     fn channel_names(&self, quantity: &str, number: &str) -> Vec<String> {
-        let SensorChip { name, address, .. } = self;
-        vec![
-            format!("{name}/{quantity}"),
-            format!("{name}/{quantity}{number}"),
-            format!("{name}@{address}/{quantity}"),
-            format!("{name}@{address}/{quantity}{number}"),
-        ]
+        let SensorChip { model, name, address, .. } = self;
+
+        let mut names = Vec::new();
+        for chip in [model, name] {
+            names.extend([
+                format!("{chip}/{quantity}"),
+                format!("{chip}/{quantity}{number}"),
+                format!("{chip}@{address}/{quantity}"),
+                format!("{chip}@{address}/{quantity}{number}"),
+            ]);
+        }
+        names
     }
 
     /// Reads a channel's own attribute, such as `in_voltage0_scale`, or else the attribute that the
@@ -346,30 +378,20 @@ impl SensorChip {
     }
 }
 
+/// Recognizes a bus number with a hexadecimal address, such as `1-004a`.
+fn is_i2c_address(text: &str) -> bool {
+    let Some((bus, address)) = text.split_once('-') else { return false };
+    bus.parse::<u32>().is_ok() && u16::from_str_radix(address, 16).is_ok()
+}
+
 /// Tells whether `text` is `start` followed by any number of digits, including none.
 fn is_numbered(text: &str, start: &str) -> bool {
     text.strip_prefix(start).is_some_and(|number| number.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// Returns the sorted names and paths in a directory. An unreadable directory counts as empty.
-pub(super) fn list_dir(dir: &Path) -> Vec<(String, PathBuf)> {
-    let Ok(listing) = fs::read_dir(dir) else { return Vec::new() };
-
-    let mut entries = Vec::new();
-    for entry in listing.flatten() {
-        entries.push((entry.file_name().to_string_lossy().into_owned(), entry.path()));
-    }
-    entries.sort();
-    entries
-}
-
-/// Reads a file of sysfs. An unreadable file counts as empty.
-fn read_attribute(file: &Path) -> String {
-    fs::read_to_string(file).unwrap_or_default().trim().to_owned()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::symlink;
 
     use tempfile::TempDir;
@@ -393,7 +415,7 @@ mod tests {
     fn value(sys: &TempDir, name: &str) -> Result<f64, SensorNameError> {
         let channel = find(sys.path(), name)?;
         let number: f64 = read_attribute(&channel.file).parse().expect("a number");
-        Ok(((number + channel.offset) * channel.scale * 1e6).round() / 1e6)
+        Ok((channel.value(number, 1.0) * 1e6).round() / 1e6)
     }
 
     fn bme280(sys: &TempDir, device: &str, address: &str, temperature: &str) {
@@ -468,6 +490,75 @@ mod tests {
             assert_eq!(value(&sys, &name.to_uppercase()), Ok(number), "{name}");
             assert_eq!(unit_of_sensor(name), Some(unit), "{name}");
         }
+    }
+
+    fn add_i2c_chip(sys: &TempDir, address: &str, model: &str, files: &[(&str, &str)]) {
+        add(sys, "bus/iio/devices", address, &format!("iio:device{address}"), files);
+        fs::write(sys.path().join("devices").join(address).join("name"), model)
+            .expect("free space");
+    }
+
+    #[test]
+    fn finds_a_chip_by_its_model_and_by_the_name_from_its_driver() {
+        let sys = TempDir::new().expect("a temporary directory");
+        add_i2c_chip(&sys, "1-0040", "si7020", &[("name", "1-0040"), ("in_temp_raw", "21000")]);
+        add_i2c_chip(
+            &sys,
+            "1-0048",
+            "ads1115",
+            &[("name", "ads1015"), ("in_voltage0_raw", "1000")],
+        );
+
+        assert_eq!(
+            unique_names(&list_channels(sys.path())),
+            ["ads1115/voltage", "si7020/temperature"]
+        );
+        assert_eq!(value(&sys, "ads1115/voltage0"), Ok(1.0));
+        assert_eq!(value(&sys, "ads1015/voltage0"), Ok(1.0));
+
+        add_i2c_chip(
+            &sys,
+            "1-0049",
+            "ads1115",
+            &[("name", "ads1015"), ("in_voltage0_raw", "2000")],
+        );
+        assert_eq!(value(&sys, "ads1115@1-0049/voltage0"), Ok(2.0));
+        assert!(matches!(value(&sys, "ads1115/voltage0"), Err(SensorNameError::Ambiguous { .. })));
+    }
+
+    #[test]
+    fn corrects_the_units_of_old_and_new_drivers() {
+        for (name, file, number, scale, expected) in [
+            ("bme680/humidity", "in_humidityrelative_input", "45.500000000", None, 45.5),
+            ("bme680/humidity", "in_humidityrelative_input", "45500", None, 45.5),
+            ("bme680/pressure", "in_pressure_input", "1013.25", None, 101.325),
+            ("bme680/pressure", "in_pressure_input", "101.325", None, 101.325),
+            ("bme280/humidity", "in_humidityrelative_input", "50", None, 0.05),
+            ("sgp30/co2", "in_concentration_co2_input", "0.000400", None, 400.0),
+            ("scd41/co2", "in_concentration_co2_raw", "400", None, 400.0),
+            ("scd41/co2", "in_concentration_co2_raw", "400", Some("0.0001"), 400.0),
+            ("hdc3020/temperature", "in_temp_raw", "10000", Some("0.00267"), 26.7),
+            ("hdc3020/temperature", "in_temp_raw", "10000", Some("2.67"), 26.7),
+        ] {
+            let sys = TempDir::new().expect("a temporary directory");
+            let (model, _) = name.split_once('/').unwrap();
+            let scale_file = file.replace("_raw", "_scale");
+            let mut files = vec![("name", model), (file, number)];
+            files.extend(scale.map(|scale| (scale_file.as_str(), scale)));
+            add_i2c_chip(&sys, "1-0040", model, &files);
+
+            assert_eq!(value(&sys, name), Ok(expected), "{files:?}");
+        }
+    }
+
+    #[test]
+    fn does_not_repeat_a_correction_that_the_config_makes() {
+        let sys = TempDir::new().expect("a temporary directory");
+        add_i2c_chip(&sys, "1-0077", "bme680", &[("in_humidityrelative_input", "50")]);
+
+        let channel = find(sys.path(), "bme680/humidity").unwrap();
+
+        assert_eq!(channel.value(50.0, 1000.0), 0.05);
     }
 
     #[test]

@@ -20,6 +20,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use solder_base::input;
 
 use super::error::{FileProblem, SensorError};
+use super::sandbox::HiddenDir;
 use super::sensor_number::parse_number;
 
 /// How long reading a sensor's file may take. A 1-Wire bus needs almost a second for each
@@ -49,16 +50,34 @@ const POWER_ON_MARGIN: f64 = 10_000.0;
 pub(super) fn read_number(file: &Path, previous: Option<f64>) -> Result<f64, SensorError> {
     let result = match read_text(file) {
         Ok(text) => parse(file, &text, previous),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(FileProblem::Missing),
-        Err(error) => Err(FileProblem::Unreadable(error)),
+        Err(error) => Err(explain_failed_read(file, error)),
     };
     result.map_err(|problem| SensorError::File { path: file.to_owned(), problem })
+}
+
+fn explain_failed_read(file: &Path, error: io::Error) -> FileProblem {
+    if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied)
+        && let Some(dir) = HiddenDir::of_installed_service(file)
+    {
+        FileProblem::Hidden(dir)
+    } else if error.kind() == io::ErrorKind::NotFound {
+        FileProblem::Missing
+    } else if error.raw_os_error() == Some(libc::EIO) && is_thermometer(file) {
+        FileProblem::NoResponse
+    } else {
+        FileProblem::Unreadable(error)
+    }
 }
 
 /// Parses the content of a sensor's file, and rejects the known failures of 1-Wire thermometers.
 fn parse(file: &Path, text: &str, previous: Option<f64>) -> Result<f64, FileProblem> {
     if input::unquote(text).is_empty() {
-        return Err(FileProblem::Empty);
+        // The 1-Wire driver returns an empty file after a wrong checksum.
+        return Err(if is_thermometer(file) {
+            FileProblem::NoResponse
+        } else {
+            FileProblem::Empty
+        });
     }
 
     let one_wire = text.split_once("crc=");
@@ -223,6 +242,15 @@ mod tests {
         let zeros = "00 00 00 00 00 00 00 00 00";
         let shorted = write_file(&dir, "w1_slave", format!("{zeros} : crc=00 YES\n{zeros} t=0\n"));
         assert_rejected(&shorted, None, "shorted to ground");
+    }
+
+    #[test]
+    fn an_empty_file_of_a_thermometer_points_to_the_cable() {
+        let dir = TempDir::new().expect("a temporary directory");
+
+        for name in ["28-0316a2790dd1/w1_slave", "28-0316a2790dd1/temperature"] {
+            assert_rejected(&write_file(&dir, name, ""), None, "Check the cable");
+        }
     }
 
     #[test]
