@@ -11,10 +11,13 @@
 //! A *report* is the detailed state of a device, which its board publishes in the store. An
 //! output's *guard* is what may force it off: its limit, and a running `off --for` or `off --keep`.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, pending, poll_fn};
 use std::io;
 use std::path::PathBuf;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use futures_lite::future::{or, race, yield_now};
@@ -35,10 +38,11 @@ use super::handle::{
     AgentInbox, AgentRequest, CommandSender, LevelMask, LocalCommand, ReportStats,
 };
 use super::hardware::{EdgeChange, HardwareError, SensorMemory, sensor_names};
-use super::history;
+use super::history::HistoryRecorder;
 use super::key_migration::{self, KeyMigration};
 use super::lines::OpenLines;
 use super::pigpio_pwm::PulseConfig;
+use super::reload::Retiring;
 use super::restore::{self, Restored};
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 use super::state_files::StateFiles;
@@ -51,15 +55,26 @@ const LEASE_TTL: Duration = Duration::from_secs(60);
 /// The maximum number of local commands that wait for their result.
 const PENDING_COMMANDS_MAX: usize = 1024;
 
+/// The maximum number of edges that `drain_edges` processes. A line may change faster than its
+/// edges are processed.
+const EDGES_MAX: usize = 64;
+
 type ReplySender = Sender<Result<CommandReply, CommandError>>;
 
 /// Runs until it is dropped. Outputs keep their levels until then.
-pub async fn run(cluster: Cluster, settings: DeviceSettings, data_dir: PathBuf, inbox: AgentInbox) {
-    let mut agent = DeviceAgent::start(cluster, settings, data_dir).await;
+pub async fn run(
+    cluster: Cluster,
+    settings: DeviceSettings,
+    data_dir: PathBuf,
+    history: HistoryRecorder,
+    inbox: AgentInbox,
+) {
+    let mut agent = DeviceAgent::start(cluster, settings, data_dir, history).await;
     inbox.has_started.set(true);
 
     loop {
         agent.run_controller();
+        agent.finish_retiring();
         agent.notify(&inbox);
         agent.finish_stopping();
 
@@ -76,7 +91,7 @@ pub async fn run(cluster: Cluster, settings: DeviceSettings, data_dir: PathBuf, 
 }
 
 pub(super) struct DeviceAgent {
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
     started: Instant,
     pub(super) controller: Controller,
     pub(super) devices: BTreeMap<String, DeviceConfig>,
@@ -84,14 +99,17 @@ pub(super) struct DeviceAgent {
     pub(super) configured: BTreeSet<String>,
     pub(super) lines: OpenLines,
     programs: ProgramRunner,
-    sensor_memories: BTreeMap<String, SensorMemory>,
-    files: StateFiles,
-    guard_file: GuardFile,
-    clock: ClockMonitor,
+    /// Removing an entry discards the result of that sensor's running read.
+    pub(super) sensor_memories: BTreeMap<String, Rc<Cell<SensorMemory>>>,
+    pub(super) files: StateFiles,
+    pub(super) guard_file: GuardFile,
+    pub(super) history: HistoryRecorder,
+    pub(super) clock: ClockMonitor,
+    pub(super) retiring: Retiring,
     /// The last seen value of `Cluster::is_current`: this board receives and applies the cluster's
     /// changes.
     has_quorum: bool,
-    keys: KeyFeed,
+    pub(super) keys: KeyFeed,
     /// At most one job of each kind runs for each device. Each returns the handler of its result.
     jobs: Vec<Job<AgentRequest>>,
     waiters: Waiters,
@@ -99,9 +117,9 @@ pub(super) struct DeviceAgent {
 }
 
 /// The source of the controller's keys: a snapshot, followed by a watch.
-struct KeyFeed {
-    /// Moves the keys of renamed devices before the first snapshot.
-    migration: KeyMigration,
+pub(super) struct KeyFeed {
+    /// Moves the keys of renamed devices before the next snapshot.
+    pub(super) migration: KeyMigration,
     syncing: Option<Job<KeySnapshot>>,
     watch: Option<WatchStream>,
 }
@@ -131,10 +149,16 @@ pub(super) struct PigpioState {
 
 impl DeviceAgent {
     /// Restores the state of the devices from this board's store and files. This needs no quorum.
-    async fn start(cluster: Cluster, settings: DeviceSettings, data_dir: PathBuf) -> DeviceAgent {
+    async fn start(
+        cluster: Cluster,
+        settings: DeviceSettings,
+        data_dir: PathBuf,
+        history: HistoryRecorder,
+    ) -> DeviceAgent {
         cluster.wait_replayed().await;
         // `plan` has the detected renames, and the keys as if they had already been moved.
         let (plan, migration) = key_migration::begin(&cluster, &settings.devices, &data_dir).await;
+        history.rename(&plan.names).await;
 
         let files = StateFiles::new(&data_dir, &cluster.id().to_string());
         let guard_file = GuardFile::new(&data_dir, &settings);
@@ -145,7 +169,6 @@ impl DeviceAgent {
             move || {
                 // From now on, a crash can leave outputs on.
                 files.mark_running();
-                history::rename(&data_dir, &plan.names);
                 (restore::read(&files, &guard_file, &board, &plan), plan.rows, sensor_names())
             }
         };
@@ -165,6 +188,8 @@ impl DeviceAgent {
             sensor_memories: BTreeMap::new(),
             files,
             guard_file,
+            history,
+            retiring: Retiring::default(),
             has_quorum: false,
             keys: KeyFeed { migration, syncing: None, watch: None },
             jobs: Vec::new(),
@@ -310,7 +335,7 @@ impl DeviceAgent {
     }
 
     /// Runs `work` as a job. The loop calls `handler` with its result.
-    fn spawn<T: 'static>(
+    pub(super) fn spawn<T: 'static>(
         &mut self,
         work: impl Future<Output = T> + 'static,
         handler: impl Handler<T>,
@@ -359,17 +384,24 @@ impl DeviceAgent {
 
     fn measure(&mut self, name: String) {
         let HardwareKind::Sensor(sensor) = self.devices[&name].kind.clone() else { return };
-        let mut memory = self.sensor_memories.get(&name).copied().unwrap_or_default();
+        let slot = self.sensor_memories.entry(name.clone()).or_default();
+        let mut memory = slot.get();
+        let slot = Rc::downgrade(slot);
+
         let programs = self.programs.clone();
         let reading = async move {
             let value = sensor.measure(programs, name.clone(), &mut memory).await;
             (name, value, memory)
         };
 
-        self.spawn(reading, |agent, now, (name, value, memory): (String, Result<f64, _>, _)| {
-            agent.sensor_memories.insert(name.clone(), memory);
-            agent.controller.measured(now, &name, value.map_err(EffectError::new));
-        });
+        self.spawn(
+            reading,
+            move |agent, now, (name, value, memory): (String, Result<f64, _>, _)| {
+                let Some(slot) = slot.upgrade() else { return };
+                slot.set(memory);
+                agent.controller.measured(now, &name, value.map_err(EffectError::new));
+            },
+        );
     }
 
     fn simulate_press(&mut self, name: &str, level: Level) -> Result<(), HardwareError> {
@@ -434,13 +466,20 @@ impl DeviceAgent {
         }
     }
 
+    /// Handles the edges that have already happened.
+    pub(super) fn drain_edges(&mut self) {
+        for _ in 0..EDGES_MAX {
+            let edge = self.lines.poll(&mut Context::from_waker(Waker::noop()));
+            let Poll::Ready((name, change)) = edge else { break };
+
+            self.line_changed(self.now(), &name, change);
+            self.run_controller();
+            self.notify_listeners();
+        }
+    }
+
     /// Handles an edge of an input, or the loss of a device's line.
-    pub(super) fn line_changed(
-        &mut self,
-        now: Duration,
-        name: &str,
-        change: io::Result<EdgeChange>,
-    ) {
+    fn line_changed(&mut self, now: Duration, name: &str, change: io::Result<EdgeChange>) {
         match change {
             Ok(change) => self.controller.input_changed(now, name, change.is_on, change.edges),
             Err(error) => {
@@ -522,6 +561,10 @@ impl DeviceAgent {
         self.waiters.stopping = Some(stopped);
     }
 
+    pub(super) fn is_stopping(&self) -> bool {
+        self.waiters.stopping.is_some() || self.waiters.has_stopped
+    }
+
     /// Once the controller has stopped, records the failed outputs for `solder fail-safe`, and then
     /// releases the caller of `stop`.
     fn finish_stopping(&mut self) {
@@ -597,7 +640,7 @@ async fn next_key_changes(watch: &mut Option<WatchStream>) -> Option<Vec<KeyRow>
 }
 
 /// A closure that receives the agent, its current time and the result of an event.
-trait Handler<T>: FnOnce(&mut DeviceAgent, Duration, T) + 'static {}
+pub(super) trait Handler<T>: FnOnce(&mut DeviceAgent, Duration, T) + 'static {}
 
 impl<T, F: FnOnce(&mut DeviceAgent, Duration, T) + 'static> Handler<T> for F {}
 

@@ -25,13 +25,18 @@ const UNTRUSTED_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The result of one check.
 pub(super) struct ClockCheck {
-    is_trusted: bool,
+    /// `None`: it was not checked, because of `trust-clock`.
+    is_confirmed: Option<bool>,
     zone: TimeZone,
 }
 
 pub(super) struct ClockMonitor {
     location: Option<Location>,
-    /// Once the clock has been confirmed, it stays trusted until the next boot.
+    /// The setting `trust-clock`.
+    trusts_clock: bool,
+    /// Once the clock has been confirmed, it stays confirmed until the next boot.
+    is_confirmed: bool,
+    /// The verdict of the last check.
     is_trusted: bool,
     /// `None`: the first check has not finished.
     zone: Option<TimeZone>,
@@ -48,11 +53,24 @@ impl ClockMonitor {
     pub(super) fn new(settings: &DeviceSettings) -> ClockMonitor {
         ClockMonitor {
             location: settings.location,
+            trusts_clock: settings.trusts_clock,
+            is_confirmed: false,
             is_trusted: settings.trusts_clock,
             zone: None,
             logged_zone: None,
             is_warning: false,
             check_at: Some(Duration::ZERO),
+        }
+    }
+
+    /// Applies reloaded settings. The last verdict holds until a new check has finished, so that
+    /// removing `trust-clock` interrupts no schedule on a board with NTP.
+    pub(super) fn reconfigure(&mut self, settings: &DeviceSettings) {
+        self.location = settings.location;
+        self.trusts_clock = settings.trusts_clock;
+
+        if let Some(check_at) = &mut self.check_at {
+            *check_at = Duration::ZERO;
         }
     }
 
@@ -84,21 +102,31 @@ impl ClockMonitor {
         }
         self.check_at = None;
 
-        let was_trusted = self.is_trusted;
+        let trusts_clock = self.trusts_clock;
+        let was_confirmed = self.is_confirmed;
         Some(async move {
             let zone = smol::unblock(TimeZone::system).await;
-            let is_trusted = was_trusted || clock::confirm().await;
-            ClockCheck { is_trusted, zone }
+            let is_confirmed =
+                if trusts_clock { None } else { Some(was_confirmed || clock::confirm().await) };
+            ClockCheck { is_confirmed, zone }
         })
     }
 
     /// Applies the result of a check, and schedules the next check.
     pub(super) fn finish_check(&mut self, now: Duration, check: ClockCheck) {
+        if let Some(is_confirmed) = check.is_confirmed {
+            self.is_confirmed = is_confirmed;
+        } else if !self.trusts_clock {
+            // A reload has removed `trust-clock` during the check.
+            self.check_at = Some(now);
+            return;
+        }
+
         if self.logged_zone.as_ref() != Some(&check.zone) {
             log_time_zone(&check.zone);
             self.logged_zone = Some(check.zone.clone());
         }
-        self.is_trusted = check.is_trusted;
+        self.is_trusted = self.trusts_clock || self.is_confirmed;
         self.zone = Some(check.zone);
 
         let interval = if self.is_set() { CHECK_INTERVAL } else { UNTRUSTED_INTERVAL };

@@ -80,6 +80,32 @@ pub fn retire_programs(
     drive_all_with_retries(old, retired)
 }
 
+/// Drives the outputs in `names` to their safe level, because no server will control them again.
+/// This includes plain outputs, but not those that an extra run of their program could trigger.
+pub fn drive_named_to_safe_levels(
+    settings: &DeviceSettings,
+    data_dir: &Path,
+    names: &BTreeSet<String>,
+) -> Results {
+    let recorded = StateFiles::new(data_dir, ANY_MEMBER).read_live().unwrap_or_default();
+
+    let mut outputs = known_outputs(settings, &recorded, data_dir);
+    outputs.retain(|name, output| names.contains(name) && !is_idle(name, output, &recorded));
+    drive_all(settings, &outputs)
+}
+
+/// Returns whether an output with `pulse` or `run-at-startup = false` rests at its safe level.
+fn is_idle(name: &str, output: &DeviceConfig, recorded: &LiveFile) -> bool {
+    let saved = recorded.outputs.get(name);
+    if output.rules.pulse.is_none() {
+        return is_exempt(name, output, recorded) && !saved.is_some_and(|saved| saved.timed);
+    }
+
+    let was_running = saved.is_some_and(|saved| saved.timed || saved.level().is_on());
+    let has_failed = recorded.failed.iter().any(|failed| failed == name);
+    recorded.is_safe || !(was_running || has_failed)
+}
+
 /// Returns the outputs that must be driven to their safe level.
 fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String, DeviceConfig> {
     let recorded = StateFiles::new(data_dir, ANY_MEMBER).read_live().unwrap_or_default();
@@ -87,6 +113,17 @@ fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String
         return BTreeMap::new();
     }
 
+    let mut outputs = known_outputs(settings, &recorded, data_dir);
+    outputs.retain(|name, output| is_unsafe(name, output, &recorded, data_dir));
+    outputs
+}
+
+/// Returns all configured and recorded outputs. The safe level of those that are guarded is off.
+fn known_outputs(
+    settings: &DeviceSettings,
+    recorded: &LiveFile,
+    data_dir: &Path,
+) -> BTreeMap<String, DeviceConfig> {
     // A recorded output that the config does not name is a *free line*: a GPIO line that a command
     // has made an output. It has the default rules.
     let mut devices = BTreeMap::new();
@@ -102,8 +139,7 @@ fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String
         }
     }
 
-    devices
-        .retain(|name, device| device.is_output() && is_unsafe(name, device, &recorded, data_dir));
+    devices.retain(|_, device| device.is_output());
     devices
 }
 

@@ -209,7 +209,7 @@ impl AgentHandle {
     }
 
     /// Runs `work` on the agent and returns its result, or `None` if the agent has stopped.
-    async fn call<T: 'static>(
+    pub(super) async fn call<T: 'static>(
         &self,
         work: impl FnOnce(&mut DeviceAgent, Duration) -> T + 'static,
     ) -> Option<T> {
@@ -224,7 +224,7 @@ impl AgentHandle {
 
     /// Creates a channel and runs `work` on the agent with the sender. The channel closes when the
     /// agent stops.
-    async fn call_with_channel<T: 'static>(
+    pub(super) async fn call_with_channel<T: 'static>(
         &self,
         capacity: usize,
         work: impl FnOnce(&mut DeviceAgent, Duration, Sender<T>) + 'static,

@@ -13,7 +13,9 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
+use async_io::Timer;
 use solder_base::types::{Error, KeyRange, ReservePurpose, Revision};
 use solder_control::device::{DEVICES, DeviceName, KeyPart, KeyRow};
 use solder_node::member::Cluster;
@@ -23,7 +25,11 @@ use super::rename::{BoardIdentity, RenamePlan, plan_renames};
 use super::settings::DeviceConfig;
 use super::sync::{LATEST_REVISION, key_row};
 
-/// Moves the keys in the cluster, once per start.
+/// A reload must not depend on the cluster, so it waits only briefly for an earlier move.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+const SETTLE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Moves the keys in the cluster, once per start or reload.
 #[derive(Clone)]
 pub(super) struct KeyMigration {
     devices: Rc<BTreeMap<String, DeviceConfig>>,
@@ -31,8 +37,8 @@ pub(super) struct KeyMigration {
     /// A checksum of each device's command line, under its name before any rename. Devices that
     /// run the same program have no line by which to recognize them, but differ in their arguments.
     old_checksums: Checksums,
-    /// The revision of this board's store at startup. If two devices have swapped their names,
-    /// keys up to this revision use the old names, and later keys use the new names.
+    /// The revision of this board's store at the start or reload. If two devices have swapped their
+    /// names, keys up to this revision use the old names, and later keys use the new names.
     startup_revision: Revision,
     state: Rc<Cell<MoveState>>,
 }
@@ -89,16 +95,29 @@ impl KeyMigration {
         self.state.get() == MoveState::Stuck
     }
 
+    /// Waits for a running move. A later move would take the keys that it writes for keys that
+    /// already have the latest names.
+    pub(super) async fn settle(&self, cluster: &Cluster) {
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        while self.state.get() == MoveState::Pending
+            && cluster.is_current()
+            && Instant::now() < deadline
+        {
+            Timer::after(SETTLE_POLL_INTERVAL).await;
+        }
+    }
+
     /// Moves the keys in the cluster, unless that is done, and then forgets the old names.
     pub(super) async fn finish(&self, cluster: &Cluster) -> Result<(), Error> {
         if self.state.get() != MoveState::Done {
             self.state.set(MoveState::Pending);
             self.move_keys(cluster).await?;
-            self.state.set(MoveState::Done);
         }
 
+        // If this is cancelled here, the next call finds nothing left to move.
         cluster.forget_former_name();
         self.save_checksums().await;
+        self.state.set(MoveState::Done);
         Ok(())
     }
 

@@ -31,6 +31,7 @@ mod names;
 mod pigpio_calls;
 mod pigpio_pwm;
 mod program_file;
+mod reload;
 mod rename;
 mod restore;
 mod settings;
@@ -47,7 +48,7 @@ pub use self::command::IfOffline;
 pub use self::command_result::{
     CommandError, CommandReply, OfflineError, Rejection, ReplyState, Uncertainty,
 };
-pub use self::fail_safe::{drive_to_safe_levels, retire_programs};
+pub use self::fail_safe::{drive_named_to_safe_levels, drive_to_safe_levels, retire_programs};
 pub use self::guard_file::{GuardFile, GuardFileError};
 pub use self::handle::{
     AgentHandle, AgentInbox, CommandSender, LevelMask, PinCall, PinError, ReportStats,
@@ -58,5 +59,8 @@ pub use self::markers::Marker;
 pub use self::names::{
     NameError, parse_device_name, parse_line_name, resolve_device, validate_name,
 };
-pub use self::settings::{DeviceConfig, DeviceSettings, Drive, GpioBackend, HardwareKind, Pwm};
+pub use self::reload::{DeviceChanges, RetireError};
+pub use self::settings::{
+    DeviceConfig, DeviceSettings, Drive, GpioBackend, HardwareKind, Pwm, PwmTarget,
+};
 pub use self::view::{Subscription, View};

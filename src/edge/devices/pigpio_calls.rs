@@ -6,7 +6,6 @@
 //! pigpio is a GPIO daemon whose protocol Solder serves. A line is *free* if no device in the
 //! config uses it.
 
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use solder_control::device::Level;
@@ -17,10 +16,6 @@ use super::settings::{DeviceConfig, Drive, HardwareKind};
 
 /// The response to a successful call that has no result.
 const NO_RESULT: u32 = 0;
-
-/// The maximum number of edges to process before a call returns. A line may change faster than its
-/// edges are processed.
-const EDGES_MAX: usize = 64;
 
 impl DeviceAgent {
     /// Returns the device that uses this line.
@@ -37,15 +32,7 @@ impl DeviceAgent {
         self.notify_listeners();
 
         // What the call has switched may have changed an input at the other end of a cable.
-        for _ in 0..EDGES_MAX {
-            let edge = self.lines.poll(&mut Context::from_waker(Waker::noop()));
-            let Poll::Ready((name, change)) = edge else { break };
-
-            self.line_changed(now, &name, change);
-            self.run_controller();
-            self.notify_listeners();
-        }
-
+        self.drain_edges();
         result
     }
 
@@ -186,6 +173,10 @@ impl DeviceAgent {
             return Ok(());
         }
 
+        // Reopening the line would release it from the safe level at which a reload holds it.
+        if self.retiring.names.contains(&name) {
+            return Err(PinError::NotPermitted);
+        }
         self.open_free_line(&name, updated)
     }
 
@@ -237,6 +228,6 @@ impl DeviceAgent {
 }
 
 /// Returns 17 for a device on `GPIO17`.
-fn line_number(device: &DeviceConfig) -> Option<u32> {
+pub(super) fn line_number(device: &DeviceConfig) -> Option<u32> {
     device.line.strip_prefix("GPIO")?.parse().ok()
 }

@@ -75,6 +75,12 @@ pub(super) struct LiveFile {
     pub(super) outputs: SavedOutputs,
 }
 
+impl LiveFile {
+    fn to_line(&self) -> String {
+        serde_json::to_string(self).expect("strings and numbers always serialize") + "\n"
+    }
+}
+
 /// The state of the outputs, as read from both files at startup.
 pub(super) struct RestoredOutputs {
     /// The newest state of each output, under its current name.
@@ -107,6 +113,10 @@ impl StateFiles {
             boot: boot_id.trim().to_owned(),
             member: member.to_owned(),
         }
+    }
+
+    pub(super) fn data_dir(&self) -> &Path {
+        &self.data_dir
     }
 
     /// Reads both files. `renamed` maps the old names of outputs to their current names.
@@ -177,6 +187,18 @@ impl StateFiles {
         }
     }
 
+    /// Creates `devices.live` unless it exists, before a reload adds the first output.
+    pub(super) fn create_live(&self) {
+        // Appending cannot overwrite the first line of a concurrent `write`.
+        let file =
+            OpenOptions::new().append(true).create_new(true).mode(0o600).open(&self.live_path);
+
+        // If this fails, so does the next `write`, which logs the error.
+        if let Ok(mut file) = file {
+            let _ = file.write_all(self.empty_live().to_line().as_bytes());
+        }
+    }
+
     /// Records the outputs that have failed. If there are none, `solder fail-safe` has nothing to
     /// do.
     pub(super) fn mark_stopped(&self, failed: Vec<String>) {
@@ -221,8 +243,7 @@ impl StateFiles {
 
     /// Writes `devices.live`. Creates the file only if it `is_needed`.
     fn write_live(&self, live: &LiveFile, is_needed: bool) {
-        let line =
-            serde_json::to_string(live).expect("strings and numbers always serialize") + "\n";
+        let line = live.to_line();
 
         // Truncating or renaming would make ext4 flush the file. Bytes after the first line are
         // ignored.

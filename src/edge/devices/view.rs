@@ -13,7 +13,7 @@
 //! into one state per device. `is_current` means that this server receives and applies the
 //! cluster's changes.
 
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::rc::{Rc, Weak};
@@ -48,12 +48,12 @@ pub struct View(pub(super) Rc<ViewState>);
 
 pub(super) struct ViewState {
     cluster: Cluster,
-    agent: Option<AgentHandle>,
+    agent: OnceCell<AgentHandle>,
     history: HistoryRecorder,
     /// The cached registry. `None` before the first read, and while there are no subscribers.
     registry: RefCell<Option<DeviceRegistry>>,
     subscribers: RefCell<Vec<Weak<PendingChanges>>>,
-    /// Raised when a subscriber is added or dropped.
+    /// Raised when a subscriber is added or dropped, or when the agent is set.
     wake: Signal,
     /// The newest lease for commands to other boards.
     pub(super) command_lease: Cell<Option<CommandLease>>,
@@ -102,11 +102,10 @@ struct PendingChanges {
 }
 
 impl View {
-    /// `agent` is the agent of this board's devices, if the board has any.
-    pub fn new(cluster: Cluster, agent: Option<AgentHandle>, history: HistoryRecorder) -> View {
+    pub fn new(cluster: Cluster, history: HistoryRecorder) -> View {
         View(Rc::new(ViewState {
             cluster,
-            agent,
+            agent: OnceCell::new(),
             history,
             registry: RefCell::default(),
             subscribers: RefCell::default(),
@@ -120,7 +119,17 @@ impl View {
     }
 
     pub fn agent(&self) -> Option<&AgentHandle> {
-        self.0.agent.as_ref()
+        self.0.agent.get()
+    }
+
+    /// Sets the agent of this board's devices, for all clones. A server has at most one agent.
+    pub fn set_agent(&self, agent: AgentHandle) {
+        let is_first = self.0.agent.set(agent).is_ok();
+        assert!(is_first, "the view already has an agent");
+
+        // The cache has taken this board's devices from their keys.
+        self.0.registry.take();
+        self.0.wake.notify();
     }
 
     /// The history of this board's own devices.
@@ -255,6 +264,11 @@ impl View {
 
             if !self.has_subscribers() {
                 *self.0.registry.borrow_mut() = None;
+                return Ok(());
+            }
+
+            let has_new_agent = agent_changes.is_none() && self.agent().is_some();
+            if has_new_agent {
                 return Ok(());
             }
 

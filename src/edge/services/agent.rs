@@ -33,7 +33,7 @@ use solder_node::member::Cluster;
 
 use super::addresses::BoardAddresses;
 use super::announce::HealthyNames;
-use super::handle::{QueuedRequest, ServiceError, ServiceRequest, ServiceRequests};
+use super::handle::{Operation, QueuedRequest, ServiceError, ServiceRequest, ServiceRequests};
 use super::local::LocalService;
 use super::names::validate_name;
 use super::publisher::{ServiceKey, ServicePublisher, ServiceValues};
@@ -134,7 +134,7 @@ pub async fn run(
     for (name, service) in settings.services {
         agent.add(name, service);
     }
-    agent.load_saved();
+    agent.add_saved(saved::read(&agent.data_dir));
 
     let executor = agent.executor.clone();
     executor.run(agent.serve(requests)).await;
@@ -154,9 +154,33 @@ impl ServiceAgent {
         self.is_changed = true;
     }
 
-    /// Adds the services that are saved in `services.toml`.
-    fn load_saved(&mut self) {
-        let saved = match saved::read(&self.data_dir) {
+    /// Replaces the services from the config files. As at a start, they take precedence over
+    /// requested services with the same name.
+    async fn reconfigure(&mut self, configured: BTreeMap<String, Service>) {
+        let count_before = self.services.len();
+        self.services
+            .retain(|name, local| !local.service.is_trusted || configured.contains_key(name));
+        let has_removed = self.services.len() < count_before;
+
+        for (name, service) in configured {
+            if self.services.get(&name).is_none_or(|local| local.service != service) {
+                self.saved.remove(&name);
+                self.add(name, service);
+            }
+        }
+        self.is_changed = true;
+
+        // A removed service may have hidden a saved service. After a failed save, the file is
+        // out of date.
+        if has_removed && !self.needs_save {
+            let data_dir = self.data_dir.clone();
+            self.add_saved(smol::unblock(move || saved::read(&data_dir)).await);
+        }
+    }
+
+    /// Adds the services that are saved in `services.toml`, unless their names are in use.
+    fn add_saved(&mut self, file: Result<ServiceDefinitions, ServicesFileError>) {
+        let saved = match file {
             Ok(saved) => saved,
             Err(error) => {
                 let details = format!("{error}. Services that were added at runtime are missing");
@@ -195,7 +219,7 @@ impl ServiceAgent {
 
             match self.next_event(&requests).await {
                 AgentEvent::Request(request) => {
-                    let outcome = self.handle_request(&request).await;
+                    let outcome = self.execute(request.operation).await;
                     // The client may have disconnected.
                     let _ = request.reply.try_send(outcome);
                 }
@@ -356,10 +380,24 @@ impl ServiceAgent {
         self.names.set(names, self.addresses.networks.clone());
     }
 
-    async fn handle_request(&mut self, request: &QueuedRequest) -> Result<(), ServiceError> {
-        let name = validate_name(&request.name)?;
+    async fn execute(&mut self, operation: Operation) -> Result<(), ServiceError> {
+        match operation {
+            Operation::Request { name, action } => self.handle_request(&name, &action).await,
+            Operation::Reconfigure(services) => {
+                self.reconfigure(services).await;
+                Ok(())
+            }
+        }
+    }
 
-        match &request.action {
+    async fn handle_request(
+        &mut self,
+        name: &str,
+        action: &ServiceRequest,
+    ) -> Result<(), ServiceError> {
+        let name = validate_name(name)?;
+
+        match action {
             ServiceRequest::Add(pairs) => self.register(name, pairs).await,
             ServiceRequest::Remove => self.remove(name, Removal::Any).await,
             ServiceRequest::RemoveTemporary => self.remove(name, Removal::OnlyTemporary).await,

@@ -9,7 +9,7 @@ use smol::channel::{Receiver, Sender, bounded};
 
 use super::names::NameError;
 use super::saved::ServicesFileError;
-use super::settings::DefinitionError;
+use super::settings::{DefinitionError, Service, ServiceSettings};
 
 /// The capacity of the request queue. Each client waits for its response, so it has at most one
 /// request queued.
@@ -64,10 +64,16 @@ pub enum ServiceError {
     Stopping,
 }
 
-/// A request about the service `name`, with the channel for its result.
+pub(super) enum Operation {
+    /// A client's request about the service `name`.
+    Request { name: String, action: ServiceRequest },
+    /// Replaces the services that come from the config files.
+    Reconfigure(BTreeMap<String, Service>),
+}
+
+/// An operation, with the channel for its result.
 pub(super) struct QueuedRequest {
-    pub(super) name: String,
-    pub(super) action: ServiceRequest,
+    pub(super) operation: Operation,
     pub(super) reply: Sender<Result<(), ServiceError>>,
 }
 
@@ -85,8 +91,17 @@ impl ServicesHandle {
 
     /// Sends a request about the service `name`, and waits until it has been handled.
     pub async fn send(&self, name: &str, action: ServiceRequest) -> Result<(), ServiceError> {
+        self.execute(Operation::Request { name: name.to_owned(), action }).await
+    }
+
+    /// Applies reloaded settings. Unchanged services keep their health and their keys.
+    pub async fn reconfigure(&self, settings: ServiceSettings) -> Result<(), ServiceError> {
+        self.execute(Operation::Reconfigure(settings.services)).await
+    }
+
+    async fn execute(&self, operation: Operation) -> Result<(), ServiceError> {
         let (reply, response) = bounded(1);
-        let request = QueuedRequest { name: name.to_owned(), action, reply };
+        let request = QueuedRequest { operation, reply };
 
         self.0.send(request).await.map_err(|_| ServiceError::Stopping)?;
         response.recv().await.map_err(|_| ServiceError::Stopping)?

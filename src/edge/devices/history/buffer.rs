@@ -147,6 +147,22 @@ impl HistoryBuffer {
         self.entries.push_back(HistoryEntry { at_s, device: device.to_owned(), event });
     }
 
+    /// Moves entries from old device names to new names. Entries that already have a new name
+    /// belong to a different device, and are dropped.
+    pub(super) fn rename(&mut self, names: &BTreeMap<String, String>) {
+        self.entries.retain_mut(|entry| match names.get(&entry.device) {
+            Some(new_name) => {
+                entry.device.clone_from(new_name);
+                true
+            }
+            None => !names.values().any(|new_name| *new_name == entry.device),
+        });
+
+        for (name, sample) in mem::take(&mut self.sensors) {
+            self.sensors.insert(names.get(&name).cloned().unwrap_or(name), sample);
+        }
+    }
+
     /// Ends a 15-minute interval. A sensor that is unreadable at this moment gets no entry for the
     /// interval.
     pub(super) fn end_interval(&mut self, now: Duration) {

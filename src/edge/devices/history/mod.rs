@@ -105,6 +105,12 @@ struct HistoryFiles {
 }
 
 impl HistoryFiles {
+    fn rename(&self, names: &BTreeMap<String, String>) {
+        if let Err(error) = files::rename(&self.dir, names) {
+            log::warn!("cannot move the history of renamed devices to their new names: {error}");
+        }
+    }
+
     /// Moves the saved entries if the clock has been corrected.
     fn follow_clock(&mut self) {
         let booted_at_s = clock::booted_at_s();
@@ -239,6 +245,18 @@ impl HistoryRecorder {
         }
     }
 
+    /// Moves the buffered history of renamed devices now. The returned future moves their files.
+    pub(super) fn rename(
+        &self,
+        names: &BTreeMap<String, String>,
+    ) -> impl Future<Output = ()> + use<> {
+        self.0.buffer.borrow_mut().rename(names);
+
+        let recorder = self.clone();
+        let names = names.clone();
+        async move { recorder.with_files(move |files| files.rename(&names)).await }
+    }
+
     /// Returns the history of one of this board's devices. Sensor values are limited to the last
     /// `max_age_s` seconds.
     pub async fn query(&self, device: &str, max_age_s: i64) -> DeviceHistory {
@@ -284,11 +302,4 @@ pub fn import_history(data_dir: &Path, device: &str, history: DeviceHistory) -> 
     }
 
     files::append(&data_dir.join(HISTORY_DIR), &entries)
-}
-
-/// Moves the history of renamed devices to their new names. This function blocks.
-pub(super) fn rename(data_dir: &Path, names: &BTreeMap<String, String>) {
-    if let Err(error) = files::rename(&data_dir.join(HISTORY_DIR), names) {
-        log::warn!("cannot move the history of renamed devices to their new names: {error}");
-    }
 }

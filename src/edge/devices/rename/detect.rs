@@ -6,11 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart, KeyRow, inputs_of};
+use solder_control::device::{
+    BoardList, DEVICES, DeviceName, KeyPart, KeyRow, ListedLine, inputs_of,
+};
 
 use super::{BoardIdentity, NameMapping, RenamePlan, StoredList, has_count};
 use crate::devices::locations::{DeviceLocation, line_address, locate_all};
 use crate::devices::program_file::{Checksums, argument_checksums};
+use crate::devices::settings::DeviceConfig;
 
 /// The location of each device, by name.
 type Locations = BTreeMap<String, DeviceLocation>;
@@ -130,14 +133,9 @@ fn renames_in_list(
     plan: &mut RenamePlan,
 ) -> Renames {
     let stored = locate_all(list, with_keys);
-    let configured = configured_locations(identity, list);
-    let mut renames = match_by_location(&stored, &configured);
-
-    // Devices that share a program differ in its arguments. A name that stays in use keeps its
-    // keys, because arguments are also edited for other reasons.
-    let removed = programs_missing_from(&configured, &stored, identity.programs);
-    let added = programs_missing_from(&stored, &configured, &argument_checksums(identity.devices));
-    renames.extend(match_by_location(&removed, &added));
+    let configured = configured_locations(identity.devices, list);
+    let checksums = argument_checksums(identity.devices);
+    let mut renames = match_devices(&stored, identity.programs, &configured, &checksums);
 
     for old in ambiguous_names(&renames, &stored, &configured) {
         let Some(new) = renames.remove(&old) else { continue };
@@ -154,7 +152,7 @@ fn renames_in_list(
     for (old, new) in &renames {
         if with_keys.contains(old) {
             plan.messages.push(format!(
-                "device {old} was renamed to {new}, and keeps its last command and its wires"
+                "device {old} was renamed to {new}, and keeps its rules and its limit"
             ));
         }
         // `all_names` has every rename. `names` omits old names that another device has taken.
@@ -166,9 +164,44 @@ fn renames_in_list(
     renames
 }
 
-fn configured_locations(identity: &BoardIdentity<'_>, list: &BoardList) -> Locations {
+/// Returns the unambiguous renames between two configs of a board that has these lines.
+pub(in crate::devices) fn renames_between(
+    old: &BTreeMap<String, DeviceConfig>,
+    new: &BTreeMap<String, DeviceConfig>,
+    lines: Vec<ListedLine>,
+) -> Renames {
+    let list = BoardList { lines, ..BoardList::default() };
+    let before = configured_locations(old, &list);
+    let after = configured_locations(new, &list);
+
+    let mut renames =
+        match_devices(&before, &argument_checksums(old), &after, &argument_checksums(new));
+    for name in ambiguous_names(&renames, &before, &after) {
+        renames.remove(&name);
+    }
+    renames
+}
+
+/// Maps old names to the new names of the same hardware, including ambiguous renames.
+fn match_devices(
+    old: &Locations,
+    old_checksums: &Checksums,
+    new: &Locations,
+    new_checksums: &Checksums,
+) -> Renames {
+    let mut renames = match_by_location(old, new);
+
+    // Devices that share a program differ in its arguments. A name that stays in use keeps its
+    // keys, because arguments are also edited for other reasons.
+    let removed = programs_missing_from(new, old, old_checksums);
+    let added = programs_missing_from(old, new, new_checksums);
+    renames.extend(match_by_location(&removed, &added));
+    renames
+}
+
+fn configured_locations(devices: &BTreeMap<String, DeviceConfig>, list: &BoardList) -> Locations {
     let mut locations = Locations::new();
-    for (name, device) in identity.devices {
+    for (name, device) in devices {
         let address = line_address(list, &device.line);
         locations.insert(name.clone(), DeviceLocation { address, is_output: device.is_output() });
     }

@@ -40,6 +40,7 @@ use solder_base::types::{Bytes, NodeId, Revision, TxnRequest};
 use solder_control::device::controller::SavedState;
 use solder_control::device::{BoardList, DeviceName, KeyPart, KeyRow, ListedDevice, direction};
 
+pub(super) use self::detect::renames_between;
 use super::program_file::Checksums;
 use super::settings::DeviceConfig;
 
