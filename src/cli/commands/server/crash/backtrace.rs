@@ -57,7 +57,54 @@ fn print_and_exit() -> ! {
 }
 
 /// Fills `frames` with return addresses, and returns their number.
+#[cfg(not(target_arch = "arm"))]
 fn capture(frames: &mut [*mut c_void]) -> c_int {
     // SAFETY: the length is that of the buffer.
     unsafe { libc::backtrace(frames.as_mut_ptr(), frames.len() as c_int) }
+}
+
+/// Fills `frames` with return addresses, and returns their number.
+///
+/// On 32-bit ARM, unwinding calls Rust's personality routine, which works only with the unwinder
+/// that the executable is linked with. The package has LLVM's, and glibc's `backtrace` uses GCC's.
+#[cfg(target_arch = "arm")]
+fn capture(frames: &mut [*mut c_void]) -> c_int {
+    // From the Exception Handling ABI for the Arm Architecture.
+    const CORE_REGISTERS: c_int = 0;
+    const PROGRAM_COUNTER: u32 = 15;
+    const AS_U32: c_int = 0;
+    const CONTINUE: c_int = 0;
+    const STOP: c_int = 9;
+
+    unsafe extern "C" {
+        fn _Unwind_Backtrace(
+            visit: unsafe extern "C" fn(*mut c_void, *mut c_void) -> c_int,
+            argument: *mut c_void,
+        ) -> c_int;
+        fn _Unwind_VRS_Get(
+            context: *mut c_void,
+            class: c_int,
+            register: u32,
+            representation: c_int,
+            value: *mut *mut c_void,
+        ) -> c_int;
+    }
+
+    unsafe extern "C" fn record(context: *mut c_void, free_slots: *mut c_void) -> c_int {
+        // SAFETY: `capture` passes its iterator, and does not use it during the walk.
+        let free_slots = unsafe { &mut *free_slots.cast::<std::slice::IterMut<*mut c_void>>() };
+        let Some(slot) = free_slots.next() else {
+            return STOP;
+        };
+
+        // SAFETY: the context comes from the unwinder, and the slot has 32 bits.
+        unsafe { _Unwind_VRS_Get(context, CORE_REGISTERS, PROGRAM_COUNTER, AS_U32, slot) };
+        CONTINUE
+    }
+
+    let capacity = frames.len();
+    let mut free_slots = frames.iter_mut();
+    // SAFETY: the argument has the type that `record` expects, and outlives the call.
+    unsafe { _Unwind_Backtrace(record, (&raw mut free_slots).cast()) };
+    (capacity - free_slots.len()) as c_int
 }
