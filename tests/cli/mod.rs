@@ -9,6 +9,8 @@ mod commands;
 mod data_partition;
 mod demo;
 mod disks;
+#[cfg(feature = "gpio")]
+mod gpio_add;
 mod hanging;
 mod held;
 mod help;
@@ -25,6 +27,7 @@ mod pty;
 mod queue;
 mod recorded;
 mod recover;
+mod reload;
 mod render;
 mod restore;
 mod restore_access;

@@ -117,6 +117,9 @@ codes! {
         LIMIT_UNKNOWN = "limit-unknown",
         OUTPUT_BLOCKED = "output-blocked",
         ALERT_FAILED = "alert-failed",
+        CONFIG_INVALID = "config-invalid",
+        RELOAD_FAILED = "reload-failed",
+        UNDER_VOLTAGE = "under-voltage",
         OTHER = "other",
     }
     info {
@@ -128,6 +131,7 @@ codes! {
         DEVICE_THROTTLED = "device-throttled",
         RULES_NOT_COMBINED = "rules-not-combined",
         OUTPUT_OVERRIDDEN = "output-overridden",
+        RESTART_NEEDED = "restart-needed",
     }
 }
 

@@ -1,20 +1,26 @@
-//! Starts and stops the device tasks: the agent, the pigpio listeners and the MQTT publisher.
+//! Starts, reloads and stops the device tasks: the agent, the pigpio listeners and the MQTT
+//! publisher.
 //!
 //! The *agent* drives and reads this board's devices. The *view* has the state of all boards'
 //! devices, for the API and MQTT. A *wire* is a stored rule by which an input switches an output.
 //!
 //! A build without the `gpio` feature uses `no_devices.rs` in place of this file.
 
+use std::collections::BTreeMap;
 use std::net::TcpListener;
+use std::path::Path;
 
 use smol::Task;
-use solder_edge::devices::{self, AgentHandle, HistoryRecorder, Marker, View};
-use solder_edge::mqtt;
+use solder_edge::devices::{
+    self, AgentHandle, DeviceChanges, DeviceSettings, HistoryRecorder, Marker, View,
+};
 use solder_edge::pigpio::{self, PinBackend, RemoteBoard};
 use solder_node::member::{Cluster, Member};
 
 use super::Executor;
 use super::error::ServeError;
+use super::mqtt::MqttTask;
+use super::reload::ReloadError;
 use crate::api::Api;
 use crate::config::Settings;
 
@@ -63,109 +69,169 @@ pub(super) async fn set_rejected(settings: &Settings, is_rejected: bool) {
     }
 }
 
-/// The sockets and tasks that serve devices. Dropping this cancels the tasks.
+/// The pigpio sockets, in the order of the settings.
+pub(super) struct PigpioSockets(Vec<TcpListener>);
+
+impl PigpioSockets {
+    pub(super) fn bind(settings: &Settings) -> Result<PigpioSockets, ServeError> {
+        let mut sockets = Vec::new();
+        for (address, _) in &settings.integrations.pigpio.listen {
+            sockets.push(pigpio::bind(*address)?);
+        }
+        Ok(PigpioSockets(sockets))
+    }
+}
+
+/// The tasks that serve devices. Dropping this cancels them.
 pub(super) struct DeviceTasks {
-    /// The pigpio sockets, in the order of the settings, until `start` hands them to their tasks.
-    pigpio: Vec<TcpListener>,
-    /// The agent of this board's devices, if it has any.
-    agent: Option<AgentHandle>,
-    history: HistoryRecorder,
+    view: View,
+    executor: Executor,
+    /// The settings that the agent gets when its last device is removed. `None` without an agent.
+    empty_settings: Option<DeviceSettings>,
+    /// While there is no agent, deletes the keys that an earlier run has published.
+    cleanup: Option<Task<()>>,
+    mqtt: MqttTask,
     tasks: Vec<Task<()>>,
 }
 
 impl DeviceTasks {
-    /// Binds the pigpio addresses. Nothing runs until `start`.
-    pub(super) fn bind(settings: &Settings) -> Result<DeviceTasks, ServeError> {
-        let mut pigpio = Vec::new();
-        for (address, _) in &settings.integrations.pigpio.listen {
-            pigpio.push(pigpio::bind(*address)?);
-        }
-
-        let history = HistoryRecorder::new(&settings.data_dir);
-        Ok(DeviceTasks { pigpio, agent: None, history, tasks: Vec::new() })
-    }
-
-    /// Spawns the tasks, and returns `api` with the device routes added.
     pub(super) fn start(
-        &mut self,
-        api: Api,
+        pigpio: PigpioSockets,
         member: &Member,
         settings: &Settings,
         executor: &Executor,
-    ) -> Api {
+    ) -> DeviceTasks {
         let cluster = Cluster::new(member);
-        self.start_agent(&cluster, settings, executor);
-
-        let view = View::new(cluster.clone(), self.agent.clone(), self.history.clone());
-        self.tasks.push(executor.spawn(view.clone().run()));
-
-        self.start_pigpio(&cluster, &member.name(), settings, executor);
-
-        if let Some(broker) = settings.integrations.mqtt.clone() {
-            let publishing =
-                mqtt::publish(view.clone(), broker, settings.data_dir.clone(), executor.clone());
-            self.tasks.push(executor.spawn(Box::pin(publishing)));
-        }
-
-        api.with_devices(view)
-    }
-
-    /// Starts the agent and records its history. If GPIO is off, deletes the keys that an earlier
-    /// run has published instead.
-    fn start_agent(&mut self, cluster: &Cluster, settings: &Settings, executor: &Executor) {
-        let Some(local) = settings.devices.clone() else {
-            self.tasks.push(executor.spawn(devices::delete_published_keys(cluster.clone())));
-            return;
+        let view = View::new(cluster.clone(), HistoryRecorder::new(&settings.data_dir));
+        let mut started = DeviceTasks {
+            executor: executor.clone(),
+            empty_settings: None,
+            cleanup: None,
+            tasks: vec![executor.spawn(view.clone().run())],
+            mqtt: MqttTask::start(&view, settings, executor),
+            view,
         };
 
-        let (agent, requests) = AgentHandle::new(local.report_bytes_per_day);
-        let serving = devices::run(cluster.clone(), local, settings.data_dir.clone(), requests);
-        self.tasks.push(executor.spawn(Box::pin(serving)));
+        match settings.devices.clone() {
+            Some(local) => started.start_agent(local, &settings.data_dir),
+            None => started.cleanup = Some(executor.spawn(devices::delete_published_keys(cluster))),
+        }
+        started.start_pigpio(pigpio, settings);
+        started
+    }
 
-        let recording = self.history.clone().run(agent.clone());
-        self.tasks.push(executor.spawn(recording));
-        self.agent = Some(agent);
+    pub(super) fn add_routes(&self, api: Api) -> Api {
+        api.with_devices(self.view.clone())
+    }
+
+    /// Starts the agent and records its history.
+    fn start_agent(&mut self, local: DeviceSettings, data_dir: &Path) {
+        self.cleanup = None;
+        self.empty_settings = Some(without_devices(&local));
+
+        let cluster = self.view.cluster().clone();
+        let history = self.view.history().clone();
+        let (agent, requests) = AgentHandle::new(local.report_bytes_per_day);
+        let serving = devices::run(cluster, local, data_dir.to_owned(), history.clone(), requests);
+
+        self.tasks.push(self.executor.spawn(Box::pin(serving)));
+        self.tasks.push(self.executor.spawn(history.run(agent.clone())));
+        self.view.set_agent(agent);
     }
 
     /// Serves each pigpio socket with the lines of the board that it names, or else of this board.
-    fn start_pigpio(
-        &mut self,
-        cluster: &Cluster,
-        own_name: &str,
-        settings: &Settings,
-        executor: &Executor,
-    ) {
+    fn start_pigpio(&mut self, sockets: PigpioSockets, settings: &Settings) {
+        let cluster = self.view.cluster();
         let config = &settings.integrations.pigpio;
-        for (listener, (_, board)) in self.pigpio.drain(..).zip(&config.listen) {
+
+        for (listener, (_, board)) in sockets.0.into_iter().zip(&config.listen) {
             let pins = if let Some(board) = board
-                && board != own_name
+                && *board != cluster.name()
             {
                 let remote = RemoteBoard::new(cluster.clone(), board);
-                self.tasks.push(executor.spawn(remote.clone().follow()));
+                self.tasks.push(self.executor.spawn(remote.clone().follow()));
                 PinBackend::Remote(remote)
-            } else if let Some(agent) = &self.agent {
+            } else if let Some(agent) = self.view.agent() {
                 PinBackend::Local(agent.clone())
             } else {
                 // GPIO is off, so this board has no lines to serve.
                 continue;
             };
 
-            let serving = pigpio::serve(listener, pins, config.clone(), executor.clone());
-            self.tasks.push(executor.spawn(Box::pin(serving)));
+            let serving = pigpio::serve(listener, pins, config.clone(), self.executor.clone());
+            self.tasks.push(self.executor.spawn(Box::pin(serving)));
         }
+    }
+
+    /// Holds the outputs that `new` removes or redefines at their safe level. Returns a phrase for
+    /// each kind of change.
+    pub(super) async fn retire(&self, new: &Settings) -> Result<Vec<String>, ReloadError> {
+        let Some(local) = self.agent_settings(new) else { return Ok(Vec::new()) };
+
+        let changes = match self.view.agent() {
+            Some(agent) => agent.retire(&local).await?,
+            None => DeviceChanges {
+                added: local.devices.into_keys().collect(),
+                ..DeviceChanges::default()
+            },
+        };
+        Ok(describe(changes))
+    }
+
+    pub(super) async fn cancel_retirement(&self) {
+        if let Some(agent) = self.view.agent() {
+            agent.cancel_retirement().await;
+        }
+    }
+
+    /// Applies reloaded settings after `retire`. Adds a phrase to `changes` if MQTT has changed.
+    pub(super) async fn reconfigure(&mut self, new: &Settings, changes: &mut Vec<String>) {
+        if let Some(local) = self.agent_settings(new) {
+            // An agent that started with the devices would resume old commands for their names.
+            if self.view.agent().is_none() {
+                self.start_agent(without_devices(&local), &new.data_dir);
+            }
+            self.view.agent().expect("the agent was started").reconfigure(local).await;
+        }
+
+        let has_mqtt_changed = self.mqtt.reconfigure(&self.view, new, &self.executor).await;
+        if has_mqtt_changed {
+            changes.push("updated MQTT".to_owned());
+        }
+    }
+
+    /// Returns `None` if this board neither has nor needs an agent.
+    fn agent_settings(&self, settings: &Settings) -> Option<DeviceSettings> {
+        settings.devices.as_ref().or(self.empty_settings.as_ref()).cloned()
     }
 
     /// Drives the outputs that need it to their safe level, and saves the history.
     pub(super) async fn stop(&mut self, settings: &Settings) {
-        let Some(agent) = &self.agent else { return };
+        let Some(agent) = self.view.agent() else { return };
 
         if agent.has_started() {
             agent.stop().await;
-            self.history.flush().await;
+            self.view.history().flush().await;
         } else {
             // The agent is still waiting for the store, which may have failed.
             self.tasks.clear();
             make_outputs_safe(settings).await;
         }
     }
+}
+
+fn without_devices(settings: &DeviceSettings) -> DeviceSettings {
+    DeviceSettings { devices: BTreeMap::new(), ..settings.clone() }
+}
+
+fn describe(changes: DeviceChanges) -> Vec<String> {
+    let DeviceChanges { added, changed, removed } = changes;
+
+    let mut phrases = Vec::new();
+    for (verb, names) in [("added", added), ("changed", changed), ("removed", removed)] {
+        if !names.is_empty() {
+            phrases.push(format!("{verb} {}", names.join(", ")));
+        }
+    }
+    phrases
 }

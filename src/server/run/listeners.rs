@@ -9,17 +9,20 @@ use futures_lite::future;
 use smol::Task;
 use solder_base::system::{is_own_address, local_server};
 use solder_edge::dns::DnsSockets;
-use solder_edge::programs::ProgramRunner;
-use solder_node::member::Member;
+use solder_node::member::{Cluster, Member};
 
-use super::devices::DeviceTasks;
+use super::alerts::AlertTask;
+use super::devices::{DeviceTasks, PigpioSockets};
 use super::error::ServeError;
 use super::https::{self, ProvidedCert};
 use super::readiness::{report_ready, until_ready};
+use super::reload::{self, Components};
+use super::service_status::ServiceStatus;
+use super::services::{self, ServiceTasks};
 use super::shutdown::{Cause, Shutdown};
 use super::signals::StopSignal;
-use super::{Executor, notify, options, services, watchdog};
-use crate::api::{Api, MetricsHandler, send_alerts, watch_wear};
+use super::{Executor, ServerConfig, notify, options, voltage, watchdog};
+use crate::api::{Api, MetricsHandler, watch_wear};
 use crate::config::Settings;
 use crate::http::{self, HttpServer, Listener};
 
@@ -28,7 +31,7 @@ pub(super) struct Listeners {
     clients: Vec<Listener>,
     metrics: Vec<Listener>,
     dns: Vec<DnsSockets>,
-    devices: DeviceTasks,
+    pigpio: PigpioSockets,
 }
 
 impl Listeners {
@@ -37,7 +40,7 @@ impl Listeners {
             clients: bind_http(&settings.clients.listen_client, settings)?,
             metrics: bind_http(&settings.clients.listen_metrics, settings)?,
             dns: services::bind_dns(settings)?,
-            devices: DeviceTasks::bind(settings)?,
+            pigpio: PigpioSockets::bind(settings)?,
         })
     }
 
@@ -71,28 +74,45 @@ impl Listeners {
         self,
         member: Member,
         cert: Option<ProvidedCert>,
-        settings: Settings,
+        config: ServerConfig,
         executor: Executor,
         shutdown: Shutdown,
         started_at: Instant,
     ) {
+        let settings = config.settings.get();
         let urls = client_urls(&self.clients, &settings);
+        let status = Rc::new(ServiceStatus::new(member.clone()));
 
-        // Services and devices add their routes to the API.
         let api = Api::new(member.clone(), options::api_options(&settings));
-        let (api, _service_tasks) = services::start(api, self.dns, &member, &settings, &executor);
-        let mut devices = self.devices;
-        let api = Rc::new(devices.start(api, &member, &settings, &executor));
+        let services = ServiceTasks::start(self.dns, &member, &settings, &executor);
+        let devices = DeviceTasks::start(self.pigpio, &member, &settings, &executor);
+        let api = Rc::new(devices.add_routes(services.add_routes(api)));
 
         let wear = executor.spawn(watch_wear(api.clone()));
-        let alerts = spawn_alerts(&api, &settings, &executor);
+        let voltage = executor.spawn(voltage::watch(status.clone()));
+        let alerts = AlertTask::start(api.clone(), &settings, &executor);
         let http =
             HttpTasks::spawn(self.clients, self.metrics, cert, &api, &member, &settings, &executor);
         let watchdog = executor.spawn(watchdog::run(member.clone()));
-        let announcement =
-            executor.spawn(report_ready(member.clone(), settings.clone(), urls, started_at));
+        let announcement = executor.spawn(report_ready(
+            member.clone(),
+            settings,
+            status.clone(),
+            urls,
+            started_at,
+        ));
 
-        let cause = shutdown.requested().await;
+        let mut components = Components { settings: config.settings, devices, services, alerts };
+        let reloading = async {
+            if let Some(running) = config.reloadable {
+                // Devices and services handle no request before this.
+                Cluster::new(&member).wait_replayed().await;
+                reload::run(running, &mut components, status).await;
+            }
+            future::pending().await
+        };
+
+        let cause = future::or(shutdown.requested(), reloading).await;
         match cause {
             Cause::Signal => {
                 notify::stopping();
@@ -103,8 +123,8 @@ impl Listeners {
         }
 
         // Dropping a task cancels it.
-        drop((watchdog, announcement, http.https, wear, alerts));
-        shutdown.stop_devices(&mut devices, &settings).await;
+        drop((watchdog, announcement, http.https, wear, voltage, components.alerts));
+        shutdown.stop_devices(&mut components.devices, &components.settings.get()).await;
         if cause == Cause::FatalError {
             return;
         }
@@ -170,13 +190,6 @@ fn bind_http(addresses: &[SocketAddr], settings: &Settings) -> Result<Vec<Listen
         listeners.push(Listener::bind_early(*address, needs_tls)?);
     }
     Ok(listeners)
-}
-
-/// Starts the task that runs the `on-alert` program, if one is configured.
-fn spawn_alerts(api: &Rc<Api>, settings: &Settings, executor: &Executor) -> Option<Task<()>> {
-    let program = settings.integrations.on_alert.clone()?;
-    let runner = ProgramRunner(settings.services.command_socket.clone());
-    Some(executor.spawn(Box::pin(send_alerts(api.clone(), program, runner))))
 }
 
 /// Returns the URLs of the client listeners whose addresses this board has now.

@@ -6,6 +6,7 @@
 //!            --> startup   (a board without data bootstraps or joins)
 //!            --> member    (locks the data directory, reads the WAL and the database)
 //!            --> serving   (the listeners are served on the main thread with the member's engine)
+//!            --> reload    (any number of times: devices, services, alerts and MQTT change)
 //!            --> shutdown  (after a stop signal or a fatal error)
 //! ```
 //!
@@ -21,6 +22,7 @@ pub mod abandoned_outputs;
 mod addresses;
 mod admission;
 mod advertise;
+mod alerts;
 mod bootstrap;
 #[cfg_attr(not(feature = "gpio"), path = "no_devices.rs")]
 mod devices;
@@ -28,18 +30,23 @@ mod error;
 mod foreign_data;
 mod https;
 mod listeners;
+#[cfg(feature = "gpio")]
+mod mqtt;
 mod needs_operator;
 pub mod notify;
 mod options;
 mod profile;
 mod readiness;
+pub mod reload;
 mod resources;
+mod service_status;
 mod services;
 mod shutdown;
 pub mod signals;
 mod startup;
 mod storage;
 mod stray_data_dir;
+mod voltage;
 mod waiting;
 mod warnings;
 mod watchdog;
@@ -63,11 +70,12 @@ pub use self::error::ServeError;
 use self::https::ProvidedCert;
 use self::listeners::Listeners;
 pub use self::options::member_options;
+use self::reload::{CurrentSettings, Hooks, RunningConfig};
 use self::shutdown::Shutdown;
 use self::startup::StartupPlan;
 use self::waiting::WaitingServer;
 use self::warnings::{plain_http_warning, startup_warnings, warn_while_auth_disabled};
-use crate::config::Settings;
+use crate::config::{Settings, Sources};
 use crate::http::Listener;
 
 /// The executor of the main thread, which runs the member's engine and all server tasks.
@@ -77,17 +85,35 @@ type Executor = Rc<LocalExecutor<'static>>;
 /// the database.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Serves until a stop signal arrives.
-pub fn serve(settings: &Settings) -> Result<(), ServeError> {
+struct ServerConfig {
+    settings: CurrentSettings,
+    /// `None`: the server never reloads.
+    reloadable: Option<RunningConfig>,
+}
+
+/// Serves until a stop signal arrives. `settings` must come from `sources`.
+pub fn serve(settings: Settings, sources: Sources, hooks: Hooks) -> Result<(), ServeError> {
+    let reloadable = Some(RunningConfig::new(sources, hooks));
+    serve_with(ServerConfig { settings: CurrentSettings::new(settings), reloadable })
+}
+
+/// Like `serve`, for a standalone discovery service, which has nothing to reload.
+pub fn serve_discovery(settings: Settings) -> Result<(), ServeError> {
+    serve_with(ServerConfig { settings: CurrentSettings::new(settings), reloadable: None })
+}
+
+fn serve_with(config: ServerConfig) -> Result<(), ServeError> {
+    let current = config.settings.clone();
     signals::init();
-    logging::init(settings.log);
+    logging::init(current.get().log);
 
     // This process may have been started by `reexec_to_wait` below.
     if let Some((pause, reason)) = needs_operator::inherited_error() {
-        return needs_operator::report_and_wait(settings, pause, &reason);
+        return needs_operator::report_and_wait(&current.get(), pause, &reason);
     }
 
-    let Err(error) = try_serve(settings) else { return Ok(()) };
+    let Err(error) = try_serve(config) else { return Ok(()) };
+    let settings = &*current.get();
 
     // A startup error may follow a power cut that left device outputs, such as a heater, on. But a
     // second server that was started by mistake must not touch the outputs of the first.
@@ -102,7 +128,9 @@ pub fn serve(settings: &Settings) -> Result<(), ServeError> {
 }
 
 /// Runs the steps in the diagram at the top of this file.
-fn try_serve(settings: &Settings) -> Result<(), ServeError> {
+fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
+    let current = config.settings.clone();
+    let settings = &*current.get();
     let started_at = Instant::now();
     prepare_process(settings);
 
@@ -156,20 +184,14 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
     let advertising = executor.spawn(Box::pin(advertising));
 
     let shutdown = Shutdown::new();
-    let serving = sockets.serve(
-        member.clone(),
-        cert,
-        settings.clone(),
-        executor.clone(),
-        shutdown.clone(),
-        started_at,
-    );
+    let serving =
+        sockets.serve(member.clone(), cert, config, executor.clone(), shutdown.clone(), started_at);
     tasks.push(executor.spawn(Box::pin(serving)));
 
     // The engine runs until it fails, or until the serving task stops the member.
     let exit = member.block_on(executor.run(engine));
     if let Err(error) = &exit {
-        async_io::block_on(executor.run(shutdown.fail(error, settings)));
+        async_io::block_on(executor.run(shutdown.fail(error, &current.get())));
     }
 
     // Cancelling the task withdraws this board's mDNS announcement.

@@ -5,6 +5,7 @@ use solder_node::member::Member;
 
 use super::Executor;
 use super::error::ServeError;
+use super::reload::ReloadError;
 use crate::api::Api;
 use crate::config::Settings;
 
@@ -22,16 +23,32 @@ pub(super) fn was_rejected(_: &Member, _: &Settings) -> bool {
 
 pub(super) async fn set_rejected(_: &Settings, _: bool) {}
 
+pub(super) struct PigpioSockets;
+
+impl PigpioSockets {
+    pub(super) fn bind(_: &Settings) -> Result<PigpioSockets, ServeError> {
+        Ok(PigpioSockets)
+    }
+}
+
 pub(super) struct DeviceTasks;
 
 impl DeviceTasks {
-    pub(super) fn bind(_: &Settings) -> Result<DeviceTasks, ServeError> {
-        Ok(DeviceTasks)
+    pub(super) fn start(_: PigpioSockets, _: &Member, _: &Settings, _: &Executor) -> DeviceTasks {
+        DeviceTasks
     }
 
-    pub(super) fn start(&mut self, api: Api, _: &Member, _: &Settings, _: &Executor) -> Api {
+    pub(super) fn add_routes(&self, api: Api) -> Api {
         api
     }
+
+    pub(super) async fn retire(&self, _: &Settings) -> Result<Vec<String>, ReloadError> {
+        Ok(Vec::new())
+    }
+
+    pub(super) async fn cancel_retirement(&self) {}
+
+    pub(super) async fn reconfigure(&mut self, _: &Settings, _: &mut Vec<String>) {}
 
     pub(super) async fn stop(&mut self, _: &Settings) {}
 }

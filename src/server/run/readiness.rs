@@ -5,6 +5,7 @@
 //! An earlier read could see revisions go backwards. A member of a larger cluster is ready
 //! immediately, because it must serve serializable reads even when it is cut off from its peers.
 
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
@@ -12,6 +13,7 @@ use solder_base::signal::within;
 use solder_base::types::Revision;
 use solder_node::member::Member;
 
+use super::service_status::ServiceStatus;
 use super::{notify, resources};
 use crate::config::Settings;
 
@@ -36,7 +38,8 @@ pub(super) async fn until_ready(member: &Member) {
 /// Waits until the member is ready, then logs that and notifies the service manager.
 pub(super) async fn report_ready(
     member: Member,
-    settings: Settings,
+    settings: Rc<Settings>,
+    service_status: Rc<ServiceStatus>,
     urls: Vec<String>,
     started_at: Instant,
 ) {
@@ -52,7 +55,7 @@ pub(super) async fn report_ready(
     log::info!("{status}; data in {dir}; started in {elapsed_ms} ms");
     suggest_joining_if_empty(&member, &settings);
 
-    notify::ready(&status);
+    service_status.set_ready(status);
     resources::return_free_pages();
 }
 

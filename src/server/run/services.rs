@@ -29,47 +29,78 @@ pub(super) fn bind_dns(settings: &Settings) -> Result<Vec<DnsSockets>, ServeErro
     Ok(bound)
 }
 
-/// Returns `api` with the service routes added, and the tasks, which run until they are dropped.
-pub(super) fn start(
-    api: Api,
-    listeners: Vec<DnsSockets>,
-    member: &Member,
-    settings: &Settings,
-    executor: &Executor,
-) -> (Api, Vec<Task<()>>) {
-    let cluster = Cluster::new(member);
-    let (handle, requests) = ServicesHandle::new();
-    // The agent updates the names of the healthy services, and the mDNS task announces them.
-    let names = Rc::new(HealthyNames::default());
-
-    let data_dir = settings.data_dir.clone();
-    let config = settings.services.clone();
-    let serving = services::run(cluster.clone(), config, data_dir, requests, names.clone());
-    let mut tasks = vec![executor.spawn(Box::pin(serving))];
-
-    if settings.services.mdns_enabled {
-        let cluster = cluster.clone();
-        let announcing = async move { services::announce(cluster, &names).await };
-        tasks.push(executor.spawn(Box::pin(announcing)));
-    }
-
-    if !listeners.is_empty() {
-        tasks.extend(start_dns(listeners, &cluster, executor));
-    }
-
-    (api.with_services(handle), tasks)
+/// The tasks that serve services. Dropping this cancels them.
+pub(super) struct ServiceTasks {
+    cluster: Cluster,
+    executor: Executor,
+    handle: ServicesHandle,
+    tasks: Vec<Task<()>>,
+    serves_dns: bool,
 }
 
-/// Starts a task that keeps the catalogue of all boards' services current, and a DNS server for
-/// each listener.
-fn start_dns(listeners: Vec<DnsSockets>, cluster: &Cluster, executor: &Executor) -> Vec<Task<()>> {
-    let catalogue = Rc::new(Catalogue::new(cluster.clone()));
-    let watcher = catalogue.clone();
-    let mut tasks = vec![executor.spawn(async move { watcher.follow().await })];
+impl ServiceTasks {
+    pub(super) fn start(
+        listeners: Vec<DnsSockets>,
+        member: &Member,
+        settings: &Settings,
+        executor: &Executor,
+    ) -> ServiceTasks {
+        let cluster = Cluster::new(member);
+        let (handle, requests) = ServicesHandle::new();
+        // The agent updates the names of the healthy services, and the mDNS task announces them.
+        let names = Rc::new(HealthyNames::default());
 
-    for listener in listeners {
-        let serving = dns::serve(listener, cluster.clone(), catalogue.clone(), executor.clone());
-        tasks.push(executor.spawn(Box::pin(serving)));
+        let data_dir = settings.data_dir.clone();
+        let config = settings.services.clone();
+        let serving = services::run(cluster.clone(), config, data_dir, requests, names.clone());
+        let mut tasks = vec![executor.spawn(Box::pin(serving))];
+
+        if settings.services.mdns_enabled {
+            let cluster = cluster.clone();
+            let announcing = async move { services::announce(cluster, &names).await };
+            tasks.push(executor.spawn(Box::pin(announcing)));
+        }
+
+        let mut started =
+            ServiceTasks { cluster, executor: executor.clone(), handle, tasks, serves_dns: false };
+        started.start_dns(listeners);
+        started
     }
-    tasks
+
+    pub(super) fn add_routes(&self, api: Api) -> Api {
+        api.with_services(self.handle.clone())
+    }
+
+    /// Applies reloaded settings. The first service also enables DNS on its default address.
+    pub(super) async fn reconfigure(&mut self, settings: &Settings) {
+        if let Err(error) = self.handle.reconfigure(settings.services.clone()).await {
+            log::warn!("cannot reload the services: {error}");
+        }
+
+        if !self.serves_dns {
+            match bind_dns(settings) {
+                Ok(listeners) => self.start_dns(listeners),
+                Err(error) => log::warn!("{error}"),
+            }
+        }
+    }
+
+    /// Starts a DNS server for each listener, and a task that keeps their catalogue of all boards'
+    /// services current.
+    fn start_dns(&mut self, listeners: Vec<DnsSockets>) {
+        if listeners.is_empty() {
+            return;
+        }
+        self.serves_dns = true;
+
+        let catalogue = Rc::new(Catalogue::new(self.cluster.clone()));
+        let watcher = catalogue.clone();
+        self.tasks.push(self.executor.spawn(async move { watcher.follow().await }));
+
+        for listener in listeners {
+            let cluster = self.cluster.clone();
+            let serving = dns::serve(listener, cluster, catalogue.clone(), self.executor.clone());
+            self.tasks.push(self.executor.spawn(Box::pin(serving)));
+        }
+    }
 }

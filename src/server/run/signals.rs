@@ -1,20 +1,24 @@
 //! Handles the signals that would end the server, and tells tasks to stop.
 //!
-//! SIGHUP does not end the server. Every other such signal acts like SIGTERM, unless it reports a
+//! SIGHUP requests a reload instead. Every other such signal acts like SIGTERM, unless it reports a
 //! crash. `solder serve` has a separate handler for crashes.
 
 #![allow(unsafe_code)]
 
 use std::ffi::c_int;
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::{future, mem, ptr};
 
 use async_signal::{Signal, Signals};
 use futures_lite::StreamExt as _;
+use futures_lite::future::poll_once;
 use smol::channel::{Receiver, Sender, bounded};
 
 /// The last signal that was turned into SIGTERM, or 0.
 static FORWARDED: AtomicI32 = AtomicI32::new(0);
+
+/// A SIGHUP has arrived since the process started.
+static HAS_HANGUP: AtomicBool = AtomicBool::new(false);
 
 /// The signals besides SIGTERM and SIGINT that stop the server.
 fn other_stop_signals() -> impl Iterator<Item = c_int> {
@@ -36,10 +40,7 @@ fn other_stop_signals() -> impl Iterator<Item = c_int> {
 
 /// Installs the handlers. Until `wait_for_termination` runs, SIGTERM ends the process immediately.
 pub(super) fn init() {
-    if has_default_action(libc::SIGHUP) {
-        // SAFETY: the handler does nothing.
-        unsafe { set_handler(libc::SIGHUP, discard) };
-    }
+    remember_hangups();
 
     for signal in other_stop_signals() {
         // Ignored signals stay ignored, except SIGQUIT, which shells ignore in all background jobs.
@@ -48,6 +49,16 @@ pub(super) fn init() {
             unsafe { set_handler(signal, forward_as_sigterm) };
         }
     }
+}
+
+/// Keeps a SIGHUP for later, until the server can reload. This also applies under `nohup`.
+pub fn remember_hangups() {
+    // SAFETY: the handler only stores to an atomic.
+    unsafe { set_handler(libc::SIGHUP, record_hangup) };
+}
+
+extern "C" fn record_hangup(_: c_int) {
+    HAS_HANGUP.store(true, Ordering::SeqCst);
 }
 
 /// Keeps stop signals from interrupting this process. Its children are not affected.
@@ -108,6 +119,33 @@ pub(super) async fn wait_for_termination() {
     match FORWARDED.load(Ordering::SeqCst) {
         0 => log::debug!("signal {signal:?}"),
         number => log::warn!("stopping because of signal {number}"),
+    }
+}
+
+/// The SIGHUPs that this process receives.
+pub(super) struct Hangups {
+    signals: Option<Signals>,
+    /// A signal arrived before `listen`, and `next` has not reported it yet.
+    has_early_signal: bool,
+}
+
+impl Hangups {
+    pub(super) fn listen() -> Hangups {
+        let signals = Signals::new([Signal::Hup]);
+        if let Err(error) = &signals {
+            log::warn!("cannot listen for signals: {error}. SIGHUP will not reload the server");
+        }
+        Hangups { signals: signals.ok(), has_early_signal: HAS_HANGUP.load(Ordering::SeqCst) }
+    }
+
+    /// Waits for a signal. All signals since the last call count as one. Cancel-safe.
+    pub(super) async fn next(&mut self) {
+        let Some(signals) = &mut self.signals else { return future::pending().await };
+
+        if !mem::take(&mut self.has_early_signal) {
+            signals.next().await;
+        }
+        while let Some(Some(Ok(_))) = poll_once(signals.next()).await {}
     }
 }
 

@@ -3,6 +3,7 @@
 use solder_base::logging::hide_secrets;
 use solder_server::config::{self, HostInfo, Settings, Sources};
 use solder_server::run;
+use solder_server::run::reload::Hooks;
 
 use super::crash;
 use crate::support::systemd::config_copy::{self, ConfigCopy};
@@ -13,13 +14,16 @@ use crate::{CliError, CliResult};
 pub(crate) const PARENT_PID_VAR: &str = "SOLDER_DEMO_PROCESS";
 
 pub(crate) fn run(flags: &config::Flags) -> CliResult {
+    run::signals::remember_hangups();
+
     if let Ok(parent) = std::env::var(PARENT_PID_VAR) {
         crate::child::exit_with_parent(parent.parse().unwrap_or(-1)).map_err(|error| {
             CliError::other(format!("parent process {parent} has exited: {error}"))
         })?;
     }
 
-    let served = prepare(flags).and_then(|settings| Ok(run::serve(&settings)?));
+    let served = prepare(flags)
+        .and_then(|(settings, sources)| Ok(run::serve(settings, sources, reload_hooks())?));
     if let Err(error) = &served {
         // Report the error to systemd, so that `systemctl status` and `solder join` can show it.
         run::notify::status(&hide_secrets(&error.to_string()));
@@ -29,7 +33,7 @@ pub(crate) fn run(flags: &config::Flags) -> CliResult {
 
 /// Loads the settings, and makes sure that whatever acts for this server has the same
 /// configuration.
-fn prepare(flags: &config::Flags) -> CliResult<Settings> {
+fn prepare(flags: &config::Flags) -> CliResult<(Settings, Sources)> {
     let sources = Sources::read(flags, &HostInfo::detect()?, None)?;
     let settings = sources.settings()?;
 
@@ -53,5 +57,16 @@ fn prepare(flags: &config::Flags) -> CliResult<Settings> {
              crash."
         );
     }
-    Ok(settings)
+    Ok((settings, sources))
+}
+
+fn reload_hooks() -> Hooks {
+    Hooks {
+        is_service: config_copy::own_invocation().is_some(),
+        root_copy: || ConfigCopy::current().map(|copy| copy.sources),
+        #[cfg(feature = "gpio")]
+        arm: crash::fail_safe::arm,
+        #[cfg(not(feature = "gpio"))]
+        arm: |_| Ok(()),
+    }
 }

@@ -13,7 +13,7 @@
 use std::ffi::c_int;
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
-use std::os::fd::IntoRawFd as _;
+use std::os::fd::{AsRawFd as _, IntoRawFd as _};
 use std::ptr;
 use std::sync::atomic::{AtomicI32, Ordering};
 
@@ -29,7 +29,18 @@ pub(crate) fn arm(sources: &Sources) -> io::Result<()> {
     let mut file = File::from(memfd_create("solder-config", MemfdFlags::CLOEXEC)?);
     file.write_all(&serde_json::to_vec(sources)?)?;
     file.rewind()?;
-    SOURCES_FD.store(file.into_raw_fd(), Ordering::SeqCst);
+
+    let armed_fd = SOURCES_FD.load(Ordering::SeqCst);
+    if armed_fd < 0 {
+        SOURCES_FD.store(file.into_raw_fd(), Ordering::SeqCst);
+        return Ok(());
+    }
+
+    // Another thread may crash at any moment, so the descriptor is replaced atomically.
+    // SAFETY: both descriptors are open, and this module owns them.
+    if unsafe { libc::dup3(file.as_raw_fd(), armed_fd, libc::O_CLOEXEC) } < 0 {
+        return Err(io::Error::last_os_error());
+    }
     Ok(())
 }
 

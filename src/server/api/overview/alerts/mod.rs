@@ -23,7 +23,8 @@ mod tracker;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use async_io::Timer;
+use smol::channel::Receiver;
+use solder_base::signal::within;
 use solder_base::types::{
     Backoff, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnOp,
     TxnRequest, scaled_timeout,
@@ -84,8 +85,14 @@ struct AlertSender {
     backoff: Backoff,
 }
 
-/// Checks the conditions regularly and sends their alerts. Runs until it is dropped.
-pub async fn send_alerts(api: Rc<Api>, program: Program, runner: ProgramRunner) {
+/// Checks the conditions regularly and sends their alerts. `updates` delivers each new value of
+/// `on-alert`. Runs until that channel is closed.
+pub async fn send_alerts(
+    api: Rc<Api>,
+    program: Program,
+    runner: ProgramRunner,
+    updates: Receiver<Option<Program>>,
+) {
     let mut sender = AlertSender {
         cluster: Cluster::new(&api.member),
         program: AlertProgram::new(Cluster::new(&api.member), program, runner),
@@ -104,13 +111,36 @@ pub async fn send_alerts(api: Rc<Api>, program: Program, runner: ProgramRunner) 
 
         // One alert at a time, so that the lease is renewed in between.
         let has_sent = sender.check().await;
-        if !has_sent {
-            Timer::after(scaled_timeout(CHECK_INTERVAL)).await;
+        let pause = if has_sent { Duration::ZERO } else { scaled_timeout(CHECK_INTERVAL) };
+        let Some(mut update) = within(pause, updates.recv()).await else { continue };
+
+        while let Ok(None) = update {
+            sender.disable().await;
+            update = updates.recv().await;
         }
+        let Ok(Some(program)) = update else { return };
+        sender.set_program(program);
     }
 }
 
 impl AlertSender {
+    /// Switches to another program, which need not wait after the failures of the old program.
+    fn set_program(&mut self, program: Program) {
+        self.program.replace(program);
+        self.paused_until = Duration::ZERO;
+        self.backoff.reset();
+    }
+
+    /// Leaves the alerts to the other boards, because `on-alert` was removed.
+    async fn disable(&mut self) {
+        self.cluster.clear(ALERT_FAILED);
+        // Without checks, this board no longer knows how long a condition has lasted.
+        self.tracker = AlertTracker::default();
+
+        self.record().await;
+        self.resign().await;
+    }
+
     /// Sends at most one alert that is due, and returns whether it sent one.
     async fn check(&mut self) -> bool {
         let mut blocking = self.api.member.health().conditions();
@@ -204,7 +234,10 @@ impl AlertSender {
     async fn pause_and_resign(&mut self) {
         let pause = scaled_timeout(self.backoff.next_pause());
         self.paused_until = self.started.elapsed() + pause;
+        self.resign().await;
+    }
 
+    async fn resign(&mut self) {
         // If the delete fails, the key expires with its lease instead.
         self.write_as_sender(txn::delete(KeyRange::single(SENDER_KEY.as_bytes()))).await;
         self.lease = None;

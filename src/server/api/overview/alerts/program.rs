@@ -27,6 +27,13 @@ impl AlertProgram {
         AlertProgram { cluster, program, runner, has_file_error: false }
     }
 
+    /// Switches to another program. The failures of the old program no longer matter.
+    pub(super) fn replace(&mut self, program: Program) {
+        self.program = program;
+        self.has_file_error = false;
+        self.cluster.clear(ALERT_FAILED);
+    }
+
     /// Checks the program's file, so that a wrong path is noticed before the first alert.
     pub(super) async fn check_file(&mut self) {
         let program = self.program.clone();

@@ -1,0 +1,41 @@
+//! Starts the task that sends alerts once `on-alert` is set, and tells it when the setting changes.
+
+use std::rc::Rc;
+
+use smol::Task;
+use smol::channel::{Sender, bounded};
+use solder_edge::programs::{Program, ProgramRunner};
+
+use super::Executor;
+use crate::api::{Api, send_alerts};
+use crate::config::Settings;
+
+/// Dropping this cancels the task.
+pub(super) struct AlertTask {
+    api: Rc<Api>,
+    executor: Executor,
+    /// The task outlives its program, because it remembers which alerts it has sent.
+    running: Option<(Task<()>, Sender<Option<Program>>)>,
+}
+
+impl AlertTask {
+    pub(super) fn start(api: Rc<Api>, settings: &Settings, executor: &Executor) -> AlertTask {
+        let mut alerts = AlertTask { api, executor: executor.clone(), running: None };
+        alerts.configure(settings);
+        alerts
+    }
+
+    pub(super) fn configure(&mut self, settings: &Settings) {
+        let program = settings.integrations.on_alert.clone();
+
+        if let Some((_, updates)) = &self.running {
+            // Only the latest setting matters, and the task never closes the channel.
+            let _ = updates.force_send(program);
+        } else if let Some(program) = program {
+            let (updates, receiver) = bounded(1);
+            let runner = ProgramRunner(settings.services.command_socket.clone());
+            let sending = send_alerts(self.api.clone(), program, runner, receiver);
+            self.running = Some((self.executor.spawn(Box::pin(sending)), updates));
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Runs the MQTT publisher, and restarts it when its settings change.
+
+use std::fs;
+
+use smol::Task;
+use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
+use solder_edge::devices::View;
+use solder_edge::mqtt::{self, Broker, Tls};
+
+use super::Executor;
+use crate::config::Settings;
+
+/// Dropping this disconnects from the broker.
+pub(super) struct MqttTask {
+    broker: Option<Broker>,
+    /// The content of the `mqtt-ca` file when the task started.
+    ca: Option<Vec<u8>>,
+    task: Option<Task<()>>,
+}
+
+impl MqttTask {
+    pub(super) fn start(view: &View, settings: &Settings, executor: &Executor) -> MqttTask {
+        let broker = settings.integrations.mqtt.clone();
+        let ca = broker.as_ref().and_then(read_ca);
+        MqttTask { broker, ca, task: spawn(view, settings, executor) }
+    }
+
+    /// Returns whether anything has changed. Otherwise the connection stays, because Home Assistant
+    /// shows all devices as unavailable during a reconnection.
+    pub(super) async fn reconfigure(
+        &mut self,
+        view: &View,
+        settings: &Settings,
+        executor: &Executor,
+    ) -> bool {
+        let broker = settings.integrations.mqtt.clone();
+        let ca = match broker.clone() {
+            Some(broker) => smol::unblock(move || read_ca(&broker)).await,
+            None => None,
+        };
+        if broker == self.broker && ca == self.ca {
+            return false;
+        }
+
+        if let Some(task) = self.task.take() {
+            task.cancel().await;
+        }
+        view.cluster().clear(MQTT_NOT_RUNNING);
+
+        *self = MqttTask { broker, ca, task: spawn(view, settings, executor) };
+        true
+    }
+}
+
+fn spawn(view: &View, settings: &Settings, executor: &Executor) -> Option<Task<()>> {
+    let broker = settings.integrations.mqtt.clone()?;
+    let data_dir = settings.data_dir.clone();
+    Some(executor.spawn(Box::pin(mqtt::publish(view.clone(), broker, data_dir, executor.clone()))))
+}
+
+/// The publisher reports an unreadable file itself.
+fn read_ca(broker: &Broker) -> Option<Vec<u8>> {
+    let Tls::Ca(file) = &broker.tls else { return None };
+    fs::read(file).ok()
+}

@@ -1,0 +1,102 @@
+//! Why a reload has failed, and the condition by which `solder status` reports that.
+
+use std::io;
+use std::path::PathBuf;
+
+use solder_base::logging::hide_secrets;
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::{CONFIG_INVALID, RELOAD_FAILED};
+#[cfg(feature = "gpio")]
+use solder_edge::devices::RetireError;
+
+use crate::config::ConfigError;
+
+/// A config error may quote a value of any length, and conditions are sent to other boards.
+const REASON_CHARS_MAX: usize = 1000;
+
+#[derive(Debug, thiserror::Error)]
+pub(in crate::run) enum ReloadError {
+    #[error(transparent)]
+    Invalid(ConfigError),
+    #[error("{}: the server has no permission to read it", .0.display())]
+    Unreadable(PathBuf),
+    #[error("a setting from the server's start is no longer valid: {0}")]
+    StartedSettingInvalid(ConfigError),
+    #[error("the config files changed during the reload")]
+    FilesChanged,
+    #[cfg(feature = "gpio")]
+    #[error(transparent)]
+    Retire(#[from] RetireError),
+    #[error("cannot update the crash handler: {0}")]
+    CrashHandler(io::Error),
+    #[error("cannot ask systemd for a reload: {0}")]
+    RequestFile(io::Error),
+    #[error("systemd did not start a reload after SIGHUP")]
+    NotStarted,
+    #[error("cannot read the request of `solder reload`: {0}")]
+    BadRequest(io::Error),
+    #[error("`solder reload` was interrupted, or could not save the new configuration")]
+    Interrupted,
+    #[error("root's copy of the configuration is unreadable, or is for another config file")]
+    NoRootCopy,
+}
+
+impl From<ConfigError> for ReloadError {
+    fn from(error: ConfigError) -> ReloadError {
+        match error {
+            ConfigError::ReadFile { path, source }
+                if source.kind() == io::ErrorKind::PermissionDenied =>
+            {
+                ReloadError::Unreadable(path)
+            }
+            error => ReloadError::Invalid(error),
+        }
+    }
+}
+
+impl ReloadError {
+    pub(super) fn condition(&self) -> Condition {
+        let reason = hide_logins(&hide_secrets(&self.to_string()));
+        let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
+        let details = format!("{reason}. The previous configuration is running");
+
+        match self {
+            Self::Invalid(_) | Self::Unreadable(_) => {
+                CONFIG_INVALID.with(details + "; a restart would fail", self.fix())
+            }
+            _ => RELOAD_FAILED.with(details, self.fix()),
+        }
+    }
+
+    fn fix(&self) -> String {
+        match self {
+            Self::Invalid(_) => "correct the file, then run `sudo systemctl reload solder`".into(),
+            Self::Unreadable(path) => format!(
+                "run `sudo chgrp solder {0}` and `sudo chmod g+rX {0}`, then reload again",
+                path.display()
+            ),
+            #[cfg(feature = "gpio")]
+            Self::Retire(_) => "repair the output and reload again. Or switch it off by hand, and \
+                                run `sudo systemctl restart solder`"
+                .into(),
+            Self::StartedSettingInvalid(_) | Self::BadRequest(_) | Self::NoRootCopy => {
+                "restart instead, with `sudo systemctl restart solder`".into()
+            }
+            Self::FilesChanged
+            | Self::CrashHandler(_)
+            | Self::RequestFile(_)
+            | Self::NotStarted
+            | Self::Interrupted => "run `sudo systemctl reload solder`".into(),
+        }
+    }
+}
+
+/// Hides the `user:password` of URLs, because clients that cannot read the file see the condition.
+/// A password may contain any character, so this hides everything up to the last `@`.
+fn hide_logins(text: &str) -> String {
+    let Some((before, rest)) = text.split_once("//") else { return text.to_owned() };
+    match rest.rsplit_once('@') {
+        Some((_, after)) => format!("{before}//(hidden)@{after}"),
+        None => text.to_owned(),
+    }
+}

@@ -1,0 +1,62 @@
+//! Keeps the line that `systemctl status` shows: where the server listens, followed by the
+//! conditions about its configuration and its power supply.
+
+use std::cell::{OnceCell, RefCell};
+
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::Code;
+use solder_node::member::Member;
+
+use super::notify;
+
+pub(super) struct ServiceStatus {
+    member: Member,
+    /// The start of the line. Until it is set, the line describes the startup.
+    serving: OnceCell<String>,
+    conditions: RefCell<Vec<Condition>>,
+}
+
+impl ServiceStatus {
+    pub(super) fn new(member: Member) -> ServiceStatus {
+        ServiceStatus { member, serving: OnceCell::new(), conditions: RefCell::default() }
+    }
+
+    /// Tells the service manager that the startup has finished.
+    pub(super) fn set_ready(&self, serving: String) {
+        let serving = self.serving.get_or_init(|| serving);
+        notify::ready(&self.line(serving));
+    }
+
+    /// Logs a condition, and shows it in both `solder status` and `systemctl status`.
+    pub(super) fn report(&self, condition: Condition) {
+        self.member.health().warn(condition.clone());
+
+        self.conditions.borrow_mut().retain(|other| other.code != condition.code);
+        self.conditions.borrow_mut().push(condition);
+        self.publish();
+    }
+
+    pub(super) fn clear(&self, code: Code) {
+        self.member.health().clear(code);
+
+        self.conditions.borrow_mut().retain(|condition| !condition.is(code));
+        self.publish();
+    }
+
+    fn publish(&self) {
+        if let Some(serving) = self.serving.get() {
+            notify::status(&self.line(serving));
+        }
+    }
+
+    fn line(&self, serving: &str) -> String {
+        let mut line = serving.to_owned();
+        for condition in self.conditions.borrow().iter() {
+            line.push_str("; ");
+            line.push_str(&condition.details);
+        }
+
+        // A line break would start another message to the service manager.
+        line.replace(char::is_control, " ")
+    }
+}
