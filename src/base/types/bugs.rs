@@ -92,6 +92,14 @@ pub enum Bug {
     RestSkipped,
     /// device: the report does not say that safety settings keep a needed output off.
     BlockedSilently,
+    /// device: a reload drives the outputs that it has not changed.
+    ReloadDrivesAll,
+    /// device: a reload drops the definition of an output that is still on.
+    RetiredWhileOn,
+    /// device: a redefined counter loses the pulses that it has not published.
+    ReloadLosesCount,
+    /// device: the report of a removed device stays if the first attempt to delete it fails.
+    RemovedReportStays,
 }
 
 /// The bugs that are switched on: none, except in tests.

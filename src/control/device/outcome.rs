@@ -58,6 +58,8 @@ pub enum Failure {
     Resting { remaining: Duration },
     #[error("Solder is shutting down")]
     ShuttingDown,
+    #[error("a reload is changing its definition. Try again in a moment")]
+    Reloading,
     #[error("the command is still waiting for a program or an interlock")]
     StillWaiting,
     #[error(transparent)]

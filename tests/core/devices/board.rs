@@ -15,6 +15,7 @@ use solder_control::device::{
 };
 
 use super::priorities::Observation;
+use super::reloads::{Reloads, counter};
 use super::world::{Link, World, ms, s};
 
 pub(super) const LEASE_TTL: Duration = s(15);
@@ -49,6 +50,10 @@ pub(super) struct Output {
     pub(super) switches: u64,
     /// The last command that was given on this board.
     pub(super) commanded_at: Duration,
+    /// A call has succeeded in this process, with the current definition.
+    pub(super) has_worked: bool,
+    /// When reloads have retired the output.
+    pub(super) retirements: Vec<Duration>,
 }
 
 impl Output {
@@ -80,8 +85,10 @@ pub(super) struct Board {
     /// How many revisions this board's own store has.
     pub(super) applied: usize,
     pub(super) is_catching_up: bool,
-    live_file: SavedOutputs,
-    durable_file: SavedOutputs,
+    /// Only in a run of `reloads`.
+    pub(super) reloads: Option<Reloads>,
+    pub(super) live_file: SavedOutputs,
+    pub(super) durable_file: SavedOutputs,
     pub(super) guard_file: Guards,
     pub(super) cut_until: Duration,
     pub(super) slow_until: Duration,
@@ -161,7 +168,7 @@ impl Board {
         self.outputs.iter().filter_map(|(name, output)| Some((*name, output.link?))).collect()
     }
 
-    fn specs(&self) -> BTreeMap<String, DeviceSpec> {
+    pub(super) fn specs(&self) -> BTreeMap<String, DeviceSpec> {
         let sensor = SensorSpec {
             unit: String::new(),
             interval: SENSOR_INTERVAL,
@@ -175,7 +182,9 @@ impl Board {
         let roles = (self.outputs.iter().map(|(name, one)| (name, output(one))))
             .chain(self.inputs.keys().map(|name| (name, Role::Input(Bias::AsIs))))
             .chain(self.sensors.keys().map(|name| (name, Role::Sensor(sensor.clone()))));
+        let counter_name = self.reloads.as_ref().map(|reloads| reloads.names.counter());
         roles
+            .chain(counter_name.iter().map(|name| (name, counter())))
             .map(|(name, role)| (name.to_string(), DeviceSpec::new(name, role, Dimming::Supported)))
             .collect()
     }
@@ -190,6 +199,9 @@ fn wall_clock(offset_s: Option<i64>, started: Duration) -> WallClock {
 impl World {
     pub(super) fn start(&mut self, at: usize) {
         self.trace(|| format!("b{at} starts"));
+        self.recover_from_reloads(at);
+        let rows = self.own_rows(at);
+
         let board = &mut self.boards[at];
         let config = Config {
             board: format!("b{at}"),
@@ -203,7 +215,6 @@ impl World {
             guards: Some(board.guard_file.clone()),
             bugs: self.bugs,
         };
-        let rows: Vec<KeyRow> = self.store.rows_at(board.applied).into_values().collect();
         let mut local = board.durable_file.clone();
         local.extend(board.live_file.clone());
         let controller = Controller::new(config, &rows, local, &board.durable_file);
@@ -221,10 +232,11 @@ impl World {
             restart_after,
         });
         board.run += 1;
-        board
-            .outputs
-            .values_mut()
-            .for_each(|output| (output.on_since, output.last_call) = (Duration::MAX / 2, None));
+        for output in board.outputs.values_mut() {
+            output.on_since = Duration::MAX / 2;
+            output.last_call = None;
+            output.has_worked = false;
+        }
         self.observe(at, Observation::Started(&rows));
         self.call(at, |_, _| ());
         let delay = self.up_to(ms(1500));
@@ -395,10 +407,11 @@ impl World {
     }
 
     fn execute(&mut self, at: usize, now: Duration, effect: Effect) {
+        self.check_reload_effect(at, &effect);
         match effect {
             Effect::Drive(name, level) => self.drive(at, now, &name, level),
             Effect::OpenInput(name) => {
-                let is_on = self.boards[at].inputs[&*name].is_on;
+                let is_on = self.boards[at].inputs.get(&*name).is_some_and(|input| input.is_on);
                 self.controller(at).opened(now, &name, Ok(is_on));
             }
             Effect::Measure(name) => self.measure(at, name),
@@ -460,6 +473,7 @@ impl World {
 
     fn sync(&mut self, at: usize, number: u64) {
         let read = move |world: &mut World| {
+            world.move_renamed_keys(at)?;
             let (board, store) = (format!("b{at}"), &world.store);
             let mut rows: Vec<KeyRow> =
                 store.rows.values().filter(|row| is_relevant(&board, &row.key)).cloned().collect();

@@ -35,7 +35,7 @@ fn has_failed(command: &Command) -> bool {
 }
 
 impl World {
-    fn command_of(&self, level: Level) -> Option<usize> {
+    pub(super) fn command_of(&self, level: Level) -> Option<usize> {
         (level != Level::OFF && level != Level::ON)
             .then(|| level.as_millionths() as usize / 100 - 1)
     }
@@ -177,7 +177,7 @@ impl World {
             }
             "gate" if switches > presses => "pulses more often than its button was pressed",
             // After a power cut, the board may start with an old level and correct it.
-            "bulb" if switches > presses + board.run / 2 => {
+            "bulb" if switches > presses + board.run / 2 + output.retirements.len() as u64 => {
                 "toggles more often than its button was pressed"
             }
             "lamp"
@@ -227,6 +227,7 @@ impl World {
         // The time of `longest-on` runs from the end of the first call for "on" until "off" has
         // succeeded.
         let output = self.boards[at].outputs.get_mut(name).expect("an output");
+        output.has_worked |= is_ok;
         if level.is_on() {
             output.on_since = output.on_since.min(self.now);
         } else if is_ok {
@@ -339,7 +340,8 @@ impl World {
                 let last_done = done.map(|command| command.given_at).max();
                 let is_superseded = |command: &Command| matches!(command.answer, Some((at, Outcome::Done)) if Some(at) < last_done);
                 let mut candidates = commands.filter(|command| !is_superseded(command));
-                level == Level::OFF && last_done.is_none()
+                let was_retired_since = output.retirements.last().copied() > last_done;
+                level == Level::OFF && (last_done.is_none() || was_retired_since)
                     || candidates.any(|command| match command.action {
                         // A timed command that fails just before a crash leaves the output off.
                         Action::Timed(..) => level == Level::OFF,

@@ -8,7 +8,7 @@
 //!
 //! The simulation checks the calls to the drivers and the level of the hardware, not what the
 //! controller reports. `checks` lists the invariants. `priorities` runs the same faults against a
-//! model of the priority table.
+//! model of the priority table, and `reloads` adds changes of the config.
 
 mod automations;
 mod board;
@@ -21,6 +21,7 @@ mod limits;
 mod outputs;
 mod pair;
 mod priorities;
+mod reloads;
 mod scenarios;
 mod schedules;
 mod store;

@@ -50,7 +50,7 @@ pub(super) struct Pair {
     /// A sensor without a value fails.
     pub(super) values: BTreeMap<String, f64>,
     /// The level of each input and output.
-    levels: BTreeMap<String, bool>,
+    pub(super) levels: BTreeMap<String, bool>,
     /// How often each output has come on.
     pub(super) starts: BTreeMap<String, u64>,
     pub(super) wakeups: u64,

@@ -95,15 +95,22 @@ pub(super) struct World {
 impl World {
     pub(super) fn run(seed: u64, bugs: Bugs) -> Result<Counts, String> {
         World::new(seed, bugs).simulate(|world| {
-            let count = world.rng.usize(2..=3);
-            world.boards = (0..count).map(|_| Board::draw(count, &mut world.rng)).collect();
-            world.plan();
-
-            world.run_until(STORM + CALM);
-            world.check_at_rest();
+            world.draw_boards();
+            world.run_storm_and_calm();
             world.probe();
             world.probe_full_store();
         })
+    }
+
+    pub(super) fn draw_boards(&mut self) {
+        let count = self.rng.usize(2..=3);
+        self.boards = (0..count).map(|_| Board::draw(count, &mut self.rng)).collect();
+    }
+
+    pub(super) fn run_storm_and_calm(&mut self) {
+        self.plan();
+        self.run_until(STORM + CALM);
+        self.check_at_rest();
     }
 
     /// Runs a scenario, and returns its first violation as the error.

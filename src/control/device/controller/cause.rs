@@ -34,6 +34,7 @@ pub(super) enum Cause {
     Interlock(String),
     Failsafe,
     Shutdown,
+    Reload,
 }
 
 impl Cause {
@@ -54,6 +55,7 @@ impl Cause {
             Cause::Interlock(other) => format!("interlock with {other}"),
             Cause::Failsafe => "rule failsafe".to_owned(),
             Cause::Shutdown => "shutdown".to_owned(),
+            Cause::Reload => "a reload of the config".to_owned(),
         }
     }
 

@@ -29,6 +29,8 @@ pub(super) struct Sources<'a> {
     pub(super) attempt: Option<(Level, &'a Cause)>,
     /// `off for` or `off keep`. They beat a failsafe, because someone may be servicing the device.
     pub(super) lasting_off: Option<&'a Cause>,
+    /// A reload holds the output at this level until its definition has been replaced.
+    pub(super) retired: Option<Level>,
     pub(super) failsafe: Option<Level>,
     /// The current override, of any kind.
     pub(super) manual: Option<(Level, &'a Cause)>,
@@ -52,6 +54,7 @@ pub(super) fn decide<'a>(sources: &Sources<'a>) -> Decision<'a> {
         (Priority::Limit, sources.tripped_limit.map(off)),
         (Priority::Override, sources.attempt),
         (Priority::Override, sources.lasting_off.map(off)),
+        (Priority::Safety, sources.retired.map(|level| (level, &Cause::Reload))),
         (Priority::Safety, sources.failsafe.map(|level| (level, &Cause::Failsafe))),
         (Priority::Override, sources.manual),
         (Priority::Safety, sources.block.map(off)),

@@ -67,6 +67,16 @@ pub enum Role {
     Missing,
 }
 
+impl Role {
+    /// Compares two roles without their settings. Both kinds of outputs count as the same.
+    pub(super) fn is_same_kind(&self, other: &Role) -> bool {
+        match (self, other) {
+            (Role::Output(_) | Role::Program(_), Role::Output(_) | Role::Program(_)) => true,
+            _ => std::mem::discriminant(self) == std::mem::discriminant(other),
+        }
+    }
+}
+
 /// The levels that an output accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dimming {
@@ -132,6 +142,8 @@ pub(super) struct Mailbox {
     /// The last revision of `set` or `press` that has a result.
     pub(super) completed: Revision,
     pub(super) claim: Option<PendingClaim>,
+    /// A command in the next snapshot may be older than the reload that gave the output its name.
+    pub(super) distrusts_snapshot: bool,
     /// Outcomes that the cluster does not have yet.
     pub(super) outcomes: BTreeMap<u64, Outcome>,
 }
@@ -194,7 +206,7 @@ impl Device {
     }
 
     /// Inherits the command state of the device that this one replaces, after a free line has
-    /// changed its direction.
+    /// changed its direction or a reload has redefined the device.
     pub(super) fn inherit(&mut self, previous: Device) {
         self.mailbox = Mailbox { claim: None, ..previous.mailbox };
         self.input.late_reports = previous.input.late_reports + 1;
@@ -293,6 +305,7 @@ impl Device {
             Outcome::Failed(failure) | Outcome::Unknown(failure) => match failure {
                 Failure::Replaced
                 | Failure::Pulsing
+                | Failure::Reloading
                 | Failure::Limited { .. }
                 | Failure::Resting { .. } => None,
                 failure => Some(failure.clone()),

@@ -21,6 +21,18 @@ struct Retry {
     at: Duration,
 }
 
+/// What is known about the hardware from before the driver's first success.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Startup {
+    Unknown,
+    /// The previous process may have left the output on.
+    MayBeOn,
+    /// A reload has created the driver, and has set `off_since`.
+    Reloaded,
+    /// An operation has succeeded.
+    Finished,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct DriverState {
     pub(super) is_program: bool,
@@ -36,6 +48,9 @@ pub(super) struct DriverState {
     /// Since when the output may have been on without interruption.
     pub(super) on_since: Option<Duration>,
     pub(super) off_since: Duration,
+    /// A reload has created the driver, and it has neither switched on nor failed since.
+    pub(super) is_newcomer: bool,
+    startup: Startup,
     retry: Option<Retry>,
     backoff: Backoff,
 }
@@ -50,9 +65,37 @@ impl DriverState {
             must_repeat: false,
             on_since: None,
             off_since: Duration::ZERO,
+            is_newcomer: false,
+            startup: Startup::Unknown,
             retry: None,
             backoff: if is_program { PROGRAM_RETRY } else { LINE_RETRY },
         }
+    }
+
+    /// Prepares a new driver during a reload. Its output counts as off since the given time.
+    pub(super) fn join_running_board(&mut self, off_since: Duration) {
+        self.off_since = off_since;
+        self.startup = Startup::Reloaded;
+        self.is_newcomer = true;
+    }
+
+    /// Records that the previous process may have left the output on.
+    pub(super) fn assume_left_on(&mut self) {
+        if self.startup == Startup::Unknown {
+            self.startup = Startup::MayBeOn;
+        }
+    }
+
+    /// Tells whether Solder may have given the hardware another level than this. A line that could
+    /// never be opened has switched nothing, but a program that fails may have.
+    pub(super) fn may_differ_from(&self, level: Level) -> bool {
+        let has_had_level = self.startup == Startup::Finished || self.confirmed.is_some();
+        if level.is_on() {
+            return has_had_level && !self.is_settled_at(level);
+        }
+
+        let may_be_on = self.on_since.is_some() || self.startup == Startup::MayBeOn;
+        may_be_on && (has_had_level || self.is_program)
     }
 
     /// Tells whether the hardware certainly has this level, and no operation is about to change it.
@@ -100,10 +143,17 @@ impl DriverState {
     pub(super) fn start(&mut self, level: Level) {
         self.running = Some(level);
         self.must_repeat = false;
+        self.is_newcomer &= !level.is_on();
     }
 
     pub(super) fn retry_now(&mut self) {
         self.retry = None;
+    }
+
+    /// Like `retry_now`, and further retries start with the shortest pause.
+    pub(super) fn restart_retries(&mut self) {
+        self.retry_now();
+        self.backoff.reset();
     }
 
     /// Ends the running operation, and returns its level. A failed "on" may have switched the
@@ -114,12 +164,17 @@ impl DriverState {
         if level.is_on() {
             self.on_since.get_or_insert(now);
         } else if is_ok && !self.is_off() {
+            let was_off_before_reload = self.startup == Startup::Reloaded && self.is_newcomer;
+            if !was_off_before_reload {
+                self.off_since = now;
+            }
             self.on_since = None;
-            self.off_since = now;
         }
 
         self.is_certain = is_ok;
+        self.is_newcomer &= is_ok;
         if is_ok {
+            self.startup = Startup::Finished;
             self.confirmed = Some(level);
             self.retry = None;
             self.backoff.reset();
@@ -135,6 +190,7 @@ impl DriverState {
     /// Records that the line has disappeared, so the level must be set again.
     pub(super) fn line_lost(&mut self, now: Duration) {
         self.is_certain = false;
+        self.is_newcomer = false;
         if let Some(level) = self.confirmed.take() {
             self.schedule_retry(now, level);
         }

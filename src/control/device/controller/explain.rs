@@ -92,6 +92,10 @@ impl Output {
             return Some(row);
         }
 
+        if let Some(level) = sources.retired {
+            return Some(opinion(Priority::Safety, level, Cause::Reload.description()));
+        }
+
         if let Some(level) = sources.failsafe {
             let reason = if self.safety.is_stopping {
                 Cause::Shutdown.description()

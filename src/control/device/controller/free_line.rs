@@ -21,6 +21,9 @@ impl Controller {
         name: &str,
         bias: Bias,
     ) -> Result<(), Failure> {
+        if self.retired.names.contains(name) {
+            return Err(Failure::Reloading);
+        }
         let result = self.use_free_line(now, name, LineMode::Input(bias));
 
         let is_on = self.output(name).is_some_and(|output| output.wanted().is_on());

@@ -11,6 +11,7 @@ use solder_base::types::Bug;
 use super::Controller;
 use super::guard_file::{Guard, OffOverride};
 use super::link::SyncState;
+use super::output::Output;
 use super::saved::SavedState;
 use crate::device::{KeyPart, Level};
 
@@ -119,8 +120,7 @@ impl Controller {
 
     /// Tells whether this is an output with a limit, `off for` or `off keep`.
     pub fn is_guarded(&self, name: &str) -> bool {
-        self.output(name)
-            .is_some_and(|output| output.limit.exists() || output.manual.lasting_off().is_some())
+        self.output(name).is_some_and(Output::is_guarded)
     }
 }
 

@@ -9,6 +9,8 @@
 //! keys. Its first report replaces the stamp and the command in one transaction, so a restart at
 //! any moment gives the same result.
 
+use std::time::Duration;
+
 use super::Controller;
 use super::saved::SavedState;
 use crate::device::{KeyPart, Level};
@@ -65,7 +67,7 @@ impl Controller {
         let Some(output) = self.output_mut(name) else { return };
         if output.rules.pulse.is_some() {
             if !self.link.has_synced {
-                self.skip_startup_run(name);
+                self.skip_startup_run(Duration::ZERO, name);
             }
         } else if output.is_idle {
             output.is_idle = false;

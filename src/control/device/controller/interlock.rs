@@ -5,6 +5,7 @@
 //! the same, except that the safe level replaces it while the failsafe is active. `timer.is_due`
 //! also schedules a wakeup if its time is still ahead. `bugs` enables deliberate faults for tests.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use solder_base::types::Bug;
@@ -73,13 +74,20 @@ impl Controller {
             return false;
         }
 
-        let mut is_clear = true;
+        let is_on = output.driver.may_be_on();
+        let released_at = output.safety.interlock_released_at;
+        let mut is_clear = is_on || released_at.is_none_or(|at| timer.is_due(at + pause));
         for other in self.interlocked_with(name) {
             if other.requested().level.is_on() {
                 other.lose_interlock(timer.now, name);
             }
             // The level of an idle output is only assumed, so it must be driven now.
             other.is_idle = false;
+
+            // A reload that adds or redefines a member must not interrupt the running output.
+            if is_on && other.driver.is_newcomer {
+                continue;
+            }
 
             let is_off = other.driver.is_off();
             if !is_off || !timer.is_due(other.driver.off_since + pause) {
@@ -98,6 +106,30 @@ impl Controller {
                 other.abort_attempt(reason.clone());
                 other.lose_interlock(now, name);
             }
+        }
+    }
+
+    /// Returns for each group when the last of these outputs went off.
+    pub(super) fn interlock_releases(
+        &self,
+        names: &BTreeSet<String>,
+    ) -> BTreeMap<String, Duration> {
+        let mut releases = BTreeMap::new();
+        for output in names.iter().filter_map(|name| self.output(name)) {
+            if let Some(group) = group_of(output) {
+                let released_at = releases.entry(group.to_owned()).or_default();
+                *released_at = output.driver.off_since.max(*released_at);
+            }
+        }
+        releases
+    }
+
+    /// Makes each group pause after its release, even if a reload has removed the output that ran.
+    pub(super) fn continue_interlock_pauses(&mut self, releases: &BTreeMap<String, Duration>) {
+        for output in self.devices.values_mut().filter_map(|device| device.output.as_mut()) {
+            let released_at = group_of(output).and_then(|group| releases.get(group)).copied();
+            output.safety.interlock_released_at =
+                output.safety.interlock_released_at.max(released_at);
         }
     }
 

@@ -65,6 +65,16 @@ impl KeyCache {
         self.devices.get(name).unwrap_or(&EMPTY)
     }
 
+    /// Drops a device's key `set` from the cache, and returns its revision.
+    pub(super) fn forget_command(&mut self, name: &str) -> Revision {
+        let revision = self.device(name).revision(KeyPart::Set);
+        if let Some(keys) = self.devices.get_mut(name) {
+            keys.rows.remove(&KeyPart::Set);
+            keys.command = None;
+        }
+        revision
+    }
+
     /// The list of lines and devices that this board published last.
     pub(super) fn board_list(&self) -> Option<BoardList> {
         BoardList::parse(self.list.as_deref()?)
@@ -265,10 +275,22 @@ impl Controller {
         Some((device, part))
     }
 
+    /// Caches the rows of one device that are missing or out of date.
+    pub(super) fn cache_newer_rows(&mut self, name: &str, rows: &[KeyRow]) {
+        for row in rows {
+            let Some((device, part)) = DeviceName::from_key(&row.key) else { continue };
+            let is_own = device.board == self.config.board && device.name == name;
+            if is_own && row.rev.main > self.keys.device(name).revision(part) {
+                self.cache_row(row);
+            }
+        }
+    }
+
     /// Clients can write keys for any device name, so the number of unknown names is limited.
     fn may_cache(&self, name: &str) -> bool {
         let is_known = self.keys.devices.contains_key(name)
             || self.devices.contains_key(name)
+            || self.config.devices.contains_key(name)
             || self.config.list.lines.iter().any(|line| line.name == name);
         is_known || self.keys.devices.len() < self.devices.len() + UNKNOWN_NAMES_MAX
     }

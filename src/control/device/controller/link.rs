@@ -30,6 +30,11 @@ impl ClusterLink {
     pub(super) fn is_connected(&self) -> bool {
         self.has_quorum && self.sync == SyncState::Done
     }
+
+    /// Tells whether the cluster may have changes of an unknown age that this board has not seen.
+    pub(super) fn may_have_missed_changes(&self) -> bool {
+        self.is_late || !self.has_quorum
+    }
 }
 
 /// The progress of reading the keys from the cluster. See [`Effect::Sync`].

@@ -133,7 +133,7 @@ impl Controller {
         };
 
         let is_late = timing == Timing::Late;
-        if is_late && !self.may_run_late(name) {
+        if (is_late && !self.may_run_late(name)) || self.may_predate_device(name) {
             return Some(Outcome::Late);
         }
 
@@ -147,6 +147,17 @@ impl Controller {
             Ok(()) => None,
             Err(failure) => Some(Outcome::Failed(failure)),
         }
+    }
+
+    /// Tells whether the command in `set` may have been meant for an earlier device of this name.
+    /// A command that only holds the output off does no harm.
+    fn may_predate_device(&self, name: &str) -> bool {
+        let is_harmless = self.keys.device(name).action().is_some_and(|action| {
+            action != Action::Auto
+                && !action.level().is_on()
+                && !self.ends_lasting_off(name, action)
+        });
+        !is_harmless && self.devices.get(name).is_some_and(|it| it.mailbox.distrusts_snapshot)
     }
 
     /// Tells whether the command in `set` may run although its age is unknown.

@@ -129,6 +129,13 @@ impl Manual {
         })
     }
 
+    /// A restored `off for` counts from time zero. This makes it count from `now` instead.
+    pub(super) fn prolong_restored_off(&mut self, now: Duration) {
+        if let Some(Override { action: Action::Timed(_, time), .. }) = &mut self.current {
+            *time = time.saturating_add(now);
+        }
+    }
+
     /// Replaces the lasting override with that from before the restart.
     pub(super) fn restore_off(&mut self, saved: Option<&OffOverride>) {
         if self.lasting_off().is_some() {

@@ -34,10 +34,13 @@
 //! | `keys`, `sync`, `mailbox` | what changed keys mean, and when a remote command starts |
 //! | `free_line`, `simulated_press` | what the commands `input` and `press` do |
 //! | `publish`, `outbox`, `report_txn` | what is written to the cluster, and when |
+//! | `stale_keys` | when the keys of removed devices are deleted |
 //! | `throttle`, `budget` | which reports must wait, to spare the SD card |
 //! | `freshness` | when the reports of other boards cannot be trusted |
 //! | `saved`, `persistence`, `guard_file` | what is saved, and when |
 //! | `startup`, `candidate`, `resume`, `guards` | what is restored after a restart |
+//! | `retirement`, `retired_output` | when a reload may drop an old definition |
+//! | `reconfigure`, `renaming` | what a new definition takes over |
 //! | `inherited` | what does not survive a restore |
 //! | `sensor` | when sensors are read, and when their values expire |
 //!
@@ -78,9 +81,13 @@ mod output;
 mod persistence;
 mod publish;
 mod readings;
+mod reconfigure;
+mod renaming;
 mod replies;
 mod report_txn;
 mod resume;
+mod retired_output;
+mod retirement;
 mod rule;
 mod rule_changes;
 mod rule_set;
@@ -89,6 +96,7 @@ mod safety;
 mod saved;
 mod sensor;
 mod simulated_press;
+mod stale_keys;
 mod startup;
 mod status;
 mod switching;
@@ -120,7 +128,10 @@ use self::persistence::Persistence;
 use self::publish::ReportPublisher;
 use self::readings::AutomationInputs;
 pub use self::readings::WallClock;
+pub use self::reconfigure::Reconfiguration;
 use self::replies::PendingReply;
+use self::retirement::RetiredDevices;
+pub use self::retirement::Retirement;
 pub use self::saved::{SavedOutputs, SavedRules, SavedState};
 pub use self::sensor::SensorSpec;
 use self::timer::Deadlines;
@@ -200,6 +211,7 @@ pub struct Controller {
     publisher: ReportPublisher,
     persistence: Persistence,
     guards: GuardFile,
+    retired: RetiredDevices,
     /// Local commands that have succeeded, but would not survive a power cut yet.
     pending_replies: Vec<PendingReply>,
     is_stopping: bool,
@@ -228,6 +240,7 @@ impl Controller {
             publisher: ReportPublisher::new(config.report_bytes_per_day),
             persistence: Persistence::new(&config, durable),
             guards: GuardFile::new(&config),
+            retired: RetiredDevices::default(),
             pending_replies: Vec::new(),
             is_stopping: false,
             is_changed: true,
@@ -264,6 +277,7 @@ impl Controller {
             self.poll_sensors(&mut timer);
             self.prune_guards();
             self.poll_replies(&mut timer);
+            self.poll_retirement(&mut timer);
             self.poll_guards(&mut timer);
             self.poll_persistence(&mut timer);
             self.poll_publisher(&mut timer);

@@ -175,7 +175,7 @@ impl Controller {
     }
 
     /// Passes the state of an input to its wires. `None`: the state is unknown.
-    fn notify_wires(
+    pub(super) fn notify_wires(
         &mut self,
         now: Duration,
         input: &DeviceName,

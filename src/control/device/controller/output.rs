@@ -111,6 +111,11 @@ impl Output {
         self.rules.pulse.is_some()
     }
 
+    /// Tells whether the output has a limit, `off for` or `off keep`.
+    pub(super) fn is_guarded(&self) -> bool {
+        self.limit.exists() || self.manual.lasting_off().is_some()
+    }
+
     /// Tells whether the output still has the state that it started with.
     pub(super) fn is_untouched(&self) -> bool {
         self.decisions == 0 && !self.has_attempt()
@@ -129,6 +134,7 @@ impl Output {
             tripped_limit: self.is_limit_tripped().then_some(limit_cause),
             attempt: self.attempted(),
             lasting_off: self.manual.lasting_off().map(|off| &off.cause),
+            retired: self.safety.retired.map(|retired| retired.level),
             failsafe: self.is_in_failsafe().then(|| self.rules.safe_level()),
             manual: self.manual.current.as_ref().map(|it| (it.action.level(), &it.cause)),
             block: self.safety.block.as_ref(),
@@ -222,7 +228,7 @@ impl Output {
         }
 
         self.is_idle = self.stays_idle();
-        if self.is_idle {
+        if self.is_idle || (self.is_safely_retired() && !self.safety.is_stopping) {
             return None;
         }
         if self.is_throttled(timer.now) {

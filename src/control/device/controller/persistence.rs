@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::device::{Device, Urgency};
+use super::output::Output;
 use super::saved::{SavedOutputs, SavedState};
 use super::timer::Deadlines;
 use super::{Config, Controller, Effect};
@@ -142,6 +143,17 @@ impl Persistence {
         self.changed_at.get_or_insert(now);
     }
 
+    /// Lets the next poll bring both files up to date.
+    pub(super) fn save_now(&mut self, now: Duration) {
+        self.mark_dirty(now);
+        self.not_before = now;
+        self.is_required = true;
+    }
+
+    pub(super) fn durable_version(&self, name: &str) -> u64 {
+        self.durable.get(name).copied().unwrap_or(0)
+    }
+
     /// Tells whether the durable file has this version, and requests it otherwise.
     pub(super) fn require_durable(&mut self, name: &str, version: u64) -> bool {
         let has_version =
@@ -215,7 +227,11 @@ impl Controller {
             // Until the cluster has been read, an entry of the file must stay in it.
             let must_stay = !self.link.has_synced && self.persistence.durable.contains_key(name);
 
-            if is_restored && (is_unreplicated || must_stay) {
+            // The next definition of a retired output may resume its level, and this board's store
+            // may lack the latest writes after a power cut.
+            let is_retired = device.output.as_ref().is_some_and(Output::is_retired);
+
+            if is_retired || (is_restored && (is_unreplicated || must_stay)) {
                 states.insert(name.clone(), device.saved.clone());
             }
         }

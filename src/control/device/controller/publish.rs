@@ -5,7 +5,7 @@
 //! watch delivers it. Whenever the keys differ from what the board wants, it writes them again.
 //!
 //! `throttle` decides whether a report must wait. This module also renews the lease
-//! of the reports, writes the board's device list, and deletes the keys of removed devices.
+//! of the reports, and writes the board's device list.
 //! `timer.is_due` also schedules a wakeup if its time is still ahead.
 //!
 //! Other boards must not act on a stale report, so the lease is not renewed while a change cannot
@@ -16,18 +16,17 @@
 
 use std::time::Duration;
 
-use solder_base::types::{
-    Backoff, Bytes, Error, KeyRange, LeaseId, ReservePurpose, TxnOp, TxnRequest,
-};
+use solder_base::types::{Backoff, Bytes, Error, LeaseId, ReservePurpose, TxnOp, TxnRequest};
 
 use super::device::{Device, Urgency};
 use super::link::SyncState;
 use super::outbox::UtcClock;
 use super::report_txn::to_json;
+use super::stale_keys::StaleKeys;
 use super::throttle::{DueReport, Throttle};
 use super::timer::Deadlines;
 use super::{Controller, Effect};
-use crate::device::{BoardList, DeviceName, KeyPart, txn};
+use crate::device::{BoardList, KeyPart, txn};
 
 /// The lease is renewed this often per TTL, so that it survives a lost renewal.
 const RENEWALS_PER_TTL: u32 = 3;
@@ -42,9 +41,8 @@ const LIST_RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_
 /// would otherwise write constantly.
 const REPAIR_PAUSE: Duration = Duration::from_secs(1);
 
-/// These limits keep a transaction below `limits::TXN_OPS_MAX`.
+/// This limit keeps a transaction below `limits::TXN_OPS_MAX`.
 const TXN_DEVICES_MAX: usize = 20;
-const TXN_DELETES_MAX: usize = 60;
 
 /// A clock that moves by more than this has been set.
 const CLOCK_JUMP_S: u64 = 60;
@@ -59,8 +57,7 @@ pub(super) struct ReportPublisher {
     list: Option<Bytes>,
     list_not_before: Duration,
     list_backoff: Backoff,
-    /// Keys to delete.
-    stale_keys: Vec<Bytes>,
+    pub(super) stale_keys: StaleKeys,
     retry_at: Duration,
     backoff: Backoff,
 }
@@ -75,7 +72,7 @@ impl ReportPublisher {
             list: None,
             list_not_before: Duration::ZERO,
             list_backoff: LIST_RETRY,
-            stale_keys: Vec::new(),
+            stale_keys: StaleKeys::default(),
             retry_at: Duration::ZERO,
             backoff: WRITE_RETRY,
         }
@@ -185,7 +182,7 @@ impl Controller {
         }
 
         // Deletes get a separate transaction, because a new device may have the same name.
-        if ops.is_empty() { self.delete_ops() } else { ops }
+        if ops.is_empty() { self.delete_ops(timer) } else { ops }
     }
 
     // Following a write to its end.
@@ -293,8 +290,12 @@ impl Controller {
         }
     }
 
-    /// Tells whether this lease holds a report that the board has failed to replace.
+    /// Tells whether this lease holds a report that the board has failed to replace or delete.
     fn has_stale_report(&self, lease: LeaseId) -> bool {
+        if self.orphaned_reports().iter().any(|(_, orphan_lease)| *orphan_lease == lease) {
+            return true;
+        }
+
         self.devices
             .iter()
             .filter(|(_, device)| device.outbox.has_failed)
@@ -321,7 +322,7 @@ impl Controller {
         }
     }
 
-    // The device list, and the keys of removed devices.
+    // The device list.
 
     /// Writes `devices/<board>` if the stored value differs.
     fn list_op(&mut self, timer: &mut Deadlines) -> Option<TxnOp> {
@@ -354,45 +355,6 @@ impl Controller {
             protocol: BoardList::PROTOCOL,
             ..self.config.list.clone()
         }
-    }
-
-    /// Deletes the keys of devices that were removed from the config. Their wires stay, because
-    /// people may connect them elsewhere. So does a counter's count, in case the counter returns.
-    pub(super) fn delete_removed_devices(&mut self) {
-        use KeyPart::{Asked, Info, Press, Reason, Saved, Set, State};
-
-        let Some(listed) = self.keys.board_list().and_then(|list| list.devices) else { return };
-        for (name, device) in listed {
-            if !self.devices.contains_key(&name) {
-                self.delete_keys(&name, &[State, Info, Set, Asked, Reason, Press]);
-                if !device.counter {
-                    self.delete_keys(&name, &[Saved]);
-                }
-            }
-        }
-    }
-
-    pub(super) fn delete_keys(&mut self, name: &str, parts: &[KeyPart]) {
-        let keys = self.keys.device(name);
-        for part in parts {
-            if let Some(row) = keys.rows.get(part) {
-                self.publisher.stale_keys.push(row.key.clone());
-            }
-        }
-    }
-
-    /// Deletes the next batch of stale keys, except those whose device exists again.
-    fn delete_ops(&mut self) -> Vec<TxnOp> {
-        let count = self.publisher.stale_keys.len().min(TXN_DELETES_MAX);
-        let mut ops = Vec::new();
-
-        for key in self.publisher.stale_keys.drain(..count) {
-            let Some((device, _)) = DeviceName::from_key(&key) else { continue };
-            if !self.devices.get(&device.name).is_some_and(Device::exists) {
-                ops.push(txn::delete(KeyRange::single(key)));
-            }
-        }
-        ops
     }
 
     // Statistics and timestamps.

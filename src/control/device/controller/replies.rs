@@ -20,8 +20,8 @@ use crate::device::{Control, Failure, Outcome};
 /// How long a local command waits for the cluster before it is saved in a file instead.
 const REPLICATION_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a local command waits for that file.
-const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a local command or a reload waits for that file.
+pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A local command that the hardware has confirmed. It is answered once it would survive a power
 /// cut.

@@ -50,7 +50,11 @@ impl Output {
     pub(super) fn to_saved(&self, now: Duration) -> SavedState {
         let timed = self.has_deadline() && !self.bugs.has(Bug::TimedSavedAsOn);
         let limited = self.limit.exists();
-        let level = if timed || limited { Level::OFF } else { self.intent().level };
+        let level = match self.safety.retired {
+            _ if timed || limited => Level::OFF,
+            Some(retired) => retired.saved_level,
+            None => self.intent().level,
+        };
         let off = self.manual.saved_off(now);
 
         let override_level = self.manual.current.as_ref().map(|current| current.action.level());
@@ -85,6 +89,9 @@ impl Output {
         // The output may have been running until a moment ago, unless it is new.
         if saved.version > 0 {
             self.start_rest();
+        }
+        if saved.timed || saved.limited || saved.level().is_on() {
+            self.driver.assume_left_on();
         }
 
         let is_held_off = self.manual.lasting_off().is_some();

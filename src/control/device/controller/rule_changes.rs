@@ -190,7 +190,7 @@ impl Output {
     /// Pulses for a fresh change to "on". A pulse that cannot start now is dropped.
     fn pulse_for(&mut self, now: Duration, changes: &[RuleChange], clock: &WallClock) {
         let is_held_off = self.is_limit_tripped() || self.manual.lasting_off().is_some();
-        if is_held_off || self.may_switch_at() > now {
+        if is_held_off || self.is_retired() || self.may_switch_at() > now {
             return;
         }
 

@@ -11,6 +11,7 @@ use solder_base::types::Bug;
 
 use super::cause::Cause;
 use super::output::Output;
+use super::retired_output::RetiredOutput;
 use super::timer::Deadlines;
 use crate::device::{Failure, Level};
 
@@ -39,6 +40,11 @@ pub(super) struct Safety {
     pub(super) requested_at: Option<Duration>,
     /// Another output of its interlock should be on.
     pub(super) is_interlock_taken: bool,
+    /// When a member of its interlock went off that a reload has since taken out of the group.
+    pub(super) interlock_released_at: Option<Duration>,
+    pub(super) retired: Option<RetiredOutput>,
+    /// How much of `longest-on` the output had used when reloads interrupted its run.
+    pub(super) interrupted_on_time: Duration,
     /// The process is about to exit.
     pub(super) is_stopping: bool,
 }
@@ -106,8 +112,16 @@ impl Output {
 
     /// Switches the output off when the hardware has been on for `longest-on`.
     pub(super) fn poll_longest_on(&mut self, timer: &mut Deadlines) {
+        let may_continue_run =
+            self.automations.wants_on() && self.safety.block.is_none() && !self.safety.is_resting;
+        if self.driver.on_since.is_none() && !may_continue_run {
+            self.safety.interrupted_on_time = Duration::ZERO;
+        }
+
         let is_overdue = match (self.driver.on_since, self.rules.longest_on) {
-            (Some(since), Some(longest)) => timer.is_due(since + longest),
+            (Some(since), Some(longest)) => {
+                timer.is_due(since + longest.saturating_sub(self.safety.interrupted_on_time))
+            }
             _ => false,
         };
 

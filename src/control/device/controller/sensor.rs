@@ -157,7 +157,7 @@ impl Controller {
                 if !is_slow {
                     running += 1;
                 }
-            } else if timer.is_due(sensor.next_read_at) {
+            } else if !self.retired.names.contains(name) && timer.is_due(sensor.next_read_at) {
                 due.push((name, sensor));
             }
         }

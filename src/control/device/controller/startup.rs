@@ -59,7 +59,7 @@ impl Controller {
         self.restore_guard(name, &newest.state);
         let saved = self.with_pending_command(name, newest);
         self.restore(name, saved);
-        self.skip_startup_run(name);
+        self.skip_startup_run(Duration::ZERO, name);
     }
 
     /// Runs once the keys have been read from the cluster.
@@ -139,7 +139,7 @@ impl Controller {
     /// Applies `run-at-startup = false`: the hardware is assumed to have its level still, so it is
     /// not driven. That does not hold with a limit, if a deadline was running, or if the output
     /// must have another level than before the restart.
-    pub(super) fn skip_startup_run(&mut self, name: &str) {
+    pub(super) fn skip_startup_run(&mut self, now: Duration, name: &str) {
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(output) = &mut device.output else { return };
         let level = output.wanted();
@@ -153,10 +153,10 @@ impl Controller {
 
         output.is_idle = true;
         output.driver.confirmed = Some(level);
-        output.driver.on_since = if level.is_on() { Some(Duration::ZERO) } else { None };
+        output.driver.on_since = if level.is_on() { Some(now) } else { None };
 
         let by = output.cause().name();
-        device.set_level(Duration::ZERO, level, &by);
+        device.set_level(now, level, &by);
     }
 
     /// Recreates the devices that commands have created from free lines.

@@ -96,13 +96,17 @@ impl Controller {
         Ok(action)
     }
 
-    /// Rejects a command that would switch an output on against its limit or during its rest.
+    /// Rejects any command for a retired output, and a command that would switch an output on
+    /// against its limit or during its rest.
     pub(super) fn check_allowed(
         &mut self,
         now: Duration,
         name: &str,
         action: Action,
     ) -> Result<(), Failure> {
+        if self.retired.names.contains(name) {
+            return Err(Failure::Reloading);
+        }
         if !action.level().is_on() {
             return Ok(());
         }
@@ -268,6 +272,7 @@ fn log_safety_switch(name: &DeviceName, output: &Output, level: Level, is_stoppi
         | Cause::LongestOn
         | Cause::Interlock(_)
         | Cause::Failsafe
+        | Cause::Reload
         | Cause::Shutdown => cause.description(),
         _ => return,
     };

@@ -109,6 +109,9 @@ impl Controller {
     /// Checks a device against its keys, because a snapshot does not show deletions.
     fn reconcile_device(&mut self, now: Duration, name: &str, timing: Timing) {
         self.handle_set_key(now, name, timing);
+        if let Some(device) = self.devices.get_mut(name) {
+            device.mailbox.distrusts_snapshot = false;
+        }
 
         let press = self.keys.device(name).text(KeyPart::Press);
         if press.is_none_or(|text| parse_level(&text) == Ok(Level::OFF)) {

@@ -108,6 +108,13 @@ impl WireRunner {
         self.last_observation = None;
     }
 
+    /// Lets the next poll end a hold time that is running.
+    pub(super) fn end_hold_time(&mut self, now: Duration) {
+        if self.release_at.is_some() {
+            self.release_at = Some(now);
+        }
+    }
+
     /// Continues from the state before a restart. `resumes`: the output resumes its level.
     pub(super) fn restore(&mut self, id: &str, saved: &SavedState, resumes: bool) {
         self.last_level = match self.wire.trigger {

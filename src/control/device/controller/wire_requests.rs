@@ -55,6 +55,10 @@ impl Output {
 
     /// Executes the command of a toggle or set wire. Nobody waits for it, so it needs no attempt.
     fn press(&mut self, now: Duration, level: Level, cause: Cause, origin: Origin) {
+        if self.is_retired() {
+            return;
+        }
+
         let is_by_person = origin == Origin::Live;
         if self.manual.lasting_off().is_some() && !(level.is_on() && is_by_person) {
             return;
