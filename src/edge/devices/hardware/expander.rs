@@ -13,10 +13,11 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::input_tracker::{InputTracker, Interrupt, POLL_INTERVAL};
 use super::kernel::KernelLine;
-use super::{EdgeChange, InputLine};
+use super::{EdgeChange, InputLine, stuck_chips};
 
 pub(super) struct ExpanderInput {
     name: String,
+    chip: String,
     line: KernelLine,
     tracker: InputTracker,
     timer: Timer,
@@ -26,13 +27,14 @@ impl ExpanderInput {
     /// The line must have been requested without debouncing.
     pub(super) fn new(
         name: &str,
+        chip: String,
         line: KernelLine,
         debounce: Duration,
         interrupt: Interrupt,
     ) -> io::Result<ExpanderInput> {
         let tracker = InputTracker::new(now(), line.is_on()?, debounce, interrupt);
         let mut input =
-            ExpanderInput { name: name.to_owned(), line, tracker, timer: Timer::never() };
+            ExpanderInput { name: name.to_owned(), chip, line, tracker, timer: Timer::never() };
         input.schedule_read();
         Ok(input)
     }
@@ -42,8 +44,11 @@ impl ExpanderInput {
     }
 
     fn read(&mut self) -> io::Result<()> {
+        stuck_chips::check(&self.chip)?;
+        let is_on = stuck_chips::observe(&self.chip, || self.line.is_on())?;
+
         let was_polled = self.tracker.is_polled();
-        self.tracker.record_read(now(), self.line.is_on()?);
+        self.tracker.record_read(now(), is_on);
 
         if self.tracker.is_polled() && !was_polled {
             log::warn!(

@@ -20,7 +20,7 @@ use solder_control::device::{Bias, Level, ListedLine, direction};
 use super::expander::ExpanderInput;
 use super::input_tracker::{Interrupt, POLL_INTERVAL};
 use super::line_names::{self, ChipNames, LinePosition};
-use super::{EdgeChange, HardwareError, InputLine, OutputLine};
+use super::{EdgeChange, HardwareError, InputLine, OutputLine, stuck_chips};
 use crate::devices::settings::{DeviceConfig, Drive, HardwareKind};
 
 /// The kernel truncates consumer names to this length.
@@ -131,6 +131,15 @@ pub(super) fn open_input(
     device: &DeviceConfig,
 ) -> Result<Box<dyn InputLine>, HardwareError> {
     let found = FoundLine::find(name, device)?;
+    let chip = found.chip.name();
+
+    stuck_chips::check(&chip)
+        .map_err(|error| HardwareError::ReadLine { line: device.line.clone(), error })?;
+    stuck_chips::observe(&chip, || request_input(&found))
+}
+
+fn request_input(found: &FoundLine) -> Result<Box<dyn InputLine>, HardwareError> {
+    let FoundLine { name, device, .. } = found;
     let debounce = match device.kind {
         HardwareKind::Input(debounce) => debounce,
         _ => Duration::ZERO,
@@ -146,7 +155,7 @@ pub(super) fn open_input(
         Err(error) => return Err(error),
     };
 
-    let input = ExpanderInput::new(name, line, debounce, interrupt)
+    let input = ExpanderInput::new(name, found.chip.name(), line, debounce, interrupt)
         .map_err(|error| HardwareError::ReadLine { line: device.line.clone(), error })?;
     if interrupt == Interrupt::Missing {
         log::info!("device {name}: the line has no interrupt, and is read every {POLL_INTERVAL:?}");

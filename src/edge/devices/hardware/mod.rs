@@ -20,6 +20,7 @@ mod sensor_file;
 mod sensor_number;
 mod sensor_units;
 mod simulated;
+mod stuck_chips;
 mod sysfs;
 
 use std::io;
