@@ -147,6 +147,19 @@ fn a_failed_reload_undoes_the_change() {
 }
 
 #[test]
+fn removes_a_device_that_keeps_the_service_from_starting() {
+    let service = kitchen(SIMULATED);
+    service.systemctl("stop");
+    fs::create_dir(service.path("conf.d")).unwrap();
+    fs::write(service.path("conf.d/lamp.toml"), LAMP.replace("output", "outptu")).unwrap();
+    fs::write(service.path("retrying"), "").unwrap();
+
+    expect(&service, "gpio remove lamp", 1, "was saved");
+
+    assert_eq!(drop_in_count(&service), 0);
+}
+
+#[test]
 fn only_one_of_several_parallel_commands_gets_a_line() {
     let service = kitchen(SIMULATED);
 

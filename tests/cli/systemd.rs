@@ -12,6 +12,7 @@ use crate::support::server::free_address;
 
 /// With a file `broken`, the next start and each reload fail. A reload does not wait for the
 /// server.
+/// With a file `retrying`, the service is between two failed starts.
 const SYSTEMCTL: &str = r#"#!/bin/sh
 cd "$SYSTEMD"
 runs() { grep -qs 'State:.[RSDT]' "/proc/$(cat pid)/status"; }
@@ -37,6 +38,7 @@ case "$1" in
         echo "LoadState=loaded"
         echo "InvocationID=$(wc -l <restarts)"
         if runs; then echo "ActiveState=active"; else echo "ActiveState=failed"; echo "StatusText=it is broken"; fi
+        if [ -e retrying ]; then echo "ActiveState=activating"; echo "SubState=auto-restart"; fi
         ;;
 esac
 "#;

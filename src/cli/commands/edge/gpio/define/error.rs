@@ -51,9 +51,14 @@ pub(super) enum DefineError {
     LineTaken { line: String, other: String },
     #[error(
         "this board's config files have no device {name:?}. Check the name and the board with \
-         `solder gpio list`"
+         `solder gpio list`.\nIf its file was already deleted, run `sudo systemctl reload solder`"
     )]
     NotDefined { name: String },
+    #[error(
+        "the change to {path} was saved, but the service is not ready to reload. To apply it, run \
+         `sudo systemctl restart solder`"
+    )]
+    NotServing { path: PathBuf },
     #[error(
         "{name} is defined, but does not work: {reason}\nCorrect the problem, or remove the device \
          with `sudo solder gpio remove {}`",

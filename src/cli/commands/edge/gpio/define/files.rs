@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::{env, io};
 
 use rustix::fs::{FlockOperation, flock};
-use solder_base::system::sync_directory;
+use solder_base::system::{create_private, sync_directory};
 use solder_server::config::{ConfigError, Definition, Item, Settings, Sources};
 
 use super::error::DefineError;
 use crate::support::systemd::config_copy::ConfigCopy;
 use crate::support::systemd::config_edit::{FileEdit, require_permission};
-use crate::support::systemd::{Unit, exec_start, reload_service};
+use crate::support::systemd::{Restart, Unit, UnitState, exec_start, reload_service};
 use crate::{CliError, CliResult};
 
 /// A file in `conf.d` that defines one device and nothing else.
@@ -99,17 +99,28 @@ impl ServiceFiles {
         self.sources.set_content(&file.path, text.map(str::as_bytes));
     }
 
-    /// Writes the staged change and reloads the service. Undoes the change if the reload fails.
+    /// Writes the staged change and reloads the service. Undoes the change if the server rejects
+    /// it.
     pub(super) fn commit(&self, file: &DeviceFile) -> CliResult {
         let edit = FileEdit::apply(&self.unit, &file.path, self.sources.content(&file.path))?;
         let Err(error) = self.reload() else { return Ok(()) };
+
+        // A service that cannot start cannot reload either, and this change may be what repairs it.
+        let state = self.unit.poll_state(&Restart::default());
+        if matches!(state, Ok(UnitState::Starting(_) | UnitState::Failed(_))) {
+            return Err(DefineError::NotServing { path: file.path.clone() }.into());
+        }
 
         let outcome = match edit.undo() {
             Ok(()) => {
                 // The server may have applied the change before the reload failed. If this reload
                 // fails too, `solder status` reports it.
                 let _ = self.reload();
-                format!("The change to {} was undone", file.path.display())
+                format!(
+                    "The change to {} was undone, so a restart does not apply it. To make it \
+                     anyway, stop the service, repeat this command, and start the service",
+                    file.path.display()
+                )
             }
             Err(undo_error) => format!("The change could not be undone: {undo_error}"),
         };
@@ -145,7 +156,8 @@ fn lock_directory(path: &Path) -> io::Result<File> {
         sync_directory(path.parent().unwrap_or(path))?;
     }
 
-    let directory = File::open(path)?;
-    flock(&directory, FlockOperation::LockExclusive)?;
-    Ok(directory)
+    // Any user could hold a lock on the directory itself.
+    let lock = create_private(&path.with_file_name(".conf.d.lock"))?;
+    flock(&lock, FlockOperation::LockExclusive)?;
+    Ok(lock)
 }
