@@ -89,8 +89,9 @@ impl Controller {
                 continue;
             }
 
+            // The pause only delays a start. A reload may have lengthened it since.
             let is_off = other.driver.is_off();
-            if !is_off || !timer.is_due(other.driver.off_since + pause) {
+            if !is_off || (!is_on && !timer.is_due(other.driver.off_since + pause)) {
                 is_clear = false;
             }
         }
