@@ -21,6 +21,7 @@ dependencies_of() {
         package-build) echo arm-toolchain readme ;;
         packages) echo package-build debian-image ;;
         maintenance) echo release previous-package debian-image ;;
+        drivers) echo release debian-image ;;
         *) echo setup ;;
     esac
 }
@@ -197,8 +198,18 @@ part_maintenance() {
     step env SOLDER_BINARY="$release_binary" SOLDER_PACKAGE_DIR="$package_dir" DPKG_DEB_COMPRESSOR_LEVEL=0 packaging/build amd64
 
     step tests/system/config-edits.sh "$package_dir"/*.deb "$previous"
+    step tests/system/reload.sh "$package_dir"/*.deb "$previous"
     step tests/system/profiles.sh "$package_dir"/*.deb
     step tests/system/maintenance/run.sh "$package_dir"/*.deb "$previous"
+}
+
+# This part runs only when it is named, because it takes too long for every change.
+part_drivers() {
+    export SOLDER_PACKAGE_DIR=$PWD/target/driver-packages DPKG_DEB_COMPRESSOR_LEVEL=0
+    rm -rf "$SOLDER_PACKAGE_DIR"
+    step env SOLDER_BINARY="$release_binary" packaging/build amd64
+
+    step tests/system/drivers.sh "$SOLDER_PACKAGE_DIR"/*.deb
 }
 
 # Tests on an emulated ARMv6 processor

@@ -1,0 +1,36 @@
+#!/busybox sh
+# shellcheck shell=dash
+# The init script of driver-vm. It loads the modules, mounts the disks, and starts systemd with a
+# unit that runs $SCRIPT and then powers off. The kernel command line sets that variable.
+set -e
+
+/busybox mkdir -p /bin /dev /root
+/busybox --install -s /bin
+mount -t devtmpfs dev /dev
+
+while read -r module; do
+    case $module in
+        i2c-stub) insmod "/$module.ko" chip_addr=0x20,0x21,0x40,0x48,0x49,0x76 ;;
+        *) insmod "/$module.ko" ;;
+    esac
+done </modules
+
+mount -t ext4 /dev/vda /root
+mount -t 9p -o trans=virtio shared /root/mnt
+cp /busybox /root/usr/bin/
+echo board >/root/etc/hostname
+echo '127.0.0.1 localhost board' >/root/etc/hosts
+
+cat >/root/etc/systemd/system/script.service <<END
+[Unit]
+Wants=dbus.service
+SuccessAction=poweroff-immediate
+FailureAction=poweroff-immediate
+
+[Service]
+WorkingDirectory=/mnt
+Environment=HOME=/root LANG=C.UTF-8
+ExecStart=/bin/bash -c './$SCRIPT 2>&1 | cat >/dev/ttyS1; echo \$\${PIPESTATUS[0]} >exit-status'
+END
+
+exec switch_root /root /lib/systemd/systemd --unit=script.service
