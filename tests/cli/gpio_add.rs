@@ -179,7 +179,7 @@ fn a_stopped_service_gets_the_device_at_its_next_start() {
     service.systemctl("stop");
     let name = r#"Zoë's 3.5" \fan"#;
 
-    let output = service.ok(&["gpio", "add", name, "--virtual"]);
+    let output = service.ok(&["gpio", "add", "--virtual", name]);
     assert!(output.contains("The service is stopped"), "{output}");
     assert_eq!(read(&service, "restarts"), "x\n");
 

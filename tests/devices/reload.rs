@@ -176,6 +176,19 @@ fn an_output_that_cannot_be_switched_off_keeps_its_definition() {
 }
 
 #[test]
+fn a_mistyped_program_can_be_corrected_after_a_failed_command() {
+    let Some(cluster) = start(1, &PUMP.replace("relay", "rely")) else { return };
+    until("a command has tried to start the program", || {
+        let (_, _, stderr) = run_at(&cluster, 0..1, &["gpio", "set", "m0/pump", "on"]);
+        stderr.contains("cannot start")
+    });
+
+    reload(&cluster, PUMP);
+    wait_for_state(&cluster, "pump", "off");
+    assert_eq!(lines_of(&cluster, "pump"), ["off"]);
+}
+
+#[test]
 fn lines_can_change_their_direction_and_polarity() {
     let config = [SIMULATED, &input("b", 6), &output("a", 5)].concat();
     let Some(cluster) = start(1, &config) else { return };

@@ -128,15 +128,23 @@ pub enum InvalidCommand {
     PressOnFreeLine(DeviceName),
 }
 
-/// The error of a line, a program, a sensor or a file. The controller does no I/O and treats all
-/// such errors alike, so it keeps only the message for its reports.
+/// The error of a line, a program, a sensor or a file. The controller does no I/O, so it keeps
+/// only the message for its reports.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct EffectError(String);
+#[error("{message}")]
+pub struct EffectError {
+    message: String,
+    pub(crate) may_have_acted: bool,
+}
 
 impl EffectError {
     pub fn new(error: impl fmt::Display) -> EffectError {
-        EffectError(error.to_string())
+        EffectError { message: error.to_string(), may_have_acted: true }
+    }
+
+    /// The error of a program that could not be started, and so has switched nothing.
+    pub fn not_started(error: impl fmt::Display) -> EffectError {
+        EffectError { message: error.to_string(), may_have_acted: false }
     }
 }
 

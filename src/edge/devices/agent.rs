@@ -356,6 +356,7 @@ impl DeviceAgent {
         self.spawn(running, move |agent, now, result| {
             let result = match result {
                 Ok(_output) => Ok(()),
+                Err(error) if error.is_start_failure() => Err(EffectError::not_started(error)),
                 Err(error) => Err(EffectError::new(error)),
             };
             agent.controller.driven(now, &name, result);

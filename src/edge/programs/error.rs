@@ -55,4 +55,14 @@ pub enum ProgramError {
     /// The systemd unit has responded with this error.
     #[error("{message}")]
     UnitFailed { message: String },
+    /// The systemd unit has responded that it could not start the program.
+    #[error("{message}")]
+    UnitCannotStart { message: String },
+}
+
+impl ProgramError {
+    /// Tells whether the program has certainly not run, for example because its path is mistyped.
+    pub fn is_start_failure(&self) -> bool {
+        matches!(self, ProgramError::Start { .. } | ProgramError::UnitCannotStart { .. })
+    }
 }

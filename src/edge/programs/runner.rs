@@ -11,7 +11,6 @@
 //! The socket carries only a device's name and level, `service/NAME` for a service's health check,
 //! or an alert as JSON. If there is no socket, programs run as children of this process.
 
-use std::fmt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -98,13 +97,14 @@ async fn call_unit(socket: &Path, request: &str) -> io::Result<String> {
 
     let mut response = Output::new(stream);
     response.read_to_end().await;
-    response.finish()
+    response.into_text()
 }
 
 /// Encodes a program's result as the unit's response on the socket.
-pub fn encode_response(result: &Result<String, impl fmt::Display>) -> String {
+pub fn encode_response(result: &Result<String, ProgramError>) -> String {
     match result {
         Ok(text) => format!("ok {text}\n"),
+        Err(error) if error.is_start_failure() => format!("not-started {error}\n"),
         Err(error) => format!("failed {error}\n"),
     }
 }
@@ -114,6 +114,9 @@ fn decode_response(response: &str) -> Result<String, ProgramError> {
     match response.split_once(' ').unwrap_or((response, "")) {
         ("ok", text) => Ok(text.to_owned()),
         ("failed", message) => Err(ProgramError::UnitFailed { message: message.to_owned() }),
+        ("not-started", message) => {
+            Err(ProgramError::UnitCannotStart { message: message.to_owned() })
+        }
         _ => Err(ProgramError::UnitExited),
     }
 }
@@ -124,7 +127,7 @@ mod tests {
 
     #[test]
     fn unit_responses_round_trip() {
-        for response in ["ok 21.5\n", "ok \n", "failed x failed: no\n"] {
+        for response in ["ok 21.5\n", "ok \n", "failed x failed: no\n", "not-started x\n"] {
             assert_eq!(encode_response(&decode_response(response)), response);
         }
         assert!(matches!(decode_response(""), Err(ProgramError::UnitExited)));

@@ -46,6 +46,18 @@ pub(crate) fn run(CheckConfigArgs { file, mut flags }: CheckConfigArgs) -> CliRe
         .map_err(|error| CliError::other(format!("cannot write the result: {error}")))
 }
 
+/// Warns of hardware and programs that the service's config files name, but that do not exist.
+pub(super) fn warn_of_missing_hardware() -> CliResult {
+    let flags = Flags::default();
+    let context = systemd::settings::config_context(&flags)?;
+    let (settings, _) = config::check_with_settings(&flags, &context)?;
+
+    for warning in hardware_warnings(&settings) {
+        errln!("Warning: {}", hide_secrets(&warning));
+    }
+    Ok(())
+}
+
 /// Lists the hardware that the devices need but this machine lacks. This is no error: the server
 /// starts anyway, and the config may be meant for another machine.
 #[cfg(feature = "gpio")]

@@ -55,7 +55,9 @@ pub(crate) fn run(args: &CopyConfigArgs) -> CliResult {
     // copy.
     if let Some((copy, _)) = configuration {
         activate(&copy)?;
-        copy.persist();
+        if let Err(error) = copy.persist() {
+            errln!("Warning: {error}");
+        }
     }
     Ok(())
 }

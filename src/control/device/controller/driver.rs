@@ -50,6 +50,8 @@ pub(super) struct DriverState {
     pub(super) off_since: Duration,
     /// A reload has created the driver, and it has neither switched on nor failed since.
     pub(super) is_newcomer: bool,
+    /// An operation has failed after it may have reached the hardware.
+    pub(super) has_failed_midway: bool,
     startup: Startup,
     retry: Option<Retry>,
     backoff: Backoff,
@@ -66,6 +68,7 @@ impl DriverState {
             on_since: None,
             off_since: Duration::ZERO,
             is_newcomer: false,
+            has_failed_midway: false,
             startup: Startup::Unknown,
             retry: None,
             backoff: if is_program { PROGRAM_RETRY } else { LINE_RETRY },
@@ -87,7 +90,8 @@ impl DriverState {
     }
 
     /// Tells whether Solder may have given the hardware another level than this. A line that could
-    /// never be opened has switched nothing, but a program that fails may have.
+    /// never be opened has switched nothing, nor has a program that could never be started. A
+    /// program that starts and then fails may have.
     pub(super) fn may_differ_from(&self, level: Level) -> bool {
         let has_had_level = self.startup == Startup::Finished || self.confirmed.is_some();
         if level.is_on() {
@@ -95,7 +99,8 @@ impl DriverState {
         }
 
         let may_be_on = self.on_since.is_some() || self.startup == Startup::MayBeOn;
-        may_be_on && (has_had_level || self.is_program)
+        let may_have_run = self.has_failed_midway || self.startup == Startup::MayBeOn;
+        may_be_on && (has_had_level || (self.is_program && may_have_run))
     }
 
     /// Tells whether the hardware certainly has this level, and no operation is about to change it.

@@ -160,7 +160,7 @@ impl Output {
                     ends.push("the rules change to off".to_owned());
                 }
                 if !has_end_time {
-                    ends.push(format!("its board has run for {}", write_duration(time)));
+                    ends.push(format!("its timer of {} ends", write_duration(time)));
                 }
             }
             Action::Level(_) => {

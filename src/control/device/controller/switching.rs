@@ -226,6 +226,7 @@ impl Controller {
                 device.set_level(now, level, &by);
             }
             Err(error) => {
+                output.driver.has_failed_midway |= error.may_have_acted;
                 output.drive_failed(level, &error);
                 device.fail(Fault::Driver(error.clone()));
                 if !level.is_on() {

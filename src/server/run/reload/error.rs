@@ -58,7 +58,8 @@ impl ReloadError {
     pub(super) fn condition(&self) -> Condition {
         let reason = hide_logins(&hide_secrets(&self.to_string()));
         let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
-        let details = format!("{reason}. The previous configuration is running");
+        let period = if reason.ends_with(['.', '?']) { "" } else { "." };
+        let details = format!("{reason}{period} The previous configuration is running");
 
         match self {
             Self::Invalid(_) | Self::Unreadable(_) => {

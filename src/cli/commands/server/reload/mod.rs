@@ -28,7 +28,7 @@ use solder_server::run::signals;
 
 use self::connection::{Connection, ConnectionError};
 use crate::support::systemd::Unit;
-use crate::support::systemd::config_copy::{self, ConfigCopy, RUNTIME_FILE};
+use crate::support::systemd::config_copy::{self, ConfigCopy, PersistError, RUNTIME_FILE};
 use crate::support::systemd::reload::{Outcome, reload_with_summary};
 use crate::{CliError, CliResult};
 
@@ -80,6 +80,9 @@ fn ask_systemd() -> CliResult {
     if let Some(summary) = reload_with_summary()? {
         outln!("{summary}");
     }
+
+    // The reload has succeeded, even if the files have become invalid since.
+    let _ = super::check_config::warn_of_missing_hardware();
     Ok(())
 }
 
@@ -132,16 +135,19 @@ fn reload(deadline: Instant) -> Result<String, ReloadError> {
     }
     let edited = edited?;
 
+    let mut warning = None;
     if matches!(response, Response::Retired) {
         if let Some((copy, edited)) = copy.zip(edited) {
-            commit(&copy, edited)?;
+            warning = commit(&copy, edited)?;
         }
         server.finish_sending()?;
         response = server.receive()?;
     }
 
     match response {
-        Response::Applied { summary, needs_restart } => Ok(describe(summary, &needs_restart)),
+        Response::Applied { summary, needs_restart } => {
+            Ok(describe(summary, &needs_restart, warning))
+        }
         Response::Failed { message } => Err(ReloadError::Rejected { message }),
         Response::Changed => Err(ReloadError::FilesChanged),
         Response::Retired => Err(ReloadError::UnexpectedResponse),
@@ -157,24 +163,27 @@ fn changed_variables(copy: Option<&ConfigCopy>) -> Result<Vec<String>, ConfigErr
 }
 
 /// Replaces root's copy. At every step, the durable file includes the configuration in use.
-fn commit(running: &ConfigCopy, edited: Sources) -> Result<(), ReloadError> {
+/// Returns a warning if that file cannot be written.
+fn commit(running: &ConfigCopy, edited: Sources) -> Result<Option<PersistError>, ReloadError> {
     if running.sources.has_same_files(&edited) {
         // This writes only if an earlier attempt to save the copy has failed or was interrupted.
-        running.persist();
-        return Ok(());
+        return Ok(running.persist().err());
     }
 
-    running.with_next(edited.clone()).persist();
+    // A failure matters only if the second write fails too.
+    let _ = running.with_next(edited.clone()).persist();
     let committed = running.replace(edited).map_err(ReloadError::Commit)?;
-    committed.persist();
-    Ok(())
+    Ok(committed.persist().err())
 }
 
-fn describe(summary: String, needs_restart: &[String]) -> String {
-    if needs_restart.is_empty() {
-        return summary;
+fn describe(summary: String, needs_restart: &[String], warning: Option<PersistError>) -> String {
+    let mut lines = vec![summary];
+    if !needs_restart.is_empty() {
+        let settings = needs_restart.join(", ");
+        lines.push(format!("These settings need `sudo systemctl restart solder`: {settings}"));
     }
-
-    let settings = needs_restart.join(", ");
-    format!("{summary}\nThese settings need `sudo systemctl restart solder`: {settings}")
+    if let Some(warning) = warning {
+        lines.push(format!("Warning: {warning}"));
+    }
+    lines.join("\n")
 }

@@ -8,7 +8,7 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, FromArgMatches};
 use solder_base::input;
 use toml::Value;
 
-/// A flag with this placeholder needs no value: `--counter` means `--counter true`.
+/// A flag with this placeholder needs no value: `--counter` means `--counter=true`.
 const BOOL: &str = "BOOL";
 
 /// The keys that select a device's hardware.
@@ -89,7 +89,8 @@ impl Args for DeviceFlags {
         for &(key, value_name, help) in KEYS {
             let mut flag = Arg::new(key).long(key).value_name(value_name).help(help);
             if value_name == BOOL {
-                flag = flag.num_args(0..=1).default_missing_value("true");
+                // Otherwise `gpio add --virtual away` would take the name as the flag's value.
+                flag = flag.require_equals(true).num_args(0..=1).default_missing_value("true");
             }
             command = command.arg(flag);
         }

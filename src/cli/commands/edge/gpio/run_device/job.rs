@@ -42,13 +42,12 @@ impl Job {
     }
 
     /// Runs the program as a child of this process, and returns its output.
-    pub(super) fn run(&self) -> CliResult<String> {
-        let result = match &self.input {
+    pub(super) fn run(&self) -> Result<String, programs::ProgramError> {
+        match &self.input {
             Input::Nothing => smol::block_on(programs::run(&self.program, None)),
             Input::Level(level) => smol::block_on(programs::run(&self.program, Some(level))),
             Input::Alert(json) => smol::block_on(alert::run(&self.program, json)),
-        };
-        Ok(result?)
+        }
     }
 }
 

@@ -88,5 +88,5 @@ fn run_directly(args: &RunDeviceArgs, settings: &ProgramSettings) -> CliResult<S
 
     let user = if geteuid().is_root() { "root" } else { "your user" };
     errln!("Note: running the program as {user}. The server may have other permissions.");
-    job.run()
+    Ok(job.run()?)
 }

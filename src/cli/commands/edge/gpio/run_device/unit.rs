@@ -21,7 +21,7 @@ use rustix::io::retry_on_intr;
 use rustix::net::sockopt::socket_peercred;
 use rustix::net::{Shutdown, shutdown};
 use rustix::process::{WaitOptions, wait};
-use solder_edge::programs::encode_response;
+use solder_edge::programs::{ProgramError, encode_response};
 use solder_server::config::ProgramSettings;
 
 use super::RunDeviceArgs;
@@ -59,7 +59,9 @@ pub(super) fn serve_request(args: &RunDeviceArgs) -> CliResult {
     };
     let job = match job {
         Ok(job) => job,
-        Err(error) => return respond(name, &Err(error)),
+        Err(error) => {
+            return respond(name, &Err(ProgramError::UnitFailed { message: error.to_string() }));
+        }
     };
 
     let deadline = Instant::now() + job.program.time_limit;
@@ -126,7 +128,7 @@ fn stdin_socket_path() -> Option<PathBuf> {
     socket.local_addr().ok()?.as_pathname()?.canonicalize().ok()
 }
 
-fn respond(name: &str, result: &CliResult<String>) -> CliResult {
+fn respond(name: &str, result: &Result<String, ProgramError>) -> CliResult {
     HAS_FINISHED.store(true, Ordering::SeqCst);
     if let Err(error) = result {
         errln!("{name}: {error}");
@@ -137,7 +139,7 @@ fn respond(name: &str, result: &CliResult<String>) -> CliResult {
 }
 
 /// systemd kills what the program has left in the background as soon as this process exits. That
-/// could be the second half of `relay on; (sleep 1; relay off) &`. So this process ends the
+/// could be an alert that is still being sent. So this process ends the
 /// response, and stays while such a process has the program's output open.
 fn wait_for_background_processes(deadline: Instant) {
     let has_ended_response = shutdown(io::stdout(), Shutdown::Write).is_ok();
