@@ -90,7 +90,9 @@ test_valid_reloads() {
 
     say '== a read-only /etc'
     define_output fan fan
-    run 'mount --bind -o ro /etc/solder /etc/solder; systemctl reload solder; umount /etc/solder'
+    run 'mount --bind -o ro /etc/solder /etc/solder'
+    expect "cannot write $durable_copy" $shed solder reload
+    run 'umount /etc/solder'
     switch_on fan
     run "rm $conf_d/fan.toml; systemctl reload solder"
     expect_relay fan off
@@ -232,21 +234,26 @@ test_import() {
 }
 
 test_downgrade() {
+    # In a container, only a newly mounted /proc has the boot ID that the service sees. With another
+    # ID, Solder would take the recorded levels for those of an earlier boot.
+    local downgrade='unshare --mount-proc dpkg -i /root/old.deb'
     "$host" push $shed "$old_package" /root/old.deb
     say '== a downgrade is refused if it would lose a setting, or leave an output on'
-    expect_error "board in $conf_d/board.toml" 'dpkg -i /root/old.deb'
+    expect_error "board in $conf_d/board.toml" "$downgrade"
+    write $conf_d/door.toml '[devices.door]' 'command = "/usr/local/bin/relay door"' 'run-at-startup = false'
     run "rm $conf_d/board.toml; solder gpio add lamp --command '/usr/local/bin/relay lamp'"
     switch_on lamp
     run "touch $relays/lamp.broken"
-    expect_error 'may still be on' 'dpkg -i /root/old.deb'
+    expect_error 'may still be on' "$downgrade"
     run "systemctl --quiet is-active solder; rm $relays/lamp.broken"
 
     say '== a downgrade switches the outputs in conf.d off, and an upgrade brings them back'
     switch_on lamp
     switch_on pump
-    expect $conf_d/pump.toml $shed dpkg -i /root/old.deb
+    expect $conf_d/pump.toml $shed sh -c "$downgrade"
     expect_relay lamp off
     expect_relay new off
+    run "test ! -e $relays/door"
     switch_on heater
     run '! systemctl --quiet is-active solder-reload.path'
 

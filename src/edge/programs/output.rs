@@ -1,13 +1,16 @@
 //! Reads what a program prints, with a limit on the memory that this takes.
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::CommandExt as _;
 use std::process::Stdio;
+use std::time::Duration;
 
 use futures_lite::future::yield_now;
 use futures_lite::{AsyncRead, AsyncReadExt as _, io};
 use rustix::io::ioctl_fionbio;
 use smol::process::Command;
+
+use super::run::NEW_GROUP;
 
 /// The number of bytes of a program's output to keep. The rest is read and discarded.
 const OUTPUT_BYTES_MAX: usize = 4096;
@@ -43,32 +46,38 @@ impl<R: AsyncRead + Unpin> Output<R> {
         }
     }
 
-    /// Returns the text so far. Anything that is written later is discarded.
-    pub(super) fn finish(self) -> io::Result<String>
-    where
-        R: TryInto<OwnedFd, Error = io::Error>,
-    {
-        match self.end {
-            Some(result) => result?,
-            None => {
-                if let Err(error) = self.source.try_into().and_then(discard_rest) {
-                    log::warn!("cannot discard the output of a background process: {error}");
-                }
-            }
-        }
+    /// Returns the text that was read so far.
+    pub(super) fn into_text(self) -> io::Result<String> {
+        self.end.transpose()?;
         Ok(String::from_utf8_lossy(&self.kept).into_owned())
     }
 }
 
-/// Closing the pipe would kill a background process with SIGPIPE at its next write. So `cat` takes
-/// the pipe over. It exits with the last writer, and holds no resources of this process.
-fn discard_rest(pipe: OwnedFd) -> io::Result<()> {
+impl<R: AsFd> Output<R> {
+    /// Hands a pipe that a background process still has open to a shell, because closing the pipe
+    /// would kill that process with SIGPIPE. The shell discards the output, and exits with the last
+    /// writer. After `time_limit`, it kills the process group, so hanging processes never pile up.
+    pub(super) fn discard_rest(&self, group_id: u32, time_limit: Duration) {
+        if self.end.is_some() {
+            return;
+        }
+
+        // The group no longer exists if the background process has left it.
+        let start = |group_id| start_discarding(self.source.as_fd(), group_id, time_limit);
+        if let Err(error) = start(group_id.cast_signed()).or_else(|_| start(NEW_GROUP)) {
+            log::warn!("cannot discard the output of a background process: {error}");
+        }
+    }
+}
+
+fn start_discarding(pipe: BorrowedFd<'_>, group_id: i32, time_limit: Duration) -> io::Result<()> {
+    let pipe = pipe.try_clone_to_owned()?;
     ioctl_fionbio(&pipe, false)?;
 
-    // A separate process group keeps Ctrl-C away from it.
-    let mut cat = std::process::Command::new("/bin/cat");
-    cat.process_group(0);
+    let script = format!("timeout {} cat || kill -KILL 0", time_limit.as_secs_f64().ceil());
+    let mut shell = std::process::Command::new("/bin/sh");
+    shell.args(["-c", &script]).process_group(group_id);
 
-    Command::from(cat).stdin(pipe).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    Command::from(shell).stdin(pipe).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
     Ok(())
 }

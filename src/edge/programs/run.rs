@@ -21,7 +21,7 @@ use super::{Program, ProgramError};
 const LATE_OUTPUT_TIME_LIMIT: Duration = Duration::from_millis(200);
 
 /// The process group ID that makes a child the leader of a new group.
-const NEW_GROUP: i32 = 0;
+pub(super) const NEW_GROUP: i32 = 0;
 
 /// Runs a program without a shell, with `last_arg` as its final argument. Returns its output.
 pub async fn run(program: &Program, last_arg: Option<&str>) -> Result<String, ProgramError> {
@@ -52,7 +52,11 @@ pub(super) async fn run_with_env(
         .map_err(|source| ProgramError::Start { program: name.clone(), source })?;
     let group_id = killer_id.unwrap_or(child.id());
 
-    let Some(exit) = wait_for_exit(&mut child, program.time_limit).await else {
+    let exit = match last_arg {
+        Some(_) => within(program.time_limit, wait_for_exit_and_pipes(&mut child)).await,
+        None => wait_for_exit(&mut child, group_id, program.time_limit).await,
+    };
+    let Some(exit) = exit else {
         kill_group(group_id, name);
         return Err(ProgramError::TimedOut {
             program: name.clone(),
@@ -118,9 +122,24 @@ impl ProgramExit {
     }
 }
 
+/// Waits for an output's program, and for background processes that have its pipes open. Otherwise
+/// the next "off" could overtake an "on" that is still running in the background.
+async fn wait_for_exit_and_pipes(child: &mut Child) -> ProgramExit {
+    let mut stdout = Output::new(child.stdout.take().expect("stdout is piped"));
+    let mut stderr = Output::new(child.stderr.take().expect("stderr is piped"));
+
+    zip(stdout.read_to_end(), stderr.read_to_end()).await;
+    let status = child.status().await;
+    ProgramExit { status, stdout: stdout.into_text(), stderr: stderr.into_text() }
+}
+
 /// Waits for the program, but not for processes that it leaves in the background. Returns `None`
 /// if the program exceeds the time limit.
-async fn wait_for_exit(child: &mut Child, time_limit: Duration) -> Option<ProgramExit> {
+async fn wait_for_exit(
+    child: &mut Child,
+    group_id: u32,
+    time_limit: Duration,
+) -> Option<ProgramExit> {
     let mut stdout = Output::new(child.stdout.take().expect("stdout is piped"));
     let mut stderr = Output::new(child.stderr.take().expect("stderr is piped"));
 
@@ -133,7 +152,10 @@ async fn wait_for_exit(child: &mut Child, time_limit: Duration) -> Option<Progra
 
     // The pipes end immediately, unless a background process has inherited them.
     within(LATE_OUTPUT_TIME_LIMIT, zip(stdout.read_to_end(), stderr.read_to_end())).await;
-    Some(ProgramExit { status, stdout: stdout.finish(), stderr: stderr.finish() })
+    stdout.discard_rest(group_id, time_limit);
+    stderr.discard_rest(group_id, time_limit);
+
+    Some(ProgramExit { status, stdout: stdout.into_text(), stderr: stderr.into_text() })
 }
 
 #[cfg(test)]
@@ -204,7 +226,8 @@ mod tests {
             done.display()
         );
 
-        assert_eq!(run_with_level(&["/bin/sh", "-c", &script], "on").unwrap(), "21");
+        let output = run_within(Duration::from_secs(60), &["/bin/sh", "-c", &script], None);
+        assert_eq!(output.unwrap(), "21");
 
         fs::remove_file(&hold).unwrap();
         let deadline = Instant::now() + Duration::from_secs(60);
@@ -212,6 +235,24 @@ mod tests {
             thread::sleep(Duration::from_millis(5));
         }
         assert!(done.exists());
+    }
+
+    #[test]
+    fn waits_for_an_output_that_is_switched_in_the_background() {
+        let output = run_with_level(&["/bin/sh", "-c", "(sleep 1; echo $0) &"], "on").unwrap();
+        assert_eq!(output, "on");
+    }
+
+    #[test]
+    fn kills_a_hanging_background_process() {
+        let args = ["/bin/sh", "-c", "sleep 100 & echo $!"];
+        let pid = run_within(Duration::from_secs(5), &args, None).unwrap();
+
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !has_exited(&pid) && Instant::now() < deadline {
+            thread::sleep(Duration::from_millis(50));
+        }
+        assert!(has_exited(&pid));
     }
 
     #[test]

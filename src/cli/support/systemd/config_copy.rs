@@ -26,6 +26,14 @@ const DURABLE_FILE: &str = "/etc/solder/.last-start.json";
 /// systemd points this link at the invocation ID, from `ExecStartPre=` until after `ExecStopPost=`.
 const INVOCATION_LINK: &str = "/run/systemd/units/invocation:solder.service";
 
+/// Callers report this as a warning, because the service must work on a full or read-only disk.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "cannot write {DURABLE_FILE}: {0}. If the config file is invalid after a power cut, outputs \
+     may stay on."
+)]
+pub(crate) struct PersistError(io::Error);
+
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ConfigCopy {
     /// systemd's ID of the start that this copy is for. It is empty in the durable file.
@@ -81,15 +89,9 @@ impl ConfigCopy {
         Ok(successor)
     }
 
-    /// Saves this copy for the next boot. A failure is only a warning, because the service must
-    /// also work on a full or read-only disk.
-    pub(crate) fn persist(&self) {
-        if let Err(error) = self.write_durable_file() {
-            errln!(
-                "Warning: cannot write {DURABLE_FILE}: {error}. If the config file is invalid \
-                 after a power cut, outputs may stay on."
-            );
-        }
+    /// Saves this copy for the next boot.
+    pub(crate) fn persist(&self) -> Result<(), PersistError> {
+        self.write_durable_file().map_err(PersistError)
     }
 
     fn write_durable_file(&self) -> io::Result<()> {
