@@ -41,16 +41,35 @@ fn member_address(record: &Record, sender: IpAddr) -> Option<SocketAddr> {
 /// Resolves a name such as `web.local` from these local addresses, waiting up to `RESPONSE_WINDOW`.
 /// The result is empty if the name is unknown or there is no network.
 pub async fn resolve(name: &str, from: &[IpAddr]) -> Vec<IpAddr> {
+    let mut addresses = Vec::new();
+    for answer in resolve_with_senders(name, from).await {
+        if !addresses.contains(&answer.address) {
+            addresses.push(answer.address);
+        }
+    }
+    addresses
+}
+
+/// An address of a name, and the machine that has published it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AddressAnswer {
+    pub address: IpAddr,
+    pub sender: IpAddr,
+}
+
+/// Like [resolve], but also returns who responded.
+pub async fn resolve_with_senders(name: &str, from: &[IpAddr]) -> Vec<AddressAnswer> {
     let Ok(name) = DnsName::vec_from_str(name) else { return Vec::new() };
     let query = query(&name, &[Rtype::A, Rtype::AAAA]);
     let Ok(socket) = send_query(from, &query).await else { return Vec::new() };
 
-    let address = |record: &Record, _: IpAddr| match record.data {
-        RecordData::Address(address) if record.name == name => Some(address),
+    let parse = |record: &Record, sender: IpAddr| match record.data {
+        RecordData::Address(address) if record.name == name => {
+            Some(AddressAnswer { address, sender })
+        }
         _ => None,
     };
-    let is_new = |found: &[IpAddr], address: IpAddr| !found.contains(&address);
-    collect_results(&socket, address, is_new).await
+    collect_results(&socket, parse, |found, answer| !found.contains(&answer)).await
 }
 
 /// Builds a query that requests unicast responses.
@@ -140,6 +159,7 @@ mod tests {
     use futures_lite::future::{block_on, poll_once};
 
     use super::*;
+    use crate::mdns::MdnsService;
     use crate::mdns::records::{local_name, service_records};
 
     /// A loopback socket on which these packets are waiting.
@@ -188,7 +208,8 @@ mod tests {
         let mut records = Vec::new();
         for (name, protocol, port) in services {
             let instance = local_name([name, protocol, "_tcp"]);
-            records.extend(service_records(&instance, &local_name(["hall"]), port, &[]));
+            let service = MdnsService::member(name, "1", port);
+            records.extend(service_records(&service, &instance, &local_name(["hall"])));
         }
 
         let sender = IpAddr::from([10, 0, 0, 1]);

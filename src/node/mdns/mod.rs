@@ -12,8 +12,8 @@
 //! to port 5353 (RFC 6762, 15.1). So Solder publishes through an existing responder if there is
 //! one. It publishes only a service there, because the host name belongs to the operator.
 //!
-//! - `announce`, `shared_names`: publish the member and the service names, through `avahi` or
-//!   `server`.
+//! - `service`: what a board publishes.
+//! - `announce`: publishes it through `avahi` or `server`.
 //! - `server`, `sockets`: the I/O of the built-in responder.
 //! - `responder`: its decisions about probing, conflicts, answers and goodbyes.
 //! - `browse`: one-shot queries.
@@ -29,14 +29,14 @@ mod packets;
 mod records;
 mod responder;
 mod server;
-mod shared_names;
+mod service;
 mod sockets;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-pub use self::announce::announce;
-pub use self::browse::{browse, resolve};
-pub use self::shared_names::{SharedNames, publish_names};
+pub use self::announce::Announcer;
+pub use self::browse::{AddressAnswer, browse, resolve, resolve_with_senders};
+pub use self::service::{MdnsService, ServiceHost, ServiceRecords, ServiceType, SharedName};
 
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
 const GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0xfb);
@@ -49,24 +49,6 @@ const SERVICE_TYPE: &str = "_solder._tcp";
 
 /// The limit of DNS for a label.
 const LABEL_BYTES_MAX: usize = 63;
-
-/// The service that other boards find.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MdnsService {
-    name: String,
-    host: String,
-    port: u16,
-}
-
-impl MdnsService {
-    /// `name` is shown to users. `id` makes a unique host name for the records of a board without
-    /// avahi.
-    pub fn new(name: &str, id: &str, port: u16) -> MdnsService {
-        let label: String = name.chars().filter(|c| !c.is_control()).collect();
-        let name = if label.is_empty() { "solder".into() } else { records::fit_label(&label, "") };
-        MdnsService { name, host: format!("solder-{id}"), port }
-    }
-}
 
 /// An address family. Each family has its own mDNS group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -117,7 +99,7 @@ mod tests {
 
     #[test]
     fn names_fit_a_label() {
-        let name = |name: &str| MdnsService::new(name, "1", 2380).name;
+        let name = |name: &str| MdnsService::member(name, "1", 2380).name;
 
         assert_eq!(name("K\u{fc}che 1.OG"), "K\u{fc}che 1.OG");
         assert_eq!(name("a\nb"), "ab");

@@ -260,12 +260,18 @@ fn split_class(class: Class) -> (Class, bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mdns::records::{local_name, service_records};
+    use crate::mdns::MdnsService;
+    use crate::mdns::records::{host_records, local_name, service_records};
 
     fn announcement() -> Packet {
         let instance = local_name(["K\u{fc}che 1.OG", "_solder", "_tcp"]);
         let addresses = [[10, 0, 0, 7].into(), [0xfd77, 0, 0, 0, 0, 0, 0, 7].into()];
-        Packet::response(service_records(&instance, &local_name(["hall"]), 2380, &addresses))
+        let host = local_name(["hall"]);
+
+        let mut records =
+            service_records(&MdnsService::member("hall", "1", 2380), &instance, &host);
+        records.extend(host_records(&host, &addresses));
+        Packet::response(records)
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use domain::base::name::NameBuilder;
 use domain::base::{Name, Rtype};
 
-use super::{LABEL_BYTES_MAX, SERVICE_TYPE};
+use super::{LABEL_BYTES_MAX, MdnsService, SERVICE_TYPE};
 
 /// The TTLs of records with and without a host name (RFC 6762, 10).
 const HOST_TTL_S: u32 = 120;
@@ -25,7 +25,7 @@ const ALL_SERVICE_TYPES: &str = "_services._dns-sd._udp";
 /// A domain name. Comparisons ignore ASCII case.
 pub(super) type DnsName = Name<Vec<u8>>;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Record {
     pub(super) name: DnsName,
     pub(super) data: RecordData,
@@ -35,7 +35,7 @@ pub(super) struct Record {
     pub(super) is_unique: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum RecordData {
     Address(IpAddr),
     Pointer(DnsName),
@@ -50,6 +50,34 @@ pub(super) enum RecordData {
         rtype: Rtype,
         bytes: Vec<u8>,
     },
+}
+
+impl RecordData {
+    pub(super) fn rtype(&self) -> Rtype {
+        match *self {
+            RecordData::Address(IpAddr::V4(_)) => Rtype::A,
+            RecordData::Address(IpAddr::V6(_)) => Rtype::AAAA,
+            RecordData::Pointer(_) => Rtype::PTR,
+            RecordData::Service { .. } => Rtype::SRV,
+            RecordData::Opaque { rtype, .. } => rtype,
+        }
+    }
+
+    /// The data of a TXT record: each string, preceded by its length in one byte.
+    fn text(strings: &[String]) -> RecordData {
+        let mut bytes = Vec::new();
+        for string in strings {
+            let Ok(length) = u8::try_from(string.len()) else { continue };
+            bytes.push(length);
+            bytes.extend(string.as_bytes());
+        }
+
+        // A service without attributes has one empty string (RFC 6763, 6.1).
+        if bytes.is_empty() {
+            bytes.push(0);
+        }
+        RecordData::Opaque { rtype: Rtype::TXT, bytes }
+    }
 }
 
 impl Record {
@@ -85,13 +113,7 @@ impl Record {
     }
 
     pub(super) fn rtype(&self) -> Rtype {
-        match self.data {
-            RecordData::Address(IpAddr::V4(_)) => Rtype::A,
-            RecordData::Address(IpAddr::V6(_)) => Rtype::AAAA,
-            RecordData::Pointer(_) => Rtype::PTR,
-            RecordData::Service { .. } => Rtype::SRV,
-            RecordData::Opaque { rtype, .. } => rtype,
-        }
+        self.data.rtype()
     }
 
     pub(super) fn is_negative(&self) -> bool {
@@ -112,30 +134,33 @@ impl Record {
     }
 }
 
-/// All records of a service instance and its host.
+/// The records of a service, under the names that it has after any conflicts.
 pub(super) fn service_records(
+    service: &MdnsService,
     instance: &DnsName,
     host: &DnsName,
-    port: u16,
-    addresses: &[IpAddr],
 ) -> Vec<Record> {
-    let mut host_records = Vec::new();
+    let service_type = local_name(service.service_type.as_str().split('.'));
+    let location =
+        RecordData::Service { priority: 0, weight: 0, port: service.port, host: host.clone() };
+
+    vec![
+        Record::pointer(local_name(ALL_SERVICE_TYPES.split('.')), service_type.clone()),
+        Record::pointer(service_type, instance.clone()),
+        Record::unique(instance, location, HOST_TTL_S),
+        Record::unique(instance, RecordData::text(&service.attributes), OTHER_TTL_S),
+        Record::negative(instance, [Rtype::SRV, Rtype::TXT]),
+    ]
+}
+
+/// The records of a host name that only this board uses.
+pub(super) fn host_records(host: &DnsName, addresses: &[IpAddr]) -> Vec<Record> {
+    let mut records = Vec::new();
     for &address in addresses {
-        host_records.push(Record::unique(host, RecordData::Address(address), HOST_TTL_S));
+        records.push(Record::unique(host, RecordData::Address(address), HOST_TTL_S));
     }
 
-    let location = RecordData::Service { priority: 0, weight: 0, port, host: host.clone() };
-    // A service without attributes has one empty string (RFC 6763, 6.1).
-    let attributes = RecordData::Opaque { rtype: Rtype::TXT, bytes: vec![0] };
-    let mut records = vec![
-        Record::pointer(local_name(ALL_SERVICE_TYPES.split('.')), service_type()),
-        Record::pointer(service_type(), instance.clone()),
-        Record::unique(instance, location, HOST_TTL_S),
-        Record::unique(instance, attributes, OTHER_TTL_S),
-        Record::negative(instance, [Rtype::SRV, Rtype::TXT]),
-        Record::negative(host, host_records.iter().map(Record::rtype)),
-    ];
-    records.extend(host_records);
+    records.push(Record::negative(host, records.iter().map(Record::rtype)));
     records
 }
 
@@ -153,9 +178,9 @@ pub(super) fn local_name<'a>(labels: impl IntoIterator<Item = &'a str>) -> DnsNa
     name.into_name().expect("a Vec can grow")
 }
 
-/// Appends `suffix` to as much of `text` as fits in one label.
+/// Appends `suffix` to as much of `text` as fits in one label. Omits control characters.
 pub(super) fn fit_label(text: &str, suffix: &str) -> String {
-    let mut label = text.to_owned();
+    let mut label = text.replace(char::is_control, "");
     while label.len() > LABEL_BYTES_MAX - suffix.len() {
         label.pop();
     }

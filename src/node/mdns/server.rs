@@ -32,6 +32,7 @@ impl MdnsServer {
         if publication.networks != self.publication.networks {
             let sockets = MulticastSockets::open(&publication.networks)?;
             self.withdraw_except(&interfaces);
+            self.withdraw_replaced(&publication);
             self.sockets = sockets;
         }
 
@@ -64,6 +65,15 @@ impl MdnsServer {
             // A flood of packets must not block the other tasks.
             yield_now().await;
         }
+    }
+
+    /// Sends the goodbyes that `next` causes on the current networks, before their sockets close.
+    fn withdraw_replaced(&mut self, next: &Publication) {
+        let interim = Publication { networks: self.publication.networks.clone(), ..next.clone() };
+        for responder in self.responders.values_mut() {
+            responder.publish(&interim, Instant::now());
+        }
+        self.send_due();
     }
 
     /// Sends goodbye packets on all other interfaces, and stops responding there.

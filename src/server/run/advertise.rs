@@ -1,33 +1,50 @@
 //! Announces this member by multicast DNS, so that other boards can find its cluster.
 
 use std::net::SocketAddr;
+use std::rc::Rc;
 
 use futures_lite::future;
 use solder_client::rpc::conditions;
 use solder_node::board::{PeerNetwork, mdns_source_addresses, source_address_for};
 use solder_node::join::Discovery;
-use solder_node::mdns;
+use solder_node::mdns::{self, Announcer};
 use solder_node::member::Member;
 
 use crate::config::Settings;
 
+/// Runs the board's mDNS responder, which also publishes the services, and announces the member.
+pub(super) async fn advertise_mdns(
+    announcer: Rc<Announcer>,
+    member: Member,
+    settings: Settings,
+    is_first_start: bool,
+) {
+    future::zip(announcer.run(), announce_member(&announcer, member, settings, is_first_start))
+        .await;
+}
+
 /// Announces this member by mDNS: always if the discovery URL asks for it, and otherwise while an
 /// invitation is open.
-pub(super) async fn advertise_mdns(member: Member, settings: Settings, is_first_start: bool) {
+async fn announce_member(
+    announcer: &Announcer,
+    member: Member,
+    settings: Settings,
+    is_first_start: bool,
+) {
     let network = settings.peers.network.as_ref();
     let port = network.map_or(0, PeerNetwork::port);
-    let service = mdns::MdnsService::new(&member.name(), &member.id().to_string(), port);
+    let service = mdns::MdnsService::member(&member.name(), &member.id().to_string(), port);
 
     let mdns_url = settings.cluster.discovery.as_ref().filter(|url| url.uses_mdns());
     let Some(url) = mdns_url else {
         let address_can_change = network.is_some_and(|network| !network.has_fixed_urls());
         if address_can_change && settings.services.mdns_enabled {
-            member.joining().announce_while_inviting(&service).await;
+            member.joining().announce_while_inviting(announcer, &service).await;
         }
         return;
     };
 
-    let announcement = mdns::announce::<()>(&service);
+    let announcement = announcer.announce_member::<()>(&service);
     if is_first_start && url.discovery == Discovery::AnnounceOnly {
         future::zip(announcement, warn_of_nearby_cluster(&member, port)).await;
     } else {

@@ -9,6 +9,7 @@ use futures_lite::future;
 use smol::Task;
 use solder_base::system::{is_own_address, local_server};
 use solder_edge::dns::DnsSockets;
+use solder_node::mdns::Announcer;
 use solder_node::member::{Cluster, Member};
 
 use super::alerts::AlertTask;
@@ -32,6 +33,8 @@ pub(super) struct Listeners {
     metrics: Vec<Listener>,
     dns: Vec<DnsSockets>,
     pigpio: PigpioSockets,
+    /// Opens its sockets only while it has something to announce.
+    pub(super) mdns: Rc<Announcer>,
 }
 
 impl Listeners {
@@ -41,6 +44,7 @@ impl Listeners {
             metrics: bind_http(&settings.clients.listen_metrics, settings)?,
             dns: services::bind_dns(settings)?,
             pigpio: PigpioSockets::bind(settings)?,
+            mdns: Rc::default(),
         })
     }
 
@@ -61,6 +65,11 @@ impl Listeners {
                 None
             }
         }
+    }
+
+    /// The addresses of the HTTP and DNS listeners, which this board may not have yet.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        self.http().map(Listener::address).chain(self.dns.iter().map(DnsSockets::address))
     }
 
     /// The listeners that speak HTTP.
@@ -84,7 +93,8 @@ impl Listeners {
         let status = Rc::new(ServiceStatus::new(member.clone()));
 
         let api = Api::new(member.clone(), options::api_options(&settings));
-        let services = ServiceTasks::start(self.dns, &member, &settings, &executor);
+        let services =
+            ServiceTasks::start(self.dns, self.mdns, &api, &member, &settings, &executor);
         let devices = DeviceTasks::start(self.pigpio, &member, &settings, &executor);
         let api = Rc::new(devices.add_routes(services.add_routes(api)));
 

@@ -76,7 +76,6 @@ use self::startup::StartupPlan;
 use self::waiting::WaitingServer;
 use self::warnings::{plain_http_warning, startup_warnings, warn_while_auth_disabled};
 use crate::config::{Settings, Sources};
-use crate::http::Listener;
 
 /// The executor of the main thread, which runs the member's engine and all server tasks.
 type Executor = Rc<LocalExecutor<'static>>;
@@ -154,8 +153,7 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     let peer_listeners =
         listen.iter().map(PeerListener::bind_early).collect::<Result<Vec<_>, _>>()?;
     let peer_addresses = peer_listeners.iter().map(PeerListener::address);
-    let http_addresses = sockets.http().map(Listener::address);
-    let missing_addresses = addresses::find_missing(http_addresses.chain(peer_addresses));
+    let missing_addresses = addresses::find_missing(sockets.addresses().chain(peer_addresses));
 
     let has_other_url = ignored_url.is_some();
     let warnings = startup_warnings(settings, &options.start, ignored_url);
@@ -180,7 +178,8 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     if let Some(founding) = founding {
         tasks.push(executor.spawn(Box::pin(finish_founding(member.clone(), founding, tls_dir))));
     }
-    let advertising = advertise_mdns(member.clone(), settings.clone(), is_first_start);
+    let advertising =
+        advertise_mdns(sockets.mdns.clone(), member.clone(), settings.clone(), is_first_start);
     let advertising = executor.spawn(Box::pin(advertising));
 
     let shutdown = Shutdown::new();
@@ -194,7 +193,7 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
         async_io::block_on(executor.run(shutdown.fail(error, &current.get())));
     }
 
-    // Cancelling the task withdraws this board's mDNS announcement.
+    // Cancelling the task withdraws this board's mDNS records.
     async_io::block_on(executor.run(advertising.cancel()));
     drop(tasks);
     exit.map_err(ServeError::from)

@@ -1,11 +1,12 @@
-//! Starts the service tasks: the agent that checks and publishes this board's services, mDNS
-//! announcements, and DNS.
+//! Starts the service tasks: the agent that checks and publishes this board's services, the
+//! catalog, mDNS announcements, and DNS.
 
 use std::rc::Rc;
 
 use smol::Task;
 use solder_edge::dns::{self, DnsSockets};
-use solder_edge::services::{self, Catalogue, HealthyNames, ServicesHandle};
+use solder_edge::services::{self, Catalog, HealthyNames, ServicesHandle};
+use solder_node::mdns::Announcer;
 use solder_node::member::{Cluster, Member};
 
 use super::Executor;
@@ -32,6 +33,7 @@ pub(super) fn bind_dns(settings: &Settings) -> Result<Vec<DnsSockets>, ServeErro
 /// The tasks that serve services. Dropping this cancels them.
 pub(super) struct ServiceTasks {
     cluster: Cluster,
+    catalog: Rc<Catalog>,
     executor: Executor,
     handle: ServicesHandle,
     tasks: Vec<Task<()>>,
@@ -41,6 +43,8 @@ pub(super) struct ServiceTasks {
 impl ServiceTasks {
     pub(super) fn start(
         listeners: Vec<DnsSockets>,
+        announcer: Rc<Announcer>,
+        api: &Api,
         member: &Member,
         settings: &Settings,
         executor: &Executor,
@@ -55,14 +59,21 @@ impl ServiceTasks {
         let serving = services::run(cluster.clone(), config, data_dir, requests, names.clone());
         let mut tasks = vec![executor.spawn(Box::pin(serving))];
 
+        let catalog = api.catalog().clone();
+        let followed = catalog.clone();
+        tasks.push(executor.spawn(Box::pin(async move { followed.follow().await })));
+
         if settings.services.mdns_enabled {
             let cluster = cluster.clone();
-            let announcing = async move { services::announce(cluster, &names).await };
+            let catalog = catalog.clone();
+            let announcing =
+                async move { services::announce(&cluster, &catalog, &names, &announcer).await };
             tasks.push(executor.spawn(Box::pin(announcing)));
         }
 
+        let executor = executor.clone();
         let mut started =
-            ServiceTasks { cluster, executor: executor.clone(), handle, tasks, serves_dns: false };
+            ServiceTasks { cluster, catalog, executor, handle, tasks, serves_dns: false };
         started.start_dns(listeners);
         started
     }
@@ -85,21 +96,14 @@ impl ServiceTasks {
         }
     }
 
-    /// Starts a DNS server for each listener, and a task that keeps their catalogue of all boards'
-    /// services current.
+    /// Starts a DNS server for each listener.
     fn start_dns(&mut self, listeners: Vec<DnsSockets>) {
-        if listeners.is_empty() {
-            return;
-        }
-        self.serves_dns = true;
-
-        let catalogue = Rc::new(Catalogue::new(self.cluster.clone()));
-        let watcher = catalogue.clone();
-        self.tasks.push(self.executor.spawn(async move { watcher.follow().await }));
+        self.serves_dns = !listeners.is_empty();
 
         for listener in listeners {
             let cluster = self.cluster.clone();
-            let serving = dns::serve(listener, cluster, catalogue.clone(), self.executor.clone());
+            let serving =
+                dns::serve(listener, cluster, self.catalog.clone(), self.executor.clone());
             self.tasks.push(self.executor.spawn(Box::pin(serving)));
         }
     }

@@ -7,17 +7,17 @@ use async_io::Timer;
 use futures_lite::future::or;
 
 use super::Joining;
-use crate::mdns::{self, MdnsService};
+use crate::mdns::{Announcer, MdnsService};
 
 /// How often to look for invitations. The store is read only if it has changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 impl Joining {
     /// Announces the service whenever this board could admit an invited board. Never returns.
-    pub async fn announce_while_inviting(&self, service: &MdnsService) {
+    pub async fn announce_while_inviting(&self, announcer: &Announcer, service: &MdnsService) {
         loop {
             self.wait_inviting(true).await;
-            or(self.wait_inviting(false), mdns::announce(service)).await;
+            or(self.wait_inviting(false), announcer.announce_member(service)).await;
         }
     }
 

@@ -11,8 +11,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::mdns::SERVICE_TYPE;
 use crate::mdns::records::{DnsName, Record, fit_label, local_name};
+use crate::mdns::{MdnsService, ServiceHost, ServiceType};
 
 const PROBE_COUNT: u32 = 3;
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(250);
@@ -28,23 +28,37 @@ const SLOW_RETRY_DELAY: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum WantedName {
     /// The name of a service. After a conflict, `hall` becomes `hall (2)`.
-    Instance(String),
+    Instance(String, ServiceType),
     /// A host name. After a conflict, `hall` becomes `hall-2`.
     Host(String),
 }
 
 impl WantedName {
+    pub(super) fn instance(service: &MdnsService) -> WantedName {
+        WantedName::Instance(service.name.clone(), service.service_type.clone())
+    }
+
+    /// Returns `None` if the service's host name needs no claim.
+    pub(super) fn host(service: &MdnsService) -> Option<WantedName> {
+        match &service.host {
+            ServiceHost::ThisBoard { label } => Some(WantedName::Host(label.clone())),
+            ServiceHost::Named(_) => None,
+        }
+    }
+
     /// The name for an attempt. Attempts start at 1.
     fn candidate(&self, attempt: u32) -> DnsName {
         let label = match self {
-            WantedName::Instance(label) | WantedName::Host(label) if attempt == 1 => label.clone(),
-            WantedName::Instance(label) => fit_label(label, &format!(" ({attempt})")),
+            WantedName::Instance(label, _) | WantedName::Host(label) if attempt == 1 => {
+                label.clone()
+            }
+            WantedName::Instance(label, _) => fit_label(label, &format!(" ({attempt})")),
             WantedName::Host(label) => fit_label(label, &format!("-{attempt}")),
         };
 
         match self {
-            WantedName::Instance(_) => {
-                local_name([label.as_str()].into_iter().chain(SERVICE_TYPE.split('.')))
+            WantedName::Instance(_, service_type) => {
+                local_name([label.as_str()].into_iter().chain(service_type.as_str().split('.')))
             }
             WantedName::Host(_) => local_name([label.as_str()]),
         }

@@ -10,15 +10,16 @@
 //! A *claim* makes sure that no other machine uses a name. A *zone* holds the published records. A
 //! *goodbye* is a record with a TTL of 0, which removes the record from caches.
 //!
-//! A *service* advertises this member's peer port. It needs two unique names: an instance such as
-//! `hall._solder._tcp.local`, and a host name. Their claims first send *probes*, which are queries
-//! that list the proposed records in their `authorities` section. If another machine responds, the
-//! claim tries another name. A *shared name* such as `web.local` needs no claim, because several
-//! boards may add their addresses to it. A *negative* record only says which record types a name
-//! lacks.
+//! A *service* advertises a port. It needs a unique instance name such as
+//! `hall._solder._tcp.local`, and a unique host name if it runs on this board. Their claims first
+//! send *probes*, which are queries that list the proposed records in their `authorities` section.
+//! If another machine responds, the claim tries another name. A *shared name* such as `web.local`
+//! needs no claim, because several boards may add their addresses to it. A *negative* record only
+//! says which record types a name lacks.
 
 mod claim;
 mod probing;
+mod publication;
 #[cfg(test)]
 mod tests;
 mod zone;
@@ -30,25 +31,17 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use self::claim::{Claim, PROBE_INTERVAL, WantedName};
+pub(super) use self::publication::Publication;
 use self::zone::{MULTICAST_INTERVAL, Zone};
 use super::packets::Packet;
-use super::records::{DnsName, Record, service_records};
-use super::{Family, MdnsService, Network, PORT};
+use super::records::Record;
+use super::{Family, Network, PORT};
 
 /// The delay of a shared answer, so that not all machines respond at once (RFC 6762, 6).
 const SHARED_DELAY_MS: Range<u64> = 20..120;
 
 /// The longest TTL for a plain DNS client, which does not see goodbye packets (RFC 6762, 6.7).
 const LEGACY_TTL_S: u32 = 10;
-
-/// What this board publishes, and where.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Publication {
-    pub(super) services: Vec<MdnsService>,
-    /// Names such as `web.local`, to which this board adds its addresses.
-    pub(super) shared_names: BTreeSet<String>,
-    pub(super) networks: Vec<Network>,
-}
 
 /// Where a packet came from.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +62,8 @@ pub(super) struct Responder {
     publication: Publication,
     /// The claims for the names of all services in `publication`.
     claims: BTreeMap<WantedName, Claim>,
+    /// The records that the services have if all claims succeed.
+    proposed: Vec<Record>,
     /// One zone for each family in which the interface has an address.
     zones: BTreeMap<Family, Zone>,
     outbox: Vec<(Destination, Packet)>,
@@ -81,6 +76,7 @@ impl Responder {
             interface,
             publication: Publication::default(),
             claims: BTreeMap::new(),
+            proposed: Vec::new(),
             zones: BTreeMap::new(),
             outbox: Vec::new(),
             rng,
@@ -115,7 +111,11 @@ impl Responder {
 
     /// Starts the claims of new services, and drops those of removed services.
     fn update_claims(&mut self, probe_at: Instant) {
-        let wanted: BTreeSet<_> = self.publication.services.iter().flat_map(wanted_names).collect();
+        let mut wanted = BTreeSet::new();
+        for service in self.services() {
+            wanted.insert(WantedName::instance(service));
+            wanted.extend(WantedName::host(service));
+        }
 
         self.claims.retain(|name, _| wanted.contains(name));
         for name in wanted {
@@ -125,9 +125,8 @@ impl Responder {
 
     /// Like `update_zones`, but sends goodbyes for the removed records.
     fn withdraw_stale_records(&mut self, now: Instant) {
-        let records = self.published_records();
-        for (&family, zone) in &mut self.zones {
-            let removed = zone.replace(&records, now);
+        for family in [Family::V4, Family::V6] {
+            let removed = self.update_zone(family, now);
             for packet in goodbyes(removed) {
                 self.outbox.push((Destination::Group(family), packet));
             }
@@ -214,47 +213,19 @@ impl Responder {
     /// Applies a change of the claims. The records of a contested name get no goodbye, because that
     /// would also withdraw the pointer to the other machine's service.
     fn update_zones(&mut self, now: Instant) {
-        let records = self.published_records();
-        for zone in self.zones.values_mut() {
-            zone.replace(&records, now);
+        self.proposed = self.proposed_records();
+        for family in [Family::V4, Family::V6] {
+            self.update_zone(family, now);
         }
     }
 
-    /// The records of the shared names, and of the services whose names this board owns.
-    fn published_records(&self) -> Vec<Record> {
-        let mut records = self.records_of_services(Claim::is_owned);
-        for name in &self.publication.shared_names {
-            let Ok(name) = DnsName::vec_from_str(name) else { continue };
-            for network in self.networks() {
-                records.push(Record::shared_address(name.clone(), network.address));
-            }
+    /// Replaces the records of a family's zone, if it has one. Returns the removed records.
+    fn update_zone(&mut self, family: Family, now: Instant) -> Vec<Record> {
+        let records = self.published_records(family);
+        match self.zones.get_mut(&family) {
+            Some(zone) => zone.replace(&records, now),
+            None => Vec::new(),
         }
-        records
-    }
-
-    /// The records that the services have if all claims succeed.
-    fn proposed_records(&self) -> Vec<Record> {
-        self.records_of_services(|_| true)
-    }
-
-    fn records_of_services(&self, is_included: impl Fn(&Claim) -> bool) -> Vec<Record> {
-        let addresses = self.addresses();
-        let mut records = Vec::new();
-        for service in &self.publication.services {
-            let [instance_name, host_name] = wanted_names(service);
-            let instance = &self.claims[&instance_name];
-            let host = &self.claims[&host_name];
-            if !is_included(instance) || !is_included(host) {
-                continue;
-            }
-
-            for record in service_records(instance.name(), host.name(), service.port, &addresses) {
-                if !records.contains(&record) {
-                    records.push(record);
-                }
-            }
-        }
-        records
     }
 
     fn networks(&self) -> impl Iterator<Item = &Network> {
@@ -268,10 +239,6 @@ impl Responder {
     fn is_on_link(&self, host: SocketAddr) -> bool {
         self.networks().any(|network| network.contains(host))
     }
-}
-
-fn wanted_names(service: &MdnsService) -> [WantedName; 2] {
-    [WantedName::Instance(service.name.clone()), WantedName::Host(service.host.clone())]
 }
 
 /// The packets that remove these records, and no others, from caches (RFC 6762, 10.1).

@@ -27,14 +27,13 @@ impl Responder {
             return;
         }
 
-        let proposed = self.proposed_records();
         for claim in self.claims.values_mut().filter(|claim| is_due(claim)) {
             claim.advance(now);
             if claim.is_owned() {
                 continue;
             }
 
-            let probe = probe_query(claim, &proposed);
+            let probe = probe_query(claim, &self.proposed);
             for &family in self.zones.keys() {
                 self.outbox.push((Destination::Group(family), probe.clone()));
             }
@@ -49,9 +48,8 @@ impl Responder {
             return;
         }
 
-        let proposed = self.proposed_records();
         for claim in self.claims.values_mut().filter(|claim| contested.contains(claim.name())) {
-            claim.on_rival_probe(&proposed, &query.authorities, now);
+            claim.on_rival_probe(&self.proposed, &query.authorities, now);
         }
     }
 
@@ -78,11 +76,10 @@ impl Responder {
         }
 
         // This board receives its own packets, also from its other interfaces on the same link.
-        let proposed = self.proposed_records();
         let networks = &self.publication.networks;
         rivals.retain(|record| match record.data {
             RecordData::Address(address) => networks.iter().all(|own| own.address != address),
-            _ => !proposed.iter().any(|own| own.is_same_as(record)),
+            _ => !self.proposed.iter().any(|own| own.is_same_as(record)),
         });
         rivals.into_iter().map(|record| record.name.clone()).collect()
     }

@@ -4,7 +4,8 @@ use domain::base::Rtype;
 
 use super::*;
 use crate::mdns::packets::Question;
-use crate::mdns::records::{RecordData, local_name, service_type};
+use crate::mdns::records::{DnsName, RecordData, local_name, service_type};
+use crate::mdns::{MdnsService, ServiceHost, ServiceRecords, ServiceType, SharedName};
 
 const CLIENT: [u8; 4] = [10, 0, 0, 99];
 
@@ -91,13 +92,29 @@ fn network(interface: u32, host: u8) -> Network {
 }
 
 fn member(name: &str, id: &str, host: u8) -> Publication {
-    let services = vec![MdnsService::new(name, id, 2380)];
-    Publication { services, networks: vec![network(1, host)], ..Publication::default() }
+    let member = Some(MdnsService::member(name, id, 2380));
+    Publication { member, networks: vec![network(1, host)], ..Publication::default() }
 }
 
 fn shared(names: &[&str], host: u8) -> Publication {
-    let shared_names = names.iter().map(ToString::to_string).collect();
-    Publication { shared_names, networks: vec![network(1, host)], ..Publication::default() }
+    let names = names.iter().map(|&name| SharedName { name: name.into(), address: None }).collect();
+    let records = ServiceRecords { services: Vec::new(), names, networks: vec![network(1, host)] };
+    Publication::new(None, Vec::new(), records.into())
+}
+
+/// The member `hall`, and `count` web servers on the same board.
+fn member_with_web_servers(count: u16) -> Publication {
+    let mut records = ServiceRecords { networks: vec![network(1, 1)], ..ServiceRecords::default() };
+    for index in 0..count {
+        records.add_service(MdnsService {
+            name: "web on hall".into(),
+            service_type: ServiceType::parse("_http._tcp").expect("a valid type"),
+            host: ServiceHost::this_board("a"),
+            port: 8000 + index,
+            attributes: vec!["path=/shop".into()],
+        });
+    }
+    Publication { records: records.into(), ..member("hall", "a", 1) }
 }
 
 fn browse_query() -> Packet {
@@ -106,6 +123,31 @@ fn browse_query() -> Packet {
 
 fn types(records: &[Record]) -> Vec<Rtype> {
     records.iter().map(Record::rtype).collect()
+}
+
+#[test]
+fn withdrawing_one_service_keeps_its_type_and_host() {
+    let mut link = Link::with(&member_with_web_servers(2));
+
+    link.responders[0].publish(&member_with_web_servers(1), link.now);
+
+    let [goodbye] = &link.settle()[..] else { panic!("expected one packet") };
+    assert_eq!(types(&goodbye.answers), [Rtype::PTR, Rtype::SRV, Rtype::TXT]);
+    assert_eq!(goodbye.answers[2].name, local_name(["web on hall [2]", "_http", "_tcp"]));
+    assert_eq!(goodbye.answers[2].data.encode(), b"\x0apath=/shop");
+    assert_eq!(link.browse(), ["hall at solder-a"]);
+}
+
+#[test]
+fn lists_a_hundred_services_without_fragmentation() {
+    let mut link = Link::with(&member_with_web_servers(100));
+    let query = Packet::query(vec![Question::new(local_name(["_http", "_tcp"]), Rtype::PTR)]);
+
+    link.multicast(&query, PORT);
+
+    let sent = link.settle();
+    assert_eq!(sent.iter().flat_map(Packet::records).count(), 100);
+    assert!(sent.iter().all(|packet| packet.encode().len() <= 1452));
 }
 
 #[test]

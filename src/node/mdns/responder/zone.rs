@@ -9,6 +9,7 @@
 //! - A *shared* record adds to the records that other machines publish under the same name.
 //! - A *negative* record lists the types that a name has, so that clients stop asking for others.
 
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use domain::base::Rtype;
@@ -21,6 +22,9 @@ pub(super) const MULTICAST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A new record is announced twice, because a packet may be lost (RFC 6762, 8.3).
 const ANNOUNCEMENT_COUNT: u32 = 2;
+
+/// A response with more answers has no space for their additional records.
+const ANSWERS_WITH_ADDITIONALS_MAX: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Zone {
@@ -71,12 +75,12 @@ impl Zone {
     /// Replaces the records, and schedules announcements of the new ones. Returns the records that
     /// were removed.
     pub(super) fn replace(&mut self, records: &[Record], now: Instant) -> Vec<Record> {
-        let removed = self.records().filter(|old| !records.contains(old)).cloned().collect();
-        self.entries.retain(|entry| records.contains(&entry.record));
+        let mut missing: HashSet<&Record> = records.iter().collect();
+        let outdated = self.entries.extract_if(.., |entry| !missing.remove(&entry.record));
+        let removed = outdated.map(|entry| entry.record).collect();
 
         for record in records {
-            let is_known = self.records().any(|old| old == record);
-            if !is_known {
+            if missing.remove(record) {
                 self.entries.push(ZoneEntry::new(record.clone(), now));
             }
         }
@@ -123,12 +127,16 @@ impl Zone {
     /// The records that a client would ask for next (RFC 6763, 12). A pointer to a service leads to
     /// the service's port and host name, and that name leads to the host's addresses.
     pub(super) fn additionals(&self, answers: &[Record]) -> Vec<Record> {
+        if answers.len() > ANSWERS_WITH_ADDITIONALS_MAX {
+            return Vec::new();
+        }
+
         let mut additionals = Vec::new();
         let mut names: Vec<_> = answers.iter().filter_map(Record::target).collect();
         while let Some(name) = names.pop() {
             for record in self.records().filter(|record| record.name == *name) {
                 let is_new = !answers.contains(record) && !additionals.contains(record);
-                if !is_new || !record.is_unique || record.is_negative() {
+                if !is_new || record.rtype() == Rtype::PTR || record.is_negative() {
                     continue;
                 }
 
