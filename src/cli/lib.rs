@@ -36,6 +36,7 @@ use self::commands::client;
 use self::commands::cluster::{discovery, join, login, restore, snapshot};
 #[cfg(feature = "gpio")]
 use self::commands::edge::gpio::{fail_safe, run_device};
+use self::commands::edge::singleton;
 pub use self::commands::keys::txn::{ParseTxnError, parse as parse_txn};
 use self::commands::server::{check_config, copy_config, reload, serve, wal};
 use self::commands::tools::demo;
@@ -119,6 +120,8 @@ enum Command {
     /// whenever the server exits.
     #[cfg(feature = "gpio")]
     FailSafe(fail_safe::FailSafeArgs),
+    #[command(hide = true)]
+    Singleton(singleton::SingletonArgs),
     /// Start a temporary cluster on this machine.
     Demo(demo::DemoArgs),
     /// Bootstrap a new cluster with a discovery URL.
@@ -207,6 +210,7 @@ const LOCAL_COMMANDS: &[&str] = &[
     "check-config",
     "reload",
     "copy-config",
+    "singleton",
     "demo",
     "wal",
     "completion",
@@ -250,6 +254,7 @@ fn run(args: Cli) -> CliResult {
         Command::RunDevice(args) => run_device::run(&args),
         #[cfg(feature = "gpio")]
         Command::FailSafe(args) => fail_safe::run(&args),
+        Command::Singleton(args) => singleton::run(&args),
         Command::Demo(args) => demo::run(args).map_err(CliError::daemon),
         Command::Discovery(command) => discovery::run(command, args.globals),
         Command::Wal(command) => wal::run(command).map_err(CliError::daemon),

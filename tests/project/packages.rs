@@ -136,3 +136,34 @@ fn only_a_tagged_commit_has_the_plain_version() {
     );
     assert!(version_after("true").starts_with("1.2.3~git"));
 }
+
+#[test]
+fn a_downgrade_warns_only_about_service_settings_that_older_versions_reject() {
+    // Without arguments, prerm only defines its functions.
+    let script = r#". "$0"; printf '%s\n' "$SETTINGS" | new_service_settings"#;
+    let warns = |table: &str, setting: &str| {
+        let output = Command::new("sh")
+            .args(["-c", script])
+            .arg(root("packaging/debian/prerm"))
+            .env("SETTINGS", format!("name = \"hall\"\n[{table}]\n{setting} # solder.toml line 3"))
+            .output()
+            .expect("a shell");
+        assert!(output.status.success(), "{output:?}");
+        !output.stdout.is_empty()
+    };
+
+    for (setting, is_new) in [
+        (r#"tags = ["blue", "v-2"]"#, false),
+        (r#"tags = ["traefik.enable=true"]"#, true),
+        (r#"address = "10.0.0.7""#, false),
+        (r#"address = "nas.local""#, true),
+        (r#"meta = { a = "1", b = "2" }"#, false),
+        (r#"meta = { base = "dc=home,dc=lan" }"#, true),
+        (r#"check = "/health""#, false),
+        (r#"check = "dns""#, true),
+        (r#"name = "web""#, true),
+    ] {
+        assert_eq!(warns(r#"service."web-2""#, setting), is_new, "{setting}");
+    }
+    assert!(warns(r#"service."node_exporter""#, r#"port = "9100""#));
+}

@@ -3,9 +3,10 @@
 #
 # Usage: tests/system/singleton.sh PACKAGE.deb [FAILOVERS]
 #
-# The failovers (default: 5) take turns: power cut, cut cable, unit crash, kill -9 of the lock, and a unit that ignores SIGTERM.
-# Checks of settings, manual commands and authentication follow. The machines share one clock, so their timestamps show whether two
-# of them ever ran the unit or had the address at the same time.
+# The failovers (default: 5) take turns: power cut, cut cable, unit crash, a killed or frozen
+# singleton, a failed check, and a unit that ignores SIGTERM. Checks of settings, manual commands,
+# the previous release and authentication follow. The machines share one clock, so their timestamps
+# show whether two of them ever ran the unit or had the address at the same time.
 #
 # Requires root. The machines are containers run by tests/tools/debian-host.
 # shellcheck disable=SC2016 # the machines expand the variables in single quotes
@@ -63,8 +64,10 @@ set_up_board() {
     install "$1"
     write "$1" /root/web <<'END'
 trap '[ -e /root/ignore-sigterm ] || exit 0' TERM
-perl -MIO::Socket::INET -e '$s = IO::Socket::INET->new(LocalPort => 8080, Listen => 9, ReuseAddr => 1) or die;
+perl -MIO::Socket::INET -e '$SIG{PIPE} = "IGNORE";
+    $s = IO::Socket::INET->new(LocalPort => 8080, Listen => 9, ReuseAddr => 1) or die;
     print {$s->accept} "$ARGV[0]\n" while 1' "$HOSTNAME" &
+echo $! >/run/listener.pid
 while [ ! -e /root/broken ]; do
     echo "$EPOCHREALTIME $HOSTNAME $INVOCATION_ID" >>/root/unit.log
     sleep 0.05
@@ -88,6 +91,7 @@ StandardOutput=append:/root/address.log
 WantedBy=multi-user.target
 END
     printf '\xef\xbb\xbffloating_ip = "%s/24"\r\n' "$address" | write "$1" "$settings"
+    printf 'PORT=8080\nCHECK=tcp\nCHECK_INTERVAL=2s\n' >>"$machines/$1$settings"
     on "$1" systemctl -q enable --now addresses
 }
 
@@ -134,13 +138,20 @@ is_queued() {
     local board
     for board in "${boards[@]}"; do
         on "$board" systemctl -q is-active "$singleton" || return
-        [ "$(on "$board" solder ${root_user:+--user "$root_user"} get --prefix --keys-only singleton/ | grep -c .)" = 3 ] || return
+        [ "$(on "$board" solder ${root_user:+--user "$root_user"} get --prefix --keys-only "singleton/$name.service/" | grep -c .)" = 3 ] || return
     done
 }
+
+# prints TEXT MACHINE COMMAND...
+prints() { [[ $(on "${@:2}" 2>&1) == *"$1"* ]]; }
+
+# has_status BOARD UNIT TEXT
+has_status() { prints "$3" "$1" systemctl show --property StatusText "$2"; }
 
 settle() {
     wait_for 'three boards in the queue' is_queued
     wait_for 'a response' is_served "$EPOCHREALTIME"
+    wait_for 'the first check' has_status "$holder" "$singleton" Running
     standby=sg1
     [ "$holder" != sg1 ] || standby=sg2
 }
@@ -192,22 +203,22 @@ cut_power() {
     echo "[$(date -u +%FT%T.%6N)] Deleted by a power cut: $address/32" >>"$machines/$1/root/address.log"
 }
 
-kill_lock() {
-    on "$1" bash -c 'main=$(systemctl show --value -p MainPID "$1")
-        for pid in $(<"/proc/$main/task/$main/children"); do
-            if grep -qsa "^solder.lock" "/proc/$pid/cmdline"; then kill "-$2" "$pid" && exit; fi
-        done; exit 1' - "$singleton" "$2"
-}
-
 signal_main() { on "$1" systemctl kill --kill-who=main --signal "$3" "$2"; }
 
 ignore_sigterm() { touch "$machines/$holder/root/ignore-sigterm"; }
+
+# Repeated failures cause long pauses, which a restart ends.
+skip_pause() {
+    if has_status "$1" "$singleton" Pausing; then on "$1" systemctl restart "$singleton"; fi
+    has_status "$1" "$singleton" Waiting
+}
 
 recover() {
     rm -f "$machines"/sg[123]/root/{ignore-sigterm,broken}
     "$host" link "$old" up
     on "$old" systemctl start solder
     wait_for "the singleton on $old" on "$old" systemctl start "$singleton"
+    wait_for "$old to rejoin the queue" skip_pause "$old"
     settle
 }
 
@@ -215,8 +226,10 @@ failover() {
     case $(($1 % 10)) in
         0 | 5) moves 'power cut' cut_power "$holder" ;;
         1 | 6) moves 'cut cable' "$host" link "$holder" down ;;
-        2 | 7) moves 'unit crash' signal_main "$holder" "$name" KILL ;;
-        3 | 8) moves 'kill -9 of the lock' kill_lock "$holder" KILL ;;
+        2) moves 'unit crash' signal_main "$holder" "$name" KILL ;;
+        3) moves 'failed check' on "$holder" sh -c 'kill "$(cat /run/listener.pid)"' ;;
+        7) moves 'kill -9 of the singleton' signal_main "$holder" "$singleton" KILL ;;
+        8) moves 'frozen singleton' signal_main "$holder" "$singleton" STOP ;;
         4) ignore_sigterm; moves 'SIGTERM ignored, cut cable' "$host" link "$holder" down ;;
         9) ignore_sigterm; moves 'SIGTERM ignored, singleton stopped' on "$holder" systemctl stop "$singleton" ;;
     esac
@@ -238,16 +251,25 @@ test_manual_commands() {
         on "$board" systemctl restart "$singleton"
     done
     settle
-    stubborn 'kill -9 of the script' signal_main "$holder" "$singleton" KILL
-    stubborn 'frozen script' signal_main "$holder" "$singleton" STOP
-    stubborn 'SIGTERM to the script and the lock' on "$holder" systemctl kill "$singleton"
+    stubborn 'kill -9 of the singleton' signal_main "$holder" "$singleton" KILL
+    stubborn 'frozen singleton' signal_main "$holder" "$singleton" STOP
+    stubborn 'SIGTERM to the singleton' on "$holder" systemctl kill "$singleton"
     stubborn 'singleton restarted' on "$holder" systemctl restart "$singleton"
     stubborn 'unit stopped' on "$holder" systemctl stop "$name"
     stubborn 'Solder stopped' on "$holder" systemctl stop solder
     moves 'unit keeps failing' touch "$machines/$holder/root/broken"
     recover
 
+    old=$holder
+    on "$holder" systemctl -q enable "$name"
     on "$holder" systemctl restart "$name"
+    settle
+    [ "$holder" = "$old" ] || fail 'an updater that enables and restarts the unit moves it'
+    moves 'power cut with an enabled unit' cut_power "$holder"
+    boot "$old"
+    recover
+    on "$old" systemctl -q disable "$name"
+
     on "$holder" systemctl restart solder
     settle
     ! on "$standby" systemctl start "$name" 2>/dev/null || fail 'the unit starts without the lock'
@@ -269,7 +291,7 @@ rejects() {
 test_settings() {
     cp "$machines/$standby$settings" "$work/settings"
     rejects 'nothing.service is missing' nothing
-    rejects 'addresses.service is enabled' addresses.service
+    rejects 'the health check is invalid' "$name" CHECK=/health
     rejects 'unknown setting FLOATING' "$name" FLOATING=1
     rejects 'Use 10 to 300 seconds' "$name" TTL=3
     rejects 'Write an IPv4 address' "$name" FLOATING_IP=10.88.0.256
@@ -293,7 +315,8 @@ test_advertised_addresses() {
         on "$standby" getent ahostsv4 "$holder.local" >>"$work/advertised"
         [ -n "$(on "$holder" ip address show to "$address")" ] || fail "$holder lost the address when Solder restarted"
         grep -qwF "$own" "$work/advertised" || fail "$own is not advertised: $(cat "$work/advertised")"
-        ! grep -F "$address" "$work/advertised" || fail 'the floating IP is advertised'
+        # Only the singleton's own service may have the address.
+        ! sed "s/$address:8080//g" "$work/advertised" | grep -F "$address" || fail 'the floating IP is advertised'
         say "the floating IP is not advertised $route"
     done
 }
@@ -310,6 +333,80 @@ test_second_interface() {
     wait_for 'idle.service to stop' on sg1 sh -c '! systemctl is-active idle && ! ip address | grep -F 10.90.0.5/'
     on sg1 systemctl stop "$unit"
     say 'a name with .service works, and its unit stops when the link of the floating IP is down'
+}
+
+# Prints the page faults of the processes that the holder has started and waited for.
+child_page_faults() {
+    on "$holder" sh -c 'cut -d" " -f1,11 "/proc/$(systemctl show --value -p MainPID "$1")/stat"' - "$singleton"
+}
+
+idle_counters() {
+    child_page_faults
+    on "$holder" solder get nothing -w fields | grep Revision
+}
+
+test_idle_holder() {
+    local before after
+    soon "$address:8080" "$standby" solder service resolve my-web-a-b
+    soon "\"holder\":\"$holder\"" "$standby" curl -s localhost:2379/singletons
+
+    # The address is announced for three seconds after the start.
+    sleep 5
+    before=$(idle_counters)
+    sleep 10
+    after=$(idle_counters)
+    [ "$before" = "$after" ] || fail "an idle holder starts processes or writes: $before, then $after"
+    say 'an idle holder starts no processes and writes nothing'
+}
+
+test_down_everywhere() {
+    local unit=solder-singleton@idle.service mac
+    mac=$(on sgclient cat /sys/class/net/host0/address)
+    on sgclient ip address add 10.88.0.252/24 dev host0
+    echo FLOATING_IP=10.88.0.252 | write sg1 /etc/solder/singleton/idle
+    on sg1 systemctl -q enable --now "$unit"
+    soon "another machine ($mac)" sg2 solder status
+    wait_for 'a pause' has_status sg1 "$unit" Pausing
+    ! grep -F 10.88.0.252 "$machines/sg1/root/address.log" || fail "sg1 took another machine's address"
+
+    printf 'CHECK=dns\nSTART_TIMEOUT=2s\n' | write sg1 /etc/solder/singleton/idle
+    on sg1 systemctl restart "$unit"
+    soon 'did not pass within START_TIMEOUT' sg2 solder status
+
+    printf 'CHECK_COMMAND=/bin/sleep 777\nCHECK_INTERVAL=10m\n' | write sg1 /etc/solder/singleton/idle
+    on sg1 systemctl restart "$unit"
+    wait_for 'a check that hangs' prints 'sleep 777' sg1 systemd-cgls --full
+    on sg1 systemctl -q disable --now "$unit"
+    wait_for 'the end of the check' eval '! prints "sleep 777" sg1 systemd-cgls --full'
+    ! prints idle sg2 solder get --prefix singleton/ || fail 'a disabled singleton is still listed'
+    say 'a singleton that runs nowhere is reported until it is disabled'
+}
+
+downgrade() { on "$1" dpkg --force-unsafe-io -i /root/previous.deb >"$work/downgrade" 2>&1; }
+
+test_previous_release() {
+    local board=$holder warning
+    "$host" push "$board" "$(tests/tools/previous-package)" /root/previous.deb
+    sed -i '/^CHECK\|^PORT/d' "$machines/$board$settings"
+    echo CHECK=dns | write "$board" /etc/solder/singleton/unused
+    on "$board" solder service add camera --port 81 --id second --check off >/dev/null
+    on "$board" solder service drain second >/dev/null
+
+    moves 'downgrade' downgrade "$board"
+    for warning in singleton/unused instances.second 'ignores drains'; do
+        grep -qF "$warning" "$work/downgrade" || fail "no warning with '$warning': $(cat "$work/downgrade")"
+    done
+    settle
+    while [ "$holder" != "$board" ]; do
+        moves 'restart in a mixed cluster' on "$holder" systemctl restart "$singleton"
+        settle
+    done
+    soon '"holder":null,"is_running":true' "$standby" curl -s localhost:2379/singletons
+
+    on "$board" dpkg --force-unsafe-io -i /root/solder.deb >/dev/null
+    settle
+    [ "$holder" = "$board" ] || fail 'the upgrade moved the unit'
+    stubborn 'kill -9 of the old script after the upgrade' signal_main "$board" "$singleton" KILL
 }
 
 test_authentication() {
@@ -340,6 +437,7 @@ test_overlap_check() {
 }
 
 set_up
+test_idle_holder
 for ((round = 0; round < failovers; round++)); do failover "$round"; done
 if [ "$failovers" -gt 0 ]; then
     say "$failovers failovers, $(unit_intervals | wc -l) runs of the unit, $(address_intervals | wc -l) of the address, no overlap"
@@ -349,6 +447,8 @@ test_advertised_addresses
 test_manual_commands
 test_settings
 test_second_interface
+test_down_everywhere
+test_previous_release
 test_authentication
 check_overlaps
 test_overlap_check

@@ -40,7 +40,7 @@ const BODY_LENGTH_OFFSET: usize = 4;
 const FIELDS_LENGTH_OFFSET: usize = 12;
 const HEADER_BYTES: usize = 16;
 
-/// Each header field, and the body, starts at a multiple of this many bytes.
+/// Each header field, each struct and the body start at a multiple of this many bytes.
 const SECTION_ALIGNMENT: usize = 8;
 
 /// The codes of the header fields.
@@ -151,9 +151,26 @@ impl Body {
         self
     }
 
-    /// Appends an empty array of byte arrays.
-    pub fn empty_byte_arrays(self) -> Body {
-        self.append("aay", 4, &[0; 4])
+    /// Appends an array that holds one string.
+    pub fn text_array(self, text: &str) -> Body {
+        let mut element = Vec::new();
+        put_text(&mut element, text);
+
+        let mut body = self.append("as", 4, &length_prefix(element.len()));
+        body.bytes.extend_from_slice(&element);
+        body
+    }
+
+    /// Appends an array of byte arrays, one for each text.
+    pub fn byte_arrays(self, texts: &[String]) -> Body {
+        let mut elements = Body::default();
+        for text in texts {
+            elements = elements.bytes(text.as_bytes());
+        }
+
+        let mut body = self.append("aay", 4, &length_prefix(elements.bytes.len()));
+        body.bytes.extend_from_slice(&elements.bytes);
+        body
     }
 
     /// Appends a byte array.
@@ -315,6 +332,23 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads a variant that holds a `u32`.
+    pub fn variant_u32(&mut self) -> io::Result<u32> {
+        match self.signature()?.as_str() {
+            "u" => self.u32(),
+            other => Err(invalid(&format!("expected a number, got {other:?}"))),
+        }
+    }
+
+    /// Moves from the start of an array of structs to the first field of its first struct.
+    pub fn enter_first_struct(&mut self) -> io::Result<()> {
+        if self.size()? == 0 {
+            return Err(invalid("an array is empty"));
+        }
+        self.align(SECTION_ALIGNMENT);
+        Ok(())
+    }
+
     /// Reads a variant that holds a boolean. Any other type reads as false.
     pub fn variant_bool(&mut self) -> io::Result<bool> {
         match self.signature()?.as_str() {
@@ -392,7 +426,7 @@ mod tests {
     #[test]
     fn encodes_a_call_with_aligned_arguments() {
         let method = Method { service: "a.B", path: "/", interface: "a.C", name: "Go" };
-        let arguments = Body::default().i32(-1).u16(2380).text("hall").empty_byte_arrays();
+        let arguments = Body::default().i32(-1).u16(2380).text("hall").byte_arrays(&[]);
 
         let call = encode_call(1, method, &arguments);
 

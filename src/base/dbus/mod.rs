@@ -26,12 +26,15 @@ use crate::signal::within;
 const SOCKET: &str = "/run/dbus/system_bus_socket";
 const SOCKET_VARIABLE: &str = "DBUS_SYSTEM_BUS_ADDRESS";
 
+/// The socket at which systemd serves root directly.
+const SYSTEMD_SOCKET: &str = "/run/systemd/private";
+
 /// D-Bus's default timeout.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The most signals that are queued while a call waits for its reply. Avahi sends one for each
 /// state change.
-const SIGNALS_MAX: usize = 64;
+const SIGNALS_MAX: usize = 1024;
 
 /// The size of one read from the socket, which is enough for a typical message.
 const READ_BYTES: usize = 1024;
@@ -52,6 +55,8 @@ pub struct Bus {
     received: Vec<u8>,
     /// Signals that arrived during a call.
     signals: VecDeque<Message>,
+    /// False on a direct connection to systemd, which sends every signal without being asked.
+    keeps_signals: bool,
     /// The serial number of the last call. A reply carries the serial of its call.
     serial: u32,
 }
@@ -66,14 +71,35 @@ impl Bus {
         };
 
         let mut socket = Async::<UnixStream>::connect(path).await?;
-        authenticate(&mut socket).await?;
+        authenticate(&mut socket, b"\0AUTH EXTERNAL\r\nDATA\r\n").await?;
+        socket.write_all(b"BEGIN\r\n").await?;
 
         // The bus requires `Hello` as the first call.
-        let mut bus = Bus { socket, received: Vec::new(), signals: VecDeque::new(), serial: 0 };
+        let mut bus = Bus::new(socket);
         match bus.call(bus_method("Hello"), Body::default()).await {
             Ok(_) => Ok(bus),
             Err(Error::Connection(error)) => Err(error),
             Err(Error::Remote { text, .. }) => Err(io::Error::other(text)),
+        }
+    }
+
+    /// Connects directly to systemd, as `systemctl` does. This needs root, but no bus daemon.
+    pub async fn connect_to_systemd() -> io::Result<Bus> {
+        let mut socket = Async::<UnixStream>::connect(SYSTEMD_SOCKET).await?;
+        // 30 is the user ID "0" in hexadecimal. BEGIN is sent early, so that systemd has finished
+        // the login when the first call arrives.
+        authenticate(&mut socket, b"\0AUTH EXTERNAL 30\r\nBEGIN\r\n").await?;
+
+        Ok(Bus { keeps_signals: false, ..Bus::new(socket) })
+    }
+
+    fn new(socket: Async<UnixStream>) -> Bus {
+        Bus {
+            socket,
+            received: Vec::new(),
+            signals: VecDeque::new(),
+            keeps_signals: true,
+            serial: 0,
         }
     }
 
@@ -122,7 +148,7 @@ impl Bus {
                 SIGNAL if self.signals.len() == SIGNALS_MAX => {
                     return Err(invalid("too many signals"));
                 }
-                SIGNAL => self.signals.push_back(message),
+                SIGNAL if self.keeps_signals => self.signals.push_back(message),
                 _ => {}
             }
         }
@@ -163,8 +189,8 @@ impl Bus {
 }
 
 /// Logs in. The bus may send `DATA` lines before its `OK` line. Any other line is a rejection.
-async fn authenticate(socket: &mut Async<UnixStream>) -> io::Result<()> {
-    socket.write_all(b"\0AUTH EXTERNAL\r\nDATA\r\n").await?;
+async fn authenticate(socket: &mut Async<UnixStream>, request: &[u8]) -> io::Result<()> {
+    socket.write_all(request).await?;
 
     let mut line = read_line(socket).await?;
     while line == b"DATA\r\n" {
@@ -173,8 +199,7 @@ async fn authenticate(socket: &mut Async<UnixStream>) -> io::Result<()> {
     if !line.starts_with(b"OK ") {
         return Err(io::Error::new(ErrorKind::PermissionDenied, "the bus rejected this user"));
     }
-
-    socket.write_all(b"BEGIN\r\n").await
+    Ok(())
 }
 
 /// Reads one line of the login, with its CR LF. It reads single bytes, so that it consumes nothing

@@ -7,3 +7,4 @@ mod guards;
 #[cfg(feature = "gpio")]
 mod server_settings;
 pub(crate) mod service;
+pub(crate) mod singleton;
