@@ -25,6 +25,7 @@
 //!   laptop    a machine that is no board, by https
 //!   nearby    members found by multicast DNS
 //!   services  services that are found by their names
+//!   dns       the DNS server, and DNS-SD
 //!   networks  a board in several networks; IPv6 alone
 //!   waiting   what a board answers until it is admitted
 //!   etcds     real etcd members, which use a token of the same discovery service
@@ -48,6 +49,7 @@ mod crowd;
 mod dhcp;
 mod discovery;
 mod distrust;
+mod dns;
 mod etcds;
 mod founder;
 mod hosts;

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Resolves a service through Unbound, BIND and systemd-resolved, configured as in docs/use/services.md. Then connects to
+# Resolves a service through Unbound, BIND and systemd-resolved, configured as in docs/use/dns.md. Then connects to
 # the board over HTTPS with Python 3.13, which checks certificates strictly.
 #
 # Usage: tests/system/resolvers.sh BINARY

@@ -1,11 +1,12 @@
-//! Parses DNS queries and builds the responses (RFC 1035, 2308, 2782, 6891). `serve` handles the
-//! sockets and looks up the records.
+//! Parses DNS queries and builds the responses (RFC 1035, 2308, 2782, 6891).
 //!
 //! A response has three sections of records: *answer*, *authority* and *additional*. *EDNS* extends
 //! DNS with larger UDP packets and more response codes. A client enables it by adding an *OPT*
 //! record to its query, and the response must then have an OPT record too.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::rc::Rc;
 
 use domain::base::iana::{Class, Opcode, OptRcode, Rcode};
 use domain::base::message_builder::{AdditionalBuilder, AnswerBuilder, PushError};
@@ -18,10 +19,9 @@ use domain::base::{
 };
 use domain::rdata::rfc1035::TxtBuilder;
 use domain::rdata::{A, Aaaa, Ns, Soa, Srv, Txt};
-use solder_node::board::distinct;
 
 use super::question::{QueryTarget, ZONE, address_name, parse_target};
-use crate::services::{BoardInstance, dns_label};
+use crate::services::Entry;
 
 /// How long resolvers may cache a response. They return a failed service for at most this long.
 const TTL: Ttl = Ttl::from_secs(5);
@@ -32,20 +32,20 @@ const UDP_BYTES: u16 = 512;
 /// transit (RFC 9715).
 const UDP_BYTES_MAX: u16 = 1232;
 
-/// The fixed overhead of a response: the header, the question's type and class, and an OPT record
-/// without options.
-const HEADER_BYTES: usize = 12;
-const QUESTION_BYTES: usize = 4;
+/// The size of an OPT record without options.
 const OPT_BYTES: usize = 11;
-
-/// The size of the smallest record: a name pointer, type, class, TTL, length and an IPv4 address.
-const RECORD_BYTES_MIN: usize = 16;
 
 /// All instances have the same priority, so clients choose between them by weight alone.
 const SRV_PRIORITY: u16 = 1;
 
 /// The buffer of a response that is being built. It compresses repeated names into pointers.
 type Buffer = StaticCompressor<Vec<u8>>;
+
+#[derive(Clone, Copy)]
+pub(super) enum Transport {
+    Udp,
+    Tcp,
+}
 
 /// A valid query for a name in the zone `solder.internal`.
 pub(super) struct Query<'a> {
@@ -66,12 +66,12 @@ struct Edns {
 }
 
 /// The result of the lookup for a query.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Records {
     /// The name exists, even if it has no record of the requested type.
     pub(super) exists: bool,
     /// The service instances, in response order.
-    pub(super) instances: Vec<BoardInstance>,
+    pub(super) instances: Vec<Rc<Entry>>,
     pub(super) addresses: Vec<IpAddr>,
 }
 
@@ -170,18 +170,15 @@ fn finish(mut answer: AdditionalBuilder<Buffer>, edns: Option<Edns>, code: OptRc
 impl Query<'_> {
     /// Returns the size limit of the response, minus the space that `finish` needs for the OPT
     /// record.
-    fn bytes_max(&self, is_tcp: bool) -> usize {
+    fn bytes_max(&self, transport: Transport) -> usize {
         let offered = self.edns.map_or(UDP_BYTES, |edns| edns.udp_bytes);
-        let max = if is_tcp { u16::MAX } else { offered.clamp(UDP_BYTES, UDP_BYTES_MAX) };
+        let max = match transport {
+            Transport::Udp => offered.clamp(UDP_BYTES, UDP_BYTES_MAX),
+            Transport::Tcp => u16::MAX,
+        };
         let reserved = if self.edns.is_some() { OPT_BYTES } else { 0 };
 
         usize::from(max) - reserved
-    }
-
-    /// Returns how many records of the smallest size fit in the response.
-    pub(super) fn records_max(&self, is_tcp: bool) -> usize {
-        let question = usize::from(self.question.qname().compose_len()) + QUESTION_BYTES;
-        (self.bytes_max(is_tcp) - HEADER_BYTES - question) / RECORD_BYTES_MIN
     }
 
     /// Builds a SERVFAIL response for a failed lookup. The name may still exist, so clients retry
@@ -193,12 +190,12 @@ impl Query<'_> {
 
     /// Builds the response. It includes the records that fit,
     /// and sets the truncation flag if some are missing, so that a UDP client retries over TCP.
-    pub(super) fn response(&self, records: &Records, is_tcp: bool) -> Vec<u8> {
+    pub(super) fn response(&self, records: &Records, transport: Transport) -> Vec<u8> {
         let code = if records.exists { Rcode::NOERROR } else { Rcode::NXDOMAIN };
         let mut answer = start_response(self.message, code);
         answer.header_mut().set_aa(true);
         // The limit is the first length that is too long.
-        answer.set_push_limit(self.bytes_max(is_tcp) + 1);
+        answer.set_push_limit(self.bytes_max(transport) + 1);
 
         let is_complete = self.add_answers(&mut answer, records).is_ok();
         answer.header_mut().set_tc(!is_complete);
@@ -213,8 +210,8 @@ impl Query<'_> {
         let mut additional = authority.additional();
         if is_complete && self.question.qtype() == Rtype::SRV {
             // These addresses only save the client further queries, so omit those that do not fit.
-            for entry in &records.instances {
-                if add_srv_address(&mut additional, entry).is_err() {
+            for address in distinct(records.instance_addresses()) {
+                if add_srv_address(&mut additional, address).is_err() {
                     break;
                 }
             }
@@ -264,7 +261,7 @@ impl Query<'_> {
                 }
             }
             Rtype::TXT => {
-                for text in records.instances.iter().filter_map(txt_record) {
+                for text in records.instances.iter().filter_map(|entry| txt_record(entry)) {
                     answer.push((name, TTL, text))?;
                 }
             }
@@ -276,27 +273,34 @@ impl Query<'_> {
     }
 }
 
-/// Returns the addresses of one family, without duplicates.
-fn addresses(records: &Records, is_v4: bool) -> Vec<IpAddr> {
-    let instance_addresses = records.instances.iter().filter_map(instance_address);
-    let all = instance_addresses.chain(records.addresses.iter().copied());
-
-    distinct(all.filter(|address| address.is_ipv4() == is_v4))
+impl Records {
+    /// The primary address of each instance that has an address.
+    fn instance_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.instances.iter().filter_map(|entry| entry.instance.addresses.first().copied())
+    }
 }
 
-fn instance_address(entry: &BoardInstance) -> Option<IpAddr> {
-    entry.instance.socket_addr().map(|socket| socket.ip())
+/// Returns the addresses of one family, without duplicates.
+fn addresses(records: &Records, is_v4: bool) -> impl Iterator<Item = IpAddr> {
+    let all = records.instance_addresses().chain(records.addresses.iter().copied());
+    distinct(all.filter(move |address| address.is_ipv4() == is_v4))
+}
+
+/// Skips repeated addresses. Several instances may run on one machine.
+fn distinct(addresses: impl Iterator<Item = IpAddr>) -> impl Iterator<Item = IpAddr> {
+    let mut seen = BTreeSet::new();
+    addresses.filter(move |address| seen.insert(*address))
 }
 
 /// Adds the address record for the target of an SRV record.
 fn add_srv_address(
     section: &mut AdditionalBuilder<Buffer>,
-    entry: &BoardInstance,
+    address: IpAddr,
 ) -> Result<(), PushError> {
-    match instance_address(entry) {
-        Some(IpAddr::V4(address)) => section.push((srv_target(entry), TTL, A::new(address))),
-        Some(IpAddr::V6(address)) => section.push((srv_target(entry), TTL, Aaaa::new(address))),
-        None => Ok(()),
+    let target = parse_name(&address_name(address));
+    match address {
+        IpAddr::V4(address) => section.push((target, TTL, A::new(address))),
+        IpAddr::V6(address) => section.push((target, TTL, Aaaa::new(address))),
     }
 }
 
@@ -307,7 +311,7 @@ fn zone_name(prefix: &str) -> Name<Vec<u8>> {
     parse_name(&text)
 }
 
-/// Parses a name. All names in this module have only safe characters and few labels.
+/// Parses a name. An invalid host name becomes the root, which in an SRV record means "no host".
 fn parse_name(text: &str) -> Name<Vec<u8>> {
     Name::vec_from_str(text).unwrap_or_else(|_| Name::root_vec())
 }
@@ -316,28 +320,25 @@ fn start_of_authority() -> Soa<Name<Vec<u8>>> {
     Soa::new(zone_name("localhost"), zone_name("root"), Serial(1), TTL, TTL, TTL, TTL)
 }
 
-/// Returns the target of an instance's SRV record: the name of its address, or else of its board.
-fn srv_target(entry: &BoardInstance) -> Name<Vec<u8>> {
-    match instance_address(entry) {
-        Some(address) => parse_name(&address_name(address)),
-        None => zone_name(&format!("{}.board", dns_label(&entry.board))),
-    }
-}
-
-fn srv_record(entry: &BoardInstance) -> Srv<Name<Vec<u8>>> {
-    Srv::new(SRV_PRIORITY, entry.instance.weight, entry.instance.port, srv_target(entry))
+/// Returns an instance's SRV record. Its target is the name of its address, or else its host name.
+fn srv_record(entry: &Entry) -> Srv<Name<Vec<u8>>> {
+    let instance = &entry.instance;
+    let target = match instance.addresses.first() {
+        Some(&address) => parse_name(&address_name(address)),
+        None => parse_name(&instance.host),
+    };
+    Srv::new(SRV_PRIORITY, instance.weight, instance.port, target)
 }
 
 /// Returns the TXT record with an instance's metadata, or `None` if it has none.
-fn txt_record(entry: &BoardInstance) -> Option<Txt<Vec<u8>>> {
+fn txt_record(entry: &Entry) -> Option<Txt<Vec<u8>>> {
     if entry.instance.meta.is_empty() {
         return None;
     }
 
     let mut text = TxtBuilder::<Vec<u8>>::new();
     for (key, value) in &entry.instance.meta {
-        // Skip a pair that is too long. The config file rejects those, but other programs may have
-        // written the key.
+        // Skip a pair of more than 255 bytes, which is the limit of DNS.
         if let Ok(pair) = CharStr::from_slice(format!("{key}={value}").as_bytes()) {
             text.append_charstr(pair).ok()?;
         }
@@ -349,6 +350,7 @@ fn txt_record(entry: &BoardInstance) -> Option<Txt<Vec<u8>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::dns::lookup::tests::entry;
     use crate::services::Instance;
 
     const QUERY_ID: u8 = 7;
@@ -398,19 +400,18 @@ mod tests {
                 meta: [("path".to_owned(), "/shop".to_owned())].into(),
                 ..Instance::default()
             };
-            let board = format!("b{index}").into();
-            instances.push(BoardInstance { board, instance: instance.into() });
+            instances.push(entry(instance));
         }
 
         Records { exists: count > 0, instances, addresses: Vec::new() }
     }
 
     fn udp_response(query: &[u8], records: &Records) -> Vec<u8> {
-        parse_query(query).expect("a valid query").response(records, false)
+        parse_query(query).expect("a valid query").response(records, Transport::Udp)
     }
 
     fn tcp_response(query: &[u8], records: &Records) -> Vec<u8> {
-        parse_query(query).expect("a valid query").response(records, true)
+        parse_query(query).expect("a valid query").response(records, Transport::Tcp)
     }
 
     /// Returns the response code, and the number of records in each section.
@@ -563,7 +564,7 @@ mod tests {
 
         for length in 0..query.len() {
             if let Ok(query) = parse_query(&query[..length]) {
-                query.response(&boards(1), false);
+                query.response(&boards(1), Transport::Udp);
             }
         }
     }

@@ -5,13 +5,19 @@
 //! - `v2.web.solder.internal`: the healthy instances with the tag `v2`.
 //! - `_web._tcp.solder.internal`: the healthy instances with their ports (SRV records).
 //! - `kitchen.board.solder.internal`: a board.
-//! - `0a000007.addr.solder.internal`: an IP address in hexadecimal. This is the SRV target of an
-//!   instance that has its own address.
+//! - `0a000007.addr.solder.internal`: an IP address in hexadecimal, as the target of an SRV record.
 //!
 //! Queries for all other names are refused, so this is not an open resolver.
+//!
+//! ```text
+//!   sockets --> serve --> message, question: parse --> lookup --> message: build the response
+//! ```
 
+mod lookup;
 mod message;
 mod question;
 mod serve;
+mod sockets;
 
-pub use self::serve::{DnsBindError, DnsSockets, bind, serve};
+pub use self::serve::serve;
+pub use self::sockets::{DnsBindError, DnsSockets, bind};
