@@ -1,6 +1,7 @@
 //! What a board offers besides the store: devices, services, DNS, MQTT and pigpio. This crate is
 //! internal, and its API may change at any time.
 
+pub mod consul;
 mod device_keys;
 #[cfg(feature = "gpio")]
 pub mod devices;

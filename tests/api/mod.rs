@@ -1,6 +1,7 @@
 //! The client API: HTTP, JSON and gRPC, compatibility with etcd, and behaviour under overload.
 
 mod conformance;
+mod consul;
 mod differential;
 mod gateway;
 mod http;
