@@ -52,7 +52,9 @@ impl Components {
 
         self.devices.reconfigure(&new, changes).await;
 
-        if new.services.services != old.services.services {
+        if new.services.services != old.services.services
+            || new.services.check_networks != old.services.check_networks
+        {
             self.services.reconfigure(&new).await;
             changes.push("updated the services".to_owned());
         }
