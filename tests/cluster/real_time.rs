@@ -24,7 +24,7 @@ fn cluster_with(config: &str) -> Cluster {
 }
 
 /// Kills `c` once it has a key with a lease below `prefix`. Checks the lease's TTL, and that the
-/// key lasts at least half as long: a lease is renewed after a third of its TTL.
+/// key lasts at least half as long: a lease is renewed after at most a third of its TTL.
 fn assert_outlives_its_board(mut cluster: Cluster, prefix: &str, ttl: Duration) {
     let lease = |cluster: &Cluster| {
         let range = json!({"key": b64(prefix.as_bytes()), "range_end": b64(&prefix_end(prefix.as_bytes()))});
@@ -50,10 +50,10 @@ fn a_voter_can_be_added_after_5_s_of_stable_connections() {
 }
 
 #[test]
-fn a_service_outlives_its_board_by_15_s() {
+fn a_service_outlives_its_board_by_6_s() {
     if !skip_on_etcd() {
         let cluster = cluster_with("[services.web]\nport = 8080\n");
-        assert_outlives_its_board(cluster, "services/", Duration::from_secs(15));
+        assert_outlives_its_board(cluster, "services/", Duration::from_secs(6));
     }
 }
 

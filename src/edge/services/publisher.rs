@@ -1,24 +1,24 @@
 //! Writes the keys of this board's services to the cluster, one transaction at a time and only when
 //! they change.
 //!
-//! Each service has two keys:
+//! Each instance has two keys:
 //!
 //! - The instance key `services/SERVICE/BOARD` is attached to this board's lease, so it expires if
 //!   the board goes offline.
-//! - The *registration* under `REGISTRY_PREFIX` has no lease, so that the service can then be shown
+//! - The *registration* has no lease, so that the service can then be shown
 //!   as down. It is a *hidden* key, which clients cannot see.
 //!
 //! The caller passes the desired values to `start`, and then waits for `finish_pending` or for the
 //! time that `due` returns.
 //!
 //! The publisher remembers what it has `published`, and writes the difference to the desired
-//! values. So to have a key written again, it just forgets the key. It does that after the lease
+//! values. So to have a key written again, it just forgets the value. It does that after the lease
 //! has expired, and when the periodic verification finds that a client has changed the key.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use futures_lite::future::or;
+use futures_lite::future::{or, pending};
 use solder_base::signal::{Job, finished};
 use solder_base::types::{
     DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, scaled_timeout,
@@ -26,16 +26,12 @@ use solder_base::types::{
 use solder_client::rpc::conditions::SERVICES_NOT_RUNNING;
 use solder_node::member::{Cluster, LeaseOutcome, OwnLease};
 
-use super::names::{REGISTRY_PREFIX, key};
-
-/// The services of an offline board expire after this time. It is long enough to ride out a brief
-/// Wi-Fi dropout.
-const LEASE_TTL: Duration = Duration::from_secs(15);
+use super::names::{InstanceId, REGISTRATION_PREFIXES, parse_registration_key};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The published keys are verified once in this many lease renewals, which is once a minute.
-const RENEWALS_PER_VERIFY: u32 = 12;
+/// How often the published keys are compared with the store.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Up to this many consecutive failures are normal during an election, and are not reported.
 const UNREPORTED_FAILURES_MAX: u32 = 5;
@@ -43,11 +39,18 @@ const UNREPORTED_FAILURES_MAX: u32 = 5;
 /// The maximum changes per transaction, to stay within the limit on operations.
 const CHANGES_MAX: usize = 100;
 
-/// One of the two keys of the service with this name.
+/// A transaction ends once its values have this size, so that it does not delay Raft's heartbeats.
+const TRANSACTION_BYTES: usize = 32 << 10;
+
+/// Marks a key whose last write may or may not have taken effect. No desired value is empty, so the
+/// key is written or deleted again.
+const UNKNOWN_VALUE: Vec<u8> = Vec::new();
+
+/// One of the two keys of an instance.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ServiceKey {
-    Instance(String),
-    Registration(String),
+    Instance(InstanceId),
+    Registration(InstanceId),
 }
 
 /// The value of each key.
@@ -63,9 +66,9 @@ pub(super) struct ServicePublisher {
     published: ServiceValues,
     retry_at: Instant,
     writing: Option<Job<WriteOutcome>>,
-    renewals: u32,
-    /// The services whose keys are yet to be verified in this round.
-    unverified: Vec<String>,
+    verified_at: Instant,
+    /// The instances whose keys are yet to be verified in this round.
+    unverified: Vec<InstanceId>,
     /// `published` equals the desired values, so `start` need not compare them. Any change to
     /// either clears this.
     pub(super) is_synced: bool,
@@ -84,6 +87,8 @@ struct WriteOutcome {
 enum Completion {
     Leased(LeaseOutcome),
     Written(WriteOutcome),
+    /// The stored value of the last instance in `unverified`.
+    Read(Result<Option<Vec<u8>>, Error>),
 }
 
 impl ServicePublisher {
@@ -92,12 +97,12 @@ impl ServicePublisher {
         let registered = read_own_registrations(&cluster).await;
 
         let publisher = ServicePublisher {
-            lease: cluster.own_lease(scaled_timeout(LEASE_TTL)),
+            lease: cluster.own_lease(),
             cluster,
             published: registered.clone(),
             retry_at: Instant::now(),
             writing: None,
-            renewals: 0,
+            verified_at: Instant::now(),
             unverified: Vec::new(),
             is_synced: false,
             failures: 0,
@@ -148,7 +153,16 @@ impl ServicePublisher {
             .filter(|(key, value)| self.published.get(*key) != Some(value))
             .map(|(key, value)| (key.clone(), Some(value.clone())));
 
-        deletions.chain(puts).take(CHANGES_MAX).collect()
+        let mut changes = ValueChanges::new();
+        let mut bytes = 0;
+        for (key, value) in deletions.chain(puts).take(CHANGES_MAX) {
+            bytes += value.as_ref().map_or(0, Vec::len);
+            changes.push((key, value));
+            if bytes >= TRANSACTION_BYTES {
+                break;
+            }
+        }
+        changes
     }
 
     /// Returns the next time at which `start` has something to do.
@@ -174,22 +188,24 @@ impl ServicePublisher {
         self.lease.renew_now();
     }
 
-    /// Verifies the published keys if that is due. Otherwise waits until an operation begun by
-    /// `start` has finished, and records its result. Cancel-safe.
+    /// Waits until an operation begun by `start` has finished, or a key has been verified, and
+    /// records the result. Cancel-safe.
     pub(super) async fn finish_pending(&mut self) {
-        if !self.unverified.is_empty() {
-            self.verify_published().await;
-            return;
-        }
-
+        // During a write, the store can be ahead of `published`.
+        let to_verify = self.unverified.last().filter(|_| self.writing.is_none());
+        let read = async {
+            match to_verify {
+                Some(id) => Completion::Read(read_instance(&self.cluster, id).await),
+                None => pending().await,
+            }
+        };
         let leased = async { Completion::Leased(self.lease.outcome().await) };
         let written = async { Completion::Written(finished(&mut self.writing).await) };
-        let completion = or(leased, written).await;
 
-        self.is_synced = false;
-        match completion {
+        match or(leased, or(written, read)).await {
             Completion::Leased(outcome) => self.on_lease_outcome(outcome),
             Completion::Written(outcome) => self.on_write_outcome(outcome),
+            Completion::Read(stored) => self.verify(stored),
         }
     }
 
@@ -199,10 +215,11 @@ impl ServicePublisher {
             // have no lease.
             LeaseOutcome::New => {
                 self.published.retain(|key, _| matches!(key, ServiceKey::Registration(_)));
+                self.is_synced = false;
             }
             LeaseOutcome::Renewed => {
-                self.renewals += 1;
-                if self.renewals.is_multiple_of(RENEWALS_PER_VERIFY) {
+                let is_due = self.verified_at.elapsed() >= scaled_timeout(VERIFY_INTERVAL);
+                if is_due && self.unverified.is_empty() {
                     self.schedule_verification();
                 }
             }
@@ -215,15 +232,26 @@ impl ServicePublisher {
     }
 
     fn on_write_outcome(&mut self, outcome: WriteOutcome) {
-        if let Err(error) = outcome.result {
+        self.is_synced = false;
+
+        if let Err(error) = &outcome.result {
             self.record_failure(&error.to_string());
-            self.lease.on_failure(&error);
             self.retry_at = Instant::now() + RETRY_DELAY;
+            if *error == Error::LeaseNotFound {
+                self.lease.renew_now();
+            }
+        }
+
+        // A full store has certainly rejected the write, and would also reject a repetition.
+        if outcome.result == Err(Error::NoSpace) {
             return;
         }
 
-        // If the write used a previous lease, its keys have expired.
-        if self.lease.id() != Some(outcome.lease) {
+        // A write that timed out may still take effect. Keys on a previous lease will expire.
+        if outcome.result.is_err() || self.lease.id() != Some(outcome.lease) {
+            for (key, _) in outcome.changes {
+                self.published.insert(key, UNKNOWN_VALUE);
+            }
             return;
         }
 
@@ -250,52 +278,46 @@ impl ServicePublisher {
     }
 
     fn schedule_verification(&mut self) {
+        self.verified_at = Instant::now();
         for key in self.published.keys() {
-            if let ServiceKey::Instance(service) = key {
-                self.unverified.push(service.clone());
+            if let ServiceKey::Instance(id) = key {
+                self.unverified.push(id.clone());
             }
         }
     }
 
-    /// Finds published keys that a client has deleted or changed by mistake, and schedules them to
-    /// be written again.
-    async fn verify_published(&mut self) {
-        let board = self.cluster.name();
-        while let Some(service) = self.unverified.last() {
-            let read = self.cluster.read_local(KeyRange::single(key(service, &board))).await;
+    /// Has a key written again if a client has deleted or changed it by mistake.
+    fn verify(&mut self, stored: Result<Option<Vec<u8>>, Error>) {
+        let Some(id) = self.unverified.pop() else { return };
+        let Ok(stored) = stored else { return };
+        let Some(published) = self.published.get_mut(&ServiceKey::Instance(id.clone())) else {
+            return;
+        };
 
-            // Remove the service only after the read, in case this future is cancelled during it.
-            let Some(service) = self.unverified.pop() else { break };
-            let Ok((rows, _)) = read else { continue };
-
-            let instance = ServiceKey::Instance(service.clone());
-            let is_intact = rows
-                .first()
-                .is_some_and(|row| self.published.get(&instance) == Some(&row.value.to_vec()));
-            if !is_intact {
-                log::info!(
-                    "the key of the service {service} was deleted or changed. Writing it again"
-                );
-                self.published.remove(&instance);
-                self.is_synced = false;
-            }
+        if *published != UNKNOWN_VALUE && stored.as_ref() != Some(published) {
+            log::info!("the key of the service {} was deleted or changed. Writing it again", id.id);
+            *published = UNKNOWN_VALUE;
+            self.is_synced = false;
         }
     }
 }
 
+async fn read_instance(cluster: &Cluster, id: &InstanceId) -> Result<Option<Vec<u8>>, Error> {
+    let (rows, _) = cluster.read_local(KeyRange::single(id.key(&cluster.name()))).await?;
+    Ok(rows.first().map(|row| row.value.to_vec()))
+}
+
 /// Returns this board's registrations, or none if the store cannot be read.
 async fn read_own_registrations(cluster: &Cluster) -> ServiceValues {
-    let range = KeyRange::prefix(REGISTRY_PREFIX.as_bytes());
-    let rows = cluster.read_hidden(range).await.unwrap_or_default();
+    let ranges = REGISTRATION_PREFIXES.map(|prefix| KeyRange::prefix(prefix.as_bytes()));
+    let (rows, _) = cluster.read_ranges(&ranges).await.unwrap_or_default();
 
-    let suffix = format!("/{}", cluster.id());
     let mut registered = ServiceValues::new();
     for row in &rows {
-        if let Ok(key) = str::from_utf8(&row.key)
-            && let Some(path) = key.strip_prefix(REGISTRY_PREFIX)
-            && let Some(service) = path.strip_suffix(&suffix)
+        if let Some((id, member)) = parse_registration_key(&row.key)
+            && member == cluster.id()
         {
-            registered.insert(ServiceKey::Registration(service.to_owned()), row.value.to_vec());
+            registered.insert(ServiceKey::Registration(id), row.value.to_vec());
         }
     }
     registered
@@ -320,11 +342,8 @@ fn operation(
     lease: LeaseId,
 ) -> TxnOp {
     let (key, lease) = match target {
-        ServiceKey::Registration(service) => {
-            let key = format!("{REGISTRY_PREFIX}{service}/{}", cluster.id());
-            (key.into_bytes().into(), LeaseId::NONE)
-        }
-        ServiceKey::Instance(service) => (key(service, &cluster.name()), lease),
+        ServiceKey::Registration(id) => (id.registration_key(cluster.id()), LeaseId::NONE),
+        ServiceKey::Instance(id) => (id.key(&cluster.name()), lease),
     };
 
     match value {

@@ -1,28 +1,41 @@
-//! A lease that is kept alive while this process runs. Components of this board attach their keys
-//! to it.
+//! A lease that is kept alive while this process runs, so that its keys expire soon after the board
+//! goes offline.
+//!
+//! The TTL follows the cluster's election timeout, which is longer for slow boards and networks.
+//! With the default timeout it is 6 s, and the lease is renewed every second. So the keys expire
+//! 5 to 6 s after a failure, and a Wi-Fi gap of 3 s leaves TCP 2 s to retransmit a renewal.
+//! Renewals write nothing.
 
 use std::time::{Duration, Instant};
 
 use solder_base::signal::{Job, finished};
-use solder_base::types::{Error, LeaseId};
+use solder_base::types::{Error, LeaseId, scaled_timeout};
 
-use crate::member::Cluster;
+use crate::member::Member;
 
-/// The delay before a retry after a failure.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+const ELECTIONS_PER_TTL: u32 = 3;
+const TTL_MIN: Duration = Duration::from_secs(6);
+const TTL_MAX: Duration = Duration::from_secs(15);
 
-/// Renewing this often leaves two thirds of the TTL for retries.
-const RENEWALS_PER_TTL: u32 = 3;
+const RENEWALS_PER_TTL: u32 = 6;
+
+/// The delay after a failed grant, which may have cost a log entry.
+const GRANT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Tracks the lease and its next renewal. It has no background task: the owner calls `start` when a
 /// renewal is due.
 pub struct OwnLease {
-    cluster: Cluster,
-    ttl: Duration,
-    id: Option<LeaseId>,
+    member: Member,
+    held: Option<HeldLease>,
     due: Instant,
     /// The attempt in progress. It advances only while `outcome` is polled.
-    job: Option<Job<Result<LeaseId, Error>>>,
+    job: Option<Job<Result<HeldLease, Error>>>,
+}
+
+#[derive(Clone, Copy)]
+struct HeldLease {
+    id: LeaseId,
+    ttl: Duration,
 }
 
 /// The result of an attempt to grant or renew the lease.
@@ -35,26 +48,28 @@ pub enum LeaseOutcome {
 }
 
 impl OwnLease {
-    /// The lease's keys expire `ttl` after this board goes offline.
-    pub fn new(cluster: Cluster, ttl: Duration) -> OwnLease {
-        OwnLease { cluster, ttl, id: None, due: Instant::now(), job: None }
+    pub(super) fn new(member: Member) -> OwnLease {
+        OwnLease { member, held: None, due: Instant::now(), job: None }
     }
 
     pub fn id(&self) -> Option<LeaseId> {
-        self.id
+        self.held.map(|held| held.id)
     }
 
     /// Starts granting or renewing the lease if that is due. The attempt fails if there is no
     /// leader.
     pub fn start(&mut self) {
-        if self.job.is_some() || Instant::now() < self.due {
+        let now = Instant::now();
+        if self.job.is_some() || now < self.due {
             return;
         }
 
-        let cluster = self.cluster.clone();
-        let id = self.id;
-        let ttl = self.ttl;
-        self.job = Some(Box::pin(async move { cluster.ensure_lease(id, ttl).await }));
+        let ttl = ttl_for(self.member.engine.election_timeout());
+        let shortest_ttl = self.held.map_or(ttl, |held| held.ttl.min(ttl));
+
+        // Count from the request, because a slow response says nothing about when it was renewed.
+        self.due = now + shortest_ttl / RENEWALS_PER_TTL;
+        self.job = Some(Box::pin(renew_or_grant(self.member.clone(), self.held, ttl)));
     }
 
     /// When to call `start` next. Returns `None` while an attempt is in progress.
@@ -62,7 +77,8 @@ impl OwnLease {
         if self.job.is_some() { None } else { Some(self.due) }
     }
 
-    /// Makes the next attempt due immediately. Call this when the cluster has a leader again.
+    /// Makes the next attempt due immediately. Call this when the cluster has a leader again, or
+    /// when the lease may have expired.
     pub fn renew_now(&mut self) {
         self.due = Instant::now();
     }
@@ -70,26 +86,46 @@ impl OwnLease {
     /// Waits for the result of the attempt that `start` began. Cancel-safe.
     pub async fn outcome(&mut self) -> LeaseOutcome {
         match finished(&mut self.job).await {
-            Ok(id) => {
-                let is_renewal = self.id == Some(id);
-                self.id = Some(id);
-                self.due = Instant::now() + self.ttl / RENEWALS_PER_TTL;
-
-                if is_renewal { LeaseOutcome::Renewed } else { LeaseOutcome::New }
+            Ok(lease) if self.id() == Some(lease.id) => LeaseOutcome::Renewed,
+            Ok(lease) => {
+                self.held = Some(lease);
+                LeaseOutcome::New
             }
             Err(error) => {
                 log::debug!("cannot renew this board's lease, will retry: {error}");
-                self.on_failure(&error);
+                if self.held.is_none() {
+                    self.due = Instant::now() + GRANT_RETRY_DELAY;
+                } else if error == Error::LeaseNotFound {
+                    self.held = None;
+                    self.renew_now();
+                }
                 LeaseOutcome::Failed
             }
         }
     }
+}
 
-    /// Schedules a retry after a failed renewal or a failed write of the lease's keys.
-    pub fn on_failure(&mut self, error: &Error) {
-        if *error == Error::LeaseNotFound {
-            self.id = None;
+fn ttl_for(election_timeout: Duration) -> Duration {
+    (ELECTIONS_PER_TTL * election_timeout).max(TTL_MIN).min(scaled_timeout(TTL_MAX))
+}
+
+/// Renews the lease. Grants a new lease if there is none, or if the wanted TTL has changed.
+async fn renew_or_grant(
+    member: Member,
+    held: Option<HeldLease>,
+    ttl: Duration,
+) -> Result<HeldLease, Error> {
+    if let Some(held) = held {
+        // Unlike a client's renewal, this does not wait for the local store, which a slow SD card
+        // can block for seconds. The engine repeats the request if it gets no response.
+        member.engine.renew_lease(held.id).await?.ok_or(Error::LeaseNotFound)?;
+
+        // During an alarm, the keys could not be moved to another lease.
+        if held.ttl == ttl || member.engine.worst_alarm().is_some() {
+            return Ok(held);
         }
-        self.due = Instant::now() + RETRY_DELAY;
     }
+
+    let (id, _granted_ttl_s) = member.leases().grant(LeaseId::NONE, ttl.as_secs() as i64).await?;
+    Ok(HeldLease { id, ttl })
 }

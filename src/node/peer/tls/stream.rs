@@ -5,6 +5,7 @@
 
 use std::io;
 use std::net::{Shutdown, TcpStream};
+use std::os::fd::AsRawFd as _;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -99,7 +100,25 @@ pub(crate) fn configure_socket(socket: &Async<TcpStream>, ack_timeout: Duration)
     sockopt::set_tcp_nodelay(socket, true)?;
     sockopt::set_tcp_user_timeout(socket, ack_timeout_ms)?;
     sockopt::set_socket_send_buffer_size(socket, SEND_BUFFER_BYTES)?;
+    limit_retransmission_delay(socket);
     Ok(())
+}
+
+/// Makes TCP retransmit at least once a second. It normally doubles the delay each time, so a Wi-Fi
+/// gap of 3 s can stall a connection for 6 s, which is long enough for a board's lease to expire.
+#[allow(unsafe_code)]
+fn limit_retransmission_delay(socket: &Async<TcpStream>) {
+    // From linux/tcp.h. Kernels before 6.15 reject the option, and keep their default.
+    const TCP_RTO_MAX_MS: libc::c_int = 44;
+
+    let delay_ms: libc::c_int = 1000;
+    let pointer = (&raw const delay_ms).cast::<libc::c_void>();
+    let size = size_of_val(&delay_ms) as libc::socklen_t;
+
+    // SAFETY: the socket is open, and the kernel reads `size` bytes of `delay_ms`.
+    unsafe {
+        libc::setsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_RTO_MAX_MS, pointer, size);
+    }
 }
 
 /// Closes the connection cleanly without a response, so that the other side logs no warning.
