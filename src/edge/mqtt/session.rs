@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use std::{mem, slice};
 
 use async_io::Async;
-use futures_lite::future::or;
+use futures_lite::future::{or, yield_now};
 use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _};
 use mqtt_protocol_core::mqtt::common::Cursor;
 use mqtt_protocol_core::mqtt::connection::{ConnectionOptions, Event, TimerKind};
@@ -317,6 +317,8 @@ impl BrokerSession {
 
         let mut buffer = [0; READ_BUFFER_BYTES];
         let read = async {
+            // A busy broker always has more input, and a read then never waits.
+            yield_now().await;
             let length = self.stream.read(&mut buffer).await.map_err(TransportError::from_io)?;
             Ok(SessionInput::Bytes(buffer[..length].to_vec()))
         };

@@ -27,6 +27,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use async_io::{Async, Timer};
+use futures_lite::future::yield_now;
 use smol::LocalExecutor;
 
 pub use self::pins::PinBackend;
@@ -96,6 +97,9 @@ async fn accept_clients(
     // Each connection holds a clone, so the reference count is their number plus one.
     let connections = Rc::new(());
     loop {
+        // `accept` does not yield while more clients are waiting.
+        yield_now().await;
+
         let (stream, from) = match listener.accept().await {
             Ok(accepted) => accepted,
             // The client has already disconnected, or the process is out of file descriptors.

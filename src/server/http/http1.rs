@@ -9,6 +9,7 @@ use std::io::{self, IoSlice};
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use futures_lite::future::yield_now;
 use solder_base::system::{host_name, is_own_address};
 
 use super::connection::Connection;
@@ -43,6 +44,11 @@ pub(super) async fn run<H: Handler>(
             return None;
         }
         connection.release_body();
+
+        // A pipelined request is served without waiting for the socket.
+        if !connection.unread().is_empty() {
+            yield_now().await;
+        }
     }
 
     if connection.has_http2_preface() {

@@ -27,6 +27,10 @@ use solder_base::budget::BudgetPermit;
 use super::limits::{CONTENDED_PROGRESS_BYTES_MIN, LINGER_TIMEOUT, Limits, PROGRESS_BYTES_MIN};
 use super::tls::{HandshakeWorker, RECORD_BYTES, TlsSession};
 
+/// After this many reads in a row, a connection waits for the next poll of all sockets. Otherwise a
+/// client that always has more input would keep the main thread to itself.
+const READS_PER_TURN: u8 = 16;
+
 /// What a connection waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -73,6 +77,8 @@ pub(super) struct ClientSocket {
     /// The current wait for input. It outlives its callers, so that the socket need not be
     /// registered for each of them.
     pending_read: Cell<Option<ReadableOwned<TcpStream>>>,
+    /// What is left of `READS_PER_TURN`.
+    reads_left: Cell<u8>,
     tls: RefCell<Option<TlsSession>>,
     phase: Cell<Phase>,
     /// When the sweeper first saw the current phase. The sweeper sets it, so that requests need not
@@ -102,6 +108,7 @@ impl ClientSocket {
         ClientSocket {
             stream: Arc::new(stream),
             pending_read: Cell::new(None),
+            reads_left: Cell::new(READS_PER_TURN),
             tls: RefCell::new(None),
             phase: Cell::new(Phase::Head),
             since_ms: Cell::new(None),
@@ -210,9 +217,10 @@ impl ClientSocket {
     }
 
     pub(super) fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.tls.borrow_mut().as_mut().is_some_and(TlsSession::has_plaintext) {
+        if self.has_plaintext() {
             return Poll::Ready(Ok(()));
         }
+        self.reads_left.set(READS_PER_TURN);
 
         // The simpler `Async::poll_readable` can be slow to notice input. It ignores an event if
         // async-io's reactor was already waiting for events when it was called, and then registers
@@ -225,6 +233,21 @@ impl ClientSocket {
             self.pending_read.set(Some(wait));
         }
         polled
+    }
+
+    fn has_plaintext(&self) -> bool {
+        self.tls.borrow_mut().as_mut().is_some_and(TlsSession::has_plaintext)
+    }
+
+    /// Counts a read. Fails with `WouldBlock` at the end of this connection's turn, so that the
+    /// caller waits in `poll_readable`.
+    fn begin_read(&self) -> io::Result<()> {
+        if self.reads_left.get() == 0 && !self.has_plaintext() {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+
+        self.reads_left.set(self.reads_left.get().saturating_sub(1));
+        Ok(())
     }
 
     /// The caller must try to write before each call, because this may ignore events. See
@@ -252,6 +275,7 @@ impl ClientSocket {
             return result;
         }
 
+        self.begin_read()?;
         let bytes = retry_on_intr(|| read(&self.stream, spare_capacity(buffer)))?;
         self.record_progress(bytes);
         Ok(bytes)
@@ -259,6 +283,7 @@ impl ClientSocket {
 
     /// Like `try_read`, but reads into a slice.
     pub(super) fn try_read_slice(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.begin_read()?;
         let bytes = match &mut *self.tls.borrow_mut() {
             Some(session) => session.read(self.stream.get_ref(), buffer)?,
             None => retry_on_intr(|| read(&self.stream, &mut *buffer))?,

@@ -71,7 +71,6 @@ impl PeerSession<'_> {
         buffer: &mut ReadBuffer,
         bytes_max: u32,
     ) -> Result<(), SessionEnd> {
-        let mut has_message = false;
         while let Some((frame, length)) = Frame::decode(buffer.unread(), bytes_max)? {
             buffer.consume(length);
             self.peer.record_start(self.connection);
@@ -79,15 +78,12 @@ impl PeerSession<'_> {
             let is_for_inbox = matches!(frame, Frame::Message(_) | Frame::Reminder(_));
             self.handle_frame(frame, length as u64)?;
             if is_for_inbox {
-                has_message = true;
                 self.shared.inbox.wait_for_space().await;
             }
         }
 
         // Lets other tasks run, however fast this peer sends.
-        if has_message {
-            yield_now().await;
-        }
+        yield_now().await;
         Ok(())
     }
 

@@ -1,0 +1,129 @@
+//! A board under load from many instances, many waiting clients, or one client that never pauses.
+
+use std::io::{self, Write as _};
+use std::net::TcpStream;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::support::http::{Answer, Connection, cut};
+use crate::support::server::{Server, skip_on_etcd};
+use crate::support::wait::{TIMEOUT, until};
+
+const SERVICES: usize = 50;
+const INSTANCES: usize = 1000;
+const WAITERS: usize = 200;
+
+/// The limit of 10 MB, less the 1.5 MB that an idle release build may use. An unoptimized build
+/// starts with more, so the test measures the growth.
+const GROWTH_BYTES_MAX: u64 = 8_500_000;
+
+/// Long enough for two renewals of the board's lease.
+const IDLE_PERIOD: Duration = Duration::from_secs(6);
+
+fn connect(server: &Server) -> Connection {
+    Connection::open_within(server.address(), TIMEOUT).expect("the server runs").unchecked()
+}
+
+fn send(server: &Server, method: &str, path: &str) -> Answer {
+    let response = connect(server).send(method, path, &[], b"");
+    assert_eq!(response.status, 200, "{method} {path}: {}", response.text());
+    response
+}
+
+/// Registers all services concurrently, so that their requests share a save.
+fn register_instances(server: &Server) {
+    let mut clients: Vec<Connection> = (0..SERVICES).map(|_| connect(server)).collect();
+    for port in 1..=INSTANCES / SERVICES {
+        for (service, client) in clients.iter_mut().enumerate() {
+            let path = format!("/services/s{service}?id=s{service}-{port}&port={port}&check=off");
+            client.request("PUT", &path, &[], b"");
+        }
+        for client in &mut clients {
+            assert_eq!(client.receive().status, 200);
+        }
+    }
+
+    until("all instances are published", || {
+        let own: Value =
+            serde_json::from_slice(&send(server, "GET", "/self/services").body).expect("JSON");
+        own.as_object().is_some_and(|instances| instances.len() == INSTANCES)
+    });
+}
+
+fn start_blocking_query(server: &Server, service: usize) -> Connection {
+    let path = format!("/v1/health/service/s{service}");
+    let current = send(server, "GET", &path);
+    let index = current.header("x-consul-index").expect("an index");
+
+    let mut waiter = connect(server);
+    waiter.request("GET", &format!("{path}?index={index}"), &[], b"");
+    waiter
+}
+
+fn anonymous_bytes(server: &Server) -> u64 {
+    server.memory().anonymous_bytes().expect("the server runs")
+}
+
+#[track_caller]
+fn assert_memory_is_bounded(server: &Server, idle_bytes: u64) {
+    let bytes = anonymous_bytes(server);
+    println!("anonymous memory grew from {idle_bytes} to {bytes} bytes");
+    assert!(bytes < idle_bytes + GROWTH_BYTES_MAX);
+}
+
+#[test]
+fn a_thousand_instances_with_blocking_queries_need_little_memory_and_no_writes() {
+    if skip_on_etcd() {
+        return;
+    }
+    // The long election timeout gives a lease that does not expire on a busy machine.
+    let flags = ["--no-mdns", "--name=hall", "--heartbeat-interval=500", "--election-timeout=5000"];
+    let home = tempfile::tempdir().expect("a directory");
+    let mut server = Server::stopped(home.path(), &flags);
+    server.use_real_time();
+    server.start();
+    let idle_bytes = anonymous_bytes(&server);
+
+    register_instances(&server);
+    let mut waiters: Vec<Connection> =
+        (0..WAITERS).map(|number| start_blocking_query(&server, number % SERVICES)).collect();
+
+    until("the WAL is no longer written", || {
+        let before = server.wal_bytes();
+        thread::sleep(IDLE_PERIOD);
+        server.wal_bytes() == before
+    });
+    assert_memory_is_bounded(&server, idle_bytes);
+
+    send(&server, "PUT", "/drains/hall");
+    for waiter in &mut waiters {
+        assert!(waiter.receive().text().contains("maintenance"));
+    }
+    assert_memory_is_bounded(&server, idle_bytes);
+}
+
+#[test]
+fn a_client_that_pipelines_without_a_pause_does_not_block_other_clients() {
+    if skip_on_etcd() {
+        return;
+    }
+    let server = Server::fresh();
+    let socket = TcpStream::connect(server.address()).expect("the server runs");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a socket");
+    let requests = "OPTIONS / HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(1000);
+    let deadline = Instant::now() + TIMEOUT;
+
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while Instant::now() < deadline && (&socket).write_all(requests.as_bytes()).is_ok() {}
+        });
+        socket.peek(&mut [0]).expect("the first response");
+        scope.spawn(|| io::copy(&mut &socket, &mut io::sink()));
+
+        let result = server.client().put(b"lamp", b"on");
+        cut(&socket);
+        result.expect("a put during the load");
+    });
+}
