@@ -6,4 +6,8 @@ mod idle;
 pub(crate) mod members;
 mod peer;
 mod real_time;
+mod service_catalog;
+mod service_detection;
+mod service_load;
+mod service_views;
 mod startup;

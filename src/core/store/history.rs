@@ -7,6 +7,17 @@ use solder_base::types::{KeyRange, KeyRev};
 
 use super::{ReadError, RevRecord, SliceLimits, Store, StoreError, Table, format};
 
+/// The keys whose history is read.
+pub trait KeySet {
+    fn contains(&self, key: &[u8]) -> bool;
+}
+
+impl KeySet for KeyRange {
+    fn contains(&self, key: &[u8]) -> bool {
+        KeyRange::contains(self, key)
+    }
+}
+
 /// The changes that one call of `Store::history` has read.
 pub struct HistorySlice {
     pub events: Vec<RevRecord>,
@@ -17,7 +28,7 @@ pub struct HistorySlice {
 }
 
 impl Store {
-    /// Reads the changes to a range of keys, starting at `from`. One revision's changes may be
+    /// Reads the changes to a set of keys, starting at `from`. One revision's changes may be
     /// split across two slices. In that case `next` points to the revision's first unread change,
     /// never past its last change.
     ///
@@ -26,12 +37,12 @@ impl Store {
     pub fn history(
         &self,
         from: KeyRev,
-        range: &KeyRange,
+        keys: &impl KeySet,
         limits: SliceLimits,
     ) -> Result<HistorySlice, ReadError> {
         self.check_ready()?;
         self.check_not_compacted(from.main)?;
-        Ok(self.read_history(from, range, limits)?)
+        Ok(self.read_history(from, keys, limits)?)
     }
 
     /// Like `history`, but for a reader that has pinned the revision before `from`. It works even
@@ -41,20 +52,20 @@ impl Store {
     pub fn history_pinned(
         &self,
         from: KeyRev,
-        range: &KeyRange,
+        keys: &impl KeySet,
         limits: SliceLimits,
     ) -> Result<HistorySlice, ReadError> {
         self.check_removed(from.main)?;
-        Ok(self.read_history(from, range, limits)?)
+        Ok(self.read_history(from, keys, limits)?)
     }
 
-    /// Scans the records of all keys from `from` on, and keeps those in `range`. `limits.rows`
+    /// Scans the records of all keys from `from` on, and keeps those in `keys`. `limits.rows`
     /// counts every record scanned, and `limits.bytes` only those kept. Even limits of 0 allow one
     /// record.
     fn read_history(
         &self,
         from: KeyRev,
-        range: &KeyRange,
+        keys: &impl KeySet,
         limits: SliceLimits,
     ) -> Result<HistorySlice, StoreError> {
         let snapshot = self.db_snapshot()?;
@@ -78,7 +89,7 @@ impl Store {
 
             scanned += 1;
             let event = format::decode_record(rev, record)?;
-            if range.contains(event.key) {
+            if keys.contains(event.key) {
                 bytes += event.weight_bytes();
                 slice.events.push(event.into());
             }

@@ -93,7 +93,7 @@ pub use export::{ExportCursor, ExportSlice};
 pub use flush::{FlushJob, FlushReport};
 pub use gc::{PinId, TransferId};
 pub use hash::{HashCursor, RevisionHash};
-pub use history::HistorySlice;
+pub use history::{HistorySlice, KeySet};
 pub use lmdb::{Lmdb, LmdbOptions};
 pub use lock::FileLock;
 pub use range::{RangeCursor, RangeSlice, RangeTotals, SliceLimits};

@@ -25,6 +25,7 @@ use solder_base::types::{KeyRev, Revision};
 
 use super::catch_up::CatchUp;
 use super::index::{WatcherIndex, WatcherSlot};
+use super::interest::is_all_private;
 use super::slab::Slab;
 use super::stream::Stream;
 use super::watcher::{Filter, Watcher, WatcherState};
@@ -193,7 +194,7 @@ impl<E: HubEvent> Hub<E> {
             group: 0,
             cursor: start_of(first_revision),
             state: WatcherState::Live,
-            filter: Filter { prev_kv, no_put, no_delete },
+            filter: Filter { prev_kv, no_put, no_delete, sees_private: is_all_private(&range) },
             pending_events: 0,
             first_pending: 0,
             queued: false,

@@ -2,25 +2,40 @@
 //!
 //! The store only passes on changes inside this range. The range may include keys that no client
 //! watches, but it is cheap to send to the store's thread and cheap to check.
+//!
+//! Solder's own watches of private keys have a separate range. Otherwise the interest would include
+//! all the clients' keys that sort between `/_solder/` and the other watched keys.
 
 use std::cmp;
 
-use solder_base::types::{Bytes, KeyRange, RangeEnd};
+use solder_base::types::{Bytes, KeyRange, RangeEnd, is_private};
+
+use crate::store::KeySet;
 
 /// The smallest range that holds all watched keys, and the smallest that holds all keys watched
 /// with previous values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyInterest {
-    /// `None`: there are no watches.
+    /// `None`: there are no watches of visible keys.
     pub events: Option<KeyRange>,
     /// `None`: no watch wants previous values.
     pub prev: Option<KeyRange>,
+    /// `None`: there are no watches of private keys.
+    pub private: Option<KeyRange>,
+}
+
+impl KeySet for KeyInterest {
+    fn contains(&self, key: &[u8]) -> bool {
+        let watched = if is_private(key) { &self.private } else { &self.events };
+        watched.as_ref().is_some_and(|range| range.contains(key))
+    }
 }
 
 impl KeyInterest {
     /// Widens the interest to cover a watch of `range`, with previous values if `prev_kv` is set.
     pub(super) fn add(&mut self, range: &KeyRange, prev_kv: bool) {
-        extend(&mut self.events, range);
+        let watched = if is_all_private(range) { &mut self.private } else { &mut self.events };
+        extend(watched, range);
         if prev_kv {
             extend(&mut self.prev, range);
         }
@@ -29,15 +44,25 @@ impl KeyInterest {
     /// Returns whether the interest includes everything that such a watch needs.
     pub(super) fn covers(&self, range: &KeyRange, prev_kv: bool) -> bool {
         let covers_range = |outer: &KeyRange| covers(outer, range);
-        if !self.events.as_ref().is_some_and(covers_range) {
+        let watched = if is_all_private(range) { &self.private } else { &self.events };
+        if !watched.as_ref().is_some_and(covers_range) {
             return false;
         }
         !prev_kv || self.prev.as_ref().is_some_and(covers_range)
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.events.is_none() && self.private.is_none()
+    }
+
     pub fn wants_prev(&self, key: &[u8]) -> bool {
         self.prev.as_ref().is_some_and(|range| range.contains(key))
     }
+}
+
+/// Returns whether the range has only private keys. Clients cannot watch such a range.
+pub(super) fn is_all_private(range: &KeyRange) -> bool {
+    range.visible().is_err()
 }
 
 fn extend(enclosing_range: &mut Option<KeyRange>, range: &KeyRange) {
@@ -82,6 +107,21 @@ fn end_bytes(range: &KeyRange) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn private_and_visible_ranges_do_not_widen_each_other() {
+        let drains = KeyRange::prefix(b"/_solder/drains/");
+        let mut interest = KeyInterest::default();
+        interest.add(&KeyRange::prefix(b"services/"), false);
+        interest.add(&drains, false);
+        assert!(interest.contains(b"/_solder/drains/1"));
+        assert!(!interest.contains(b"lamp"));
+
+        let mut everything = KeyInterest::default();
+        everything.add(&KeyRange::new(b"\0", b"\0"), false);
+        assert!(!everything.contains(b"/_solder/drains/1"));
+        assert!(!everything.covers(&drains, false));
+    }
 
     #[test]
     fn interest_is_the_smallest_enclosing_range() {

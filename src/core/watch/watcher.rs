@@ -21,7 +21,7 @@
 
 use std::time::Duration;
 
-use solder_base::types::{KeyRev, Revision};
+use solder_base::types::{KeyRev, Revision, is_private};
 
 use super::index::GroupSlot;
 use super::{HubEvent, StreamId, WatchId};
@@ -90,6 +90,8 @@ pub(super) struct Filter {
     pub(super) prev_kv: bool,
     pub(super) no_put: bool,
     pub(super) no_delete: bool,
+    /// Only set for Solder's own watches. A client's range may span the private keys too.
+    pub(super) sees_private: bool,
 }
 
 /// Schedules a watcher's periodic progress notifications.
@@ -102,6 +104,10 @@ pub(super) struct ProgressTimer {
 
 impl Filter {
     pub(super) fn accepts(self, event: &impl HubEvent) -> bool {
+        if !self.sees_private && is_private(event.key()) {
+            return false;
+        }
+
         if event.is_delete() { !self.no_delete } else { !self.no_put }
     }
 }

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use serde::{Deserialize, Serialize};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// A service on one board. Other programs may write such values too, and only need to give an
 /// address.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Instance {
     /// The instance's addresses, starting with the one that most machines can reach.
@@ -34,10 +35,63 @@ pub struct Instance {
     /// The instance has an HTTP check, so a browser can open it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub web: bool,
+    /// The service's name as it was typed, if that differs from the lower-case name in the key.
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
+    pub name: String,
+    /// The address, if it was given as a host name.
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
+    pub host: String,
+    /// Set while the instance is drained. It holds the reason, which may be empty.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "or_default")]
+    pub drained: Option<String>,
+    /// The individual checks. Empty if `healthy` and `error` say everything.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "or_default")]
+    pub checks: Vec<CheckState>,
+    /// The instance is the holder of a singleton.
+    #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "or_default")]
+    pub singleton: bool,
+}
+
+/// The result of one of an instance's health checks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize, Serialize)]
+#[serde(default)]
+pub struct CheckState {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub id: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub name: String,
+    /// The type of the check, such as `http`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub kind: String,
+    pub status: Status,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub output: String,
+}
+
+/// The health of a check or an instance, from best to worst.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, Serialize,
+)]
+#[serde(rename_all = "lowercase")]
+pub enum Status {
+    #[default]
+    Passing,
+    /// The instance still counts as healthy.
+    Warning,
+    Critical,
+}
+
+/// Ignores a value of the wrong type. Versions before 0.3 do not know the field, so a client's key
+/// may use its name for something else.
+fn or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(
+    field: D,
+) -> Result<T, D::Error> {
+    let value = serde_json::Value::deserialize(field)?;
+    Ok(serde_json::from_value(value).unwrap_or_default())
 }
 
 /// Longer values are ignored, because every board holds all instances in memory.
-const VALUE_BYTES_MAX: usize = 4096;
+pub(super) const VALUE_BYTES_MAX: usize = 4096;
 
 pub(super) const DEFAULT_WEIGHT: u16 = 1;
 
@@ -58,6 +112,11 @@ impl Default for Instance {
             error: String::new(),
             since: String::new(),
             web: false,
+            name: String::new(),
+            host: String::new(),
+            drained: None,
+            checks: Vec::new(),
+            singleton: false,
         }
     }
 }
@@ -85,10 +144,59 @@ impl Instance {
         serde_json::to_vec(self).expect("strings and numbers always serialize")
     }
 
+    /// Returns what is shown of the instance while its board is offline. The value does not depend
+    /// on the instance's health, so it is rarely written.
+    pub fn to_registration(&self) -> Vec<u8> {
+        let address_only = Instance {
+            addresses: self.addresses.iter().copied().take(1).collect(),
+            port: self.port,
+            ..Instance::default()
+        };
+        let described = Instance {
+            udp: self.udp,
+            tags: self.tags.clone(),
+            weight: self.weight,
+            meta: self.meta.clone(),
+            name: self.name.clone(),
+            host: self.host.clone(),
+            ..address_only.clone()
+        };
+
+        match self.socket_addr() {
+            Some(address) if described == address_only => address.to_string().into_bytes(),
+            _ => described.to_json(),
+        }
+    }
+
+    /// Takes the instance out of service. If it is also failing, it keeps its error, and `checks`
+    /// shows the failure.
+    pub fn drain(&mut self, reason: &str) {
+        let previous_error = self.drained.as_deref().map(drain_error);
+        if self.healthy || previous_error.as_ref() == Some(&self.error) {
+            self.error = drain_error(reason);
+        } else if self.checks.is_empty() {
+            let output = self.error.clone();
+            self.checks =
+                vec![CheckState { status: Status::Critical, output, ..CheckState::default() }];
+        }
+
+        self.healthy = false;
+        self.drained = Some(reason.to_owned());
+    }
+
+    /// Ignores ASCII case, because DNS does, and versions before 0.3 publish tags in lower case.
+    pub fn has_tag(&self, tag: &str) -> bool {
+        self.tags.iter().any(|own| own.eq_ignore_ascii_case(tag))
+    }
+
     /// The instance's primary socket address, which most machines can reach.
     pub fn socket_addr(&self) -> Option<SocketAddr> {
         self.addresses.first().map(|address| SocketAddr::new(*address, self.port))
     }
+}
+
+fn drain_error(reason: &str) -> String {
+    if reason.is_empty() { "drained".to_owned() } else { format!("drained: {reason}") }
 }
 
 #[cfg(test)]
@@ -114,6 +222,40 @@ mod tests {
         assert_eq!(instance.port, 0);
         assert_eq!(instance.weight, 1);
         assert!(instance.healthy);
+    }
+
+    #[test]
+    fn accepts_a_clients_own_use_of_newer_field_names() {
+        let json =
+            br#"{"addresses": ["10.0.0.7"], "name": 7, "checks": "daily", "drained": false}"#;
+
+        assert_eq!(Instance::parse(json), Instance::parse(b"10.0.0.7"));
+    }
+
+    #[test]
+    fn a_registration_has_the_tags_but_not_the_health() {
+        let plain = Instance::parse(b"10.0.0.7:80").expect("an address");
+        assert_eq!(plain.to_registration(), b"10.0.0.7:80");
+
+        let tagged = Instance { tags: vec!["a=1,b".to_owned()], ..plain };
+        let mut drained = tagged.clone();
+        drained.drain("new card");
+        assert_eq!(Instance::parse(&drained.to_registration()), Some(tagged));
+    }
+
+    #[test]
+    fn a_drain_replaces_an_earlier_reason_but_not_a_failure() {
+        let mut working = Instance::default();
+        working.drain("first");
+        working.drain("second");
+        assert_eq!(working.error, "drained: second");
+        assert!(working.checks.is_empty());
+
+        let mut failing =
+            Instance { healthy: false, error: "refused".to_owned(), ..Instance::default() };
+        failing.drain("repair");
+        assert_eq!(failing.error, "refused");
+        assert_eq!(failing.checks[0].status, Status::Critical);
     }
 
     #[test]

@@ -66,7 +66,7 @@ use self::peer_rpc::PeerRpcs;
 pub(crate) use self::requests::internal_keys;
 pub use self::requests::range::RangeReader;
 pub use self::requests::watches::{WatchId, WatchRequest, WatchStream};
-pub(crate) use self::waiting::Waiters;
+pub use self::waiting::Waiters;
 use self::waiting::Wakeups;
 pub use self::watches::{SharedEvent, WatchEvent, WatchMessage, WatchUpdate};
 use crate::board::data_dir::DataDir;

@@ -18,21 +18,21 @@ use super::{Engine, OnDrop};
 /// The tasks that wait for a change of some state, like a condition variable. The owner of the
 /// state calls `wake_all` after each change.
 #[derive(Default)]
-pub(crate) struct Waiters {
+pub struct Waiters {
     /// Each wait has one entry, however often it is polled, and removes it when it ends.
     wakers: RefCell<BTreeMap<u64, Waker>>,
     next_id: Cell<u64>,
 }
 
 impl Waiters {
-    pub(crate) fn wake_all(&self) {
+    pub fn wake_all(&self) {
         for waker in self.wakers.take().into_values() {
             waker.wake();
         }
     }
 
     /// Checks `condition` now and after each `wake_all`, until it holds. Cancel-safe.
-    pub(crate) async fn wait_until(&self, mut condition: impl FnMut() -> bool) {
+    pub async fn wait_until(&self, mut condition: impl FnMut() -> bool) {
         self.wait_for(|| condition().then_some(())).await;
     }
 

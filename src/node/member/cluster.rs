@@ -2,6 +2,7 @@
 //! covers keys, leases and the member list.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use solder_base::types::{
@@ -12,7 +13,7 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::Code;
 use solder_core::store::RevRecord;
 
-use super::{Member, OwnLease, WatchId, WatchStream, changes_after};
+use super::{Member, MemberInfo, OwnLease, WatchId, WatchStream, changes_after};
 use crate::engine::internal_keys::expect_txn;
 
 /// The id of the single watch on a stream returned by `Cluster::follow`.
@@ -156,6 +157,28 @@ impl Cluster {
         self.member.engine.wait_on_ticks(has_changed).await;
     }
 
+    /// The members according to this board.
+    pub fn members(&self) -> Vec<MemberInfo> {
+        self.member.membership().local_members()
+    }
+
+    /// A hash of the members' IDs, names and URLs. It detects changes without copying them.
+    pub fn members_hash(&self) -> u64 {
+        let table = self.member.engine.member_table();
+
+        let mut hasher = DefaultHasher::new();
+        for id in self.member.engine.membership().members() {
+            let row = table.latest_row(id).map(|row| (&row.name, &row.peer_urls, &row.client_urls));
+            (id, row).hash(&mut hasher);
+        }
+        hasher.finish()
+    }
+
+    /// Waits until a condition on this member's state holds. Checks once per tick.
+    pub async fn wait_on_ticks(&self, condition: impl FnMut() -> bool) {
+        self.member.engine.wait_on_ticks(condition).await;
+    }
+
     /// The name and the peer URLs of each member.
     pub async fn peer_urls(&self) -> Result<Vec<(String, Vec<String>)>, Error> {
         let linearizable = false;
@@ -208,6 +231,54 @@ impl Cluster {
     /// Reads from the local store, including keys that are hidden from clients.
     pub async fn read_hidden(&self, range: KeyRange) -> Result<Vec<RevRecord>, Error> {
         self.member.engine.read_hidden(range).await
+    }
+
+    /// The newest revision that this member has applied.
+    pub fn revision(&self) -> Revision {
+        self.member.engine.revision()
+    }
+
+    /// Reads visible or hidden ranges from the local store, all at the returned revision.
+    pub async fn read_ranges(
+        &self,
+        ranges: &[KeyRange],
+    ) -> Result<(Vec<RevRecord>, Revision), Error> {
+        loop {
+            match self.try_read_ranges(ranges).await {
+                // The revision was compacted between two ranges.
+                Err(Error::Compacted(_)) => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn try_read_ranges(
+        &self,
+        ranges: &[KeyRange],
+    ) -> Result<(Vec<RevRecord>, Revision), Error> {
+        let newest = Revision(0);
+        let mut revision = newest;
+        let mut all_rows = Vec::new();
+
+        for range in ranges {
+            let (rows, current) =
+                self.member.engine.read_hidden_at(range.clone(), revision).await?;
+            all_rows.extend(rows);
+            if revision == newest {
+                revision = current;
+            }
+        }
+        Ok((all_rows, revision))
+    }
+
+    /// A stream of the changes to visible or hidden ranges after this revision. Each range has its
+    /// own messages, so the ranges are consistent with each other only when the stream is `synced`.
+    pub fn watch_ranges(&self, ranges: &[KeyRange], revision: Revision) -> WatchStream {
+        let mut stream = self.member.watch_stream();
+        for (id, range) in (0..).zip(ranges) {
+            stream.create_internal(WatchId(id), changes_after(range.clone(), revision));
+        }
+        stream
     }
 
     /// Applies the operations atomically. They may change keys that are hidden from clients.
@@ -297,7 +368,7 @@ impl Cluster {
     }
 
     /// Returns a tracker for a lease that the caller keeps alive. Nothing is granted yet.
-    pub fn own_lease(&self, ttl: Duration) -> OwnLease {
-        OwnLease::new(self.clone(), ttl)
+    pub fn own_lease(&self) -> OwnLease {
+        OwnLease::new(self.member.clone())
     }
 }

@@ -42,7 +42,7 @@ pub use crate::engine::member_table::MemberInfo;
 pub use crate::engine::opened::OpenedMember;
 pub use crate::engine::{
     Applied, DiskLatency, FatalError, MemberMetrics, PING_INTERVAL, RangeReader, SharedEvent,
-    Trace, WatchEvent, WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate,
+    Trace, Waiters, WatchEvent, WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate,
 };
 use crate::health::Health;
 use crate::join::Joining;

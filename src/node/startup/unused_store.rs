@@ -37,7 +37,7 @@ const REGISTRY: &[u8] = b"/_etcd/registry/";
 /// Part of a registry key, between the token and the board's id.
 const MEMBERS_SEGMENT: &[u8] = b"/members/";
 
-/// `services/web/kitchen` is written by the board kitchen.
+/// `services/web/kitchen` and `services/web/kitchen/ID` are written by the board kitchen.
 const SERVICES: &[u8] = b"services/";
 
 /// Leases without keys are ignored up to this TTL. Such a lease either held this board's devices or
@@ -223,8 +223,8 @@ fn is_self_description(key: &[u8], own: OwnKeyFilter<'_>) -> bool {
     let Some(service) = key.strip_prefix(SERVICES) else {
         return own.devices.is_written_by(key, own.board);
     };
-    let last_segment = service.rsplit(|byte| *byte == b'/').next();
-    last_segment == Some(own.board.as_bytes())
+    let board = service.split(|byte| *byte == b'/').nth(1);
+    board == Some(own.board.as_bytes())
 }
 
 #[cfg(test)]
@@ -281,6 +281,7 @@ mod tests {
             "/_etcd/registry/4567/_config/size",
             "devices/hall",
             "services/web/hall",
+            "services/web/hall/web-2",
         ] {
             assert_eq!(evidence_of_use(key), None, "{key}");
         }
@@ -292,6 +293,7 @@ mod tests {
             ("a", "clients"),
             ("devices/attic", "clients"),
             ("services/web/nas", "clients"),
+            ("services/web/nas/hall", "clients"),
             ("/_solder", "clients"),
             ("/_etcd/registry", "clients"),
             ("/_etcd/registry/4567/members/1", "other boards"),

@@ -16,7 +16,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use solder_base::types::{Error, KeyRev, Revision, is_private};
+use solder_base::types::{Error, KeyRev, Revision};
 use solder_core::store::{ReadError, RevRecord, SliceLimits, Store, StoreError};
 use solder_core::watch::{KeyInterest, Scan};
 
@@ -100,8 +100,8 @@ impl WatchFeed {
         Ok(())
     }
 
-    /// Adds events to the report. Reading stopped at `next`, possibly within a revision, so only the
-    /// revisions before it are complete.
+    /// Adds events to the report. Reading stopped at `next`, possibly within a revision, so only
+    /// the revisions before it are complete.
     fn add_whole_revisions(&mut self, mut events: Vec<RawEvent>, next: KeyRev) {
         let last_complete = Revision(next.main.0 - 1);
         let complete_len = events.partition_point(|event| event.record.rev.main <= last_complete);
@@ -145,21 +145,19 @@ impl HistoryReader<'_> {
         limits: SliceLimits,
     ) -> Result<(Vec<RawEvent>, KeyRev), ReadError> {
         let end = KeyRev { main: self.store.revision().next(), sub: 0 };
-        let Some(range) = &self.interest.events else { return Ok((Vec::new(), end)) };
+        if self.interest.is_empty() {
+            return Ok((Vec::new(), end));
+        }
 
         let slice = if self.include_compacted {
-            self.store.history_pinned(from, range, limits)?
+            self.store.history_pinned(from, self.interest, limits)?
         } else {
-            self.store.history(from, range, limits)?
+            self.store.history(from, self.interest, limits)?
         };
 
         let mut events = Vec::with_capacity(slice.events.len());
         let mut bytes = 0;
         for record in slice.events {
-            // Private keys are hidden from clients, and only clients watch.
-            if is_private(&record.key) {
-                continue;
-            }
             // Return at least one event, so that the caller makes progress.
             if bytes > 0 && bytes >= limits.bytes {
                 return Ok((events, record.rev));

@@ -4,7 +4,8 @@ use std::rc::Rc;
 
 use solder_base::types::{
     Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange,
-    LeaseId, Outcome, PutRequest, RangeAt, RangeRequest, TxnOp, TxnOutcome, TxnRequest, from_hex,
+    LeaseId, Outcome, PutRequest, RangeAt, RangeRequest, Revision, TxnOp, TxnOutcome, TxnRequest,
+    from_hex,
 };
 use solder_core::store::{RangeCursor, RevRecord};
 
@@ -25,10 +26,23 @@ impl Engine {
         self: &Rc<Self>,
         range: KeyRange,
     ) -> Result<Vec<RevRecord>, Error> {
-        let request = RangeRequest { range, ..RangeRequest::default() };
+        let (rows, _) = self.read_hidden_at(range, Revision(0)).await?;
+        Ok(rows)
+    }
+
+    /// Like `read_hidden`, but reads at `revision` unless that is 0. Also returns the store's
+    /// current revision.
+    pub(crate) async fn read_hidden_at(
+        self: &Rc<Self>,
+        range: KeyRange,
+        revision: Revision,
+    ) -> Result<(Vec<RevRecord>, Revision), Error> {
+        let request = RangeRequest { range, revision, ..RangeRequest::default() };
         let serializable = true;
         let reader = RangeReader::begin(self, request, serializable, cursor_with_hidden).await?;
-        reader.collect_matching(|_| true).await
+
+        let current_revision = reader.revision();
+        Ok((reader.collect_matching(|_| true).await?, current_revision))
     }
 
     /// Applies `ops` if all comparisons hold, and returns whether they did.

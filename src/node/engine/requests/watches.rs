@@ -60,7 +60,12 @@ impl WatchStream {
     /// `PrivateKeys` if the whole range is hidden from clients.
     pub fn create(&mut self, id: WatchId, request: WatchRequest) -> Result<(), Error> {
         request.range.visible()?;
+        self.create_internal(id, request);
+        Ok(())
+    }
 
+    /// Like `create`, but the watch of a range that is wholly hidden receives its hidden keys.
+    pub(crate) fn create_internal(&mut self, id: WatchId, request: WatchRequest) {
         if request.progress_notify.is_some() {
             // Update the hub's clock, so that the first interval starts now and not at the last
             // iteration (*turn*) of the engine's event loop.
@@ -69,7 +74,6 @@ impl WatchStream {
         }
 
         self.engine.with_core(|core| core.watches.hub.create(self.stream, id, request));
-        Ok(())
     }
 
     /// Cancels a watch. Returns whether it existed.
@@ -237,7 +241,7 @@ fn measure_slice(
     size: EventSize,
 ) -> Result<(u64, KeyRev), ReadError> {
     let prev = if watch.prev_kv { Some(watch.range.clone()) } else { None };
-    let interest = KeyInterest { events: Some(watch.range.clone()), prev };
+    let interest = KeyInterest { events: Some(watch.range.clone()), prev, private: None };
     let (events, next) = read_remaining(store, &interest, from)?;
 
     let mut bytes = 0;
