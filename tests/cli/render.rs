@@ -78,6 +78,22 @@ impl Site {
 }
 
 #[test]
+fn templates_list_all_services_with_ids_and_free_form_tags() {
+    let site = Site::new(
+        "{% for name, all in services().items() %}{{ name }}:\
+         {% for one in all %} {{ one.id }}{{ one.tags | json }}{% endfor %};{% endfor %}\
+         {{ self.services['web-2'].port }}",
+    );
+    site.put("services/db/shed", r#"{"addresses":["10.0.0.3"],"healthy":false}"#);
+    site.put("services/web/hall", r#"{"addresses":["10.0.0.2"],"tags":["traefik.enable=true"]}"#);
+    site.put("services/web/kitchen/web-2", "10.0.0.1:82");
+    site.put("services/not a word/hall", "10.0.0.2:80");
+
+    let text = site.board.ok(&["render", &site.path("in.j2").to_string_lossy(), "-"]);
+    assert_eq!(text, r#"db:;web: web["traefik.enable=true"] web-2[];82"#);
+}
+
+#[test]
 fn templates_read_keys_and_services_and_quote_them() {
     let site = Site::new("");
     for (key, value) in [

@@ -5,6 +5,8 @@ use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::process::Stdio;
 
+use serde_json::{Value, json};
+
 use super::board::Board;
 use super::lamp::PATIENCE;
 use crate::support::server::{Server, free_address};
@@ -41,7 +43,7 @@ fn a_service_outlives_its_board() {
     wait_for_output(&board, &["service", "resolve", "web"], |status, _| status == 0);
     let listed = board.ok(&["service", "list"]);
     let json = board.ok(&["service", "list", "-w", "json"]);
-    let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
+    let json: Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!(json["web"].as_object().map(serde_json::Map::len), Some(1), "{json}");
     assert!(
         listed.contains(" healthy")
@@ -80,7 +82,7 @@ fn the_status_tells_what_has_failed() {
         "{overview}"
     );
     let (status, json, _) = board.run(&["status", "-w", "json"]);
-    let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
+    let json: Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!((status, json["services"][0]["instance"]["healthy"].as_bool()), (1, Some(false)));
 }
 
@@ -115,7 +117,7 @@ fn a_wrong_description_is_refused_before_the_command_starts() {
     let board = board();
     for (flags, expected) in [
         (["job", "--port", "99999"], "port: 99999 is too large"),
-        (["my job", "--port", "80"], "letters, digits and '-'"),
+        (["my job", "--port", "80"], "not a valid name"),
         (["job", "--interval", "1m"], "Omit --interval"),
     ] {
         let command = [&["service", "run"][..], &flags, &["--", "echo", "started"]].concat();
@@ -168,4 +170,117 @@ fn repeating_a_request_retries_a_failed_save() {
     std::fs::remove_dir(&file).expect("unblock the file");
     board.refused(&remove);
     assert!(!is_saved());
+}
+
+/// Adds an instance of `web` that needs no listener.
+fn add_web(board: &Board, id: &str, flags: &[&str]) {
+    board.ok(&[&["service", "add", "web", "--check=off", "--id", id], flags].concat());
+}
+
+/// Waits until `service resolve web` prints exactly these ports.
+fn wait_for_ports(board: &Board, flags: &[&str], ports: &[&str]) {
+    wait_for_output(board, &[&["service", "resolve", "web"], flags].concat(), |_, output| {
+        output.lines().filter_map(|line| line.rsplit(':').next()).eq(ports.iter().copied())
+    });
+}
+
+#[test]
+fn names_tags_and_metadata_keep_what_was_typed() {
+    let board = board();
+    let tags = ["--tag=1.2.3", "--tag=entrypoints=web,secure", "--tag=V2,blue"];
+    let meta = ["--meta=base=dc=home,dc=lan", "--meta=a=1,b=2"];
+    board.ok(&[&["service", "add", "Node_Exporter"][..], &tags, &meta].concat());
+
+    wait_for_output(&board, &["service", "list"], |_, output| output.contains("Node_Exporter"));
+    let listing: Value =
+        serde_json::from_str(&board.ok(&["service", "list", "-w", "json"])).expect("JSON");
+    let instances = listing["node_exporter"].as_object().expect("instances");
+    let instance = instances.values().next().expect("an instance");
+
+    assert_eq!(instance["tags"], json!(["1.2.3", "entrypoints=web,secure", "V2", "blue"]));
+    assert_eq!(instance["meta"], json!({"base": "dc=home,dc=lan", "a": "1", "b": "2"}));
+}
+
+#[test]
+fn instances_on_one_board_are_selected_by_tag_and_id() {
+    let board = board();
+    add_web(&board, "web", &["--port=81", "--tag=blue"]);
+    add_web(&board, "a/b & ü", &["--port=82", "--tag=blue", "--tag=v2"]);
+
+    wait_for_ports(&board, &["--tag=BLUE"], &["81", "82"]);
+    wait_for_ports(&board, &["--tag=blue", "--tag=v2"], &["82"]);
+    assert!(board.refused(&["service", "resolve", "web", "--tag=v3"]).contains("with the tag v3"));
+
+    board.ok(&["service", "remove", "web", "--id=a/b & ü"]);
+    wait_for_ports(&board, &[], &["81"]);
+}
+
+#[test]
+fn a_heartbeat_instance_reports_its_own_failure() {
+    let board = board();
+    board.ok(&["service", "add", "job", "--id=nightly", "--check=heartbeat", "--interval=1h"]);
+
+    board.ok(&["service", "pass", "job", "--id=nightly"]);
+    board.ok(&["service", "resolve", "job", "--wait=1m"]);
+
+    board.ok(&["service", "fail", "job", "--id=nightly", "--reason=disk full"]);
+    wait_for_output(&board, &["service", "list"], |_, output| output.contains("disk full"));
+}
+
+#[test]
+fn resolve_waits_for_the_server_and_then_for_the_service() {
+    let mut board = board();
+    let (status, _, errors) = board.run(&["service", "resolve", "web", "--wait", "1s"]);
+    assert!(status == 1 && errors.contains("timed out after 1s"), "{errors}");
+
+    let (status, _, errors) = board.run(&["service", "resolve", "a b", "--wait"]);
+    assert!(status == 128 && errors.contains("not a valid name"), "{errors}");
+
+    board.0.kill();
+    let mut resolve = board.command(&["service", "resolve", "web", "--wait=2m"]);
+    let waiting = resolve.spawn().expect("the command starts");
+    board.0.start();
+    add_web(&board, "web", &["--port=81"]);
+
+    let output = waiting.wait_with_output().expect("the command exits");
+    assert!(output.status.success() && output.stdout.ends_with(b":81\n"), "{output:?}");
+}
+
+#[test]
+fn drains_select_an_instance_a_service_or_a_board_and_survive_a_restart() {
+    let mut board = Board(Server::with(&["--no-mdns", "--name=hall"]));
+    add_web(&board, "web", &["--port=81"]);
+    add_web(&board, "web-2", &["--port=82"]);
+    wait_for_ports(&board, &[], &["81", "82"]);
+
+    let (status, _, errors) = board.run(&["service", "drain"]);
+    assert!(status == 128 && errors.contains("--board"), "{errors}");
+    assert!(board.refused(&["service", "drain", "wbe"]).contains("wbe"));
+    assert!(board.refused(&["service", "drain", "--board=attic"]).contains("attic"));
+
+    board.ok(&["service", "drain", "web-2", "--reason=new version"]);
+    assert!(board.ok(&["service", "list"]).contains("drained: new version"));
+    wait_for_output(&board, &["status"], |_, output| output.contains("instances: 1 drained\n"));
+
+    board.0.kill();
+    board.0.start();
+    wait_for_ports(&board, &[], &["81"]);
+
+    board.ok(&["service", "drain", "--board=hall"]);
+    assert!(board.ok(&["service", "undrain", "web"]).contains("whole board is still drained"));
+    assert!(board.refused(&["service", "resolve", "web"]).contains("is drained"));
+
+    board.ok(&["service", "undrain", "--board=hall"]);
+    wait_for_ports(&board, &[], &["81", "82"]);
+}
+
+#[test]
+fn the_list_shows_a_singleton_that_runs_nowhere() {
+    let board = Board(Server::with(&["--no-mdns", "--name=hall"]));
+    board.ok(&["put", "singleton/.boards/pihole.service/hall", "the check failed"]);
+
+    wait_for_output(&board, &["service", "list", "pihole"], |_, output| {
+        output.contains("not running (singleton): hall: the check failed")
+    });
+    assert!(!board.ok(&["service", "list", "web"]).contains("pihole"));
 }

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use solder_client::client::{ClientError, ErrorKind};
 use solder_client::rpc::{Condition, conditions};
+use solder_edge::services::SingletonState;
 use solder_server::api::summarize;
 
 use crate::support::systemd::server_down;
@@ -20,6 +21,7 @@ struct StatusOverview {
     boards: Vec<BoardStatus>,
     devices: Option<Vec<Value>>,
     services: Option<Vec<Value>>,
+    singletons: Option<Vec<SingletonState>>,
 }
 
 /// One board, as the server's `api/overview/boards.rs` encodes it.
@@ -108,8 +110,19 @@ impl StatusOverview {
         print_totals(&mut output, devices.len(), "device", &states);
 
         let services = self.services.as_ref().map_or(0, Vec::len);
-        let down = [(self.count(conditions::SERVICE_DOWN), "down")];
-        print_totals(&mut output, services, "service instance", &down);
+        let is_drained = |item: &&Value| item["instance"]["drained"].is_string();
+        let drained = self.services.iter().flatten().filter(is_drained).count();
+        let states = [(self.count(conditions::SERVICE_DOWN), "down"), (drained, "drained")];
+        print_totals(&mut output, services, "service instance", &states);
+
+        for singleton in self.singletons.iter().flatten() {
+            let state = match &singleton.holder {
+                _ if !singleton.is_running => "not running".to_owned(),
+                Some(holder) => format!("running on {holder}"),
+                None => "running".to_owned(),
+            };
+            output.single_line(format_args!("singleton {}: {state}", singleton.unit));
+        }
 
         for Condition { code, severity, subject, details, fix, .. } in &self.conditions {
             output.line("");

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use solder_base::types::AuthState;
-use solder_edge::services::{Instance, parse_key};
+use solder_edge::services::{Instance, InstanceId, parse_instance_key};
 use solder_node::startup::{ClusterSummary, InheritedTokens};
 use solder_server::config::Settings;
 
@@ -231,11 +231,11 @@ impl RestoreOutcome<'_> {
         }
 
         let commands = self.backup.contents.keys.values().filter_map(|record| {
-            let (service, board) = parse_key(&record.key)?;
-            let is_missing =
-                board == self.name && !self.settings.services.services.contains_key(service);
-            let port = Instance::parse(&record.value)?.port;
-            is_missing.then(|| format!("\n  solder service add {service} --port {port}"))
+            let (id, board) = parse_instance_key(&record.key)?;
+            let instance = Instance::parse(&record.value)?;
+            let is_configured =
+                instance.singleton || self.settings.services.services.contains_key(&id.id);
+            (board == self.name && !is_configured).then(|| add_command(&id, &instance))
         });
         let commands: String = commands.collect();
         if !commands.is_empty() {
@@ -245,6 +245,18 @@ impl RestoreOutcome<'_> {
             );
         }
     }
+}
+
+/// Returns the command that registers an instance, on a new line.
+fn add_command(id: &InstanceId, instance: &Instance) -> String {
+    let mut command = format!("\n  solder service add {}", id.service);
+    if !id.is_default() {
+        command += &format!(" --id '{}'", id.id.replace('\'', r"'\''"));
+    }
+    if instance.port > 0 {
+        command += &format!(" --port {}", instance.port);
+    }
+    command
 }
 
 fn user_names(auth: &AuthState) -> Vec<String> {

@@ -1,15 +1,17 @@
 //! The HTTP requests that register a service with the board on which this command runs.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use serde_json::json;
+use solder_base::input::percent_encode;
 use solder_base::system::is_own_address;
 use solder_client::client::{Endpoint, PlainRequest, send_plain};
-use solder_edge::services::{Instance, validate_name};
+use solder_edge::services::{Instance, InstanceId};
 
 use super::address_text;
+use super::description::Description;
 use crate::support::systemd::server_down;
 use crate::{CliError, CliResult, Session, print_line};
 
@@ -44,42 +46,86 @@ impl LocalBoard<'_> {
         }
     }
 
-    pub(super) async fn add(
-        &self,
-        service: &str,
-        settings: &BTreeMap<String, String>,
-    ) -> CliResult {
-        let body = serde_json::to_string(settings).expect("texts");
-        self.request("PUT", service, "", &body).await?;
+    /// Picks the first endpoint that responds, for a request that any board can handle.
+    pub(super) async fn any(session: &Session) -> CliResult<LocalBoard<'_>> {
+        let timeout = session.client.options().command_timeout;
+        let mut failure = CliError::usage("no endpoint is given");
+
+        for endpoint in session.endpoints() {
+            let board = LocalBoard { endpoint, timeout };
+            match board.exchange("GET", "/version", "").await {
+                Ok(_) => return Ok(board),
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    pub(super) async fn name(&self) -> CliResult<String> {
+        self.send("GET", "/self/board", "").await
+    }
+
+    /// Fails if the server is older than 0.3, and so would reject or misread `feature`.
+    pub(super) async fn require_support(&self, feature: &str) -> CliResult {
+        let (status, _) = self.exchange("GET", "/drains", "").await?;
+        if status == 404 {
+            return Err(CliError::other(format!(
+                "{} does not support {feature}. Upgrade it to Solder 0.3 or later",
+                self.endpoint
+            )));
+        }
         Ok(())
     }
 
-    pub(super) async fn send_heartbeat(&self, service: &str) -> CliResult {
-        self.request("PUT", service, "/pass", "").await?;
+    pub(super) async fn add(&self, description: &Description) -> CliResult {
+        let body = match description.definition.released_pairs() {
+            Some(pairs) => json!(pairs).to_string(),
+            None => {
+                self.require_support("this service's name or options").await?;
+                description.json.to_string()
+            }
+        };
+
+        self.send("PUT", &format!("/services/{}", description.definition.name), &body).await?;
         Ok(())
     }
 
-    /// Removes a service, and returns the board's confirmation.
-    pub(super) async fn remove(&self, service: &str) -> CliResult<String> {
-        self.request("DELETE", service, "", "").await
+    pub(super) async fn send_heartbeat(&self, id: &InstanceId) -> CliResult {
+        self.request("PUT", id, "/pass", "").await?;
+        Ok(())
     }
 
-    /// Like `remove`, but keeps a permanent service of the same name.
-    pub(super) async fn remove_temporary(&self, service: &str) -> CliResult<String> {
-        self.request("DELETE", service, "?temporary", "").await
+    pub(super) async fn report_failure(&self, id: &InstanceId, reason: &str) -> CliResult {
+        self.request("PUT", id, "/fail", reason).await?;
+        Ok(())
+    }
+
+    /// Removes an instance, and returns the board's confirmation.
+    pub(super) async fn remove(&self, id: &InstanceId) -> CliResult<String> {
+        self.request("DELETE", id, "", "").await
+    }
+
+    /// Like `remove`, but keeps a permanent instance with the same ID.
+    pub(super) async fn remove_temporary(&self, id: &InstanceId) -> CliResult<String> {
+        self.request("DELETE", id, "?temporary", "").await
     }
 
     /// Waits for the first health check and prints its result.
-    pub(super) async fn print_first_check(&self, service: &str) -> CliResult {
-        let name = validate_name(service).map_err(CliError::usage)?;
-        let board = self.send("GET", "/self/board", "").await?;
+    pub(super) async fn print_first_check(&self, id: &InstanceId) -> CliResult {
+        let name = &id.id;
+        let path = format!("/self/services/{}", percent_encode(name, &[]));
+        let board = self.name().await?;
 
         let started = Instant::now();
         while started.elapsed() < FIRST_CHECK_TIMEOUT {
-            let own = self.send("GET", &format!("/self/services/{name}"), "").await;
+            let own = self.send("GET", &path, "").await;
             if let Some(instance) = own.ok().and_then(|text| Instance::parse(text.as_bytes())) {
                 return print_line(if instance.healthy {
                     format!("{name} is served by {board} at {}", address_text(&instance))
+                } else if instance.drained.is_some() {
+                    format!(
+                        "{name} was added to {board}, but is drained. See `solder service list`"
+                    )
                 } else {
                     format!("{name} was added to {board}, but is unhealthy: {}", instance.error)
                 });
@@ -92,20 +138,40 @@ impl LocalBoard<'_> {
         ))
     }
 
-    /// Sends a request about a service. Returns the body of a successful response.
+    /// Sends a request about an instance. Returns the body of a successful response.
     /// `suffix` is appended to the path `/services/NAME`. `suffix` and `body` may be empty.
     async fn request(
         &self,
         method: &str,
-        service: &str,
+        id: &InstanceId,
         suffix: &str,
         body: &str,
     ) -> CliResult<String> {
-        let name = validate_name(service).map_err(CliError::usage)?;
-        self.send(method, &format!("/services/{name}{suffix}"), body).await
+        let mut path = format!("/services/{}{suffix}", id.service);
+        if !id.is_default() {
+            self.require_support("--id").await?;
+            let separator = if path.contains('?') { '&' } else { '?' };
+            path += &format!("{separator}id={}", percent_encode(&id.id, &[]));
+        }
+        self.send(method, &path, body).await
     }
 
-    async fn send(&self, method: &str, path: &str, body: &str) -> CliResult<String> {
+    /// Returns the body of a successful response.
+    pub(super) async fn send(&self, method: &str, path: &str, body: &str) -> CliResult<String> {
+        let (status, text) = self.exchange(method, path, body).await?;
+        match status {
+            200 => Ok(text),
+            // The generic response for an unknown path, as opposed to an error about this service.
+            404 if text.starts_with("404") => Err(CliError::other(format!(
+                "{} runs a version of Solder without services",
+                self.endpoint
+            ))),
+            _ => Err(CliError::other(text)),
+        }
+    }
+
+    /// Returns the status and the body of any response.
+    async fn exchange(&self, method: &str, path: &str, body: &str) -> CliResult<(u16, String)> {
         let request = PlainRequest { method, path, content_type: "application/json", body };
         let response = send_plain(self.endpoint, request, self.timeout).await.map_err(|error| {
             if error.kind().is_server_certificate() {
@@ -116,14 +182,6 @@ impl LocalBoard<'_> {
         })?;
 
         let text = String::from_utf8_lossy(&response.body).trim_end().to_owned();
-        match response.status {
-            200 => Ok(text),
-            // The generic response for an unknown path, as opposed to an error about this service.
-            404 if text.starts_with("404") => Err(CliError::other(format!(
-                "{} runs a version of Solder without services",
-                self.endpoint
-            ))),
-            _ => Err(CliError::other(text)),
-        }
+        Ok((response.status, text))
     }
 }

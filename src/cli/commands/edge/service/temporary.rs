@@ -4,7 +4,6 @@
 //! An invalid description is rejected before the command starts. Later errors from the board do not
 //! stop the command, which may need to run while the server restarts.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::Command as Process;
@@ -12,9 +11,8 @@ use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::future::or;
-use solder_edge::services::{Service, validate_name};
 
-use super::ServiceArgs;
+use super::description::{Description, ServiceArgs};
 use super::local_board::LocalBoard;
 use crate::{CliError, CliResult, Session, child, go};
 
@@ -22,12 +20,8 @@ use crate::{CliError, CliResult, Session, child, go};
 /// are missed.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(super) async fn run(
-    description: ServiceArgs,
-    command: &[OsString],
-    session: &Session,
-) -> CliResult {
-    let settings = heartbeat_settings(&description)?;
+pub(super) async fn run(args: ServiceArgs, command: &[OsString], session: &Session) -> CliResult {
+    let description = describe_with_heartbeat(&args)?;
     let board = LocalBoard::find(session).await?;
 
     // On a stop signal, wait for the command to exit, so that the service can be removed
@@ -35,10 +29,10 @@ pub(super) async fn run(
     let mut signals = child::stop_signals()?;
     let (_, exit) = child::spawn(Process::new(&command[0]).args(&command[1..]), &mut signals)?;
 
-    let status = or(exit, keep_registered(&board, &description.service, &settings)).await;
+    let status = or(exit, keep_registered(&board, &description)).await;
 
     // Ignore errors: if the server has stopped, it has already dropped the temporary service.
-    let _ = board.remove_temporary(&description.service).await;
+    let _ = board.remove_temporary(&description.id).await;
     match status {
         Ok(status) if status.success() => Ok(()),
         // Exit as a shell would: with the command's status, or 128 plus the signal number.
@@ -50,8 +44,8 @@ pub(super) async fn run(
 }
 
 /// Builds and validates the settings of a temporary service with a heartbeat check.
-fn heartbeat_settings(description: &ServiceArgs) -> CliResult<BTreeMap<String, String>> {
-    let ServiceArgs { check, interval, timeout, failures, .. } = description;
+fn describe_with_heartbeat(args: &ServiceArgs) -> CliResult<Description> {
+    let ServiceArgs { check, interval, timeout, failures, .. } = args;
     let given =
         [("check", check), ("interval", interval), ("timeout", timeout), ("failures", failures)];
     if let Some((flag, _)) = given.iter().find(|(_, value)| value.is_some()) {
@@ -67,21 +61,11 @@ fn heartbeat_settings(description: &ServiceArgs) -> CliResult<BTreeMap<String, S
         ("interval", &*interval),
         ("failures", "3"),
     ];
-    let pairs = description.pairs(&extra);
-
-    validate_name(&description.service).map_err(CliError::usage)?;
-    // `false`: the description is not from the board's config file, so it may not name a check
-    // program.
-    Service::parse(&pairs, false).map_err(CliError::usage)?;
-    Ok(pairs)
+    args.describe(&extra).map_err(CliError::usage)
 }
 
 /// Registers a temporary service and sends its heartbeats. Never returns.
-async fn keep_registered<T>(
-    board: &LocalBoard<'_>,
-    service: &str,
-    settings: &BTreeMap<String, String>,
-) -> T {
+async fn keep_registered<T>(board: &LocalBoard<'_>, description: &Description) -> T {
     let mut is_added = false;
     let mut last_printed = String::new();
 
@@ -89,11 +73,11 @@ async fn keep_registered<T>(
         // A restarted server forgets temporary services, so register again if the heartbeat
         // fails.
         if is_added {
-            is_added = board.send_heartbeat(service).await.is_ok();
+            is_added = board.send_heartbeat(&description.id).await.is_ok();
         }
 
         if !is_added {
-            match board.add(service, settings).await {
+            match board.add(description).await {
                 Ok(()) => is_added = true,
                 Err(error) if error.line() == last_printed => {}
                 Err(error) => {

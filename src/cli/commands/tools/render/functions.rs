@@ -3,12 +3,13 @@
 //! Each function reads keys through the `KeyReader`. It passes its result through the
 //! `LineTracker`, which keeps stored line breaks from adding lines to the output.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use minijinja::value::{Enumerator, Kwargs, Object, Serde};
+use minijinja::value::{Enumerator, Kwargs, Object, Serde, from_args};
 use minijinja::{Environment, Error, ErrorKind, Value};
 use serde_json::json;
-use solder_edge::services::{Instance, SERVICES_PREFIX, parse_key};
+use solder_edge::services::{Instance, InstanceId, SERVICES_PREFIX, parse_instance_key};
 
 use super::filters::{BYTE_ORDER_MARK, is_word, require_defined, template_error};
 use super::lines::LineTracker;
@@ -18,7 +19,7 @@ use crate::go;
 
 /// An instance of a service, with the names from its key.
 struct NamedInstance {
-    service: String,
+    id: InstanceId,
     board: String,
     instance: Instance,
 }
@@ -28,7 +29,9 @@ struct NamedInstance {
 enum InvalidInstance {
     #[error("the board name is not valid")]
     BoardName,
-    #[error("a tag is not a single word")]
+    #[error("the service name is not a single word")]
+    ServiceName,
+    #[error("a tag has a control character")]
     Tag,
     #[error("its value must be IP:PORT, or JSON with `addresses` and valid fields such as `port`")]
     Value,
@@ -42,20 +45,23 @@ impl NamedInstance {
         value: &[u8],
         reader: &mut KeyReader,
     ) -> Result<NamedInstance, InvalidInstance> {
-        let (service, board) = parse_key(key).ok_or(InvalidInstance::BoardName)?;
+        let (id, board) = parse_instance_key(key).ok_or(InvalidInstance::BoardName)?;
+        if !is_word(&id.service) {
+            return Err(InvalidInstance::ServiceName);
+        }
         if !is_word(board) && !reader.is_member(board) {
             return Err(InvalidInstance::BoardName);
         }
 
         let instance = Instance::parse(value).ok_or(InvalidInstance::Value)?;
-        if !instance.tags.iter().all(|tag| is_word(tag)) {
+        if instance.tags.iter().any(|tag| tag.contains(char::is_control)) {
             return Err(InvalidInstance::Tag);
         }
         if instance.healthy && instance.socket_addr().is_none() {
             return Err(InvalidInstance::Value);
         }
 
-        Ok(NamedInstance { service: service.to_owned(), board: board.to_owned(), instance })
+        Ok(NamedInstance { id, board: board.to_owned(), instance })
     }
 }
 
@@ -87,7 +93,12 @@ impl RenderContext {
         jinja.add_function("keys", move |prefix: &str| context.keys(&[&context.unmark(prefix)]));
 
         let context = self.clone();
-        jinja.add_function("services", move |name: &str, tag: Option<&str>| {
+        jinja.add_function("services", move |args: &[Value]| {
+            // An undefined name must be an error, and not select all services.
+            if args.is_empty() {
+                return context.all_services();
+            }
+            let (name, tag): (&str, Option<&str>) = from_args(args)?;
             context.services(name, tag)
         });
 
@@ -145,28 +156,39 @@ impl RenderContext {
 
     /// `services(NAME, TAG)`: the healthy instances, sorted by board name.
     fn services(&self, name: &str, tag: Option<&str>) -> Result<Value, Error> {
-        let has_tag = |instance: &Instance| {
-            tag.is_none_or(|tag| instance.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)))
-        };
+        let has_tag = |instance: &Instance| tag.is_none_or(|tag| instance.has_tag(tag));
         let start = format!("{}/", self.unmark(name).to_ascii_lowercase());
-        let instances = self.instances(&start, "")?;
+        let instances = self.instances(&start, None)?;
 
         let values = instances
             .iter()
             .filter(|named| named.instance.healthy && has_tag(&named.instance))
-            .filter_map(|named| instance_value(&named.board, &named.instance));
+            .filter_map(instance_value);
         Ok(self.lines.track(values.collect()))
     }
 
-    /// Returns the instances whose name, `SERVICE/BOARD`, starts with `start` and ends with `end`.
-    /// Skips invalid keys with a warning.
-    fn instances(&self, start: &str, end: &str) -> Result<Vec<NamedInstance>, Error> {
+    /// `services()`: a mapping from each service's name to its healthy instances, if any.
+    fn all_services(&self) -> Result<Value, Error> {
+        let mut services: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+        for named in self.instances("", None)? {
+            let healthy = services.entry(named.id.service.clone()).or_default();
+            if named.instance.healthy {
+                healthy.extend(instance_value(&named));
+            }
+        }
+        Ok(self.lines.track(Value::from_pairs(services)))
+    }
+
+    /// Returns the instances whose name, `SERVICE/BOARD`, starts with `start`, on one or all
+    /// boards. Skips invalid keys with a warning.
+    fn instances(&self, start: &str, board: Option<&str>) -> Result<Vec<NamedInstance>, Error> {
         let mut reader = self.reader();
         let prefix = format!("{SERVICES_PREFIX}{start}");
 
         let mut instances = Vec::new();
         for (key, value) in reader.read_prefix(&prefix).map_err(template_error)? {
-            if !key.ends_with(end.as_bytes()) {
+            let owner = parse_instance_key(&key).map(|(_, owner)| owner);
+            if board.is_some() && owner != board {
                 continue;
             }
 
@@ -184,9 +206,12 @@ impl RenderContext {
 }
 
 /// Converts an instance to a template value. Returns `None` if the instance has no address.
-fn instance_value(board: &str, instance: &Instance) -> Option<Value> {
+fn instance_value(named: &NamedInstance) -> Option<Value> {
+    let NamedInstance { id, board, instance } = named;
     let endpoint = instance.socket_addr()?;
     let fields = json!({
+        "service": id.service,
+        "id": id.id,
         "board": board,
         "address": endpoint.ip(),
         "port": instance.port,
@@ -222,12 +247,12 @@ impl SelfObject {
         }
     }
 
-    /// The instances on `board`, by the name of their service.
+    /// The instances on `board`, by ID. The default ID is the service's name.
     fn services(&self, board: &str) -> Result<Value, Error> {
         let mut pairs = Vec::new();
-        for named in self.context.instances("", &format!("/{board}"))? {
-            if let Some(value) = instance_value(board, &named.instance) {
-                pairs.push((named.service, value));
+        for named in self.context.instances("", Some(board))? {
+            if let Some(value) = instance_value(&named) {
+                pairs.push((named.id.id, value));
             }
         }
         Ok(self.context.lines.track(Value::from_pairs(pairs)))

@@ -1,0 +1,188 @@
+//! `service drain` and `service undrain`: take instances out of service, and put them back.
+//!
+//! 1. Work out the target: a board, all instances of a service on a board, or one instance.
+//! 2. Ask any board to record the change. Lookups through DNS and HTTP follow immediately.
+//! 3. Wait until the owning board has updated its keys, which templates and etcd clients read.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use async_io::Timer;
+use clap::Args;
+use solder_base::input::percent_encode;
+use solder_base::signal::within;
+use solder_edge::services::{Instance, InstanceId, dns_label, validate_id, validate_name};
+
+use super::listing::{ServiceListing, from_keys, key_range, on_board};
+use super::local_board::LocalBoard;
+use crate::{CliError, CliResult, Session, print_line, store};
+
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Args)]
+pub(crate) struct DrainArgs {
+    /// The name of a service, or the ID of an instance. Omit it to select the whole --board.
+    service: Option<String>,
+    /// Select only the instance with this ID.
+    #[arg(long, value_name = "ID")]
+    id: Option<String>,
+    /// The board that runs the service [default: this board].
+    #[arg(long, value_name = "BOARD")]
+    board: Option<String>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum DrainAction<'a> {
+    Start { reason: &'a str },
+    End,
+}
+
+enum DrainTarget {
+    Board,
+    Service(String),
+    Instance(InstanceId),
+}
+
+impl DrainTarget {
+    fn service(&self) -> Option<&str> {
+        match self {
+            DrainTarget::Board => None,
+            DrainTarget::Service(service) => Some(service),
+            DrainTarget::Instance(id) => Some(&id.service),
+        }
+    }
+}
+
+pub(super) async fn run(args: &DrainArgs, action: DrainAction<'_>, session: &Session) -> CliResult {
+    let (server, board) = match &args.board {
+        Some(board) => (LocalBoard::any(session).await?, board.clone()),
+        None if args.service.is_none() && args.id.is_none() => {
+            return Err(CliError::usage("name a service, or select a whole board with --board"));
+        }
+        None => {
+            let server = LocalBoard::find(session).await?;
+            let board = server.name().await?;
+            (server, board)
+        }
+    };
+    server.require_support("drains").await?;
+
+    let target = find_target(args, &board, session).await?;
+    print_line(send(&server, &board, &target, action).await?)?;
+
+    // The change is recorded, so nothing that follows may fail the command.
+    let confirmed = wait_for_owner(&board, target.service(), session);
+    match within(CONFIRMATION_TIMEOUT, confirmed).await {
+        Some(Ok(instances)) => warn_about_singletons(&board, &instances),
+        Some(Err(error)) => {
+            errln!("Warning: cannot tell whether {board} has applied this: {error}")
+        }
+        None => errln!(
+            "Warning: {board} has not confirmed this, so templates and .local names may not follow \
+             yet. Check that the board is online and runs Solder 0.3 or later"
+        ),
+    }
+    Ok(())
+}
+
+/// Interprets the arguments. A word that is both a service's name and an ID means the service.
+async fn find_target(args: &DrainArgs, board: &str, session: &Session) -> CliResult<DrainTarget> {
+    let id = match (&args.service, &args.id) {
+        (None, None) => return Ok(DrainTarget::Board),
+        (Some(service), Some(id)) => {
+            let service = validate_name(service).map_err(CliError::usage)?;
+            let id = validate_id(id).map_err(CliError::usage)?;
+            return Ok(DrainTarget::Instance(InstanceId::new(&service, &id)));
+        }
+        (Some(word), None) => {
+            if let Ok(service) = validate_name(word)
+                && !listed_on(board, Some(&service), session).await?.is_empty()
+            {
+                return Ok(DrainTarget::Service(service));
+            }
+            word
+        }
+        (None, Some(id)) => id,
+    };
+
+    let listed = listed_on(board, None, session).await?.into_keys().find(|known| known.id == *id);
+    if let Some(listed) = listed {
+        return Ok(DrainTarget::Instance(listed));
+    }
+
+    // A drain can outlast its instance. The server then finds it by its ID, under any name.
+    let service = validate_name(id).or_else(|_| validate_name(&dns_label(id)));
+    Ok(DrainTarget::Instance(InstanceId::new(&service.map_err(CliError::usage)?, id)))
+}
+
+/// Sends the request, and returns the server's confirmation.
+async fn send(
+    server: &LocalBoard<'_>,
+    board: &str,
+    target: &DrainTarget,
+    action: DrainAction<'_>,
+) -> CliResult<String> {
+    let board = percent_encode(board, &[]);
+    let (board_method, verb, reason) = match action {
+        DrainAction::Start { reason } => ("PUT", "drain", reason),
+        DrainAction::End => ("DELETE", "undrain", ""),
+    };
+
+    let (method, path) = match target {
+        DrainTarget::Board => (board_method, format!("/drains/{board}")),
+        DrainTarget::Service(service) => {
+            ("PUT", format!("/services/{service}/{verb}?board={board}"))
+        }
+        DrainTarget::Instance(InstanceId { service, id }) => {
+            let id = percent_encode(id, &[]);
+            ("PUT", format!("/services/{service}/{verb}?board={board}&id={id}"))
+        }
+    };
+    server.send(method, &path, reason).await
+}
+
+/// Waits until the board's keys show the same drains as the catalog. Returns its instances.
+async fn wait_for_owner(
+    board: &str,
+    service: Option<&str>,
+    session: &Session,
+) -> CliResult<BTreeMap<InstanceId, Instance>> {
+    let request = store::range_at(key_range(service)?, 0);
+    loop {
+        let listed = listed_on(board, service, session).await?;
+        let stored = on_board(from_keys(&session.client.range(&request).await?), board);
+
+        // A singleton writes its own key, which does not show drains.
+        let is_confirmed =
+            listed.iter().filter(|(_, listed)| !listed.singleton).all(|(id, listed)| {
+                stored
+                    .get(id)
+                    .is_some_and(|stored| stored.drained.is_some() == listed.drained.is_some())
+            });
+        if is_confirmed {
+            return Ok(listed);
+        }
+        Timer::after(POLL_INTERVAL).await;
+    }
+}
+
+async fn listed_on(
+    board: &str,
+    service: Option<&str>,
+    session: &Session,
+) -> CliResult<BTreeMap<InstanceId, Instance>> {
+    Ok(on_board(ServiceListing::fetch(service, session).await?.services, board))
+}
+
+fn warn_about_singletons(board: &str, instances: &BTreeMap<InstanceId, Instance>) {
+    for (id, instance) in instances {
+        if instance.singleton && instance.drained.is_some() {
+            let name = id.id.strip_suffix(".singleton").unwrap_or(&id.service);
+            errln!(
+                "Warning: the singleton {name} still runs on {board}. To move it, run `sudo \
+                 systemctl restart solder-singleton@{name}` there"
+            );
+        }
+    }
+}

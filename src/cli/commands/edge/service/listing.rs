@@ -1,0 +1,110 @@
+//! Fetches the instances of all boards.
+//!
+//! The listing comes from the server's catalog instead of from the keys. The catalog also knows
+//! drains and the services of offline boards, and probes services itself if its data is stale.
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use solder_base::types::KeyRange;
+use solder_client::client::ErrorKind;
+use solder_client::rpc::RangeResponse;
+use solder_edge::services::{
+    Instance, InstanceId, SERVICES_PREFIX, parse_instance_key, validate_name,
+};
+
+use crate::support::error::needs_diagnosis;
+use crate::{CliError, CliResult, Session, store};
+
+/// Instances by service, and then by `label`.
+pub(super) type Services = BTreeMap<String, BTreeMap<String, Instance>>;
+
+pub(super) struct ServiceListing {
+    pub(super) services: Services,
+    /// The board could not confirm that it has all changes.
+    is_local_view: bool,
+}
+
+impl ServiceListing {
+    /// Fetches one service, or all services.
+    pub(super) async fn fetch(service: Option<&str>, session: &Session) -> CliResult<Self> {
+        let service = service.map(validate_name).transpose().map_err(CliError::usage)?;
+        let request = store::range_at(key_range(service.as_deref())?, 0);
+
+        // A linearizable read selects an up-to-date board, and waits until that board has all
+        // changes. Without a leader, an `impatient` client fails immediately instead of waiting.
+        let client = session.client.impatient();
+        let stored = match client.range(&request).await {
+            // The read timed out, or the cluster lacks a leader or a quorum. The board can still
+            // list what it knows.
+            Err(error) if needs_diagnosis(&error) => None,
+            stored => Some(stored?),
+        };
+
+        let path = match &service {
+            Some(name) => format!("/services/{name}"),
+            None => "/services".to_owned(),
+        };
+        let services = match (client.page("GET", &path).await, service) {
+            (Ok(body), Some(name)) => Services::from([(name, parse_json(&body)?)]),
+            (Ok(body), None) => parse_json(&body)?,
+            // There is no such service, or the server is etcd.
+            (Err(error), _) if error.kind() == ErrorKind::HttpStatus(404) => {
+                stored.as_ref().map(from_keys).unwrap_or_default()
+            }
+            (Err(error), _) => return Err(error.into()),
+        };
+        Ok(ServiceListing { services, is_local_view: stored.is_none() })
+    }
+
+    pub(super) async fn warn_if_local(&self, session: &Session) {
+        if self.is_local_view {
+            session.warn_local_view("services").await;
+        }
+    }
+}
+
+pub(super) fn parse_json<T: DeserializeOwned>(body: &str) -> CliResult<T> {
+    serde_json::from_str(body)
+        .map_err(|error| CliError::other(format!("the response is invalid: {error}")))
+}
+
+pub(super) fn key_range(service: Option<&str>) -> CliResult<KeyRange> {
+    let prefix = match service.map(validate_name).transpose().map_err(CliError::usage)? {
+        Some(name) => format!("{SERVICES_PREFIX}{name}/"),
+        None => SERVICES_PREFIX.to_owned(),
+    };
+    Ok(KeyRange::prefix(prefix.as_bytes()))
+}
+
+/// Decodes service keys, and skips the invalid ones.
+pub(super) fn from_keys(response: &RangeResponse) -> Services {
+    let mut services = Services::new();
+    for kv in &response.kvs {
+        if let Some((id, board)) = parse_instance_key(&kv.key)
+            && let Some(instance) = Instance::parse(&kv.value)
+        {
+            services.entry(id.service.clone()).or_default().insert(label(&id, board), instance);
+        }
+    }
+    services
+}
+
+/// `BOARD` for a service's default instance, and otherwise `BOARD/ID`.
+pub(super) fn label(id: &InstanceId, board: &str) -> String {
+    if id.is_default() { board.to_owned() } else { format!("{board}/{}", id.id) }
+}
+
+/// Returns the instances on one board.
+pub(super) fn on_board(services: Services, board: &str) -> BTreeMap<InstanceId, Instance> {
+    let mut found = BTreeMap::new();
+    for (service, instances) in services {
+        for (label, instance) in instances {
+            let (owner, id) = label.split_once('/').unwrap_or((&label, &service));
+            if owner == board {
+                found.insert(InstanceId::new(&service, id), instance);
+            }
+        }
+    }
+    found
+}

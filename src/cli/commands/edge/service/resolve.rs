@@ -1,0 +1,124 @@
+//! `service resolve`: prints the addresses of a service's healthy instances.
+//!
+//! Tags are filtered here, because servers before 0.3 ignore `?tag=`. `--wait` polls instead of
+//! watching keys, because a board without a leader finds healthy instances without a write.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use async_io::Timer;
+use clap::Args;
+use solder_base::input::write_duration;
+use solder_base::signal::within;
+use solder_client::client::ErrorKind;
+use solder_edge::services::Instance;
+use solder_node::board::distinct;
+
+use super::address_text;
+use super::description::split_tag;
+use super::listing::ServiceListing;
+use crate::support::values;
+use crate::{CliError, CliResult, Output, Session};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Args)]
+pub(crate) struct ResolveArgs {
+    /// The name of the service.
+    service: String,
+    /// Print only instances with this tag. If repeated, an instance needs all the tags.
+    #[arg(long = "tag", value_name = "TAG")]
+    tags: Vec<String>,
+    /// Wait until an instance is healthy. With a time, fail if that takes longer.
+    #[arg(long, value_name = "TIME", num_args = 0..=1, value_parser = values::nonzero_duration)]
+    wait: Option<Option<Duration>>,
+}
+
+pub(super) async fn run(args: &ResolveArgs, session: &Session) -> CliResult {
+    let listing = match args.wait {
+        Some(timeout) => wait_until_healthy(args, timeout, session).await?,
+        None => ServiceListing::fetch(Some(&args.service), session).await?,
+    };
+    listing.warn_if_local(session).await;
+
+    let mut output = Output::new();
+    for address in healthy_addresses(args, &listing)? {
+        output.single_line(&address);
+    }
+    Ok(())
+}
+
+/// Returns the first listing with a healthy instance.
+async fn wait_until_healthy(
+    args: &ResolveArgs,
+    timeout: Option<Duration>,
+    session: &Session,
+) -> CliResult<ServiceListing> {
+    let mut last_error = CliError::other("the server did not respond");
+    let polling = async {
+        loop {
+            last_error = match ServiceListing::fetch(Some(&args.service), session).await {
+                Ok(listing) => match healthy_addresses(args, &listing) {
+                    Ok(_) => return Ok(listing),
+                    Err(error) => error,
+                },
+                Err(error) if is_temporary(&error) => error,
+                Err(error) => return Err(error),
+            };
+            Timer::after(POLL_INTERVAL).await;
+        }
+    };
+
+    let Some(timeout) = timeout else { return polling.await };
+    within(timeout, polling).await.unwrap_or_else(|| {
+        Err(CliError::other(format!("timed out after {}: {last_error}", write_duration(timeout))))
+    })
+}
+
+/// Returns whether a server that is starting or restarting can cause this error.
+fn is_temporary(error: &CliError) -> bool {
+    let Some(cause) = error.cause() else { return false };
+    let kind = cause.kind();
+    if kind.is_server_certificate() || kind.is_client_certificate() {
+        return false;
+    }
+
+    cause.is_transient() || error.needs_diagnosis || kind == ErrorKind::HttpStatus(503)
+}
+
+/// Returns at least one address, or explains why there is none.
+fn healthy_addresses(args: &ResolveArgs, listing: &ServiceListing) -> CliResult<Vec<String>> {
+    let service = &args.service;
+    let mut instances: Vec<&Instance> =
+        listing.services.values().flat_map(BTreeMap::values).collect();
+    if instances.is_empty() {
+        return Err(CliError::other(format!(
+            "no board serves {service}. See `solder service list`"
+        )));
+    }
+
+    for tag in &args.tags {
+        instances.retain(|instance| {
+            instance.has_tag(tag) || split_tag(tag).iter().all(|part| instance.has_tag(part))
+        });
+    }
+
+    // Several boards can register the same address, for example that of a printer.
+    let healthy = instances.iter().copied().filter(|instance| instance.healthy);
+    let addresses = distinct(healthy.map(address_text));
+    if !addresses.is_empty() {
+        return Ok(addresses);
+    }
+
+    let tags = args.tags.join(" and ");
+    let subject =
+        if tags.is_empty() { service.clone() } else { format!("{service} with the tag {tags}") };
+    let problem = if instances.is_empty() {
+        format!("no board serves {subject}")
+    } else if instances.iter().all(|instance| instance.drained.is_some()) {
+        format!("every instance of {subject} is drained")
+    } else {
+        format!("no instance of {subject} is healthy")
+    };
+    Err(CliError::other(format!("{problem}. See `solder service list {service}`")))
+}
