@@ -38,11 +38,11 @@ fn described_paths() -> impl Iterator<Item = (&'static String, &'static Value)> 
 }
 
 /// The router is a function and not a table, so this test reads the paths from its source. The web
-/// UI's paths are private. The discovery service implements etcd's protocol, and has its own
-/// router.
+/// UI's paths are private. The discovery service and `/v1` implement the protocols of etcd and
+/// Consul, and have their own routers.
 #[test]
 fn every_public_route_is_described() {
-    const NOT_DESCRIBED: [&str; 2] = ["/page", "/v3beta/"];
+    const NOT_DESCRIBED: [&str; 3] = ["/page", "/v1", "/v3beta/"];
     let routes = source("routes.rs");
     let literals =
         string_literals(&routes).filter(|text| text.starts_with('/') && !text.contains('{'));
@@ -82,6 +82,8 @@ fn every_query_parameter_is_described() {
     for (prefix, file) in [
         ("/kv", "rest/keys.rs"),
         ("/services", "rest/services.rs"),
+        ("/services", "rest/drains.rs"),
+        ("/prometheus", "rest/prometheus.rs"),
         ("/self", "rest/self_info.rs"),
         ("/devices", "devices/rest.rs"),
     ] {

@@ -18,6 +18,9 @@ pub(super) fn paths() -> Value {
     });
     add_devices(&mut paths);
     add_services(&mut paths);
+    add_drains(&mut paths);
+    add_singletons(&mut paths);
+    add_prometheus(&mut paths);
     add_self(&mut paths);
     for (path, item) in paths.as_object_mut().expect("an object") {
         if let Some(get) = item.get("get") {
@@ -96,6 +99,10 @@ fn multi_segment(name: &str, description: &str) -> Value {
 
 fn string(description: &str) -> Value {
     described(json!({"type": "string"}), description)
+}
+
+fn nullable_string(description: &str) -> Value {
+    described(json!({"anyOf": [string(""), {"type": "null"}]}), description)
 }
 
 fn boolean(description: &str) -> Value {
@@ -243,12 +250,35 @@ fn add_devices(paths: &mut Value) {
     });
 }
 
+fn found(body: Value) -> Value {
+    json!({"200": response("Success.", JSON, body)})
+}
+
+fn done() -> Value {
+    json!({"200": text_response("A confirmation.")})
+}
+
+fn tag_filter() -> Value {
+    let description = "Lists only instances that have all of these tags, ignoring ASCII case.";
+    parameter("query", "tag", list(string(""), ""), description)
+}
+
+fn with_reason(mut operation: Value) -> Value {
+    operation["requestBody"] =
+        json!({"description": "The reason.", "content": {TEXT: {"schema": string("")}}});
+    operation
+}
+
 fn add_services(paths: &mut Value) {
     let name = json!([segment("name", "The service's name.")]);
-    let instances = map(schema("ServiceInstance"), "The instances by board.");
-    let services = map(instances.clone(), "The services by name.");
-    let found = |body| json!({"200": response("Success.", JSON, body)});
-    let done = || json!({"200": text_response("A confirmation.")});
+    let instances = map(
+        schema("ServiceInstance"),
+        "The instances by `BOARD`, or by `BOARD/ID` if they have their own ID.",
+    );
+    let services = map(instances.clone(), "The services by lower-case name.");
+    let id = query("id", "The instance's ID. The default is the service's name.");
+    let filters =
+        json!([tag_filter(), flag("healthy", "Lists only the instances that clients should use.")]);
 
     let definition = service_definition();
     let fields = definition["properties"].as_object().expect("an object");
@@ -268,24 +298,80 @@ fn add_services(paths: &mut Value) {
             "application/x-www-form-urlencoded": {"schema": schema("ServiceDefinition")},
         },
     });
-    let temporary = json!([flag("temporary", "Removes the service only if it is temporary.")]);
-    let mut fail =
-        text_operation("Services_Fail", "Reports that a service is unhealthy", json!([]), done());
-    fail["requestBody"] =
-        json!({"description": "The reason.", "content": {TEXT: {"schema": string("")}}});
+    let temporary = json!([id, flag("temporary", "Removes the service only if it is temporary.")]);
+    let fail =
+        text_operation("Services_Fail", "Reports that a service is unhealthy", json!([id]), done());
 
-    paths["/services"] = json!({"get": text_operation("Services_List", "Lists all services", json!([]), found(services))});
+    paths["/services"] = json!({"get": text_operation("Services_List", "Lists all services", filters.clone(), found(services))});
     paths["/services/{name}"] = json!({
         "parameters": name,
-        "get": text_operation("Services_Get", "Lists the instances of a service", json!([]), found(instances)),
+        "get": text_operation("Services_Get", "Lists the instances of a service", filters, found(instances)),
         "put": register,
         "delete": text_operation("Services_Remove", "Removes a service from this board", temporary, done()),
     });
     paths["/services/{name}/pass"] = json!({
         "parameters": name,
-        "put": text_operation("Services_Pass", "Reports that a service is healthy", json!([]), done()),
+        "put": text_operation("Services_Pass", "Reports that a service is healthy", json!([id]), done()),
     });
-    paths["/services/{name}/fail"] = json!({"parameters": name, "put": fail});
+    paths["/services/{name}/fail"] = json!({"parameters": name, "put": with_reason(fail)});
+}
+
+fn add_drains(paths: &mut Value) {
+    let name = json!([segment("name", "The service's name.")]);
+    let target = json!([
+        query("board", "The instance's board. The default is this board."),
+        query("id", "The instance's ID. The default is all of the service's instances there."),
+    ]);
+    let drain = text_operation("Services_Drain", "Drains instances", target.clone(), done());
+    let undrain = text_operation("Services_Undrain", "Ends the drain of instances", target, done());
+    paths["/services/{name}/drain"] = json!({"parameters": name, "put": with_reason(drain)});
+    paths["/services/{name}/undrain"] = json!({"parameters": name, "put": undrain});
+
+    let drain = text_operation("Services_DrainBoard", "Drains a whole board", json!([]), done());
+    let undrain =
+        text_operation("Services_UndrainBoard", "Ends the drain of a board", json!([]), done());
+    paths["/drains/{board}"] = json!({
+        "parameters": [segment("board", "The board's name.")],
+        "put": with_reason(drain),
+        "delete": undrain,
+    });
+
+    let properties = json!({
+        "board": string(""),
+        "id": nullable_string("The instance's ID, or null for the whole board."),
+        "reason": string(""),
+    });
+    let drains = list(object(&["board", "id", "reason"], properties), "");
+    let get = text_operation("Services_Drains", "Lists all drains", json!([]), found(drains));
+    paths["/drains"] = json!({"get": get});
+}
+
+fn add_singletons(paths: &mut Value) {
+    let properties = json!({
+        "unit": string("The systemd unit."),
+        "holder": nullable_string("The board that holds the lock, if it is known."),
+        "is_running": boolean(""),
+        "boards": map(string(""), "The boards that can run the unit, with their last errors."),
+    });
+    let singletons = list(object(&["unit", "is_running"], properties), "");
+    let get =
+        text_operation("Services_Singletons", "Lists all singletons", json!([]), found(singletons));
+    paths["/singletons"] = json!({"get": get});
+}
+
+fn add_prometheus(paths: &mut Value) {
+    let properties = json!({"targets": list(string(""), ""), "labels": map(string(""), "")});
+    let groups = list(object(&["targets", "labels"], properties), "Targets for `http_sd_configs`.");
+    let get = |id, summary, parameters| json!({"get": text_operation(id, summary, parameters, found(groups.clone()))});
+
+    paths["/prometheus/boards"] = get("Prometheus_Boards", "Lists all boards", json!([]));
+    paths["/prometheus/services"] =
+        get("Prometheus_Services", "Lists all instances", json!([tag_filter()]));
+
+    let mut service =
+        get("Prometheus_Service", "Lists the instances of a service", json!([tag_filter()]));
+    service["parameters"] = json!([segment("name", "The service's name.")]);
+    paths["/prometheus/services/{name}"] = service;
 }
 
 fn add_self(paths: &mut Value) {
@@ -516,13 +602,14 @@ fn command_result() -> Value {
 
 fn service_definition() -> Value {
     let properties = json!({
+        "id": string("The instance's ID, unique on its board. The default is the service's name."),
         "port": integer("The port that the service listens on."),
         "udp": boolean("The service uses UDP."),
-        "address": string("The IP address, if the service runs on another machine."),
-        "tags": list(string(""), "Additional DNS names."),
+        "address": string("The IP address or host name, if the service runs on another machine."),
+        "tags": list(string(""), "Any text. A tag that is a valid DNS label is also a DNS name."),
         "weight": integer("How often DNS lists this instance first, relative to other instances."),
         "meta": map(string(""), "Key-value pairs for the service's clients. In a form or query, write `KEY=VALUE`."),
-        "check": string("The health check: an HTTP path or URL, `tcp`, `HOST:PORT`, `unit:NAME`, `heartbeat` or `off`."),
+        "check": string("The health check: an HTTP path or URL, `tcp`, `HOST:PORT`, `dns`, `dns:NAME`, `unit:NAME`, `heartbeat` or `off`."),
         "interval": string("The time between checks, such as `10s`."),
         "timeout": string("The time limit for one check."),
         "failures": integer("The number of consecutive failed checks that makes the service unhealthy."),
@@ -532,6 +619,13 @@ fn service_definition() -> Value {
 }
 
 fn service_instance() -> Value {
+    let check = json!({
+        "id": string(""),
+        "name": string(""),
+        "kind": string(""),
+        "status": one_of(&["passing", "warning", "critical"], ""),
+        "output": string(""),
+    });
     let properties = json!({
         "addresses": list(string(""), "The IP addresses, starting with the one that most machines can reach."),
         "port": integer("0 means no port."),
@@ -543,18 +637,23 @@ fn service_instance() -> Value {
         "error": string("Why the instance is unhealthy."),
         "since": string("When the instance became unhealthy, in UTC."),
         "web": boolean("The instance has an HTTP check, so a browser can open it."),
+        "name": string("The service's name as it was typed, if it has upper-case letters."),
+        "service": string("The service's name. Only in `/self`, if the ID differs from it."),
+        "host": string("The address, if it was given as a host name."),
+        "drained": string("Present while the instance is drained. The reason may be empty."),
+        "checks": list(object(&[], check), "Absent if `healthy` and `error` have the same facts."),
+        "singleton": boolean("The instance is a singleton, and its board is the holder."),
     });
     object(&["addresses", "port", "healthy"], properties)
 }
 
 fn board() -> Value {
-    let instance = json!({"anyOf": [schema("ServiceInstance"), {"type": "null"}]});
     let properties = json!({
         "board": string("The board's name."),
         "member": string("The member ID in hexadecimal."),
         "addresses": list(string(""), "The board's IP addresses."),
         "hasLeader": boolean(""),
-        "services": map(instance, "This board's services by name. A service is null if its key has an invalid value."),
+        "services": map(schema("ServiceInstance"), "This board's instances by ID."),
         "settings": map(string(""), "The keys under `settings/BOARD/`, with defaults from `settings/all/`."),
         "revision": integer("The value for `wait` in the next request."),
     });

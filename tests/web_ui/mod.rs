@@ -4,6 +4,7 @@ mod browser;
 mod display;
 mod outputs;
 mod requests;
+mod services;
 use std::process::Command;
 
 use serde_json::{Value, json};

@@ -87,6 +87,7 @@ codes! {
         LIMIT_IGNORED = "limit-ignored",
         LIMIT_BROKEN = "limit-broken",
         SERVICE_DOWN = "service-down",
+        SINGLETON_DOWN = "singleton-down",
         TASK_FAILED = "task-failed",
     }
     warning {
@@ -120,6 +121,7 @@ codes! {
         CONFIG_INVALID = "config-invalid",
         RELOAD_FAILED = "reload-failed",
         UNDER_VOLTAGE = "under-voltage",
+        SERVICES_FILE_DAMAGED = "services-file-damaged",
         OTHER = "other",
     }
     info {
@@ -132,6 +134,7 @@ codes! {
         RULES_NOT_COMBINED = "rules-not-combined",
         OUTPUT_OVERRIDDEN = "output-overridden",
         RESTART_NEEDED = "restart-needed",
+        SERVICE_DRAINED = "service-drained",
     }
 }
 

@@ -6,6 +6,7 @@
 //!                        |
 //!                        +-- calls        etcd's RPCs under /v3/, and Solder's extensions
 //!                        +-- rest         for curl: raw values, services, this board's settings
+//!                        +-- consul       Consul's discovery API under /v1/
 //!                        +-- devices      /devices, and the device parts of the other endpoints
 //!                        +-- discovery    /new, /<token>/...
 //!                        +-- monitoring   version, health, metrics
@@ -36,6 +37,7 @@
 mod auth;
 mod calls;
 mod codec;
+mod consul;
 #[cfg(feature = "gpio")]
 mod devices;
 pub mod discovery;
@@ -69,13 +71,13 @@ use solder_base::types::{
 };
 use solder_client::rpc;
 use solder_core::store;
-use solder_edge::services::{Catalogue, ServicesHandle};
+use solder_edge::services::{Catalog, ServicesHandle};
 use solder_node::member::{self, Applied, Member};
 
 use self::auth::{Caller, PasswordChecker, send_unauthorized};
 use self::calls::{CallCounters, HashCache, WaiterLimit};
 pub use self::calls::{CallInfo, calls};
-use self::codec::{ApiError, ApiResult, Code, send_error, text};
+use self::codec::{ApiError, ApiResult, Code, query, send_error, text};
 pub use self::discovery::Options as DiscoveryOptions;
 use self::discovery::TokenRateLimiter;
 pub use self::monitoring::{MetricsHandler, WaitingHandler, WearOptions, WriteSample, watch_wear};
@@ -169,7 +171,8 @@ pub struct ApiState {
     auth_log_limit: RefCell<RateLimit>,
     passwords: PasswordChecker,
     services: Option<ServicesHandle>,
-    catalogue: Catalogue,
+    catalog: Rc<Catalog>,
+    consul: solder_edge::consul::Cache,
     devices: Option<devices::View>,
     overview: overview::OverviewState,
     #[cfg(feature = "page")]
@@ -216,7 +219,8 @@ impl Api {
             waiters: WaiterLimit::default(),
             auth_log_limit: RefCell::default(),
             services: None,
-            catalogue: Catalogue::new(member::Cluster::new(&member)),
+            catalog: Rc::new(Catalog::new(member::Cluster::new(&member))),
+            consul: solder_edge::consul::Cache::default(),
             devices: None,
             overview: overview::OverviewState::default(),
             #[cfg(feature = "page")]
@@ -233,6 +237,11 @@ impl Api {
     /// Lets clients add services to this board.
     pub fn with_services(self, services: ServicesHandle) -> Api {
         self.configure(|shared| shared.services = Some(services))
+    }
+
+    /// Returns this board's service catalog. The caller must run `Catalog::follow`.
+    pub fn catalog(&self) -> Rc<Catalog> {
+        self.catalog.clone()
     }
 
     /// Changes the shared state. This is possible only before the first request.
@@ -263,8 +272,11 @@ impl Api {
             Route::Discovery(path) => {
                 Box::pin(discovery::handle(self, caller, path, exchange)).await
             }
-            Route::Services(path) => {
-                Box::pin(rest::services::handle(self, caller, &path, exchange)).await
+            Route::Consul { path, .. } => {
+                Box::pin(consul::handle(self, caller, &path, exchange)).await
+            }
+            Route::Catalog(path) => {
+                Box::pin(rest::catalog::handle(self, caller, &path, exchange)).await
             }
             Route::Devices(path) => Box::pin(devices::handle(self, caller, &path, exchange)).await,
             Route::SelfInfo(path) => {
@@ -342,6 +354,10 @@ impl Api {
 
         match route {
             Route::NotFound if web_ui::is_requested(exchange) => Route::PublicWebUi("/".to_owned()),
+            Route::Consul { path, .. } => {
+                let query = query::parse_lenient(exchange.query());
+                Route::Consul { path, token: query.first("token").map(str::to_owned) }
+            }
             route => route,
         }
     }

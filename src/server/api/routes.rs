@@ -8,6 +8,9 @@ use super::calls::{self, Endpoint, calls};
 use super::discovery::{self, DiscoveryPath};
 use super::web_ui;
 
+/// The routes that read or change the service catalog.
+const CATALOG_PATHS: [&str; 4] = ["/services", "/drains", "/singletons", "/prometheus"];
+
 /// The handler that a path selects.
 #[derive(Clone)]
 #[cfg_attr(test, derive(Debug, PartialEq))]
@@ -19,8 +22,15 @@ pub(crate) enum Route {
     /// The raw value of a key: what follows `/kv/`, still percent-encoded, is the key.
     Key(String),
     Metrics,
-    /// What follows `/services`.
-    Services(String),
+    /// The whole path of a route under one of `CATALOG_PATHS`.
+    Catalog(String),
+    /// Consul's API.
+    Consul {
+        /// What follows `/v1`, still percent-encoded.
+        path: String,
+        /// The parameter `token`, in which older Consul clients send their credential.
+        token: Option<String>,
+    },
     /// What follows `/devices`, still percent-encoded.
     Devices(String),
     /// What follows `/self`.
@@ -113,6 +123,10 @@ pub(super) fn find(path: &str) -> Route {
     if let Some(key) = path.strip_prefix("/kv/") {
         return Route::Key(key.to_owned());
     }
+    // So may the ID of a service instance or a check.
+    if let Some(rest) = strip_segment(&path, "/v1") {
+        return Route::Consul { path: rest.to_owned(), token: None };
+    }
     if let Some(clean) = clean_path(&path) {
         return Route::Redirect(clean);
     }
@@ -125,8 +139,8 @@ fn find_by_prefix(path: &str) -> Option<Route> {
     if let Some(rest) = strip_segment(path, "/devices") {
         return Some(Route::Devices(rest.to_owned()));
     }
-    if let Some(rest) = strip_segment(path, "/services") {
-        return Some(Route::Services(rest.to_owned()));
+    if CATALOG_PATHS.iter().any(|segment| strip_segment(path, segment).is_some()) {
+        return Some(Route::Catalog(path.to_owned()));
     }
     if let Some(rest) = strip_segment(path, "/self") {
         return Some(Route::SelfInfo(rest.to_owned()));
@@ -260,7 +274,8 @@ mod tests {
             ("/readyz/non_learner", Route::Probe(Probe::Readyz(Some(ProbeCheck::NonLearner)))),
             ("/kv//boards/../a", Route::Key("/boards/../a".to_owned())),
             ("/kv/", Route::Key(String::new())),
-            ("/services/web/pass", Route::Services("/web/pass".to_owned())),
+            ("/services/web/pass", Route::Catalog("/services/web/pass".to_owned())),
+            ("/v1/a//b", Route::Consul { path: "/a//b".to_owned(), token: None }),
             ("/self", Route::SelfInfo(String::new())),
             ("/selfish", Route::NotFound),
             ("/page/style.css", Route::PublicWebUi("/style.css".to_owned())),

@@ -46,4 +46,7 @@ export function conditionView({ code, severity, subject, details, fix }) {
 /** A failed `solder render` or mirror. Any client can write the message, so backticks in it do not mark commands. */
 export const taskFailureView = ({ host, task, why }) => conditionBox("task-failed", "error", bidi`Task failed: ${task}`, isolate(why), bidi`Check the command’s log on ${host}.`);
 
+/** A singleton that runs nowhere. The details quote a program's output, so backticks in them do not mark commands. */
+export const singletonView = ({ code, severity, subject, details, fix }) => conditionBox(code, severity, isolate(subject), isolate(capitalize(details)), asSentence(fix));
+
 export const conditionAdvice = ({ fix }) => asSentence(fix);

@@ -11,7 +11,7 @@ import { homeSection } from "./home.js";
 import { keysSection } from "./keys.js";
 import { apiPost, session, subscribe, unsubscribe } from "./server.js";
 import { servicesSection } from "./services.js";
-import { allBoards, allDevices, allServices, applyEvent, boardNames, findCondition, hasQuorum, isServiceUp, model, quorum } from "./state.js";
+import { allBoards, allDevices, applyEvent, boardNames, downServiceNames, findCondition, hasQuorum, model, quorum } from "./state.js";
 
 const SECTIONS = { __proto__: null, home: homeSection, boards: boardsSection, services: servicesSection, keys: keysSection };
 
@@ -45,7 +45,7 @@ function statusParts() {
   const [offline, warned] = [boardNames("away"), boardNames("warning")];
   const { spare } = quorum();
   const failed = allDevices().filter(({ health }) => health === "failed").map(({ name }) => name);
-  const down = [...allServices().values()].filter((instances) => !isServiceUp(instances)).length;
+  const down = downServiceNames().length;
   const tasks = model.taskFailures.length;
   const tolerance = spare > 0 ? `${spare} may fail` : "no failover";
   const parts = [

@@ -85,7 +85,7 @@ function openStream() {
   const stream = new EventSource(`/page/events?${subscription.query}`);
   eventSource = stream;
   lastEventMs = Date.now();
-  for (const name of ["hello", "boards", "devices", "services", "keys", "denied", "trouble", "troubles", "offline", "alive"]) {
+  for (const name of ["hello", "boards", "devices", "services", "keys", "denied", "trouble", "troubles", "singletons", "alive"]) {
     const assemble = listAssembler();
     stream.addEventListener(name, (event) => {
       lastEventMs = Date.now();

@@ -1,9 +1,10 @@
-// The Services section: each service's health and address.
+// The Services section: each service's instances, with their addresses, tags and health.
 
+import { singletonView } from "./conditions.js";
 import { bidi, copyBlock, el, elementCache, errorText, isolate, mutedLine, nameList, sectionIntro, syncChildren } from "./dom.js";
 import { byText, formatTimestamp, plural } from "./format.js";
 import { listFilter } from "./search.js";
-import { allServices, isInstanceUp, isOffline, isServiceUp, model } from "./state.js";
+import { allServices, downServiceNames, instanceState, isOffline, model } from "./state.js";
 
 /** With more services than this, the search field appears. */
 const SERVICES_UNFILTERED_MAX = 12;
@@ -14,26 +15,39 @@ function serviceAddress({ place: address, isWeb }) {
   return isWeb ? el("a", { class: "address", href: `http:${"//"}${address}`, target: "_blank", rel: "noreferrer" }, address) : el("span", { class: "address" }, address);
 }
 
-/** Describes why an instance is down. */
-function instanceProblem([board, { since, error }]) {
+/** Says where an instance runs, and why clients do not get it. */
+function describeInstance(instance) {
+  const { board, drained, singleton, since, error } = instance;
+  const state = instanceState(instance);
+  if (state === "drained") return [bidi`Drained on ${board}`, drained && bidi`: ${drained}`];
+  if (state === "healthy") return singleton ? bidi`Singleton, held by ${board}` : bidi`Healthy on ${board}`;
   if (isOffline(board)) return bidi`${board} is offline`;
   return [bidi`Down on ${board}`, since && ` since ${formatTimestamp(new Date(since))}`, bidi`: ${error || "the health check failed"}`];
 }
 
-function serviceRow(name, instances) {
-  const up = instances.filter(isInstanceUp);
-  const problems = instances.map((instance) => !isInstanceUp(instance) && el("p", { class: up.length ? "muted" : "error" }, instanceProblem(instance)));
-  const tags = [...new Set(instances.flatMap(([, { tags }]) => tags))].map((tag) => el("bdi", { class: "pill" }, tag));
-  const boards = up.length && mutedLine(bidi`Healthy on ${up.length > 4 ? plural(up.length, "board") : nameList(up.map(([board]) => board))}`);
-  return el("li", { "data-state": up.length ? "good" : "down" }, el("div", { class: "grow" }, el("h3", {}, isolate(name), tags), boards, problems), serviceAddress((up[0] || instances[0])[1]));
+function instanceRow(instance) {
+  const { service, id, singleton, tags } = instance;
+  const state = instanceState(instance);
+  const title = id !== service && !singleton && el("p", {}, isolate(id));
+  const health = el("p", { class: state === "down" ? "error" : "muted" }, describeInstance(instance));
+  const pills = tags.length && mutedLine(tags.map((tag) => el("bdi", { class: "pill" }, tag)));
+  return el("li", { "data-health": state }, el("div", { class: "grow" }, title, health, pills), serviceAddress(instance));
 }
 
-function servicesIntro(count, down, message) {
-  if (count) {
-    const title = down.length ? bidi`${down.length > 3 ? plural(down.length, "service") : nameList(down)} ${down.length === 1 ? "is" : "are"} down` : `${plural(count, "service")} healthy`;
-    return sectionIntro(title, "Boards, phones and laptops can find these services by name.");
-  }
-  if (message) return sectionIntro("No permission to view services", errorText({ message }));
+function serviceRow({ name, state, instances }) {
+  const rows = [...instances].sort(byText(({ board, id }) => `${board} ${id}`)).map(instanceRow);
+  return el("li", { "data-state": state }, el("div", { class: "grow" }, el("h3", {}, isolate(name)), el("ul", { class: "instances" }, rows)));
+}
+
+function servicesTitle(count, down, drained) {
+  if (down.length) return bidi`${down.length > 3 ? plural(down.length, "service") : nameList(down)} ${down.length === 1 ? "is" : "are"} down`;
+  const healthy = `${plural(count - drained, "service")} healthy`;
+  return drained ? `${healthy}, ${drained} drained` : healthy;
+}
+
+function servicesIntro(count, down, drained, message) {
+  if (message) return sectionIntro("Cannot show services", errorText({ message }));
+  if (count || down.length) return sectionIntro(servicesTitle(count, down, drained), "Boards, phones and laptops can find these services by name.");
   return sectionIntro("No services yet", "Register a program as a service, so that clients can find it by name. Run this on the program’s board:", copyBlock("solder service add web --port 8080 --check /health"));
 }
 
@@ -49,11 +63,18 @@ export const servicesSection = {
   },
 
   render() {
-    const all = [...allServices()].map(([name, instances]) => [name, [...instances].sort(byText(([board]) => board))]);
-    const summary = [all.length, all.filter(([, instances]) => !isServiceUp(instances)).map(([name]) => name), model.denied.services];
-    syncChildren(this.intro, this.cached("intro", summary, () => servicesIntro(...summary)));
-    const found = this.filter.apply(all, SERVICES_UNFILTERED_MAX, ([name, instances]) => [name, ...instances.flatMap(([board, { tags }]) => [board, ...tags])]);
-    found.sort(byText(([name, instances]) => `${isServiceUp(instances) ? 1 : 0}${name}`));
-    syncChildren(this.list, found.map(([name, instances]) => this.cached(`service ${name}`, [instances, instances.map(([board]) => isOffline(board))], () => serviceRow(name, instances))));
+    const all = allServices();
+    const drained = all.filter(({ state }) => state === "drained").length;
+    const summary = [all.length, downServiceNames(), drained, model.denied.services];
+    const singletons = model.downSingletons.map((condition) => this.cached(`singleton ${condition.subject}`, condition, () => singletonView(condition)));
+    syncChildren(this.intro, this.cached("intro", summary, () => servicesIntro(...summary)), singletons);
+
+    const found = this.filter.apply(all, SERVICES_UNFILTERED_MAX, ({ name, instances }) => [name, ...instances.flatMap(({ board, id, tags }) => [board, id, ...tags])]);
+    found.sort(byText(({ key, state }) => `${state === "down" ? 0 : 1}${key}`));
+    const rows = found.map((service) => {
+      const inputs = [service, service.instances.map(({ board }) => isOffline(board))];
+      return this.cached(`service ${service.key}`, inputs, () => serviceRow(service));
+    });
+    syncChildren(this.list, rows);
   },
 };

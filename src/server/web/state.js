@@ -12,10 +12,10 @@ export const model = {
   devices: new Map(),
   /** The simulated lines of each board. */
   lines: new Map(),
-  /** By service, then by board. */
+  /** By service, then by `board/id`. */
   services: new Map(),
-  /** The services of offline boards. Their keys expire, so `services` may not have them. */
-  offline: [],
+  /** The conditions of singletons that run nowhere. */
+  downSingletons: [],
   /** Failed rendered files and mirrors. */
   taskFailures: [],
   /** The time of the last event, while the connection is lost. */
@@ -50,18 +50,27 @@ const EVENT_HANDLERS = {
   },
 
   services({ all, items }) {
-    if (all) model.services.clear();
-    for (const { service, board, instance } of items) {
+    if (all) {
+      model.services.clear();
+      delete model.denied.services;
+    }
+    // After a downgrade, the server sends neither an ID nor a name.
+    for (const { service, board, id = service, instance } of items) {
       if (!model.services.has(service)) model.services.set(service, new Map());
-      const boards = model.services.get(service);
-      if (instance) boards.set(board, instance);
-      else boards.delete(board);
-      if (!boards.size) model.services.delete(service);
+      const instances = model.services.get(service);
+      if (instance) instances.set(`${board}/${id}`, { name: service, ...instance, service, board, id });
+      else instances.delete(`${board}/${id}`);
+      if (!instances.size) model.services.delete(service);
     }
   },
 
-  offline(all) {
-    model.offline = all;
+  /** A new stream mentions singletons only if some are down. */
+  hello() {
+    model.downSingletons = [];
+  },
+
+  singletons(conditions) {
+    model.downSingletons = conditions;
   },
 
   troubles(all) {
@@ -70,6 +79,7 @@ const EVENT_HANDLERS = {
 
   denied({ show, why }) {
     model.denied[show] = why;
+    if (show === "services") model.services.clear();
   },
 };
 
@@ -144,16 +154,32 @@ export const findCondition = (code) => model.cluster.conditions.find((condition)
 
 export const hasQuorum = () => model.cluster.hasLeader && quorum().spare >= 0 && !findCondition("no-quorum");
 
-/** By service, then by board. Includes the services of offline boards. */
-export function allServices() {
-  const all = new Map(model.services);
-  for (const { service, board, instance } of model.offline) all.set(service, new Map([[board, instance], ...(all.get(service) || [])]));
-  return all;
+/** `healthy`, `drained` or `down`. The reason of a drain may be empty. */
+export function instanceState({ board, healthy, drained }) {
+  if (typeof drained === "string") return "drained";
+  return healthy && !isOffline(board) ? "healthy" : "down";
 }
 
-export const isInstanceUp = ([board, { healthy }]) => healthy && !isOffline(board);
+/** One healthy instance is enough. A service whose instances are all drained is not a failure. */
+function serviceState(instances) {
+  const states = instances.map(instanceState);
+  if (states.includes("healthy")) return "healthy";
+  return states.includes("down") ? "down" : "drained";
+}
 
-export const isServiceUp = (instances) => [...instances].some(isInstanceUp);
+/** Each service's key, typed name, state and instances. */
+export function allServices() {
+  return [...model.services].map(([key, byId]) => {
+    const instances = [...byId.values()];
+    return { key, name: instances[0].name, state: serviceState(instances), instances };
+  });
+}
+
+/** The names of the services and singletons that are down. */
+export function downServiceNames() {
+  const services = allServices().filter(({ state }) => state === "down");
+  return [...services.map(({ name }) => name), ...model.downSingletons.map(({ subject }) => subject)];
+}
 
 /** Describes what caused a device's state. `by` is the cause as stored in the device's report and history. */
 export function describeCause(by, board) {

@@ -14,6 +14,7 @@ mod permissions;
 mod private;
 mod raw_values;
 mod server;
+mod service_instances;
 mod services;
 mod sockets;
 mod streams;

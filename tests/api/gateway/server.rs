@@ -124,6 +124,8 @@ impl Server {
                     names,
                 ));
                 let api = Rc::new(Api::new(member.clone(), options).with_services(services));
+                let catalog = api.catalog();
+                let _catalog = inner.spawn(async move { catalog.follow().await });
                 let _wear = inner.spawn(api::watch_wear(api.clone()));
                 let until = async move {
                     let _ = stopped.recv().await;

@@ -109,7 +109,14 @@ fn a_temporary_service_replaces_no_other() {
 fn wrong_requests_say_what_is_wrong() {
     let server = Server::start();
     for (method, path, body, status, text) in [
-        ("PUT", "/services/a_b", "", 400, "letters, digits and '-'"),
+        ("PUT", "/services/a*b", "", 400, "letters and digits"),
+        ("PUT", "/services/web", "a=%zz", 400, "%-escape"),
+        ("PUT", "/services/web", r#"{"port": null}"#, 400, "port"),
+        ("GET", "/services?tag=%zz", "", 400, "%"),
+        ("GET", "/prometheus/services?tags=a", "", 400, "unknown parameter"),
+        ("PUT", "/services/web/drain", "", 404, "no service web"),
+        ("PUT", "/services/web/undrain?id=a", "", 404, "no instance a of web"),
+        ("PUT", "/drains/nowhere", "", 404, "nowhere"),
         ("PUT", "/services/web", "prot=80", 400, "unknown key"),
         ("PUT", "/services/web", "port=x", 400, "is not a whole number"),
         ("PUT", "/services/web", "check-command=/bin/true", 400, "config file"),

@@ -9,7 +9,7 @@ use solder_node::auth::Credential;
 use super::cookie::access_cookie;
 use crate::api::Api;
 use crate::api::codec::text::{NO_SNIFF, text_head};
-use crate::api::codec::{ApiError, Code, send_error, send_error_with};
+use crate::api::codec::{ApiError, Code, send_error, send_error_with, status};
 use crate::api::routes::Route;
 use crate::http::{Closed, Exchange, Requester, ResponseHead};
 
@@ -27,8 +27,24 @@ pub(crate) fn authorization<'x>(requester: &Requester<'x>) -> Option<Cow<'x, [u8
     Some(Cow::Owned([b"Bearer ", token].concat()))
 }
 
-/// Returns the access token in `header`, which is the result of [`authorization`]. Requests from
-/// the web UI carry the token in a cookie instead.
+/// Like [`authorization`], but Consul's routes first try the places where Consul's clients put a
+/// token. Some clients send an empty token if they have none.
+pub(super) fn route_authorization<'x>(
+    route: &'x Route,
+    requester: &Requester<'x>,
+) -> Option<Cow<'x, [u8]>> {
+    if let Route::Consul { token, .. } = route {
+        let candidates = [token.as_deref().map(str::as_bytes), requester.header("x-consul-token")];
+        if let Some(token) = candidates.into_iter().flatten().find(|token| !token.is_empty()) {
+            return Some(Cow::Borrowed(token));
+        }
+    }
+
+    authorization(requester)
+}
+
+/// Returns the access token in `header`, which is the result of [`route_authorization`]. Requests
+/// from the web UI carry the token in a cookie instead.
 pub(super) fn access_token(
     route: &Route,
     header: Option<&[u8]>,
@@ -57,6 +73,11 @@ pub(crate) async fn send_unauthorized(
                 None => b"this device is not connected yet\n",
             };
             exchange.reply(text_head(error.status()), text).await
+        }
+        // To Consul's clients, status 401 means that the server does not use tokens.
+        Route::Consul { .. } if error.code == Code::Unauthenticated => {
+            let text = format!("Permission denied: {}\n", error.text());
+            exchange.reply(text_head(status::FORBIDDEN), text.as_bytes()).await
         }
         _ => {
             let headers = &[("WWW-Authenticate", "Basic realm=\"solder\""), NO_SNIFF];

@@ -7,6 +7,7 @@
 //!   Authorization: Basic ..             an access token, or a user's name and password
 //!   Authorization: .., Bearer ..        an access token or a login token
 //!   Grpc-Metadata-Token: ..             either kind of token, from etcd clients
+//!   X-Consul-Token: .., ?token=..       either kind of token, on Consul's routes
 //!   Cookie: ..                          either kind of token, from the web UI
 //!   Sec-WebSocket-Protocol: Bearer, ..  either kind of token, from scripts in browsers
 //!   (none)                              the user named in the client certificate
@@ -27,7 +28,7 @@ use solder_node::access::{CONSOLE, Login};
 use solder_node::auth::{Credential, is_basic, parse_basic, parse_bearer};
 
 use super::cookie::user_token;
-use super::credentials::{access_token, authorization, send_unauthorized};
+use super::credentials::{access_token, route_authorization, send_unauthorized};
 use super::permission::{AccessGrant, Caller, UserSession};
 use crate::api::Api;
 use crate::api::codec::{ApiError, ApiResult, Code};
@@ -47,7 +48,7 @@ impl Api {
             return Ok(Caller::Trusted);
         }
 
-        let header = authorization(requester);
+        let header = route_authorization(route, requester);
         let header = header.as_deref();
         if !self.needs_access_token(route, header, requester) {
             return Ok(Caller::Trusted);
@@ -133,7 +134,7 @@ impl Api {
     /// 3. A header that starts with `CONSOLE`: a password reset, see `console_login`.
     /// 4. A user's name and password, or a login token.
     pub(crate) async fn authenticate(&self, route: &Route, requester: &Requester<'_>) -> Caller {
-        let header = authorization(requester);
+        let header = route_authorization(route, requester);
         let header = header.as_deref();
         if let Some(credential) = access_token(route, header, requester)
             && let Some(caller) = self.access_caller(credential)
@@ -265,7 +266,11 @@ fn login_required() -> ApiError {
 /// open over plain HTTP, as in etcd, but never over HTTPS.
 fn needs_login(route: &Route, exchange: &Exchange<'_>) -> bool {
     match route {
-        Route::Key(_) | Route::Services(_) | Route::SelfInfo(_) | Route::WebUi(_) => true,
+        Route::Key(_)
+        | Route::Catalog(_)
+        | Route::Consul { .. }
+        | Route::SelfInfo(_)
+        | Route::WebUi(_) => true,
         Route::Call(_) | Route::UnknownCall | Route::PublicWebUi(_) => false,
         _ => exchange.is_tls(),
     }

@@ -37,10 +37,16 @@ pub(crate) fn parse_lenient(query: Option<&str>) -> Query {
     Query(pairs.unwrap_or_default())
 }
 
+/// Parses a query, and rejects parameters that cannot be decoded.
+pub(crate) fn parse(query: Option<&str>) -> ApiResult<Query> {
+    let pairs = decode_query(query.unwrap_or_default()).map_err(|_| ApiError::bad_escape())?;
+    Ok(Query(pairs))
+}
+
 /// Parses a query, and rejects parameters that cannot be decoded or are not in `allowed`. If the
 /// typo `?tll=10s` were ignored, the value would never expire.
 pub(crate) fn parse_strict(query: Option<&str>, allowed: &[&str]) -> ApiResult<Query> {
-    let pairs = decode_query(query.unwrap_or_default()).map_err(|_| ApiError::bad_escape())?;
+    let Query(pairs) = parse(query)?;
 
     for (name, _) in &pairs {
         if !allowed.contains(&name.as_str()) {

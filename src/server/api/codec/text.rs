@@ -23,6 +23,26 @@ pub(crate) fn bad_request(reason: impl Display) -> ApiError {
     ApiError::new(Code::InvalidArgument, reason.to_string())
 }
 
+/// Returns a `NotFound` error.
+pub(crate) fn missing(reason: impl Display) -> ApiError {
+    ApiError::new(Code::NotFound, reason.to_string())
+}
+
+/// Quotes a word if necessary, so that the user can paste a suggested command into a shell.
+pub(crate) fn shell_word(word: &str) -> String {
+    let is_plain = word.chars().all(|c| c.is_alphanumeric() || "/-_.".contains(c));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+/// Reads the request body, which must be text.
+pub(crate) async fn read_text(
+    exchange: &mut Exchange<'_>,
+    bytes_max: usize,
+) -> HandlerResult<String> {
+    let body = exchange.body(bytes_max).await?;
+    String::from_utf8(body).map_err(|_| bad_request("the body is not UTF-8 text").into())
+}
+
 /// Reads the request body, which must be one JSON object.
 pub(crate) async fn read_json(exchange: &mut Exchange<'_>) -> HandlerResult<Value> {
     let body = match exchange.body(BODY_BYTES_MAX).await {
@@ -47,6 +67,18 @@ pub(crate) async fn send_json(exchange: &mut Exchange<'_>, json: impl Display) -
     let body = json.to_string();
     exchange.reply(json_head(&[NO_STORE, NO_SNIFF]), body.as_bytes()).await?;
     Ok(())
+}
+
+/// Sends JSON with a final line break, for users of curl.
+pub(crate) async fn send_json_line(exchange: &mut Exchange<'_>, mut json: String) -> HandlerResult {
+    json.push('\n');
+    Ok(exchange.reply(json_head(&[NO_SNIFF]), json.as_bytes()).await?)
+}
+
+/// Sends a confirmation with a final line break.
+pub(crate) async fn send_line(exchange: &mut Exchange<'_>, mut text: String) -> HandlerResult {
+    text.push('\n');
+    Ok(exchange.reply(text_head(status::OK), text.as_bytes()).await?)
 }
 
 /// The head of a plain-text response.

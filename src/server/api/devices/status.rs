@@ -11,6 +11,8 @@ use solder_control::device::{
     Blocked, BrokenAutomation, Control, ControlProblem, DeviceName, DeviceRegistry, Level, Priority,
 };
 
+use crate::api::codec::text::shell_word;
+
 /// Encodes a device. The field `device` is its state, or null if the device was removed.
 pub(super) fn device_json(name: &DeviceName, registry: &DeviceRegistry) -> Value {
     let state = registry.state(name);
@@ -38,7 +40,7 @@ pub(super) fn device_json(name: &DeviceName, registry: &DeviceRegistry) -> Value
 }
 
 fn problem_condition(name: &DeviceName, problem: &ControlProblem) -> Condition {
-    let output = shell_argument(name);
+    let output = shell_word(&name.to_string());
     let details = problem.to_string();
 
     match problem {
@@ -120,14 +122,9 @@ fn override_condition(name: &DeviceName, control: &Control) -> Option<Condition>
     }
 
     let details = format!("its rules want it on, but a command keeps it off {}", manual.end());
-    let fix =
-        format!("to follow the rules now, run `solder gpio set {} auto`", shell_argument(name));
+    let fix = format!(
+        "to follow the rules now, run `solder gpio set {} auto`",
+        shell_word(&name.to_string())
+    );
     Some(conditions::OUTPUT_OVERRIDDEN.with(details.trim_end(), fix))
-}
-
-/// Quotes a name if necessary, so that the user can paste a suggested command into a shell.
-fn shell_argument(name: &DeviceName) -> String {
-    let name = name.to_string();
-    let is_plain = name.chars().all(|c| c.is_alphanumeric() || "/-_.".contains(c));
-    if is_plain { name } else { format!("'{}'", name.replace('\'', r"'\''")) }
 }

@@ -48,8 +48,6 @@ pub(crate) struct ClusterStatus {
     /// The status of each board, by member ID.
     pub(crate) boards: BTreeMap<String, String>,
     pub(crate) cluster: String,
-    /// The names of the boards that are offline.
-    pub(crate) offline: Vec<String>,
 }
 
 /// A short-lived cache of `ClusterStatus`, shared by all open web UIs. It is freed when the last of
@@ -193,7 +191,6 @@ async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
     let members = api.member.membership().list(linearizable).await?;
 
     let mut boards = BTreeMap::new();
-    let mut offline = Vec::new();
     for info in members {
         let role = if has_autopilot { roles.iter().find(|role| role.id == info.id) } else { None };
         let contact = contact_of(info.id, &unreachable, &undecided);
@@ -204,9 +201,6 @@ async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
         };
         let board = BoardFacts { info: &info, role, contact, polled };
 
-        if board.is_offline() {
-            offline.push(info.name.clone());
-        }
         let status = board_status(api, &board, leader, &all_conditions);
         boards.insert(info.id.to_string(), status.to_string());
     }
@@ -220,7 +214,7 @@ async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
         "asked": api.member.name(),
         "demo": cut_off_board,
     });
-    Ok(ClusterStatus { boards, cluster: cluster.to_string(), offline })
+    Ok(ClusterStatus { boards, cluster: cluster.to_string() })
 }
 
 /// Fetches the members' roles. Returns an empty list after an error or a timeout.

@@ -8,12 +8,14 @@
 //! ```
 //!
 //! - `boards` builds the status of all boards, with what `api::peers` fetches from the others.
-//! - `services` encodes service instances.
+//! - `services` reads service instances, drains and singletons.
+//! - `service_conditions` finds the problems among them.
 //! - `summary` adds the headline, and one list of all conditions (problems and notices).
 //! - `alerts` runs a program when a condition persists.
 
 mod alerts;
 pub(super) mod boards;
+pub(super) mod service_conditions;
 pub(super) mod services;
 mod summary;
 
@@ -24,7 +26,7 @@ use serde_json::{Value, json};
 use solder_base::signal::within;
 use solder_base::types::{Bytes, Error, KeyRange, RangeRequest};
 use solder_core::store::RecordRef;
-use solder_edge::services::{SERVICES_PREFIX, TASK_ERRORS_PREFIX};
+use solder_edge::services::TASK_ERRORS_PREFIX;
 use solder_node::auth::Need;
 
 pub use self::alerts::send_alerts;
@@ -111,7 +113,7 @@ async fn collect(api: &Api, caller: &Caller, polls_peers: bool) -> HandlerResult
     overview["cluster"] = parse(&status.cluster);
     overview["boards"] = status.boards.values().map(parse).collect();
     overview["devices"] = devices::list_json(api, caller).await;
-    overview["services"] = list_services(api, caller).await;
+    services::add_to(&mut overview, api, caller).await;
     overview["troubles"] = if may_read_task_failures(api, caller).await {
         task_failures(api).await?
     } else {
@@ -146,26 +148,4 @@ fn task_failure_json(row: &RecordRef<'_>) -> Value {
     let reason = &row.value[..row.value.len().min(TASK_REASON_BYTES_MAX)];
 
     json!({ "host": host, "task": task, "why": String::from_utf8_lossy(reason) })
-}
-
-/// Lists the service instances that the client may read. Returns null if they cannot be read.
-async fn list_services(api: &Api, caller: &Caller) -> Value {
-    let Some(prefix) = narrow_prefix(caller, SERVICES_PREFIX.as_bytes()) else {
-        return Value::Null;
-    };
-    if api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.is_err() {
-        return Value::Null;
-    }
-
-    // Clients can write more services than this board reads in one request. Still return the rest
-    // of the overview.
-    let Ok(listing) = api.catalogue.list(&prefix).await else { return Value::Null };
-
-    let mut items = Vec::new();
-    for (service, instances) in listing {
-        for (board, instance) in instances {
-            items.push(services::instance(&service, &board, Some(instance)));
-        }
-    }
-    Value::Array(items)
 }

@@ -1,84 +1,46 @@
-//! Encodes services as JSON for the overview and the web UI. An instance is one service on one
-//! board, and is stored in the key `services/<service>/<board>`.
+//! Reads the parts of the overview that come from service discovery: instances, drains and
+//! singletons.
 
-use serde_json::{Value, json};
-use solder_core::store::RecordRef;
-use solder_edge::services::{Instance, parse_key};
+use serde_json::Value;
+use solder_base::types::{Error, KeyRange};
+use solder_edge::services::views::listing;
+use solder_edge::services::{Listing, Query, SERVICES_PREFIX};
+use solder_node::auth::Need;
 
-/// Encodes a service's key. The field `instance` is null if the instance was removed.
-pub(crate) fn record_json(record: &RecordRef<'_>) -> Option<Value> {
-    let (service, board) = parse_key(record.key)?;
-    let parsed = if record.tombstone { None } else { Instance::parse(record.value) };
-    Some(instance(service, board, parsed))
+use super::{Api, Caller, narrow_prefix};
+use crate::api::rest::singletons;
+
+/// Adds the parts to `overview`. A part is null if the client may not read it, or if clients have
+/// written more keys than this board reads at once. The rest of the overview is still useful then.
+pub(super) async fn add_to(overview: &mut Value, api: &Api, caller: &Caller) {
+    overview["services"] = read_instances(api, caller).await.unwrap_or_default();
+    overview["drains"] = read_drains(api, caller).await.unwrap_or_default();
+    overview["singletons"] = read_singletons(api, caller).await.unwrap_or_default();
 }
 
-/// Encodes an instance together with the names of its service and its board.
-pub(crate) fn instance(service: &str, board: &str, instance: Option<Instance>) -> Value {
-    let details = instance.as_ref().map(details_json);
-    json!({ "service": service, "board": board, "instance": details })
+/// Lists the instances whose keys begin with `prefix`.
+pub(crate) async fn list_under(api: &Api, prefix: &[u8]) -> Result<Listing, Error> {
+    let mut listing = api.catalog.list(&Query::default()).await?;
+    listing.entries.retain(|entry| entry.id.key(&entry.board).starts_with(prefix));
+    Ok(listing)
 }
 
-fn details_json(instance: &Instance) -> Value {
-    // Port 0 means that the service has no port.
-    let address = instance.socket_addr().map(|address| match address.port() {
-        0 => address.ip().to_string(),
-        _ => address.to_string(),
-    });
+async fn read_instances(api: &Api, caller: &Caller) -> Option<Value> {
+    let prefix = narrow_prefix(caller, SERVICES_PREFIX.as_bytes())?;
+    api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.ok()?;
 
-    json!({
-        "place": address,
-        "tags": instance.tags,
-        "healthy": instance.healthy,
-        "error": instance.error,
-        "since": instance.since,
-        "isWeb": instance.web,
-    })
+    let entries = list_under(api, &prefix).await.ok()?.entries;
+    Some(entries.iter().map(|entry| listing::overview_item(entry)).collect())
 }
 
-#[cfg(test)]
-mod tests {
-    use solder_base::types::{KeyRev, LeaseId, Revision};
+async fn read_drains(api: &Api, caller: &Caller) -> Option<Value> {
+    api.require(caller, Need::Read(KeyRange::prefix(SERVICES_PREFIX.as_bytes()))).await.ok()?;
 
-    use super::*;
+    let drains = api.catalog.drains().await.ok()?;
+    Some(listing::drains(&drains))
+}
 
-    fn encode(key: &str, value: &str) -> String {
-        let record = RecordRef {
-            rev: KeyRev::end_of(Revision(7)),
-            key: key.as_bytes(),
-            value: value.as_bytes(),
-            create: Revision(7),
-            version: 1,
-            lease: LeaseId::NONE,
-            tombstone: value.is_empty(),
-        };
-        record_json(&record).map_or(String::new(), |value| value.to_string())
-    }
-
-    #[test]
-    fn encodes_an_unhealthy_instance() {
-        let stored =
-            r#"{"addresses":["10.0.0.7"],"port":80,"healthy":false,"error":"<b>refused</b>"}"#;
-        let instance = concat!(
-            r#"{"error":"<b>refused</b>","healthy":false,"isWeb":false,"#,
-            r#""place":"10.0.0.7:80","since":"","tags":[]}"#,
-        );
-
-        assert_eq!(
-            encode("services/web/hall", stored),
-            format!(r#"{{"board":"hall","instance":{instance},"service":"web"}}"#)
-        );
-    }
-
-    #[test]
-    fn a_removed_instance_is_null() {
-        assert_eq!(
-            encode("services/web/hall", ""),
-            r#"{"board":"hall","instance":null,"service":"web"}"#
-        );
-    }
-
-    #[test]
-    fn ignores_a_key_without_a_board() {
-        assert_eq!(encode("services/web", "x"), "");
-    }
+async fn read_singletons(api: &Api, caller: &Caller) -> Option<Value> {
+    singletons::authorize(api, caller).await.ok()?;
+    singletons::read(api).await.ok()
 }

@@ -9,6 +9,8 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 use solder_client::rpc::{Condition, conditions};
 
+use super::service_conditions;
+
 /// Sets the fields `summary` and `conditions`.
 pub fn summarize(overview: &mut Value) {
     let boards = items(&overview["boards"]);
@@ -45,12 +47,7 @@ fn collect_conditions(overview: &Value) -> Vec<Condition> {
         found.extend(device_conditions(device, is_on_offline_board(device, boards), has_alarm));
     }
 
-    for service in items(&overview["services"]) {
-        if let Some(condition) = service_condition(service, is_on_offline_board(service, boards)) {
-            found.push(condition);
-        }
-    }
-
+    found.extend(service_conditions::collect(overview));
     found.extend(items(&overview["troubles"]).iter().map(task_condition));
     found
 }
@@ -73,7 +70,7 @@ pub(super) fn is_offline(board: &Value) -> bool {
 }
 
 /// Returns whether a device or a service instance belongs to an offline board.
-fn is_on_offline_board(item: &Value, boards: &[Value]) -> bool {
+pub(super) fn is_on_offline_board(item: &Value, boards: &[Value]) -> bool {
     board_named(boards, text(&item["board"])).is_some_and(is_offline)
 }
 
@@ -192,25 +189,6 @@ fn hardware_condition(item: &Value, has_alarm: bool) -> Option<Condition> {
     Some(with_subject(&name, condition))
 }
 
-/// Reports a service instance as down if its board is offline or the instance is unhealthy.
-fn service_condition(item: &Value, is_board_offline: bool) -> Option<Condition> {
-    let instance = item["instance"].as_object()?;
-    let board = text(&item["board"]);
-
-    let condition = if is_board_offline {
-        let details = format!("down, because {board} is offline");
-        conditions::SERVICE_DOWN.with(details, format!("start {board}"))
-    } else if instance.get("healthy")? == true {
-        return None;
-    } else {
-        let error = instance.get("error").map_or("", text);
-        conditions::SERVICE_DOWN.with(error, format!("check the program on {board}"))
-    };
-
-    let service = text(&item["service"]);
-    Some(with_subject(&format!("{service} on {board}"), condition))
-}
-
 fn task_condition(failure: &Value) -> Condition {
     let host = text(&failure["host"]);
     let fix = format!("check the command's log on {host}");
@@ -218,7 +196,7 @@ fn task_condition(failure: &Value) -> Condition {
     with_subject(&format!("on {host}"), condition)
 }
 
-fn with_subject(subject: &str, mut condition: Condition) -> Condition {
+pub(super) fn with_subject(subject: &str, mut condition: Condition) -> Condition {
     subject.clone_into(&mut condition.subject);
     condition
 }
@@ -227,7 +205,7 @@ pub(super) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn text(value: &Value) -> &str {
+pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 

@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use solder_base::types::{Error, KeyRange, Revision};
-use solder_edge::services::{Instance, SERVICES_PREFIX, parse_key};
+use solder_edge::services::views::listing;
+use solder_edge::services::{Query, SERVICES_PREFIX, parse_instance_key};
 use solder_node::auth::Need;
 use solder_node::board::addresses;
 use solder_node::member::{WatchId, changes_after, into_events};
@@ -102,6 +103,12 @@ fn select<'a>(info: &'a Value, path: &str) -> Option<&'a Value> {
     if let Some(name) = path.strip_prefix("settings/") {
         return info["settings"].get(name);
     }
+    // So may the IDs of instances.
+    if let Some(id) = path.strip_prefix("services/")
+        && let Some(instance) = info["services"].get(id)
+    {
+        return Some(instance);
+    }
 
     let mut selected = info;
     for field in path.split('/').filter(|field| !field.is_empty()) {
@@ -115,12 +122,8 @@ fn is_setting(key: &[u8]) -> bool {
     !key.starts_with(SERVICES_PREFIX.as_bytes())
 }
 
-/// Returns the name of the service if `key` belongs to a service on `board`.
-fn service_on<'k>(board: &str, key: &'k [u8]) -> Option<&'k str> {
-    match parse_key(key) {
-        Some((service, owner)) if owner == board => Some(service),
-        _ => None,
-    }
+fn is_instance_on(board: &str, key: &[u8]) -> bool {
+    parse_instance_key(key).is_some_and(|(_, owner)| owner == board)
 }
 
 fn wants_text(exchange: &Exchange<'_>) -> bool {
@@ -130,11 +133,11 @@ fn wants_text(exchange: &Exchange<'_>) -> bool {
 /// Builds the whole response of `/self` from this board's local data.
 async fn board_info(api: &Api, board: &str) -> Result<Value, Error> {
     let mut settings = BTreeMap::new();
-    let mut services = BTreeMap::new();
     let mut oldest = Revision(0);
 
     // The board's own settings are read second, so they override the defaults.
-    for range in ranges(board) {
+    let [default_settings, own_settings, _] = ranges(board);
+    for range in [default_settings, own_settings] {
         let prefix_len = range.key.len();
         let (rows, revision) = api.member.read_local(range).await?;
 
@@ -145,14 +148,14 @@ async fn board_info(api: &Api, board: &str) -> Result<Value, Error> {
         }
 
         for row in rows {
-            if is_setting(&row.key) {
-                let name = String::from_utf8_lossy(&row.key[prefix_len..]).into_owned();
-                settings.insert(name, String::from_utf8_lossy(&row.value).into_owned());
-            } else if let Some(service) = service_on(board, &row.key) {
-                services.insert(service.to_owned(), Instance::parse(&row.value));
-            }
+            let name = String::from_utf8_lossy(&row.key[prefix_len..]).into_owned();
+            settings.insert(name, String::from_utf8_lossy(&row.value).into_owned());
         }
     }
+
+    // The catalog is read last, so it has all changes up to the reported revision.
+    let query = Query { board: Some(board.to_owned()), ..Query::default() };
+    let services = listing::own_instances(&api.catalog.list(&query).await?.entries);
 
     Ok(json!({
         "board": board,
@@ -183,7 +186,7 @@ async fn wait_for_change(
         stream.create(WatchId(id), changes_after(range, after))?;
     }
 
-    let is_relevant = |key: &[u8]| is_setting(key) || service_on(board, key).is_some();
+    let is_relevant = |key: &[u8]| is_setting(key) || is_instance_on(board, key);
     loop {
         let Some(message) = next_while_connected(&mut stream, exchange).await else {
             return Err(HandlerError::Closed);

@@ -1,30 +1,32 @@
 //! `/services`: lists which services run on which boards, and registers services on this board.
 //!
 //! - `GET /services` and `GET /services/web` list the instances that this board knows, even without
-//!   a leader. An instance is one service on one board.
-//! - `PUT /services/web` with `port=8080&check=/health`, or the same as JSON, registers the service
+//!   a leader. `?tag=` and `?healthy` filter them.
+//! - `PUT /services/web` with `port=8080&check=/health`, or the same as JSON, registers an instance
 //!   on this board.
-//! - `DELETE /services/web` removes the service. With `?temporary`, it removes only a temporary
-//!   service, which is a service that is not saved across restarts.
-//! - `PUT /services/web/pass`, and `PUT /services/web/fail` with a reason, report the service's
-//!   health.
+//! - `DELETE /services/web` removes the instance. With `?temporary`, it removes only a temporary
+//!   instance, which is an instance that is not saved across restarts.
+//! - `PUT /services/web/pass`, and `PUT /services/web/fail` with a reason, report its health.
+//!
+//! `?id=` selects one of several instances on this board. The ID defaults to the service's name.
 
-use solder_base::types::{Error, KeyRange};
-use solder_edge::services::{SERVICES_PREFIX, ServiceError, ServiceRequest, key, validate_name};
+use solder_base::types::KeyRange;
+use solder_edge::services::views::listing;
+use solder_edge::services::{
+    InstanceId, Query, SERVICES_PREFIX, ServiceError, ServiceRequest, key, validate_name,
+};
 use solder_node::auth::Need;
 
+use super::service_description::parse_description;
 use crate::api::Api;
 use crate::api::auth::Caller;
-use crate::api::codec::text::{self, bad_request, text_head};
-use crate::api::codec::{ApiResult, HandlerResult, query, status};
-use crate::api::rest::service_description::parse_description;
-use crate::http::{Closed, Exchange};
+use crate::api::codec::text::{bad_request, missing, read_text, send_json_line, send_line};
+use crate::api::codec::{ApiResult, HandlerResult, query};
+use crate::http::Exchange;
 
-const ALLOW: &str = "GET, HEAD, PUT, POST, DELETE";
-
-/// What a request does to a service of this board.
-#[derive(Clone, Copy)]
-enum Operation {
+/// What a request does to an instance on this board.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Operation {
     Register,
     Remove,
     Pass,
@@ -32,32 +34,37 @@ enum Operation {
 }
 
 impl Operation {
-    fn parse_request(self, query: Option<&str>, body: &str) -> ApiResult<ServiceRequest> {
-        match self {
+    /// Returns the instance's ID, if the request determines it, and the request for the agent.
+    fn parse(
+        self,
+        name: &str,
+        query: Option<&str>,
+        body: &str,
+    ) -> ApiResult<(Option<String>, ServiceRequest)> {
+        let (query, request) = match self {
             Operation::Register => {
-                let description = parse_description(query, body).map_err(bad_request)?;
-                Ok(ServiceRequest::Add(description))
+                let definition = parse_description(name, query, body).map_err(bad_request)?;
+                let id = definition.instance_id().map_err(bad_request)?.id;
+                return Ok((Some(id), ServiceRequest::Add(Box::new(definition))));
             }
             Operation::Remove => {
-                let query = query::parse_strict(query, &["temporary"])?;
+                let query = query::parse_strict(query, &["id", "temporary"])?;
                 if query.flag("temporary")? {
-                    Ok(ServiceRequest::RemoveTemporary)
+                    (query, ServiceRequest::RemoveTemporary)
                 } else {
-                    Ok(ServiceRequest::Remove)
+                    (query, ServiceRequest::Remove)
                 }
             }
-            Operation::Pass => {
-                query::parse_strict(query, &[])?;
-                Ok(ServiceRequest::Heartbeat)
-            }
+            Operation::Pass => (query::parse_strict(query, &["id"])?, ServiceRequest::Heartbeat),
             Operation::Fail => {
-                query::parse_strict(query, &[])?;
-                Ok(ServiceRequest::Fail(body.trim().to_owned()))
+                let reason = body.trim().to_owned();
+                (query::parse_strict(query, &["id"])?, ServiceRequest::Fail(reason))
             }
-        }
+        };
+        Ok((query.first("id").map(str::to_owned), request))
     }
 
-    /// Describes the service after the operation, as in "web is registered on kitchen".
+    /// Describes the instance after the operation, as in "web is registered on kitchen".
     fn confirmation(self) -> &'static str {
         match self {
             Operation::Register => "is registered",
@@ -68,91 +75,98 @@ impl Operation {
     }
 }
 
-/// Handles a request. `path` is what follows `/services`.
-pub(crate) async fn handle(
-    api: &Api,
-    caller: &Caller,
-    path: &str,
-    exchange: &mut Exchange<'_>,
-) -> Result<(), Closed> {
-    if api.member.rejects_clients() {
-        return text::send_if_error(api, Err(Error::IsLearner.into()), exchange).await;
-    }
-
-    let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
-    let result = match (exchange.method(), &parts[..]) {
-        ("GET" | "HEAD", []) => list(api, caller, None, exchange).await,
-        ("GET" | "HEAD", [name]) => list(api, caller, Some(name), exchange).await,
-        ("PUT" | "POST", [name]) => change(api, caller, name, Operation::Register, exchange).await,
-        ("DELETE", [name]) => change(api, caller, name, Operation::Remove, exchange).await,
-        ("PUT" | "POST", [name, "pass"]) => {
-            change(api, caller, name, Operation::Pass, exchange).await
-        }
-        ("PUT" | "POST", [name, "fail"]) => {
-            change(api, caller, name, Operation::Fail, exchange).await
-        }
-        (_, [] | [_] | [_, "pass" | "fail"]) => {
-            return text::method_not_allowed(exchange, ALLOW).await;
-        }
-        _ => return text::not_found(exchange).await,
-    };
-    text::send_if_error(api, result, exchange).await
-}
-
 /// Sends the instances of the service `name`, or of all services.
-async fn list(
+pub(super) async fn list(
     api: &Api,
     caller: &Caller,
     name: Option<&str>,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
-    let name = name.map(validate_name).transpose().map_err(bad_request)?;
-    let prefix = match &name {
-        Some(name) => format!("{SERVICES_PREFIX}{name}/"),
-        None => SERVICES_PREFIX.to_owned(),
+    // Clients of earlier versions may add any parameter, for example to bypass a cache.
+    let parameters = query::parse(exchange.query())?;
+    let query = Query {
+        service: authorize_read(api, caller, name).await?,
+        tags: parameters.all("tag").map(str::to_owned).collect(),
+        usable_only: parameters.flag("healthy")?,
+        ..Query::default()
     };
-    api.require(caller, Need::Read(KeyRange::prefix(prefix.as_bytes()))).await?;
+    let entries = api.catalog.list(&query).await?.entries;
 
-    let services = api.catalogue.list(prefix.as_bytes()).await?;
-    let json = match &name {
-        None => serde_json::to_vec(&services),
-        Some(name) => {
-            let Some(instances) = services.get(&**name) else {
-                let text = format!("no board serves {name}\n");
-                return Ok(exchange.reply(text_head(status::NOT_FOUND), text.as_bytes()).await?);
-            };
-            serde_json::to_vec(instances)
+    let json = match &query.service {
+        None => listing::all_services(&entries),
+        Some(name) if entries.is_empty() && !is_known(api, name).await? => {
+            return Err(missing(format!("no board serves {name}")).into());
         }
+        Some(_) => listing::one_service(&entries),
     };
-
-    let mut body = json.expect("instances can be serialized");
-    body.push(b'\n');
-    Ok(exchange.reply(text::json_head(&[text::NO_SNIFF]), &body).await?)
+    send_json_line(exchange, json).await
 }
 
-/// Applies `operation` to this board's service `name`, and responds with one line of text.
-async fn change(
+async fn is_known(api: &Api, service: &str) -> ApiResult<bool> {
+    let query = Query { service: Some(service.to_owned()), ..Query::default() };
+    Ok(!api.catalog.list(&query).await?.entries.is_empty())
+}
+
+/// Applies `operation` to an instance on this board, and responds with one line of text.
+pub(super) async fn change(
     api: &Api,
     caller: &Caller,
     name: &str,
     operation: Operation,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
-    let name = validate_name(name).map_err(bad_request)?;
+    let service = validate_name(name).map_err(bad_request)?;
     let board = api.member.name();
-    api.require(caller, Need::Write(KeyRange::single(key(&name, &board)))).await?;
+    authorize_write(api, caller, &service, &board).await?;
 
-    let body = exchange.body(api.options.request_bytes_max).await?;
-    let body = String::from_utf8(body).map_err(|_| bad_request("the body is not UTF-8 text"))?;
-    let request = operation.parse_request(exchange.query(), &body)?;
+    let body = read_text(exchange, api.options.request_bytes_max).await?;
+    let (given_id, request) = operation.parse(name, exchange.query(), &body)?;
+    let id = InstanceId::new(&service, given_id.as_deref().unwrap_or(&service)).id;
 
-    let Some(services) = &api.services else {
+    let Some(agent) = &api.services else {
         return Err(bad_request("services are not available on this board").into());
     };
-    let (status, text) = match services.send(&name, request).await {
-        Ok(()) => (status::OK, format!("{name} {} on {board}\n", operation.confirmation())),
-        Err(error @ ServiceError::NotFound { .. }) => (status::NOT_FOUND, format!("{error}\n")),
-        Err(error) => return Err(bad_request(error).into()),
+
+    // The agent selects by ID alone, and the ID may belong to an instance of another service.
+    if let Some(existing) = agent.find(&id).await
+        && existing.service != service
+    {
+        if given_id.is_some() && operation != Operation::Register {
+            return Err(missing(format!("{board} has no instance {id} of {service}")).into());
+        }
+        authorize_write(api, caller, &existing.service, &board).await?;
+    }
+
+    agent.send(&id, request).await.map_err(|error| match error {
+        ServiceError::NotFound { .. } => missing(error),
+        _ => bad_request(error),
+    })?;
+    send_line(exchange, format!("{id} {} on {board}", operation.confirmation())).await
+}
+
+/// Checks that the client may read the service `name`, or all services. Returns the name in the
+/// form that the catalog uses.
+pub(super) async fn authorize_read(
+    api: &Api,
+    caller: &Caller,
+    name: Option<&str>,
+) -> ApiResult<Option<String>> {
+    let service = name.map(validate_name).transpose().map_err(bad_request)?;
+    let prefix = match &service {
+        Some(service) => format!("{SERVICES_PREFIX}{service}/"),
+        None => SERVICES_PREFIX.to_owned(),
     };
-    Ok(exchange.reply(text_head(status), text.as_bytes()).await?)
+
+    api.require(caller, Need::Read(KeyRange::prefix(prefix.as_bytes()))).await?;
+    Ok(service)
+}
+
+/// Checks that the client may change the instances of `service` on `board`.
+pub(super) async fn authorize_write(
+    api: &Api,
+    caller: &Caller,
+    service: &str,
+    board: &str,
+) -> ApiResult {
+    api.require(caller, Need::Write(KeyRange::single(key(service, board)))).await
 }

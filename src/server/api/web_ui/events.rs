@@ -5,11 +5,12 @@
 //!   all boards, and the status of those that have changed.
 //! - `devices` and `services`, `{"all":true,"items":[..]}`: the whole list, or only changes if
 //!   `all` is not set. With `more`, the list continues in the next event.
-//! - `offline`, `[{"service":"web","board":"hall",..}]`: the services of offline boards, whose keys
-//!   may have expired.
+//! - `singletons`, `[{"code":"singleton-down",..}]`: the conditions of singletons that run nowhere.
+//!   It is sent with `boards`.
 //! - `troubles`, `[{"host":"hall","why":".."}]`: failing tasks, such as rendered files and mirrors.
 //!   It is sent with `boards`.
-//! - `denied`, `{"show":"devices","why":".."}`: the client may not read this part.
+//! - `denied`, `{"show":"devices","why":".."}`: the client may not read this part, or reading
+//!   failed.
 //! - `keys`, `{}`: a key under the prefix has changed, so the web UI reloads the keys.
 //! - `trouble`, `{"why":".."}`: the error that ends the stream.
 //! - `alive`, `{}`: a keep-alive while nothing else happens.
@@ -23,8 +24,7 @@
 //! that the key browser displays, in hexadecimal. `hello` carries the CSRF token and the client's
 //! limits.
 
-use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::future;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -32,13 +32,15 @@ use async_io::Timer;
 use futures_lite::FutureExt as _;
 use serde_json::{Value, json};
 use solder_base::signal::{Job, finished, returning};
-use solder_base::types::{Bytes, Error, KeyRange, RangeRequest, Revision};
+use solder_base::types::{Bytes, Error, KeyRange, Revision};
+use solder_client::rpc::Condition;
 use solder_control::device::ChangeSet;
 use solder_edge::services::SERVICES_PREFIX;
-use solder_node::member::{WatchId, WatchMessage, WatchStream, changes_after, into_events};
+use solder_node::member::{WatchId, WatchMessage, WatchStream, changes_after};
 
 use super::overview::boards::{self, ClusterStatus};
-use super::overview::{self, services};
+use super::overview::{self, service_conditions};
+use super::service_feed::ServiceFeed;
 use super::{
     Api, ApiError, ApiResult, Caller, Exchange, HandlerError, HandlerResult, NO_SNIFF, NO_STORE,
     Need, ResponseHead, authorize_prefix, bad_request, decode_hex_key, login, query, status,
@@ -46,6 +48,7 @@ use super::{
 use crate::api::calls::next_message;
 use crate::api::codec::UNBUFFERED;
 use crate::api::devices::DeviceFeed;
+use crate::api::rest::singletons;
 use crate::http::Backpressure;
 
 /// How often the status of the boards is refreshed.
@@ -61,13 +64,6 @@ const BATCH_WINDOW: Duration = Duration::from_millis(100);
 /// The minimum time between two `keys` events, each of which makes the web UI reload the displayed
 /// keys.
 const KEYS_EVENT_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The maximum number of watch messages in one event. The watch hub limits the size of each
-/// message.
-const MESSAGES_MAX: usize = 16;
-
-/// The watch on the services. All higher IDs belong to the `KeyWatch`.
-const SERVICES_WATCH: WatchId = WatchId(0);
 
 /// The parts that the parameter `show` selects.
 #[derive(Clone, Copy, Default)]
@@ -109,8 +105,9 @@ struct EventStream<'a, 'x> {
     boards: Option<Rc<ClusterStatus>>,
     /// The task failures that were last sent. `None` if the client may not read them.
     task_failures: Option<Value>,
-    /// The prefix of the services that the web UI shows.
-    services: Option<Bytes>,
+    /// The conditions of singletons that were last sent. `None` if the client may not read them.
+    down_singletons: Option<Vec<Condition>>,
+    services: Option<ServiceFeed>,
     /// The running poll of the other boards' status, if this stream has started it.
     peer_poll: Option<Job<()>>,
     /// When the status of the boards is refreshed next.
@@ -123,7 +120,8 @@ struct EventStream<'a, 'x> {
 enum UiWakeup {
     Disconnected,
     Devices(ChangeSet),
-    Watch(Result<WatchMessage, Error>),
+    Services,
+    Keys(Result<WatchMessage, Error>),
     PeersPolled,
     TimerFired,
 }
@@ -148,6 +146,9 @@ pub(super) async fn stream(
     }
     if overview::may_read_task_failures(api, caller).await {
         events.task_failures = Some(Value::Null);
+    }
+    if shown.services && singletons::authorize(api, caller).await.is_ok() {
+        events.down_singletons = Some(Vec::new());
     }
     events.send_hello(caller).await?;
 
@@ -188,6 +189,7 @@ impl<'a, 'x> EventStream<'a, 'x> {
             devices: DeviceFeed::default(),
             boards: None,
             task_failures: None,
+            down_singletons: None,
             services: None,
             peer_poll: None,
             refresh_at: now,
@@ -216,7 +218,7 @@ impl<'a, 'x> EventStream<'a, 'x> {
         self.follow_changes().await
     }
 
-    /// Sends changes until the client disconnects or has to reconnect.
+    /// Sends changes until the client disconnects.
     async fn follow_changes(&mut self) -> HandlerResult {
         loop {
             if self.boards.is_some() && Instant::now() >= self.refresh_at {
@@ -225,12 +227,11 @@ impl<'a, 'x> EventStream<'a, 'x> {
 
             match self.next_wakeup().await {
                 UiWakeup::Disconnected => return Ok(()),
-                UiWakeup::Watch(message) => {
-                    let flow = self.send_changes(message?).await?;
-                    if flow.is_break() {
-                        return Ok(());
-                    }
+                UiWakeup::Keys(message) => {
+                    let WatchMessage { watch, revision, .. } = message?;
+                    self.keys_changed(watch, revision).await?;
                 }
+                UiWakeup::Services => self.update_services().await?,
                 UiWakeup::Devices(changed) => {
                     Timer::after(BATCH_WINDOW).await;
                     let events = self.devices.drain(self.api, changed);
@@ -244,16 +245,24 @@ impl<'a, 'x> EventStream<'a, 'x> {
 
     async fn next_wakeup(&mut self) -> UiWakeup {
         let deadline = self.next_deadline();
-        let EventStream { exchange, peer_poll, stream, backpressure, devices, .. } = self;
+        let EventStream {
+            api, exchange, peer_poll, stream, backpressure, devices, services, ..
+        } = self;
 
         let disconnected = returning(exchange.closed(), UiWakeup::Disconnected);
         let polled = returning(finished(peer_poll), UiWakeup::PeersPolled);
-        let key_change = async { UiWakeup::Watch(next_message(stream, backpressure).await) };
+        let key_change = async { UiWakeup::Keys(next_message(stream, backpressure).await) };
+        let service_change = async {
+            match services {
+                Some(feed) => returning(feed.changed(api), UiWakeup::Services).await,
+                None => future::pending().await,
+            }
+        };
         let device_change = async { UiWakeup::Devices(devices.changed().await) };
         let timer = returning(Timer::at(deadline), UiWakeup::TimerFired);
 
         // If several are ready, the first in this order wins.
-        disconnected.or(polled).or(key_change).or(device_change).or(timer).await
+        disconnected.or(polled).or(key_change).or(service_change).or(device_change).or(timer).await
     }
 
     /// Returns when the next keep-alive, restart of the key watch or refresh is due.
@@ -328,36 +337,25 @@ impl EventStream<'_, '_> {
     }
 }
 
-/// Services and keys, which are watched in the store.
+/// Services and keys, which are watched.
 impl EventStream<'_, '_> {
     /// Sends all services, and starts watching for later changes.
     async fn watch_services(&mut self, caller: &Caller) -> HandlerResult {
         let all_services = Bytes::from(SERVICES_PREFIX.as_bytes());
-        let range = match authorize_prefix(self.api, caller, all_services).await {
-            Ok(prefix) => KeyRange::prefix(&prefix),
+        let prefix = match authorize_prefix(self.api, caller, all_services).await {
+            Ok(prefix) => prefix,
             Err(error) => return self.send_denied("services", &error).await,
         };
-        self.services = Some(range.key.clone());
 
-        let request = RangeRequest { range: range.clone(), ..RangeRequest::default() };
-        let serializable = true;
-        let mut reader = self.api.member.range(request, serializable).await?;
-        self.stream.create(SERVICES_WATCH, changes_after(range, reader.revision()))?;
+        self.services = Some(ServiceFeed::new(prefix));
+        self.update_services().await
+    }
 
-        let mut is_first = true;
-        loop {
-            let slice = reader.next().await?;
-            let items: Vec<Value> =
-                slice.rows.iter().filter_map(|row| services::record_json(&row)).collect();
-            let is_last = slice.end.is_some();
-            let event = json!({ "all": is_first, "more": !is_last, "items": items });
-            self.send("services", &event).await?;
+    async fn update_services(&mut self) -> HandlerResult {
+        let Some(feed) = &mut self.services else { return Ok(()) };
 
-            if is_last {
-                return Ok(());
-            }
-            is_first = false;
-        }
+        let events = feed.update(self.api).await;
+        self.send_all(events).await
     }
 
     async fn watch_keys(&mut self, prefix: Bytes, caller: &Caller) -> HandlerResult {
@@ -367,46 +365,10 @@ impl EventStream<'_, '_> {
         };
 
         let range = KeyRange::prefix(&prefix);
-        let watch = WatchId(SERVICES_WATCH.0 + 1);
+        let watch = WatchId(0);
         self.stream.create(watch, changes_after(range, self.api.member.header().revision))?;
         self.key_watch = Some(KeyWatch { prefix, watch, pause: None });
         Ok(())
-    }
-
-    /// Sends a change, batched with the changes that follow shortly. Returns `Break` if the history
-    /// was compacted, in which case the web UI has to reconnect.
-    async fn send_changes(&mut self, first: WatchMessage) -> HandlerResult<ControlFlow<()>> {
-        // Only changes to services wait for a batch. `keys_changed` limits the rate of `keys`
-        // events.
-        if !is_key_watch(first.watch) {
-            Timer::after(BATCH_WINDOW).await;
-        }
-
-        // A later change to a service's key replaces an earlier change.
-        let mut changed_services: BTreeMap<Bytes, Value> = BTreeMap::new();
-        let mut next = Some(first);
-        let mut message_count = 0;
-        while let Some(WatchMessage { watch, revision, payload }) = next {
-            if is_key_watch(watch) {
-                self.keys_changed(watch, revision).await?;
-            } else {
-                let Some(events) = into_events(payload) else { return Ok(ControlFlow::Break(())) };
-                for event in &events {
-                    if let Some(item) = services::record_json(&event.record.as_record()) {
-                        changed_services.insert(event.record.key.clone(), item);
-                    }
-                }
-            }
-
-            message_count += 1;
-            next = if message_count < MESSAGES_MAX { self.stream.take() } else { None };
-        }
-
-        if !changed_services.is_empty() {
-            let event = json!({ "items": changed_services.into_values().collect::<Vec<_>>() });
-            self.send("services", &event).await?;
-        }
-        Ok(ControlFlow::Continue(()))
     }
 
     /// Sends a `keys` event and pauses the watch, because one change is enough to make the web UI
@@ -424,8 +386,8 @@ impl EventStream<'_, '_> {
 
 /// The status of the boards, which is polled.
 impl EventStream<'_, '_> {
-    /// Sends what has changed since the last refresh: the task failures, the services of offline
-    /// boards, and the status of the boards. Also starts a poll of the other boards if one is due.
+    /// Sends what has changed since the last refresh: the task failures, the singletons, and the
+    /// status of the boards. Also starts a poll of the other boards if one is due.
     async fn refresh_boards(&mut self) -> HandlerResult {
         self.refresh_at = Instant::now() + REFRESH_INTERVAL;
         if self.peer_poll.is_none() {
@@ -433,6 +395,7 @@ impl EventStream<'_, '_> {
         }
 
         self.refresh_task_failures().await?;
+        self.refresh_singletons().await?;
 
         let current = boards::cluster_status(self.api).await?;
         let previous = self.boards.replace(current.clone()).unwrap_or_default();
@@ -440,9 +403,6 @@ impl EventStream<'_, '_> {
             return Ok(());
         }
 
-        if previous.offline != current.offline {
-            self.send_offline_services(&current.offline).await?;
-        }
         self.send_text("boards", &boards_event(&previous, &current)).await
     }
 
@@ -457,17 +417,17 @@ impl EventStream<'_, '_> {
         Ok(())
     }
 
-    async fn send_offline_services(&mut self, offline_boards: &[String]) -> HandlerResult {
-        let Some(prefix) = &self.services else { return Ok(()) };
+    async fn refresh_singletons(&mut self) -> HandlerResult {
+        let Some(previous) = &self.down_singletons else { return Ok(()) };
+        // Clients can write more keys than this board reads at once. That must not end the stream.
+        let Ok(states) = singletons::read(self.api).await else { return Ok(()) };
 
-        let mut items = Vec::new();
-        // Unlike a service's key, its registration does not expire while its board is offline.
-        for entry in self.api.catalogue.registered(prefix).await? {
-            if offline_boards.contains(&entry.board) {
-                items.push(services::instance(&entry.service, &entry.board, Some(entry.instance)));
-            }
+        let current = service_conditions::down_singletons(&states);
+        if current != *previous {
+            self.send("singletons", &json!(current)).await?;
+            self.down_singletons = Some(current);
         }
-        self.send("offline", &Value::Array(items)).await
+        Ok(())
     }
 }
 
@@ -519,8 +479,4 @@ impl KeyWatch {
         self.watch = WatchId(self.watch.0 + 1);
         stream.create(self.watch, request)
     }
-}
-
-fn is_key_watch(watch: WatchId) -> bool {
-    watch > SERVICES_WATCH
 }

@@ -32,6 +32,7 @@ mod files;
 mod key;
 mod login;
 mod qr;
+mod service_feed;
 mod tree;
 
 use solder_base::types::{Bytes, Error, KeyRange, from_hex, hex};

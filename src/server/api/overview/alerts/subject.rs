@@ -7,7 +7,8 @@
 use serde_json::Value;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{
-    Code, DEVICES_NOT_RUNNING, SERVICE_DOWN, SERVICES_NOT_RUNNING, STARTING, TASK_FAILED,
+    Code, DEVICES_NOT_RUNNING, SERVICE_DOWN, SERVICES_NOT_RUNNING, SINGLETON_DOWN, STARTING,
+    TASK_FAILED,
 };
 
 use super::tracker::is_reported_by_all;
@@ -26,10 +27,15 @@ pub(super) fn is_unknown(alert: &Condition, overview: &Value) -> bool {
         return boards.iter().any(|board| board["id"] == *alert.member && is_silent(board));
     }
 
-    // The other subjects are `SERVICE on BOARD`, `on HOST`, `BOARD/DEVICE` and `cluster`.
+    // The other subjects are `SERVICE on BOARD`, `UNIT`, `on HOST`, `BOARD/DEVICE` and `cluster`.
     let subject = &alert.subject;
     if alert.is(SERVICE_DOWN) {
-        subject.split_once(" on ").is_some_and(|(_, board)| are_services_unknown(overview, board))
+        // Both an instance's ID and a board's name may contain the separator.
+        subject.match_indices(" on ").any(|(start, separator)| {
+            are_services_unknown(overview, &subject[start + separator.len()..])
+        })
+    } else if alert.is(SINGLETON_DOWN) {
+        overview["singletons"].is_null()
     } else if alert.is(TASK_FAILED) {
         let host = subject.strip_prefix("on ").unwrap_or(subject);
         board_named(boards, host).is_some_and(is_silent)
