@@ -10,10 +10,10 @@ source "$here/../tools/common.sh"
 [ -f "${1:-}" ] || usage
 require_root
 
-shared=$(mktemp -d)
-trap 'rm -rf "$shared"' EXIT
-cp "$here"/drivers/* "$shared"
-cp "$1" "$shared/solder.deb"
-echo "${@:2}" >"$shared/selected-tests"
+files=$(mktemp -d)
+trap 'rm -rf "$files"' EXIT
+cp "$here"/drivers/* "$files"
+cp "$1" "$files/solder.deb"
+echo "${@:2}" >"$files/selected-tests"
 
-"$here/../tools/driver-vm" run "$shared" guest.sh
+"$here/../tools/driver-vm" run "$files" guest.sh

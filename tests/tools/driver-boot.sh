@@ -1,7 +1,8 @@
 #!/busybox sh
 # shellcheck shell=dash
-# The init script of driver-vm. It loads the modules, mounts the disks, and starts systemd with a
+# The init script of driver-vm. It loads the modules, mounts the disk, and starts systemd with a
 # unit that runs $SCRIPT and then powers off. The kernel command line sets that variable.
+# The script's output goes to the second serial port, and its exit status to the third.
 set -e
 
 /busybox mkdir -p /bin /dev /root
@@ -16,7 +17,7 @@ while read -r module; do
 done </modules
 
 mount -t ext4 /dev/vda /root
-mount -t 9p -o trans=virtio shared /root/mnt
+cp -a /mnt /root/
 cp /busybox /root/usr/bin/
 echo board >/root/etc/hostname
 echo '127.0.0.1 localhost board' >/root/etc/hosts
@@ -30,7 +31,7 @@ FailureAction=poweroff-immediate
 [Service]
 WorkingDirectory=/mnt
 Environment=HOME=/root LANG=C.UTF-8
-ExecStart=/bin/bash -c './$SCRIPT 2>&1 | cat >/dev/ttyS1; echo \$\${PIPESTATUS[0]} >exit-status'
+ExecStart=/bin/bash -c './$SCRIPT 2>&1 | cat >/dev/ttyS1; echo -n \$\${PIPESTATUS[0]} >/dev/ttyS2'
 END
 
 exec switch_root /root /lib/systemd/systemd --unit=script.service
