@@ -2,7 +2,7 @@
 //! endpoints, and how they work with a running server.
 
 mod access;
-mod board;
+pub(crate) mod board;
 mod card;
 mod check;
 mod commands;
@@ -36,6 +36,7 @@ mod restored_outputs;
 mod running;
 mod scripted;
 mod secrets;
+mod service_checks;
 mod services;
 mod settings;
 mod systemd;

@@ -48,12 +48,15 @@ pub(super) struct Request<'a> {
 }
 
 impl Request<'_> {
-    /// Serializes the request line, the headers and the body.
+    /// Serializes the request line, the headers and the body. A `Host` header replaces `host`.
     fn encode(&self, host: &str, authorization: Option<&str>) -> Vec<u8> {
         let Request { method, path, headers, content_type, body } = *self;
 
+        let is_host = |name: &str| name.eq_ignore_ascii_case("host");
+        let host = headers.iter().find(|(name, _)| is_host(name)).map_or(host, |(_, value)| value);
+
         let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\n");
-        for (name, value) in headers {
+        for (name, value) in headers.iter().filter(|(name, _)| !is_host(name)) {
             head += &format!("{name}: {value}\r\n");
         }
         if let Some(authorization) = authorization {

@@ -58,7 +58,7 @@ pub use self::{
     core::{reason, within},
     error_kind::ErrorKind,
     history::Seen,
-    plain::{PlainError, send_plain},
+    plain::{PlainError, send_for_status, send_plain},
     trace::TRACE_HEADER,
     turn::equal,
 };

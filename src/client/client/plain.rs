@@ -83,8 +83,18 @@ pub async fn send_plain(
 
 /// Sends a GET and returns the status code. Does not follow redirects or read the body.
 pub async fn ask_status(endpoint: &Endpoint, path: &str, timeout: Duration) -> Result<u16, String> {
-    let headers = &[("Connection", "close")];
-    let request = Request { method: "GET", path, headers, content_type: "", body: b"" };
+    send_for_status(endpoint, "GET", path, &[("Connection", "close")], timeout).await
+}
+
+/// Like `ask_status`, with any method and headers. The caller must have validated them.
+pub async fn send_for_status(
+    endpoint: &Endpoint,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    timeout: Duration,
+) -> Result<u16, String> {
+    let request = Request { method, path, headers, content_type: "", body: b"" };
 
     match with_timeout(timeout, send(endpoint, &request, timeout)).await {
         Ok((status, _connection)) => Ok(status),

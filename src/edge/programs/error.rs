@@ -36,9 +36,9 @@ pub enum ProgramError {
     ReadOutput { program: String, source: io::Error },
     #[error("{program} was killed after its time limit of {time_limit:?}")]
     TimedOut { program: String, time_limit: Duration },
-    /// `stderr` is the last line of the program's standard error that is not blank.
-    #[error("{program} failed with {status}: {}", stderr.as_deref().unwrap_or("no error message"))]
-    Failed { program: String, status: ExitStatus, stderr: Option<String> },
+    /// `message` is taken from the program's output.
+    #[error("{program} failed with {status}: {}", message.as_deref().unwrap_or("no error message"))]
+    Failed { program: String, status: ExitStatus, message: Option<String> },
     #[error(
         "cannot reach {}: {source}. Try `systemctl enable --now solder-command.socket`",
         socket.display()

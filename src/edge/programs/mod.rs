@@ -14,7 +14,7 @@ use std::time::Duration;
 
 pub use self::check::ProgramFileError;
 pub use self::error::{ParseProgramError, ProgramError};
-pub use self::run::run;
+pub use self::run::{run, run_check};
 pub use self::runner::{ProgramRunner, UNIT_GRACE_PERIOD, encode_response};
 
 /// A program's path and fixed arguments. The program is killed if it exceeds the time limit.

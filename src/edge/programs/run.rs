@@ -20,6 +20,9 @@ use super::{Program, ProgramError};
 /// way through a filter such as `tee`.
 const LATE_OUTPUT_TIME_LIMIT: Duration = Duration::from_millis(200);
 
+/// The message of a failed health check is published with its service, so it must be short.
+const CHECK_MESSAGE_CHARS_MAX: usize = 200;
+
 /// The process group ID that makes a child the leader of a new group.
 pub(super) const NEW_GROUP: i32 = 0;
 
@@ -28,12 +31,42 @@ pub async fn run(program: &Program, last_arg: Option<&str>) -> Result<String, Pr
     run_with_env(program, last_arg, &[]).await
 }
 
+/// Runs a health check. As with Nagios plugins, its standard output explains a failure. If that is
+/// blank, its standard error does.
+pub async fn run_check(program: &Program) -> Result<String, ProgramError> {
+    let (name, exit) = execute(program, None, &[]).await?;
+    let stdout = exit.stdout.as_deref().ok().and_then(check_message);
+
+    let mut result = exit.into_output(name);
+    if let Err(ProgramError::Failed { message, .. }) = &mut result {
+        *message = stdout.or_else(|| check_message(message.as_deref()?));
+    }
+    result
+}
+
+/// Returns the start of the output as one line, or `None` if the output is blank.
+fn check_message(output: &str) -> Option<String> {
+    let line = output.replace(char::is_control, " ");
+    let message: String = line.trim().chars().take(CHECK_MESSAGE_CHARS_MAX).collect();
+    (!message.is_empty()).then_some(message)
+}
+
 /// Like `run`, but also sets environment variables.
 pub(super) async fn run_with_env(
     program: &Program,
     last_arg: Option<&str>,
     variables: &[(&str, String)],
 ) -> Result<String, ProgramError> {
+    let (name, exit) = execute(program, last_arg, variables).await?;
+    exit.into_output(name)
+}
+
+/// Runs a program until it exits. Returns its name and its result.
+async fn execute<'a>(
+    program: &'a Program,
+    last_arg: Option<&str>,
+    variables: &[(&str, String)],
+) -> Result<(&'a str, ProgramExit), ProgramError> {
     let (name, args) = program.argv.split_first().ok_or(ProgramError::Empty)?;
     let mut command = std::process::Command::new(name);
     command.args(args).args(last_arg).envs(variables.iter().cloned());
@@ -70,7 +103,7 @@ pub(super) async fn run_with_env(
         let _ = killer.kill();
     }
 
-    exit.into_output(name)
+    Ok((name, exit))
 }
 
 /// Starts a shell that kills its process group if this process dies. Without it, a slow "on" could
@@ -111,8 +144,8 @@ impl ProgramExit {
         if !status.success() {
             let stderr = self.stderr.unwrap_or_default();
             let last_line = stderr.lines().map(str::trim).rfind(|line| !line.is_empty());
-            let stderr = last_line.map(str::to_owned);
-            return Err(ProgramError::Failed { program: name.to_owned(), status, stderr });
+            let message = last_line.map(str::to_owned);
+            return Err(ProgramError::Failed { program: name.to_owned(), status, message });
         }
 
         match self.stdout {

@@ -8,7 +8,7 @@
 //!                <----"ok"-------
 //! ```
 //!
-//! The socket carries only a device's name and level, `service/NAME` for a service's health check,
+//! The socket carries only a device's name and level, `service/ID` for a service's health check,
 //! or an alert as JSON. If there is no socket, programs run as children of this process.
 
 use std::os::unix::net::UnixStream;
@@ -21,7 +21,7 @@ use solder_base::signal::within;
 
 use super::alert::{self, Alert};
 use super::output::Output;
-use super::run::run;
+use super::run::{run, run_check};
 use super::{Program, ProgramError};
 
 /// The extra time that the systemd unit gets on top of the program's time limit.
@@ -56,7 +56,7 @@ impl ProgramRunner {
             Some(socket) => {
                 run_in_unit(socket, program, &format!("service/{service}"), None).await?
             }
-            None => run(program, None).await?,
+            None => run_check(program).await?,
         };
         Ok(())
     }

@@ -3,13 +3,22 @@
 //! A `ServicesHandle` queues a request and waits for the result. The task in `agent` takes the
 //! requests from `ServiceRequests`, and handles them one at a time.
 
-use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::slice;
+use std::sync::Arc;
+use std::time::Duration;
 
 use smol::channel::{Receiver, Sender, bounded};
+use solder_base::signal::within;
 
-use super::names::NameError;
-use super::saved::ServicesFileError;
-use super::settings::{DefinitionError, Service, ServiceSettings};
+use super::probe::resolve;
+use super::{
+    CheckDefinition, Definition, DefinitionError, Instance, InstanceId, Probe, ServiceSettings,
+    ServicesFileError, Status,
+};
+
+/// How long a registration waits for the host names in its checks.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The capacity of the request queue. Each client waits for its response, so it has at most one
 /// request queued.
@@ -18,8 +27,8 @@ const REQUESTS_MAX: usize = 64;
 /// A client's request about one of this board's services.
 #[derive(Clone, Debug)]
 pub enum ServiceRequest {
-    /// Adds or replaces a service, described by the same keys and values as in the config file.
-    Add(BTreeMap<String, String>),
+    /// Adds an instance, or replaces the instance with the same ID.
+    Add(Box<Definition>),
     Remove,
     /// Removes a temporary service, because its command has exited. A permanent service is not
     /// removed.
@@ -28,6 +37,15 @@ pub enum ServiceRequest {
     Heartbeat,
     /// The service reports a failure, with the reason.
     Fail(String),
+    /// Adds a check, or replaces the check with the same ID.
+    AddCheck(Box<CheckDefinition>),
+    RemoveCheck(String),
+    /// The service reports the status of one heartbeat check.
+    Report {
+        check: String,
+        status: Status,
+        output: String,
+    },
 }
 
 /// Why a request has failed.
@@ -35,13 +53,20 @@ pub enum ServiceRequest {
 pub enum ServiceError {
     #[error("{board} has no service {name}")]
     NotFound { board: String, name: String },
-    #[error(transparent)]
-    Name(#[from] NameError),
+    #[error("this board has no check {check:?}")]
+    CheckNotFound { check: String },
+    #[error("another instance has a check with the ID {check:?}. Use another ID")]
+    CheckInUse { check: String },
+    #[error(
+        "cannot check {host}, because it is not on this board. Add its network to \
+         `check-networks` in the config file, or define the service there"
+    )]
+    ForbiddenCheck { host: String },
     #[error(transparent)]
     Definition(#[from] DefinitionError),
-    #[error("{name} is defined in this board's config file. Change it there")]
+    #[error("{name} is defined in this board's config file or in conf.d. Change it there")]
     ChangeConfigured { name: String },
-    #[error("{name} is defined in this board's config file. Remove it there")]
+    #[error("{name} is defined in this board's config file or in conf.d. Remove it there")]
     RemoveConfigured { name: String },
     #[error("{name} is not temporary. Remove it with `solder service rm {name}`")]
     NotTemporary { name: String },
@@ -55,33 +80,55 @@ pub enum ServiceError {
          `solder service rm {name}`"
     )]
     AlreadyExists { name: String },
-    #[error("a board can have at most {max} services")]
+    #[error("a board can have at most {max} service instances")]
     TooMany { max: usize },
     /// The change has taken effect, but will not survive a restart.
     #[error(transparent)]
-    Save(#[from] ServicesFileError),
+    Save(Arc<ServicesFileError>),
+    #[error("{0}. Nothing was changed. Fix or remove the file, and try again")]
+    Unread(ServicesFileError),
     #[error("this board is stopping")]
     Stopping,
 }
 
+/// An operation for the agent, with the channel for its result.
 pub(super) enum Operation {
-    /// A client's request about the service `name`.
-    Request { name: String, action: ServiceRequest },
-    /// Replaces the services that come from the config files.
-    Reconfigure(BTreeMap<String, Service>),
+    Request {
+        id: String,
+        request: ServiceRequest,
+        hosts: Vec<ResolvedHost>,
+        reply: Sender<Result<(), ServiceError>>,
+    },
+    Reconfigure(Box<ServiceSettings>, Sender<()>),
+    List(Sender<Vec<(InstanceId, Instance)>>),
+    Find(String, Sender<Option<InstanceId>>),
+    FindCheck(String, Sender<Option<InstanceId>>),
 }
 
-/// An operation, with the channel for its result.
-pub(super) struct QueuedRequest {
-    pub(super) operation: Operation,
+/// A host that a request wants to have checked.
+pub(super) struct ResolvedHost {
+    pub(super) name: String,
+    pub(super) addresses: Vec<SocketAddr>,
+}
+
+/// The result of a request that has not been sent yet.
+pub(super) struct Response {
     pub(super) reply: Sender<Result<(), ServiceError>>,
+    pub(super) result: Result<(), ServiceError>,
+}
+
+impl Response {
+    pub(super) fn send(self) {
+        // The client may have disconnected.
+        let _ = self.reply.try_send(self.result);
+    }
 }
 
 /// The receiving end of a `ServicesHandle`.
-pub struct ServiceRequests(pub(super) Receiver<QueuedRequest>);
+pub struct ServiceRequests(pub(super) Receiver<Operation>);
 
 #[derive(Clone)]
-pub struct ServicesHandle(Sender<QueuedRequest>);
+pub struct ServicesHandle(Sender<Operation>);
 
 impl ServicesHandle {
     pub fn new() -> (ServicesHandle, ServiceRequests) {
@@ -89,21 +136,78 @@ impl ServicesHandle {
         (ServicesHandle(sender), ServiceRequests(receiver))
     }
 
-    /// Sends a request about the service `name`, and waits until it has been handled.
-    pub async fn send(&self, name: &str, action: ServiceRequest) -> Result<(), ServiceError> {
-        self.execute(Operation::Request { name: name.to_owned(), action }).await
+    /// Sends a request about the instance `id`, and waits until it has been handled and saved.
+    pub async fn send(&self, id: &str, request: ServiceRequest) -> Result<(), ServiceError> {
+        // Resolve names here, so that a slow resolver delays only this request.
+        let hosts = resolve_all(checked_hosts(&request)).await;
+
+        self.call(|reply| Operation::Request { id: id.to_owned(), request, hosts, reply }).await?
+    }
+
+    /// Returns this board's instances as they are now, even if they are not published yet. All
+    /// their checks are listed, with the latest output.
+    pub async fn local(&self) -> Vec<(InstanceId, Instance)> {
+        self.call(Operation::List).await.unwrap_or_default()
+    }
+
+    /// Returns the instance that a request about `id` would affect.
+    pub async fn find(&self, id: &str) -> Option<InstanceId> {
+        self.call(|reply| Operation::Find(id.to_owned(), reply)).await.ok()?
+    }
+
+    /// Returns the instance that has this check.
+    pub async fn find_check(&self, check_id: &str) -> Option<InstanceId> {
+        self.call(|reply| Operation::FindCheck(check_id.to_owned(), reply)).await.ok()?
     }
 
     /// Applies reloaded settings. Unchanged services keep their health and their keys.
     pub async fn reconfigure(&self, settings: ServiceSettings) -> Result<(), ServiceError> {
-        self.execute(Operation::Reconfigure(settings.services)).await
+        self.call(|reply| Operation::Reconfigure(Box::new(settings), reply)).await
     }
 
-    async fn execute(&self, operation: Operation) -> Result<(), ServiceError> {
+    async fn call<T>(
+        &self,
+        operation: impl FnOnce(Sender<T>) -> Operation,
+    ) -> Result<T, ServiceError> {
         let (reply, response) = bounded(1);
-        let request = QueuedRequest { operation, reply };
 
-        self.0.send(request).await.map_err(|_| ServiceError::Stopping)?;
-        response.recv().await.map_err(|_| ServiceError::Stopping)?
+        self.0.send(operation(reply)).await.map_err(|_| ServiceError::Stopping)?;
+        response.recv().await.map_err(|_| ServiceError::Stopping)
     }
+}
+
+/// Returns the hosts of the checks that a request asks for. The default check is not among them,
+/// because older versions accept it for any address. It is still limited when it runs.
+fn checked_hosts(request: &ServiceRequest) -> Vec<String> {
+    let (checks, address, port) = match request {
+        ServiceRequest::Add(service) => {
+            (&service.checks[..], service.address.as_deref(), service.port)
+        }
+        ServiceRequest::AddCheck(check) => (slice::from_ref(&**check), None, 0),
+        _ => return Vec::new(),
+    };
+
+    let mut hosts = Vec::new();
+    for check in checks {
+        // The agent reports an invalid check.
+        if let Ok(probe) = Probe::parse(&check.check, None, port, Duration::ZERO) {
+            hosts.extend(probe.host(address).map(str::to_owned));
+        }
+    }
+    hosts
+}
+
+/// Skips names that do not resolve now, such as that of a container that is still starting.
+async fn resolve_all(names: Vec<String>) -> Vec<ResolvedHost> {
+    let mut hosts = Vec::new();
+    let resolving = async {
+        for name in names {
+            if let Ok(addresses) = resolve(&name, 0).await {
+                hosts.push(ResolvedHost { name, addresses });
+            }
+        }
+    };
+
+    within(RESOLVE_TIMEOUT, resolving).await;
+    hosts
 }

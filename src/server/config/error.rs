@@ -14,7 +14,7 @@ use solder_control::device::{ActionError, LocationError};
 #[cfg(feature = "gpio")]
 use solder_edge::devices;
 use solder_edge::programs::ParseProgramError;
-use solder_edge::services::{self, DefinitionError};
+use solder_edge::services::{DefinitionError, ParseNetworkError};
 use solder_node::join::JoinUrlError;
 
 use super::authentication::TokenOptionError;
@@ -152,8 +152,6 @@ pub enum TableError {
     Device(#[from] DeviceTableError),
     #[error(transparent)]
     Service(#[from] DefinitionError),
-    #[error(transparent)]
-    ServiceName(#[from] services::NameError),
     #[error("{key}: unknown key{hint}")]
     UnknownServiceKey { key: String, hint: Hint },
     #[error("another table already defines {name}")]
@@ -270,6 +268,8 @@ pub enum ValueError {
     // DNS, pigpio and MQTT.
     #[error("{text:?} is not a valid address. Use an address such as 127.0.0.1:8600, or off")]
     InvalidDnsAddress { text: String },
+    #[error(transparent)]
+    Network(#[from] ParseNetworkError),
     #[error("{text:?} is not a valid address. Example: 127.0.0.1:8888")]
     InvalidPigpioAddress { text: String },
     #[error("{text:?} is not a valid IP address. Example: 192.168.1.20")]

@@ -92,8 +92,6 @@ pub enum TomlValueError {
     Table,
     #[error("a {type_name} is not allowed here")]
     UnsupportedType { type_name: &'static str },
-    #[error("{key} has a comma in its value")]
-    CommaInPair { key: String },
     #[error("a list can only contain strings without commas")]
     InvalidListItem,
 }
@@ -139,17 +137,40 @@ pub(super) struct FileEntry {
     /// Empty in the placeholder entry of a table without settings.
     pub(super) key: String,
     pub(super) text: String,
+    /// Replaces `text` for an array or a table in a service, whose items may contain commas.
+    pub(super) collection: Option<Collection>,
     pub(super) line: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Collection {
+    List(Vec<String>),
+    Pairs(BTreeMap<String, String>),
 }
 
 impl FileEntry {
     /// Returns an entry that stands for a table without settings, so that the table is not lost.
     fn placeholder(table: TableName, line: usize) -> FileEntry {
-        FileEntry { table: Some(table), key: String::new(), text: String::new(), line }
+        FileEntry {
+            table: Some(table),
+            key: String::new(),
+            text: String::new(),
+            collection: None,
+            line,
+        }
     }
 
     pub(super) fn is_placeholder(&self) -> bool {
         self.key.is_empty()
+    }
+
+    /// Returns a TOML value that parses to the same entry.
+    pub(super) fn to_toml(&self) -> toml::Value {
+        match &self.collection {
+            Some(Collection::List(items)) => items.clone().into(),
+            Some(Collection::Pairs(pairs)) => pairs.clone().into(),
+            None => self.text.as_str().into(),
+        }
     }
 }
 
@@ -287,17 +308,14 @@ fn parse_entry(
     let line = line_number(file, key.span().start);
     let key = key.get_ref().to_string();
 
-    // Only a service has a setting whose value is a table: `meta`.
-    let is_in_service = table.as_ref().is_some_and(|table| table.kind == TableKind::Service);
-    let text = match value {
-        DeValue::Table(pairs) if is_in_service => pairs_text(pairs),
-        _ => value_text(value),
-    };
+    let invalid = |source| LineError::Value { key: key.clone(), source }.at(line);
 
-    match text {
-        Ok(text) => Ok(FileEntry { table, key, text, line }),
-        Err(source) => Err(LineError::Value { key, source }.at(line)),
-    }
+    let is_in_service = table.as_ref().is_some_and(|table| table.kind == TableKind::Service);
+    let collection = if is_in_service { parse_collection(value).map_err(invalid)? } else { None };
+    let text =
+        if collection.is_none() { value_text(value).map_err(invalid)? } else { String::new() };
+
+    Ok(FileEntry { table, key, text, collection, line })
 }
 
 /// Converts a TOML value to the text that the equivalent flag would take.
@@ -316,19 +334,22 @@ fn value_text(value: &DeValue<'_>) -> Result<String, TomlValueError> {
     }
 }
 
-/// Converts `{path = "/shop", version = 2}` to `path=/shop,version=2`.
-fn pairs_text(pairs: &DeTable<'_>) -> Result<String, TomlValueError> {
-    let mut texts = Vec::new();
-    for (key, value) in pairs {
-        let key = key.get_ref();
-        let text = value_text(value.get_ref())?;
-        if text.contains(',') {
-            return Err(TomlValueError::CommaInPair { key: key.to_string() });
+/// Returns `None` unless the value is an array or a table.
+fn parse_collection(value: &DeValue<'_>) -> Result<Option<Collection>, TomlValueError> {
+    match value {
+        DeValue::Array(items) => {
+            let texts = items.iter().map(|item| value_text(item.get_ref()));
+            Ok(Some(Collection::List(texts.collect::<Result<_, _>>()?)))
         }
-        texts.push(format!("{key}={text}"));
+        DeValue::Table(table) => {
+            let mut pairs = BTreeMap::new();
+            for (key, value) in table {
+                pairs.insert(key.get_ref().to_string(), value_text(value.get_ref())?);
+            }
+            Ok(Some(Collection::Pairs(pairs)))
+        }
+        _ => Ok(None),
     }
-
-    Ok(texts.join(","))
 }
 
 /// Converts `["a", "b"]` to `a,b`.
@@ -357,7 +378,8 @@ mod tests {
     }
 
     fn describe(entry: &FileEntry) -> String {
-        let FileEntry { table, key, text, line } = entry;
+        let FileEntry { table, key, text, collection, line } = entry;
+        let text = if collection.is_some() { &entry.to_toml().to_string() } else { text };
         match table {
             Some(table) => format!("{line}:{}.{key}={text}", table.name),
             None => format!("{line}:{key}={text}"),
@@ -395,9 +417,12 @@ mod tests {
             ),
             ("[devices.lamp]\na = 1\nA = 2", "line 3: `A` is already set on line 2"),
             ("a = 1\n[service.web]\n[service.x]\nport = 1", "1:a=1 2:web.= 4:x.port=1"),
-            ("[service.x]\nmeta = {b = '/c', a = 2}", "2:x.meta=a=2,b=/c"),
-            ("[service.x]\nport = 1\n[service.x.meta]\na = 'b'", "2:x.port=1 3:x.meta=a=b"),
-            ("[service.x]\nmeta = {a = 'b,c'}", "line 2: meta: a has a comma in its value"),
+            ("[service.x]\nmeta = {b = '/c', a = 2}", r#"2:x.meta={ a = "2", b = "/c" }"#),
+            (
+                "[service.x]\nport = 1\n[service.x.meta]\na = 'b'",
+                r#"2:x.port=1 3:x.meta={ a = "b" }"#,
+            ),
+            ("[service.x]\nmeta = {a = 'b,c'}", r#"2:x.meta={ a = "b,c" }"#),
             (
                 "[devices.x]\na = {b = 1}",
                 "line 2: a: settings cannot be inside a table. Remove the table header or the \

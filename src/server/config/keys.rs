@@ -229,6 +229,10 @@ pub const KEYS: &[Key] = &[
         "Do not publish healthy services as names like web.local, or this board while an \
          invitation is open",
     ),
+    Key::supported("Services", "check-networks", "NETWORKS").reloadable().help(
+        "Networks that the health checks of services added at runtime may connect to, such as \
+         172.17.0.0/16 for containers; default: only this board",
+    ),
     Key::supported("Services", "on-alert", "PROGRAM").reloadable().help(
         "Run this program when a problem from `solder status` has lasted a minute, and \
          again when it is resolved",

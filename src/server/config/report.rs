@@ -58,7 +58,7 @@ fn write_tables(text: &mut String, path: &Path, entries: &[FileEntry]) {
 
         if !entry.is_placeholder() {
             let origin = format!("{} line {}", path.display(), entry.line);
-            write_setting(text, &entry.key, &Value::from(entry.text.as_str()), &origin);
+            write_setting(text, &entry.key, &entry.to_toml(), &origin);
         }
     }
 }

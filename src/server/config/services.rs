@@ -5,17 +5,23 @@
 //! [service.web]
 //! port = 8080
 //! check = "/health"
+//!
+//! [service.web-2]
+//! name = "web"
+//! port = 8081
 //! ```
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
 
+use serde_json::Value;
 use solder_base::input;
-use solder_edge::services::{KEYS, Service, ServiceSettings, validate_name};
+use solder_edge::services::{IpNetwork, KEYS, Service, ServiceSettings};
 
 use super::error::{ConfigError, TableError, ValueError};
-use super::file::{FileEntry, Section, TableKind};
+use super::file::{Collection, FileEntry, Section, TableKind};
 use super::reader::SettingsReader;
 use super::suggest::Hint;
 
@@ -38,9 +44,17 @@ pub(super) fn settings(
     // Failing to bind the default address is not an error.
     let dns_is_optional = configured_dns.is_empty();
 
+    let check_networks = check_networks(reader)?;
     let mdns_enabled = !reader.parse_bool("no-mdns")?;
     let command_socket = if cfg!(feature = "gpio") { command_socket(reader)? } else { None };
-    Ok(ServiceSettings { services, command_socket, dns, dns_is_optional, mdns_enabled })
+    Ok(ServiceSettings {
+        services,
+        check_networks,
+        command_socket,
+        dns,
+        dns_is_optional,
+        mdns_enabled,
+    })
 }
 
 /// Returns the default address, and mentions it in the report of `solder check-config`.
@@ -92,37 +106,58 @@ pub(super) fn parse_listen_address(text: &str, default_port: u16) -> Option<Sock
     }
 }
 
-fn services(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, Service>, ConfigError> {
+fn check_networks(reader: &mut SettingsReader<'_>) -> Result<Vec<IpNetwork>, ConfigError> {
+    let key = "check-networks";
+    let networks: Result<_, _> = reader.list(key).iter().map(|text| text.parse()).collect();
+    networks.map_err(|error| reader.error(key, ValueError::Network(error)))
+}
+
+fn services(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, Arc<Service>>, ConfigError> {
     let mut services = BTreeMap::new();
     for section in reader.raw.sections(TableKind::Service) {
-        let name = validate_name(section.name).map_err(|error| section.error(error))?;
         let service = parse_service(&section)?;
+        let id = service.id.id.clone();
 
-        // `[service.web]` and `[service.Web]` name the same service.
-        if services.contains_key(&name) {
-            return Err(section.error(TableError::DuplicateService { name }));
+        // `[service.web]` and `[service.Web]` name the same instance.
+        if services.contains_key(&id) {
+            return Err(section.error(TableError::DuplicateService { name: id }));
         }
-        services.insert(name, service);
+        services.insert(id, Arc::new(service));
     }
     Ok(services)
 }
 
+/// The table's name is the default for both `name` and `id`.
 fn parse_service(section: &Section<'_>) -> Result<Service, ConfigError> {
-    let mut settings = BTreeMap::new();
+    let mut name = section.name;
+    let mut fields = Vec::new();
     for entry in section.entries.iter().filter(|entry| !entry.is_placeholder()) {
         let key = entry.key.to_ascii_lowercase();
-        if !KEYS.contains(&key.as_str()) {
+        if key == "name" {
+            name = &entry.text;
+        } else if KEYS.contains(&key.as_str()) {
+            fields.push((key, field_value(entry)));
+        } else {
             return Err(unknown_key(section, entry));
         }
-        settings.insert(key, entry.text.clone());
     }
 
-    // Only a service from the config file may run a program or check another machine.
-    let is_trusted = true;
-    Service::parse(&settings, is_trusted).map_err(|error| {
+    if section.entry("id").is_none() {
+        fields.push(("id".to_owned(), input::unquote(section.name).into()));
+    }
+
+    Service::configured(name, &fields).map_err(|error| {
         let entry = error.key().and_then(|key| section.entry(key));
         section.error_at(entry, error)
     })
+}
+
+fn field_value(entry: &FileEntry) -> Value {
+    match &entry.collection {
+        Some(Collection::List(items)) => items.iter().cloned().collect(),
+        Some(Collection::Pairs(pairs)) => pairs.clone().into_iter().collect(),
+        None => entry.text.as_str().into(),
+    }
 }
 
 fn unknown_key(section: &Section<'_>, entry: &FileEntry) -> ConfigError {

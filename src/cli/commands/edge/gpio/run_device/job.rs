@@ -3,7 +3,6 @@
 use solder_control::device::parse_level;
 use solder_edge::devices::{HardwareKind, SensorSource};
 use solder_edge::programs::{self, Program, alert};
-use solder_edge::services::HealthCheck;
 use solder_server::config::ProgramSettings;
 
 use crate::{CliError, CliResult};
@@ -18,8 +17,10 @@ pub(super) struct Job {
 }
 
 enum Input {
-    /// A sensor or a health check gets no input.
+    /// A sensor gets no input.
     Nothing,
+    /// Neither does a health check, but it explains a failure on its standard output.
+    HealthCheck,
     Level(String),
     /// An alert as JSON.
     Alert(String),
@@ -35,7 +36,9 @@ impl Job {
         if name == alert::NAME {
             alert_job(settings, argument)
         } else if let Some(service) = name.strip_prefix(SERVICE_PREFIX) {
-            health_check_job(settings, service)
+            // A request is split at its first space, but an ID may have spaces.
+            let id = format!("{service} {}", argument.unwrap_or_default());
+            health_check_job(settings, id.trim_end())
         } else {
             device_job(settings, name, argument)
         }
@@ -45,6 +48,7 @@ impl Job {
     pub(super) fn run(&self) -> Result<String, programs::ProgramError> {
         match &self.input {
             Input::Nothing => smol::block_on(programs::run(&self.program, None)),
+            Input::HealthCheck => smol::block_on(programs::run_check(&self.program)),
             Input::Level(level) => smol::block_on(programs::run(&self.program, Some(level))),
             Input::Alert(json) => smol::block_on(alert::run(&self.program, json)),
         }
@@ -71,11 +75,9 @@ fn alert_job(settings: &ProgramSettings, json: Option<&str>) -> CliResult<Job> {
 
 fn health_check_job(settings: &ProgramSettings, name: &str) -> CliResult<Job> {
     let service = settings.services.services.get(name);
-    match service.map(|service| &service.check) {
-        Some(HealthCheck::Program(program)) => {
-            Ok(Job { program: program.clone(), input: Input::Nothing })
-        }
-        _ => Err(CliError::other(format!(
+    match service.and_then(|service| service.program()) {
+        Some(program) => Ok(Job { program: program.clone(), input: Input::HealthCheck }),
+        None => Err(CliError::other(format!(
             "this board's config file has no service {name:?} with a check-command"
         ))),
     }

@@ -1,0 +1,133 @@
+//! The definition of a service instance: what to publish, and how to check its health.
+//!
+//! ```text
+//!   config file, CLI, /services --fields--> Definition --service--> Service
+//!   Consul's agent API ---------------------^    '--saved--> services.toml
+//! ```
+//!
+//! A [`Definition`] holds what the user gave. A [`Service`] is a definition that has been
+//! validated, with its defaults applied and its checks parsed.
+
+mod error;
+mod fields;
+mod lists;
+mod released;
+mod service;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::error::{DefinitionError, ServiceValueError};
+pub use self::fields::KEYS;
+pub(super) use self::fields::parse_port;
+pub use self::service::Service;
+pub(super) use self::service::{Check, Origin};
+use super::{InstanceId, Status, validate_id, validate_name};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Definition {
+    pub name: String,
+    /// Distinguishes the instances on one board. The default is the name.
+    pub id: Option<String>,
+    /// 0 means no port.
+    pub port: u16,
+    #[serde(skip_serializing_if = "is_default")]
+    pub udp: bool,
+    /// An IP address or a host name. The default is this board's addresses.
+    pub address: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub tags: Vec<String>,
+    pub weight: Option<u16>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub meta: BTreeMap<String, String>,
+    /// An empty list selects the default check.
+    #[serde(skip_serializing_if = "is_default")]
+    pub checks: Vec<CheckDefinition>,
+    /// The instance is not saved, so it does not survive a restart.
+    #[serde(skip_serializing_if = "is_default")]
+    pub temporary: bool,
+    /// `address` may be a loopback address, as in Consul.
+    #[serde(skip_serializing_if = "is_default")]
+    pub allows_loopback: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct CheckDefinition {
+    /// Unique on the board. The default is `service:ID`, or `service:ID:N` among several checks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub id: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub name: String,
+    /// What to check, such as `/health`. The default is the service's TCP port, if it has one.
+    pub check: String,
+    #[serde(with = "duration_text", skip_serializing_if = "is_default")]
+    pub interval: Option<Duration>,
+    #[serde(with = "duration_text", skip_serializing_if = "is_default")]
+    pub timeout: Option<Duration>,
+    pub failures: Option<u32>,
+    /// The status before the first result. Setting it selects Consul's rules: every result counts
+    /// immediately, only 2xx passes, 429 is a warning, and TLS certificates are verified.
+    pub initial: Option<Status>,
+    /// The HTTP method. The default is GET.
+    #[serde(skip_serializing_if = "is_default")]
+    pub method: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub headers: Vec<(String, String)>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub skips_tls_verify: bool,
+    /// The instance is removed once this check has been critical for so long.
+    #[serde(with = "duration_text", skip_serializing_if = "is_default")]
+    pub deregister_after: Option<Duration>,
+}
+
+impl Definition {
+    /// Checks everything about a client's definition that does not depend on the board.
+    pub fn validate(&self) -> Result<(), DefinitionError> {
+        Service::requested(self.clone()).map(drop)
+    }
+
+    pub fn instance_id(&self) -> Result<InstanceId, DefinitionError> {
+        let service = validate_name(&self.name)?;
+        let id = match &self.id {
+            Some(id) if !id.eq_ignore_ascii_case(&service) => {
+                validate_id(id).map_err(|error| ServiceValueError::Id(error).at("id"))?
+            }
+            _ => service.clone(),
+        };
+
+        Ok(InstanceId { service, id })
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// Stores a duration as text, such as `1m30s`.
+mod duration_text {
+    use std::time::Duration;
+
+    use serde::de::Error as _;
+    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
+    use solder_base::input;
+
+    pub(super) fn serialize<S: Serializer>(
+        duration: &Option<Duration>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        duration.map(input::write_duration).serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Duration>, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        input::parse_duration(&text, input::SECOND).map(Some).map_err(D::Error::custom)
+    }
+}
