@@ -12,7 +12,7 @@ arm_target=arm-unknown-linux-musleabihf
 dependencies_of() {
     case $1 in
         setup | lint) ;;
-        readme | proxies | render | archive) echo release ;;
+        readme | proxies | render | archive | discovery) echo release ;;
         clients | stress) echo release client-install ;;
         test | seeds) echo test-build ;;
         arm-build) echo arm-toolchain ;;
@@ -151,6 +151,13 @@ part_seeds() {
 part_clients() {
     step tests/system/clients.sh "$release_binary"
     step tests/clients/examples/run.sh "$release_binary"
+    step tests/clients/consul/run.sh "$release_binary"
+}
+
+# This part runs only when it is named, because it takes several minutes.
+part_discovery() {
+    step tests/system/dns-sd.sh "$release_binary"
+    step benches/discovery.py "$release_binary" --consul none --parts gaps
 }
 
 # Running it against etcd too shows that the test expects nothing that etcd does not provide.
