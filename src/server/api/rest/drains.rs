@@ -38,7 +38,7 @@ impl DrainAction {
     fn confirmation(self, subject: &str) -> String {
         match self {
             DrainAction::Start => format!("{subject} is drained"),
-            DrainAction::End => format!("ended the drain of {subject}"),
+            DrainAction::End => format!("{subject} now has no drain"),
         }
     }
 }

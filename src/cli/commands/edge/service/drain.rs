@@ -79,8 +79,8 @@ pub(super) async fn run(args: &DrainArgs, action: DrainAction<'_>, session: &Ses
             errln!("Warning: cannot tell whether {board} has applied this: {error}")
         }
         None => errln!(
-            "Warning: {board} has not confirmed this, so templates and .local names may not follow \
-             yet. Check that the board is online and runs Solder 0.3 or later"
+            "Warning: {board} has not confirmed this, so templates, .local names and older boards \
+             may not follow yet. Check that the board is online and runs Solder 0.3 or later"
         ),
     }
     Ok(())
