@@ -359,6 +359,8 @@ test_idle_holder() {
     say 'an idle holder starts no processes and writes nothing'
 }
 
+is_check_running() { on sg1 sh -c 'grep -qsa "^/bin/sleep.777" /proc/[0-9]*/cmdline'; }
+
 test_down_everywhere() {
     local unit=solder-singleton@idle.service mac
     mac=$(on sgclient cat /sys/class/net/host0/address)
@@ -375,9 +377,9 @@ test_down_everywhere() {
 
     printf 'CHECK_COMMAND=/bin/sleep 777\nCHECK_INTERVAL=10m\n' | write sg1 /etc/solder/singleton/idle
     on sg1 systemctl restart "$unit"
-    wait_for 'a check that hangs' prints 'sleep 777' sg1 systemd-cgls --full
+    wait_for 'a check that hangs' is_check_running
     on sg1 systemctl -q disable --now "$unit"
-    wait_for 'the end of the check' eval '! prints "sleep 777" sg1 systemd-cgls --full'
+    wait_for 'the end of the check' eval '! is_check_running'
     ! prints idle sg2 solder get --prefix singleton/ || fail 'a disabled singleton is still listed'
     say 'a singleton that runs nowhere is reported until it is disabled'
 }
