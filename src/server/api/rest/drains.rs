@@ -38,7 +38,7 @@ impl DrainAction {
     fn confirmation(self, subject: &str) -> String {
         match self {
             DrainAction::Start => format!("{subject} is drained"),
-            DrainAction::End => format!("{subject} now has no drain"),
+            DrainAction::End => format!("cleared any drain of {subject}"),
         }
     }
 }
