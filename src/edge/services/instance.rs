@@ -130,7 +130,12 @@ impl Instance {
 
         let text = str::from_utf8(value).ok()?.trim();
         if text.starts_with('{') {
-            return serde_json::from_str(text).ok();
+            let mut instance: Instance = serde_json::from_str(text).ok()?;
+            // Every board keeps every instance, and the parser reserves four elements in each list.
+            instance.addresses.shrink_to_fit();
+            instance.tags.shrink_to_fit();
+            instance.checks.shrink_to_fit();
+            return Some(instance);
         }
 
         let socket = match text.parse::<SocketAddr>() {
@@ -141,7 +146,10 @@ impl Instance {
     }
 
     pub fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("strings and numbers always serialize")
+        let mut json = serde_json::to_vec(self).expect("strings and numbers always serialize");
+        // The publisher keeps the values of up to 1000 instances.
+        json.shrink_to_fit();
+        json
     }
 
     /// Returns what is shown of the instance while its board is offline. The value does not depend
