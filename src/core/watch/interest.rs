@@ -10,8 +10,6 @@ use std::cmp;
 
 use solder_base::types::{Bytes, KeyRange, RangeEnd, is_private};
 
-use crate::store::KeySet;
-
 /// The smallest range that holds all watched keys, and the smallest that holds all keys watched
 /// with previous values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,13 +20,6 @@ pub struct KeyInterest {
     pub prev: Option<KeyRange>,
     /// `None`: there are no watches of private keys.
     pub private: Option<KeyRange>,
-}
-
-impl KeySet for KeyInterest {
-    fn contains(&self, key: &[u8]) -> bool {
-        let watched = if is_private(key) { &self.private } else { &self.events };
-        watched.as_ref().is_some_and(|range| range.contains(key))
-    }
 }
 
 impl KeyInterest {
@@ -49,6 +40,11 @@ impl KeyInterest {
             return false;
         }
         !prev_kv || self.prev.as_ref().is_some_and(covers_range)
+    }
+
+    pub fn contains(&self, key: &[u8]) -> bool {
+        let watched = if is_private(key) { &self.private } else { &self.events };
+        watched.as_ref().is_some_and(|range| range.contains(key))
     }
 
     pub fn is_empty(&self) -> bool {

@@ -179,13 +179,6 @@ impl Cluster {
         self.member.engine.wait_on_ticks(condition).await;
     }
 
-    /// The name and the peer URLs of each member.
-    pub async fn peer_urls(&self) -> Result<Vec<(String, Vec<String>)>, Error> {
-        let linearizable = false;
-        let members = self.member.membership().list(linearizable).await?;
-        Ok(members.into_iter().map(|member| (member.name, member.peer_urls)).collect())
-    }
-
     /// Waits until this member loses its leader (`had_leader` is true) or learns of a leader
     /// (`had_leader` is false).
     pub async fn wait_leader_changed(&self, had_leader: bool) {

@@ -17,7 +17,7 @@ use std::mem;
 use std::sync::Arc;
 
 use solder_base::types::{Error, KeyRev, Revision};
-use solder_core::store::{ReadError, RevRecord, SliceLimits, Store, StoreError};
+use solder_core::store::{KeySet, ReadError, RevRecord, SliceLimits, Store, StoreError};
 use solder_core::watch::{KeyInterest, Scan};
 
 use super::oneshot::{Deliver, Query};
@@ -136,6 +136,12 @@ struct HistoryReader<'a> {
     include_compacted: bool,
 }
 
+impl KeySet for HistoryReader<'_> {
+    fn contains(&self, key: &[u8]) -> bool {
+        self.interest.contains(key)
+    }
+}
+
 impl HistoryReader<'_> {
     /// Reads watched events and their previous values, starting at `from` and up to roughly
     /// `limits`. Also returns the position at which to continue.
@@ -150,9 +156,9 @@ impl HistoryReader<'_> {
         }
 
         let slice = if self.include_compacted {
-            self.store.history_pinned(from, self.interest, limits)?
+            self.store.history_pinned(from, self, limits)?
         } else {
-            self.store.history(from, self.interest, limits)?
+            self.store.history(from, self, limits)?
         };
 
         let mut events = Vec::with_capacity(slice.events.len());
