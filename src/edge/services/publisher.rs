@@ -16,6 +16,7 @@
 //! has expired, and when the periodic verification finds that a client has changed the key.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 use futures_lite::future::{or, pending};
@@ -42,9 +43,9 @@ const CHANGES_MAX: usize = 100;
 /// A transaction ends once its values have this size, so that it does not delay Raft's heartbeats.
 const TRANSACTION_BYTES: usize = 32 << 10;
 
-/// Marks a key whose last write may or may not have taken effect. No desired value is empty, so the
-/// key is written or deleted again.
-const UNKNOWN_VALUE: Vec<u8> = Vec::new();
+/// Marks a key whose last write may or may not have taken effect. The key is written or
+/// deleted again.
+const UNKNOWN_VALUE: Option<u64> = None;
 
 /// One of the two keys of an instance.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,8 +63,9 @@ type ValueChanges = Vec<(ServiceKey, Option<Vec<u8>>)>;
 pub(super) struct ServicePublisher {
     cluster: Cluster,
     lease: OwnLease,
-    /// The keys as this board has written them.
-    published: ServiceValues,
+    /// The keys as this board has written them, each with the hash of its value to save memory.
+    published: BTreeMap<ServiceKey, Option<u64>>,
+    hasher: RandomState,
     retry_at: Instant,
     writing: Option<Job<WriteOutcome>>,
     verified_at: Instant,
@@ -96,10 +98,17 @@ impl ServicePublisher {
     pub(super) async fn new(cluster: Cluster) -> (ServicePublisher, ServiceValues) {
         let registered = read_own_registrations(&cluster).await;
 
+        let hasher = RandomState::new();
+        let published = registered
+            .iter()
+            .map(|(key, value)| (key.clone(), Some(hasher.hash_one(value))))
+            .collect();
+
         let publisher = ServicePublisher {
             lease: cluster.own_lease(),
             cluster,
-            published: registered.clone(),
+            published,
+            hasher,
             retry_at: Instant::now(),
             writing: None,
             verified_at: Instant::now(),
@@ -150,7 +159,7 @@ impl ServicePublisher {
             .map(|key| (key.clone(), None));
         let puts = desired
             .iter()
-            .filter(|(key, value)| self.published.get(*key) != Some(value))
+            .filter(|(key, value)| !self.is_published(key, value))
             .map(|(key, value)| (key.clone(), Some(value.clone())));
 
         let mut changes = ValueChanges::new();
@@ -163,6 +172,10 @@ impl ServicePublisher {
             }
         }
         changes
+    }
+
+    fn is_published(&self, key: &ServiceKey, value: &[u8]) -> bool {
+        self.published.get(key) == Some(&Some(self.hasher.hash_one(value)))
     }
 
     /// Returns the next time at which `start` has something to do.
@@ -260,7 +273,7 @@ impl ServicePublisher {
 
         for (key, value) in outcome.changes {
             if let Some(value) = value {
-                self.published.insert(key, value);
+                self.published.insert(key, Some(self.hasher.hash_one(value)));
             } else {
                 self.published.remove(&key);
             }
@@ -294,7 +307,8 @@ impl ServicePublisher {
             return;
         };
 
-        if *published != UNKNOWN_VALUE && stored.as_ref() != Some(published) {
+        let stored_hash = stored.map(|value| self.hasher.hash_one(value));
+        if *published != UNKNOWN_VALUE && stored_hash != *published {
             log::info!("the key of the service {} was deleted or changed. Writing it again", id.id);
             *published = UNKNOWN_VALUE;
             self.is_synced = false;

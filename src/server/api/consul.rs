@@ -32,7 +32,8 @@ pub(crate) async fn handle(
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Closed> {
     let result = serve(api, caller, path, exchange).await;
-    text::send_if_error(api, result, exchange).await
+    api.consul_served.notify();
+    Box::pin(text::send_if_error(api, result, exchange)).await
 }
 
 async fn serve(
@@ -67,7 +68,8 @@ async fn serve(
     };
     // If the client loses a permission while it waits, `serve_until_revoked` ends the request.
     for need in consul.prepare(&mut request).await {
-        api.require(caller, need).await?;
+        // Boxed, so that a waiting query stays small.
+        Box::pin(api.require(caller, need)).await?;
     }
 
     let response = if request.is_blocking() {

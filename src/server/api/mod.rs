@@ -65,6 +65,7 @@ use std::time::Duration;
 
 use futures_lite::future;
 use solder_base::logging::RateLimit;
+use solder_base::signal::Signal;
 use solder_base::types::{
     Command, Error, KeyRange, LeaseId, Outcome, RangeRequest, Revision, TxnOutcome, TxnRequest,
     limits,
@@ -173,6 +174,8 @@ pub struct ApiState {
     services: Option<ServicesHandle>,
     catalog: Rc<Catalog>,
     consul: solder_edge::consul::Cache,
+    /// Raised after each request to Consul's API.
+    pub(crate) consul_served: Rc<Signal>,
     devices: Option<devices::View>,
     overview: overview::OverviewState,
     #[cfg(feature = "page")]
@@ -221,6 +224,7 @@ impl Api {
             services: None,
             catalog: Rc::new(Catalog::new(member::Cluster::new(&member))),
             consul: solder_edge::consul::Cache::default(),
+            consul_served: Rc::default(),
             devices: None,
             overview: overview::OverviewState::default(),
             #[cfg(feature = "page")]

@@ -4,7 +4,15 @@
 //! size come from its heaps, which keep the memory. A board would then hold its peak memory
 //! forever. Other C libraries need no tuning.
 
+use std::rc::Rc;
+use std::time::Duration;
+
+use async_io::Timer;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use solder_base::signal::Signal;
+
+/// All work within this time shares one release of free pages, which visits every free block.
+const RELEASE_DELAY: Duration = Duration::from_secs(1);
 
 /// File descriptors to allow in addition to client connections, for files, internal sockets and the
 /// like.
@@ -47,6 +55,16 @@ pub(super) fn return_free_pages() {
     #[cfg(target_env = "gnu")]
     // SAFETY: malloc_trim only releases free pages, under the allocator's own locks.
     let _ = unsafe { libc::malloc_trim(0) };
+}
+
+/// Returns free heap pages shortly after each signal. A burst of requests leaves free blocks in the
+/// middle of the heap, and glibc only shrinks a heap at its end.
+pub(super) async fn return_free_pages_after(work_done: Rc<Signal>) {
+    loop {
+        work_done.notified().await;
+        Timer::after(RELEASE_DELAY).await;
+        return_free_pages();
+    }
 }
 
 /// Raises the limit on open files, because each connection needs a descriptor. The soft limit is

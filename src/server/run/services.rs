@@ -11,6 +11,7 @@ use solder_node::member::{Cluster, Member};
 
 use super::Executor;
 use super::error::ServeError;
+use super::resources::return_free_pages_after;
 use crate::api::Api;
 use crate::config::Settings;
 
@@ -62,6 +63,7 @@ impl ServiceTasks {
         let catalog = api.catalog().clone();
         let followed = catalog.clone();
         tasks.push(executor.spawn(Box::pin(async move { followed.follow().await })));
+        tasks.push(executor.spawn(return_free_pages_after(api.consul_served.clone())));
 
         if settings.services.mdns_enabled {
             let cluster = cluster.clone();
