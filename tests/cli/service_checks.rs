@@ -90,7 +90,7 @@ fn a_path_is_checked_at_the_address_that_clients_get() {
         loopback = {port = 9000, check = '/health', interval = 1}
         lan = {port = 9001, check = '/health', interval = 1}
         nas = {address = '10.77.0.2', port = 9002, check = '/health'}
-        dead-nas = {address = '10.77.0.2', port = 9000, check = '/health'}";
+        dead-nas = {address = '10.77.0.2', port = 9000, check = '/health?key=secret'}";
     net.at_home(1, || serve_http("10.77.0.2:9002"));
 
     let board = net.at_home(0, || {
@@ -101,7 +101,7 @@ fn a_path_is_checked_at_the_address_that_clients_get() {
         wait_until_healthy(&board, "lan/hall");
         wait_until_healthy(&board, "nas/hall");
         wait_for_error(&board, "loopback/hall", "listens only on 127.0.0.1");
-        wait_for_error(&board, "dead-nas/hall", "http://10.77.0.2:9000/health");
+        wait_for_error(&board, "dead-nas/hall", "http://10.77.0.2:9000/health: ");
         board
     });
 
@@ -238,6 +238,7 @@ fn an_invalid_saved_service_is_kept_and_reported_while_the_others_run() {
     assert!(fs::read_to_string(&file).unwrap().contains("[services.bad]"));
     board.0.wait_for_condition("services-file-damaged");
 
+    assert_eq!(send(&board, "DELETE", "/services/good?id=bad", "").status, 404);
     board.ok(&["service", "rm", "bad"]);
     assert!(!fs::read_to_string(&file).unwrap().contains("bad"));
     until("the condition ends", || board.0.conditions("services-file-damaged").is_empty());

@@ -19,7 +19,7 @@ fn a_service_has_a_table_in_the_file() {
     let found = services(text).expect("two services");
     let web = found["web"].instance();
     assert_eq!((web.port, web.tags.join("+")), (8080, "v2+blue".to_owned()));
-    assert_eq!(found["web"].definition.checks[0].interval, Some(Duration::from_secs(30)));
+    assert_eq!(found["web"].definition().checks[0].interval, Some(Duration::from_secs(30)));
     let program = found["backup"].program().expect("a check program");
     assert_eq!((program.argv.len(), program.time_limit), (2, Duration::from_secs(60)));
     let checked =
@@ -90,8 +90,8 @@ fn instances_of_one_service_keep_their_commas_through_check_config() {
 
     let second = &parsed.services["web-2"];
     assert_eq!(second.id.service, "web");
-    assert_eq!(second.definition.tags, ["a,b", "C"]);
-    assert_eq!(second.definition.meta["pairs"], "a,b=2");
+    assert_eq!(second.definition().tags, ["a,b", "C"]);
+    assert_eq!(second.definition().meta["pairs"], "a,b=2");
 
     let report = config::check(&flags(&arguments(text)), &machine("")).expect("valid");
     assert_eq!(settings(&arguments(&report)).services, parsed);

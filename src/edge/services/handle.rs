@@ -53,6 +53,8 @@ pub enum ServiceRequest {
 pub enum ServiceError {
     #[error("{board} has no service {name}")]
     NotFound { board: String, name: String },
+    #[error("the instance {id:?} has changed during the request. Try again")]
+    Conflict { id: String },
     #[error("this board has no check {check:?}")]
     CheckNotFound { check: String },
     #[error("another instance has a check with the ID {check:?}. Use another ID")]
@@ -95,6 +97,8 @@ pub enum ServiceError {
 pub(super) enum Operation {
     Request {
         id: String,
+        /// The instance that had the ID when the request was sent.
+        owner: Option<InstanceId>,
         request: ServiceRequest,
         hosts: Vec<ResolvedHost>,
         reply: Sender<Result<(), ServiceError>>,
@@ -138,10 +142,13 @@ impl ServicesHandle {
 
     /// Sends a request about the instance `id`, and waits until it has been handled and saved.
     pub async fn send(&self, id: &str, request: ServiceRequest) -> Result<(), ServiceError> {
+        let owner = self.find(id).await;
+
         // Resolve names here, so that a slow resolver delays only this request.
         let hosts = resolve_all(checked_hosts(&request)).await;
 
-        self.call(|reply| Operation::Request { id: id.to_owned(), request, hosts, reply }).await?
+        self.call(|reply| Operation::Request { id: id.to_owned(), owner, request, hosts, reply })
+            .await?
     }
 
     /// Returns this board's instances as they are now, even if they are not published yet. All

@@ -79,13 +79,14 @@ struct Tables<S, I> {
 impl SavedEntry {
     pub(super) fn new(service: &Service) -> SavedEntry {
         let id = &service.id.id;
+        let definition = service.definition();
         let mut entry = SavedEntry::default();
 
-        if let Some(pairs) = service.definition.released_pairs() {
+        if let Some(pairs) = definition.released_pairs() {
             entry.push_table("services", id, &pairs);
         }
         if !entry.parse(id).is_ok_and(|parsed| parsed == *service) {
-            entry.push_table("instances", id, &service.definition);
+            entry.push_table("instances", id, &definition);
         }
         entry
     }

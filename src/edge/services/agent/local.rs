@@ -32,8 +32,8 @@ impl LocalInstance {
         now: Duration,
     ) -> LocalInstance {
         let previous = previous.filter(|previous| {
-            let old = &previous.service.definition;
-            old.address == service.definition.address && old.port == service.definition.port
+            let old = &previous.service;
+            old.address == service.address && old.port == service.port
         });
 
         let mut health = Vec::with_capacity(service.checks.len());
@@ -96,10 +96,9 @@ impl LocalInstance {
     }
 
     fn publishes_checks(&self) -> bool {
-        let definitions = &self.service.definition.checks;
         self.health.len() > 1
             || self.health.iter().any(|health| health.status == Some(Status::Warning))
-            || definitions.iter().any(|check| !check.id.is_empty() || !check.name.is_empty())
+            || self.service.has_named_checks
     }
 
     fn check_states(&self, detail: Detail) -> Vec<CheckState> {

@@ -184,7 +184,7 @@ impl Monitor {
     fn probe_context(&self, service: &Service, board_address: IpAddr) -> ProbeContext {
         ProbeContext {
             id: service.id.id.clone(),
-            host: service.definition.address.clone().unwrap_or_else(|| board_address.to_string()),
+            host: service.address.clone().unwrap_or_else(|| board_address.to_string()),
             reach: match service.origin {
                 Origin::ConfigFile => Reach::Anywhere,
                 Origin::Request => self.request_reach.clone(),

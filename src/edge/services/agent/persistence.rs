@@ -82,6 +82,10 @@ impl Persistence {
         Ok(())
     }
 
+    pub(super) fn is_invalid(&self, id: &str) -> bool {
+        self.invalid.contains_key(id)
+    }
+
     pub(super) fn ids(&self) -> Vec<String> {
         self.entries.keys().cloned().collect()
     }

@@ -23,6 +23,7 @@ use crate::services::{HealthyNames, Instance, InstanceId};
 
 /// Changes within this time share one update of the names, which visits all instances.
 const ANNOUNCE_DELAY: Duration = Duration::from_millis(100);
+const ANNOUNCE_DELAY_PER_INSTANCE: Duration = Duration::from_millis(1);
 
 enum Wakeup {
     LeaderChanged,
@@ -86,7 +87,10 @@ impl Publication {
                 self.rebuild_keys(monitor.get(&id), id);
             }
             self.publisher.is_synced = false;
-            self.announce_at.get_or_insert_with(|| Instant::now() + ANNOUNCE_DELAY);
+
+            let count = monitor.instances().len() as u32;
+            let delay = ANNOUNCE_DELAY + ANNOUNCE_DELAY_PER_INSTANCE * count;
+            self.announce_at.get_or_insert_with(|| Instant::now() + delay);
         }
 
         if self.announce_at.take_if(|due| *due <= Instant::now()).is_some() {
@@ -126,7 +130,7 @@ impl Publication {
     pub(super) fn describe(&self, local: &LocalInstance, detail: Detail) -> Instance {
         let mut instance = local.instance(detail);
 
-        if local.service.definition.address.is_none() {
+        if local.service.address.is_none() {
             instance.addresses = self.board.addresses();
         }
         if let Some(failure) = local.failure() {

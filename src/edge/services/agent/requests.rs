@@ -15,9 +15,12 @@ impl ServiceAgent {
     /// Executes an operation and responds. Sending fails only if the client has disconnected.
     pub(super) async fn execute(&mut self, operation: Operation) {
         match operation {
-            Operation::Request { id, request, hosts, reply } => {
+            Operation::Request { id, owner, request, hosts, reply } => {
                 let is_saved = self.affects_file(&id, &request);
                 let result = match self.prepare_file(is_saved).await {
+                    Ok(()) if self.has_new_owner(&id, owner, &request) => {
+                        Err(ServiceError::Conflict { id })
+                    }
                     Ok(()) => self.handle(&id, request, &hosts),
                     Err(error) => Err(error),
                 };
@@ -37,11 +40,32 @@ impl ServiceAgent {
                 let _ = reply.try_send(self.list());
             }
             Operation::Find(id, reply) => {
-                let _ = reply.try_send(self.find(&id).ok().map(|service| service.id.clone()));
+                let _ = reply.try_send(self.owner(&id));
             }
             Operation::FindCheck(check, reply) => {
                 let _ = reply.try_send(self.find_check(&check).cloned());
             }
+        }
+    }
+
+    /// Returns the instance that has this ID. The service of an invalid saved entry is unknown, so
+    /// it counts as a default instance.
+    fn owner(&self, id: &str) -> Option<InstanceId> {
+        let running = self.find(id).ok().map(|service| service.id.clone());
+        running.or_else(|| self.persistence.is_invalid(id).then(|| InstanceId::new(id, id)))
+    }
+
+    /// Returns whether the ID now belongs to a service that the request was not authorized for.
+    fn has_new_owner(
+        &self,
+        id: &str,
+        previous: Option<InstanceId>,
+        request: &ServiceRequest,
+    ) -> bool {
+        let Some(owner) = self.owner(id) else { return false };
+        match request {
+            ServiceRequest::Add(added) if added.name.eq_ignore_ascii_case(&owner.service) => false,
+            _ => previous != Some(owner),
         }
     }
 
@@ -51,7 +75,7 @@ impl ServiceAgent {
             ServiceRequest::Remove
             | ServiceRequest::AddCheck(_)
             | ServiceRequest::RemoveCheck(_) => {
-                !self.find(id).is_ok_and(|service| service.definition.temporary)
+                !self.find(id).is_ok_and(|service| service.is_temporary)
             }
             _ => false,
         }
@@ -108,7 +132,7 @@ impl ServiceAgent {
             }
             // A temporary instance must not replace a permanent one, which would be lost when the
             // command exits.
-            Some(existing) if service.definition.temporary && !existing.definition.temporary => {
+            Some(existing) if service.is_temporary && !existing.is_temporary => {
                 return Err(ServiceError::AlreadyExists { name });
             }
             None if self.monitor.instances().len() >= INSTANCES_MAX => {
@@ -118,7 +142,7 @@ impl ServiceAgent {
         }
         self.validate_checks(&service, hosts)?;
 
-        if !service.definition.temporary {
+        if !service.is_temporary {
             self.persistence.insert(&service);
         }
         self.monitor.insert(Arc::new(service));
@@ -164,7 +188,7 @@ impl ServiceAgent {
     /// The drain stays, because restarting the command is often part of the maintenance.
     fn remove_temporary(&mut self, id: &str) -> Result<(), ServiceError> {
         let service = self.find_removable(id)?;
-        if !service.definition.temporary {
+        if !service.is_temporary {
             return Err(ServiceError::NotTemporary { name: id.to_owned() });
         }
 

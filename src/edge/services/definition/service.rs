@@ -22,6 +22,8 @@ pub(super) const INTERVAL_MIN: Duration = Duration::from_secs(1);
 pub(super) const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 /// The longest duration that can be parsed again after it has been saved.
 const DURATION_MAX: Duration = Duration::from_nanos(i64::MAX as u64);
+/// As in Consul. With less, a single failure or a restart could remove a working instance.
+const DEREGISTER_AFTER_MIN: Duration = Duration::from_secs(60);
 pub(super) const FAILURES_MAX: u32 = 1000;
 
 /// The states of all checks must fit into the published value.
@@ -43,7 +45,13 @@ pub(in crate::services) enum Origin {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
     pub id: InstanceId,
-    pub definition: Definition,
+    /// The definition as JSON, which takes a quarter of the memory. The fields below are those
+    /// that are needed while nothing changes.
+    json: Box<str>,
+    pub(in crate::services) address: Option<String>,
+    pub(in crate::services) port: u16,
+    pub(in crate::services) is_temporary: bool,
+    pub(in crate::services) has_named_checks: bool,
     /// The checks, without those that are `off`.
     pub(in crate::services) checks: Vec<Check>,
     pub(in crate::services) origin: Origin,
@@ -79,20 +87,36 @@ impl Service {
         origin: Origin,
     ) -> Result<Service, DefinitionError> {
         definition.name = input::unquote(&definition.name).to_owned();
-        definition.checks.shrink_to_fit();
 
         let id = definition.instance_id()?;
         validate_address(&definition).map_err(|error| error.at("address"))?;
         let checks = parse_checks(&definition, &id, command)?;
 
-        let service = Service { id, definition, checks, origin };
+        let json = serde_json::to_string(&definition).expect("a definition always serializes");
+        let is_named = |check: &CheckDefinition| !check.id.is_empty() || !check.name.is_empty();
+        let service = Service {
+            id,
+            json: json.as_str().into(),
+            address: definition.address,
+            port: definition.port,
+            is_temporary: definition.temporary,
+            has_named_checks: definition.checks.iter().any(is_named),
+            checks,
+            origin,
+        };
+
         service.validate_size()?;
         Ok(service)
     }
 
+    pub fn definition(&self) -> Definition {
+        serde_json::from_str(&self.json).expect("a valid definition can be parsed again")
+    }
+
     /// Other boards ignore an oversized value, so such an instance would silently be missing.
     fn validate_size(&self) -> Result<(), DefinitionError> {
-        for (key, value) in &self.definition.meta {
+        let instance = self.instance();
+        for (key, value) in &instance.meta {
             if value.len() > META_BYTES_MAX {
                 let key = key.clone();
                 return Err(ServiceValueError::MetaTooLong { key, max: META_BYTES_MAX }.at("meta"));
@@ -100,7 +124,7 @@ impl Service {
         }
 
         let checks = self.checks.iter().map(|check| check.state(Status::Critical, "")).collect();
-        let bytes = Instance { checks, ..self.instance() }.to_json().len();
+        let bytes = Instance { checks, ..instance }.to_json().len();
         let max = VALUE_BYTES_MAX - RESERVED_BYTES;
         if bytes > max {
             return Err(DefinitionError::TooLarge { bytes, max });
@@ -110,13 +134,13 @@ impl Service {
 
     /// Returns the healthy instance. Its addresses are empty unless the definition has one.
     pub fn instance(&self) -> Instance {
-        let definition = &self.definition;
+        let definition = self.definition();
         let mut instance = Instance {
             port: definition.port,
             udp: definition.udp,
-            tags: definition.tags.clone(),
+            tags: definition.tags,
             weight: definition.weight.unwrap_or(DEFAULT_WEIGHT),
-            meta: definition.meta.clone(),
+            meta: definition.meta,
             web: !definition.udp && self.checks.iter().any(|check| check.probe.is_http()),
             ..Instance::default()
         };
@@ -145,7 +169,8 @@ impl Service {
         check_id: &str,
         replacement: Option<CheckDefinition>,
     ) -> Definition {
-        let mut checks = with_default_ids(&self.definition, &self.id);
+        let definition = self.definition();
+        let mut checks = with_default_ids(&definition, &self.id);
         checks.retain(|check| self.checks.iter().any(|active| active.id == check.id));
 
         match (checks.iter_mut().find(|check| check.id == check_id), replacement) {
@@ -158,7 +183,7 @@ impl Service {
         if checks.is_empty() {
             checks.push(CheckDefinition { check: "off".to_owned(), ..CheckDefinition::default() });
         }
-        Definition { checks, ..self.definition.clone() }
+        Definition { checks, ..definition }
     }
 }
 
@@ -187,7 +212,8 @@ impl Check {
         let mut probe = Probe::parse(&check.check, command, service.port, timeout)?;
         probe.set_http_options(&check).map_err(|error| error.at("check"))?;
 
-        let CheckDefinition { id, name, initial, deregister_after, .. } = check;
+        let deregister_after = check.deregister_after.map(|delay| delay.max(DEREGISTER_AFTER_MIN));
+        let CheckDefinition { id, name, initial, .. } = check;
         Ok(Check { id, name, probe, interval, failures, initial, deregister_after })
     }
 
@@ -211,7 +237,7 @@ fn parse_checks(
         return Err(DefinitionError::TooManyChecks { max: CHECKS_MAX });
     }
 
-    let mut checks: Vec<Check> = Vec::new();
+    let mut checks: Vec<Check> = Vec::with_capacity(definition.checks.len().max(1));
     for check in with_default_ids(definition, id) {
         let check = Check::parse(check, definition, command)?;
         if checks.iter().any(|other| other.id == check.id) {

@@ -78,7 +78,9 @@ impl HttpCheck {
         timeout: Duration,
     ) -> Result<(), CheckError> {
         let scheme = if self.is_tls { "https" } else { "http" };
-        let url = format!("{scheme}://{target}{}", self.path);
+        // Errors are published, and the query may contain a password.
+        let path = self.path.split('?').next().unwrap_or_default();
+        let url = format!("{scheme}://{target}{path}");
         let failed = |reason| CheckError::Http { url: url.clone(), reason };
 
         let mut endpoint: Endpoint = format!("{scheme}://{host}").parse().map_err(failed)?;
