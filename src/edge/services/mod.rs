@@ -33,10 +33,10 @@ pub mod views;
 pub use self::agent::run;
 pub use self::announce::{HealthyNames, announce};
 pub use self::catalog::{Board, Catalog, Drain, Entry, Listing, Query};
-pub use self::drain::{DrainError, OwnDrains};
 pub use self::definition::{
     CheckDefinition, Definition, DefinitionError, KEYS, Service, ServiceValueError,
 };
+pub use self::drain::{DrainError, OwnDrains};
 pub use self::handle::{ServiceError, ServiceRequest, ServiceRequests, ServicesHandle};
 pub use self::instance::{CheckState, Instance, Status};
 pub use self::names::{
