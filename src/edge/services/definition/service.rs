@@ -125,7 +125,11 @@ impl Service {
 
         let checks = self.checks.iter().map(|check| check.state(Status::Critical, "")).collect();
         let bytes = Instance { checks, ..instance }.to_json().len();
-        let max = VALUE_BYTES_MAX - RESERVED_BYTES;
+        let max = match self.origin {
+            // Version 0.2 accepts and publishes such a service, and an error would stop the server.
+            Origin::ConfigFile => VALUE_BYTES_MAX,
+            Origin::Request => VALUE_BYTES_MAX - RESERVED_BYTES,
+        };
         if bytes > max {
             return Err(DefinitionError::TooLarge { bytes, max });
         }
