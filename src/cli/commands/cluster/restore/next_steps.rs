@@ -37,17 +37,6 @@ impl RestoreOutcome<'_> {
         self.print_tokens();
         self.print_boards();
         self.print_services();
-        self.print_config();
-    }
-
-    /// A board that has none of the backup's cluster data probably has a new SD card.
-    fn print_config(&self) {
-        if !self.replaced.as_ref().is_some_and(CurrentData::is_related) {
-            errln!(
-                "A snapshot has no config files. If the board had devices or settings, copy \
-                 /etc/solder/solder.toml and /etc/solder/conf.d from your backup, and restart Solder"
-            );
-        }
     }
 
     fn print_users(&self) {
