@@ -192,6 +192,8 @@ fn every_device_setting_is_a_flag() {
     let help = Service::start().ok(&["gpio", "add", "--help"]);
 
     for key in device_keys() {
-        assert!(help.contains(&format!("  --{key} ")), "--{key} is missing: {help}");
+        let is_listed =
+            help.contains(&format!("  --{key} ")) || help.contains(&format!("  --{key}["));
+        assert!(is_listed, "--{key} is missing: {help}");
     }
 }

@@ -425,6 +425,7 @@ fn flags_that_the_pages_name_exist() {
             "k3s",
             "maintenance/run.sh ",
             "--leader-elect-",
+            "--providers.",
         ]
         .iter()
         .any(|tool| line.contains(tool))
