@@ -427,7 +427,7 @@ fn the_settings_reference_is_current() {
         "Solder does not start if one of these settings has a value other than the accepted values.".to_owned(),
         table(["Flags", "Accepted values", "Reason"], rejected),
     ]);
-    check_page("settings", "src/server/config/keys.rs", &blocks);
+    check_page("settings", "src/config/keys.rs", &blocks);
 }
 
 // Condition codes

@@ -1,0 +1,124 @@
+//! Lists what each config file defines: settings, devices and services.
+//!
+//! No file overrides another, so everything has exactly one definition. This module rejects a
+//! second definition, and tells commands that edit the configuration which file to change.
+
+use std::path::{Path, PathBuf};
+
+use solder_base::input;
+
+use crate::error::ConfigError;
+use crate::file::{FileEntry, TableKind, TableName};
+use crate::sources::ConfigFile;
+use crate::{Key, Sources};
+
+/// Something that a config file can define.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+pub enum Item {
+    /// A top-level key, by its name rather than its alias.
+    #[display("`{_0}`")]
+    Setting(&'static str),
+    Table(TableName),
+}
+
+impl Item {
+    pub fn device(name: &str) -> Item {
+        Item::Table(TableName { kind: TableKind::Device, name: name.to_owned() })
+    }
+
+    /// Returns `None` for an unknown key.
+    fn of_entry(entry: &FileEntry) -> Option<Item> {
+        let Some(TableName { kind, name }) = &entry.table else {
+            return Some(Item::Setting(Key::find(&entry.key)?.name));
+        };
+        Some(Item::Table(TableName { kind: *kind, name: input::unquote(name).to_owned() }))
+    }
+
+    /// Compares two items, ignoring the case of their names.
+    pub fn matches(&self, other: &Item) -> bool {
+        match (self, other) {
+            (Item::Table(left), Item::Table(right)) => {
+                left.kind == right.kind && left.name.to_lowercase() == right.name.to_lowercase()
+            }
+            _ => self == other,
+        }
+    }
+}
+
+/// Where an item is defined. The line of a table is that of its first setting.
+#[derive(Clone, Debug)]
+pub struct Definition {
+    pub item: Item,
+    pub path: PathBuf,
+    pub line: usize,
+}
+
+/// What a version of Solder that ignores `conf.d` would miss of one file there.
+#[derive(Debug, PartialEq, Eq)]
+pub struct DropIn {
+    pub path: PathBuf,
+    pub devices: Vec<String>,
+    /// The settings that a reload cannot change, such as `data-dir`.
+    pub restart_keys: Vec<&'static str>,
+}
+
+impl Sources {
+    /// Lists the definitions of all files, including duplicates.
+    pub fn definitions(&self) -> Result<Vec<Definition>, ConfigError> {
+        let mut definitions = Vec::new();
+        for file in self.files() {
+            definitions.extend(list(&file.path, &file.entries()?));
+        }
+        Ok(definitions)
+    }
+
+    /// Describes the files in `conf.d`.
+    pub fn drop_ins(&self) -> Result<Vec<DropIn>, ConfigError> {
+        let is_drop_in = |file: &&ConfigFile| Some(file.path.as_path()) != self.config_path();
+        self.files().iter().filter(is_drop_in).map(describe_drop_in).collect()
+    }
+}
+
+fn describe_drop_in(file: &ConfigFile) -> Result<DropIn, ConfigError> {
+    let mut devices = Vec::new();
+    let mut restart_keys = Vec::new();
+    for definition in list(&file.path, &file.entries()?) {
+        match definition.item {
+            Item::Table(TableName { kind: TableKind::Device, name }) => devices.push(name),
+            Item::Setting(name) if Key::find(name).is_some_and(Key::needs_restart) => {
+                restart_keys.push(name);
+            }
+            _ => {}
+        }
+    }
+    Ok(DropIn { path: file.path.clone(), devices, restart_keys })
+}
+
+/// Lists the items of one file.
+pub(crate) fn list(path: &Path, entries: &[FileEntry]) -> Vec<Definition> {
+    let mut definitions: Vec<Definition> = Vec::new();
+    for entry in entries {
+        if let Some(item) = Item::of_entry(entry)
+            && !definitions.iter().any(|definition| definition.item == item)
+        {
+            definitions.push(Definition { item, path: path.to_owned(), line: entry.line });
+        }
+    }
+    definitions
+}
+
+/// Fails if two files define the same item. The parsers find duplicates within one file.
+pub(crate) fn reject_duplicates(definitions: &[Definition]) -> Result<(), ConfigError> {
+    for (index, second) in definitions.iter().enumerate() {
+        for first in &definitions[..index] {
+            if first.path != second.path && first.item.matches(&second.item) {
+                return Err(ConfigError::Duplicate {
+                    path: second.path.clone(),
+                    line: second.line,
+                    first: Box::new(first.clone()),
+                });
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,147 @@
+//! Describes a *key*: the name of a setting, and how Solder handles that setting.
+//!
+//! The `const` methods are the builder with which `keys.rs` writes the table of all keys.
+
+use crate::KEYS;
+
+/// One setting.
+#[derive(Debug)]
+pub struct Key {
+    pub name: &'static str,
+    /// Its name in other versions of etcd.
+    pub alias: Option<&'static str>,
+    /// `--key` alone means `--key=true`.
+    pub switch: bool,
+    pub handling: Handling,
+}
+
+/// How Solder handles a key.
+#[derive(Debug)]
+pub enum Handling {
+    /// Solder uses it.
+    Supported(KeySpec),
+    /// An etcd setting that Solder does not need. It is ignored, with a warning that gives this
+    /// reason.
+    Ignored(&'static str),
+    /// Rejected with the reason `because`, unless the value is one of the harmless values in
+    /// `unless`.
+    Rejected { unless: &'static [&'static str], because: &'static str },
+}
+
+/// The default value and help text of a key that Solder uses.
+#[derive(Debug)]
+pub struct KeySpec {
+    pub default: &'static str,
+    /// The heading under which `--help` and `solder check-config` list the key.
+    pub group: &'static str,
+    /// The placeholder for the value in `--help`.
+    pub value_name: &'static str,
+    pub help: &'static str,
+    /// A *board profile*, a file of defaults for a kind of board, may set the key.
+    pub in_profiles: bool,
+    /// A reload applies a change of the key. Other keys keep their value until a restart.
+    pub reloadable: bool,
+}
+
+impl Key {
+    const fn new(name: &'static str, handling: Handling) -> Key {
+        Key { name, alias: None, switch: false, handling }
+    }
+
+    /// A key that Solder uses. Its default is empty.
+    pub(crate) const fn supported(
+        group: &'static str,
+        name: &'static str,
+        value_name: &'static str,
+    ) -> Key {
+        let spec = KeySpec {
+            default: "",
+            group,
+            value_name,
+            help: "",
+            in_profiles: false,
+            reloadable: false,
+        };
+        Key::new(name, Handling::Supported(spec))
+    }
+
+    pub(crate) const fn ignored(name: &'static str, because: &'static str) -> Key {
+        Key::new(name, Handling::Ignored(because))
+    }
+
+    pub(crate) const fn rejected(
+        name: &'static str,
+        unless: &'static [&'static str],
+        because: &'static str,
+    ) -> Key {
+        Key::new(name, Handling::Rejected { unless, because })
+    }
+
+    pub(crate) const fn switch(mut self) -> Key {
+        self.switch = true;
+        self
+    }
+
+    pub(crate) const fn alias(mut self, alias: &'static str) -> Key {
+        self.alias = Some(alias);
+        self
+    }
+
+    pub(crate) const fn default(mut self, default: &'static str) -> Key {
+        self.spec_mut().default = default;
+        self
+    }
+
+    pub(crate) const fn help(mut self, help: &'static str) -> Key {
+        self.spec_mut().help = help;
+        self
+    }
+
+    pub(crate) const fn in_profiles(mut self) -> Key {
+        self.spec_mut().in_profiles = true;
+        self
+    }
+
+    pub(crate) const fn reloadable(mut self) -> Key {
+        self.spec_mut().reloadable = true;
+        self
+    }
+
+    const fn spec_mut(&mut self) -> &mut KeySpec {
+        match &mut self.handling {
+            Handling::Supported(spec) => spec,
+            _ => panic!("only a supported key has a default and a help text"),
+        }
+    }
+
+    /// Returns the environment variable for a name, such as `SOLDER_DATA_DIR` for `data-dir`.
+    pub fn env_name(name: &str) -> String {
+        format!("SOLDER_{}", name.to_ascii_uppercase().replace('-', "_"))
+    }
+
+    /// Returns the key's name, followed by its alias if it has one.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
+        [Some(self.name), self.alias].into_iter().flatten()
+    }
+
+    /// Returns `None` if Solder ignores or rejects the key.
+    pub(crate) fn spec(&self) -> Option<&KeySpec> {
+        match &self.handling {
+            Handling::Supported(spec) => Some(spec),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_allowed_in_profiles(&self) -> bool {
+        self.spec().is_some_and(|spec| spec.in_profiles)
+    }
+
+    pub(crate) fn needs_restart(&self) -> bool {
+        self.spec().is_some_and(|spec| !spec.reloadable)
+    }
+
+    /// Looks up a key by its name or alias, ignoring case.
+    pub fn find(name: &str) -> Option<&'static Key> {
+        KEYS.iter().find(|key| key.names().any(|known| known.eq_ignore_ascii_case(name)))
+    }
+}

@@ -1,0 +1,456 @@
+//! The table of all known keys, and how each is handled.
+//!
+//! A key is a flag (`--data-dir`), an environment variable (`SOLDER_DATA_DIR`) and a key of the
+//! configuration file (`data-dir`). Defaults are etcd's unless a comment says why not.
+//!
+//! - `supported` takes the key's section in the help, its name, and a placeholder for its value.
+//! - `rejected` takes the name, the harmless values that are accepted anyway, and the reason.
+//! - `ignored` takes the name, and the reason that the warning gives.
+//! - `switch` makes `--key` alone mean `--key=true`.
+//! - `in_profiles` lets a board profile, a file of defaults for a kind of board, set the key.
+//! - `reloadable` lets a reload change the key.
+
+use crate::Key;
+
+// Reasons for ignoring or rejecting a key, which several keys share.
+const NO_TLS: &str =
+    "Solder does not support this TLS setting. Remove it only if you do not rely on it";
+const NO_BBOLT: &str = "Solder does not use bbolt";
+const NO_GRPC: &str = "Solder's gRPC server has no such setting";
+const NO_V2: &str = "Solder has no v2 store";
+const NO_PROXY: &str = "Solder has no v2 proxy";
+const NO_LOG_FILES: &str = "Solder logs to standard error, one line per event";
+const NO_OTHER_DISCOVERY: &str =
+    "Solder finds members with --discovery or --initial-cluster. Remove this setting";
+const NO_MLOCK: &str = "Solder lets the kernel manage the page cache. Remove this setting";
+const NO_DISCOVERY_TUNING: &str = "--discovery needs no other settings";
+const NO_TRACING: &str = "Solder does not support tracing";
+const ALWAYS_HASHED: &str = "Solder compares hashes at every compaction";
+
+/// All settings, in display order. `docs/reference/settings.md` is generated from this table.
+pub const KEYS: &[Key] = &[
+    Key::supported("Member", "config-file", "FILE").help(
+        "TOML config file whose keys are the flag names. Flags and environment variables \
+         override it. If it is named solder.toml, Solder also reads conf.d/*.toml beside it",
+    ),
+    Key::supported("Member", "name", "NAME").help("Name of this member; default: the host name"),
+    Key::supported("Member", "data-dir", "DIR").help(
+        "Data directory; default: $STATE_DIRECTORY (set by systemd and the container \
+         image), else NAME.solder or default.solder",
+    ),
+    Key::supported("Member", "listen-client-urls", "URLS")
+        .default("http://127.0.0.1:2379")
+        .help("URLs to listen on for clients"),
+    Key::supported("Member", "advertise-client-urls", "URLS")
+        .help("Client URLs to publish to the cluster; default: the URLs in --listen-client-urls"),
+    Key::supported("Clients", "cert-file", "FILE").help(
+        "Certificate for HTTPS client URLs, followed by its CA certificate; default: boards \
+         that joined by URL generate one",
+    ),
+    Key::supported("Clients", "key-file", "FILE").help("Private key for --cert-file"),
+    Key::supported("Clients", "trusted-ca-file", "FILE")
+        .help("CA certificate. Clients with a certificate signed by this CA need no access token"),
+    Key::supported("Clients", "client-cert-auth", "BOOL")
+        .default("false")
+        .switch()
+        .help("Require every HTTPS client to have a certificate signed by --trusted-ca-file"),
+    Key::supported("Clients", "tls-min-version", "VERSION")
+        .default("TLS1.2")
+        .help("Minimum TLS version for clients: TLS1.2 or TLS1.3. Peers always use TLS 1.3"),
+    Key::supported("Member", "listen-metrics-urls", "URLS")
+        .help("Additional URLs that serve only /metrics and /health"),
+    Key::supported("Cluster", "listen-peer-urls", "URLS")
+        .default("http://127.0.0.1:2380")
+        .help("URLs to listen on for peers"),
+    Key::supported("Cluster", "initial-advertise-peer-urls", "URLS")
+        .default("http://localhost:2380")
+        .help("Peer URLs to publish to the other members"),
+    Key::supported("Cluster", "initial-cluster", "NAME=URL,...")
+        .help("Members of the cluster to create or join"),
+    Key::supported("Cluster", "initial-cluster-state", "STATE")
+        .default("new")
+        .help("'new', or 'existing' to join a cluster to which this member was added"),
+    Key::supported("Cluster", "initial-cluster-token", "TOKEN").default("etcd-cluster").help(
+        "Token that distinguishes this cluster from other clusters with the same initial \
+         members",
+    ),
+    Key::supported("Cluster", "discovery", "URL").help(
+        "URL from 'solder invite' or 'solder discovery new'. A board without data uses it \
+         to join a cluster. A board with data uses it only to find the other members",
+    ),
+    Key::supported("Cluster", "replace", "NAME").help(
+        "Name of a lost member to replace when joining with --discovery. This board \
+         inherits its name, and its devices' commands and wires. Ignored if this board has \
+         data",
+    ),
+    Key::supported("Cluster", "force-new-cluster", "BOOL").default("false").switch().help(
+        "Create a one-member cluster from this member's data. Use this only if the quorum \
+         is permanently lost",
+    ),
+    Key::supported("Cluster", "peer-cert-file", "FILE").help("Certificate for HTTPS peer URLs"),
+    Key::supported("Cluster", "peer-key-file", "FILE").help("Private key for --peer-cert-file"),
+    Key::supported("Cluster", "peer-trusted-ca-file", "FILE")
+        .help("Certificate of the CA that signed the members' certificates"),
+    Key::supported("Cluster", "peer-client-cert-auth", "BOOL")
+        .default("false")
+        .switch()
+        .help("Require certificates from peers. This is always on with HTTPS peer URLs"),
+    Key::supported("Cluster", "heartbeat-interval", "MS")
+        .default("100")
+        .in_profiles()
+        .help("Milliseconds between heartbeats"),
+    Key::supported("Cluster", "election-timeout", "MS")
+        .default("1000")
+        .in_profiles()
+        .help("Milliseconds without a heartbeat before an election starts"),
+    Key::supported("Cluster", "strict-reconfig-check", "BOOL")
+        .default("true")
+        .switch()
+        .help("Reject membership changes that would lose the quorum"),
+    Key::supported("Cluster", "max-learners", "N")
+        .default("1")
+        .alias("experimental-max-learners")
+        .help(
+            "Maximum number of learners (members that hold the data but do not vote). If boards \
+             join by URL, the default is 100",
+        ),
+    Key::supported("Cluster", "voters", "N").default("0").help(
+        "Maximum number of voters in a new cluster. Solder selects an odd number of voters \
+         automatically. With 0, you select the voters yourself, unless boards join by URL: \
+         Solder then selects up to 5",
+    ),
+    Key::supported("Cluster", "replace-after", "DURATION").default("10m").help(
+        "Time after which a learner replaces an unreachable voter, if voters are selected \
+         automatically",
+    ),
+    Key::supported("Store", "quota-backend-bytes", "BYTES").default("0").in_profiles().help(
+        "Database size above which writes are rejected. 0 means 2 GiB or half of \
+         --db-map-bytes, whichever is smaller. A negative value disables the quota",
+    ),
+    Key::supported("Store", "auto-compaction-mode", "MODE").default("periodic").in_profiles().help(
+        "'periodic' keeps history for a period of time, and 'revision' keeps a number of \
+         revisions",
+    ),
+    Key::supported("Store", "auto-compaction-retention", "N").default("0").in_profiles().help(
+        "History to keep: a duration such as '1h', a number of hours, or a number of \
+         revisions. 0 keeps everything",
+    ),
+    Key::supported("Clients", "auth-token", "TOKEN").default("simple").help(
+        "Type of login token: 'simple', or \
+         'jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=5m'",
+    ),
+    Key::supported("Clients", "auth-token-ttl", "SECONDS")
+        .default("300")
+        .help("Time after which an unused simple token expires"),
+    Key::supported("Clients", "bcrypt-cost", "COST")
+        .default("10")
+        .in_profiles()
+        .help("Cost of hashing a password. Each step doubles the time"),
+    Key::supported("Clients", "max-request-bytes", "BYTES")
+        .default("1572864")
+        .in_profiles()
+        .help("Maximum size of a request"),
+    Key::supported("Clients", "max-txn-ops", "N")
+        .default("128")
+        .in_profiles()
+        .help("Maximum number of operations in a transaction"),
+    // etcd defaults to '*', which would let any web page write to a board on its visitor's
+    // network.
+    Key::supported("Clients", "cors", "ORIGINS")
+        .help("Other web origins that may send requests to this member. '*' allows all"),
+    // etcd defaults to '*', which would let DNS rebinding reach a member that trusts requests
+    // from 127.0.0.1.
+    Key::supported("Clients", "host-whitelist", "HOSTS").help(
+        "Host names that clients may use in addition to this board's own. '*' allows all. \
+         If this is set, Solder checks the Host header of all clients, not only of browsers \
+         and loopback clients",
+    ),
+    Key::supported("Clients", "watch-progress-notify-interval", "DURATION")
+        .default("10m")
+        .alias("experimental-watch-progress-notify-interval")
+        .in_profiles()
+        .help("Interval of progress notifications for idle watches that request them"),
+    Key::supported("Clients", "warning-unary-request-duration", "DURATION")
+        .default("300ms")
+        .alias("experimental-warning-unary-request-duration")
+        .in_profiles()
+        .help("Log a warning for requests that take longer than this"),
+    Key::supported("Clients", "discovery-public", "BOOL")
+        .default("false")
+        .switch()
+        .help("Allow clients on other machines to create discovery URLs (/new)"),
+    Key::supported("Log", "log-level", "LEVEL")
+        .default("info")
+        .in_profiles()
+        .help("debug, info, warn, error, panic or fatal"),
+    // etcd defaults to json. Solder's log is meant for people to read.
+    Key::supported("Log", "log-format", "FORMAT")
+        .default("console")
+        .in_profiles()
+        .help("'console' for readable lines, or 'json' for one JSON object per line"),
+    Key::supported("Board", "board", "BOARD").default("none").help(
+        "Board profile that provides defaults: a profile name, 'auto', 'none', or the path \
+         of a file",
+    ),
+    Key::supported("Board", "pending-bytes-max", "BYTES").default("8388608").in_profiles().help(
+        "Memory for changes that are not yet flushed to the database. Writes are throttled \
+         above three quarters of this limit",
+    ),
+    Key::supported("Board", "flush-interval", "DURATION").default("5m").in_profiles().help(
+        "Maximum time before a change is flushed to the database. The change is already \
+         durable in the WAL",
+    ),
+    Key::supported("Board", "flush-pages-max", "PAGES").default("192").in_profiles().help(
+        "Maximum number of database pages that a flush writes at a time. On a slow SD card, \
+         a put waits for these pages",
+    ),
+    Key::supported("Board", "wal-segment-bytes", "BYTES")
+        .default("4194304")
+        .in_profiles()
+        .help("Size of each WAL file"),
+    Key::supported("Board", "db-map-bytes", "BYTES")
+        .default("17179869184")
+        .in_profiles()
+        .help("Maximum address space for the database. 32-bit systems allow at most 1 GiB"),
+    Key::supported("Board", "max-connections", "N")
+        .default("16384")
+        .in_profiles()
+        .help("Maximum number of client connections"),
+    Key::supported("Board", "card-endurance", "BYTES").default("0").help(
+        "Total writes that the SD card is rated for, such as 30TB. 'solder endpoint status' \
+         then estimates its lifetime. 0 means unknown",
+    ),
+    Key::supported("Services", "dns", "ADDRESSES").help(
+        "Addresses that serve DNS for names such as web.solder.internal, or 'off'; default: \
+         127.0.0.1:8600 on boards that joined by URL, have a profile, or have services in \
+         the config file",
+    ),
+    Key::supported("Services", "no-mdns", "BOOL").default("false").switch().help(
+        "Do not publish healthy services as names like web.local, or this board while an \
+         invitation is open",
+    ),
+    Key::supported("Services", "check-networks", "NETWORKS").reloadable().help(
+        "Networks that the health checks of services added at runtime may connect to, such as \
+         172.17.0.0/16 for containers; default: only this board",
+    ),
+    Key::supported("Services", "on-alert", "PROGRAM").reloadable().help(
+        "Run this program when a problem from `solder status` has lasted a minute, and \
+         again when it is resolved",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "gpio", "CHIPS").help(
+        "'auto' publishes this board's GPIO lines and serves the devices in the config \
+         file. 'simulated' uses lines in memory, and simulated:GPIO22=GPIO27 also connects \
+         those two lines like a cable. 'off' disables devices; default: auto if devices are \
+         configured",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "gpio-all", "BOOL").default("false").switch().help(
+        "Allow any board to drive this board's unconfigured lines by name, such as \
+         kitchen/GPIO17",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "location", "DEGREES").reloadable().help(
+        "Latitude and longitude of this board, such as 52.52,13.40, for sunrise and sunset \
+         in schedules",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "trust-clock", "BOOL")
+        .reloadable()
+        .default("false")
+        .switch()
+        .help("Run schedules even if neither NTP nor a real-time clock confirms the time"),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "device-report-bytes", "BYTES").default("20971520").help(
+        "Daily budget for the WAL writes of this board's devices. Above it, changes are \
+         published less often",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "command-socket", "PATH").help(
+        "Socket of the systemd unit that runs device programs. The package sets this; \
+         default: the server runs them itself",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "pigpio", "ADDRESSES").help(
+        "Addresses that serve the pigpiod protocol to programs such as gpiozero, for \
+         example 127.0.0.1:8888. To serve another board's lines, append its name, as in \
+         127.0.0.1:8889=kitchen",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "pigpio-allow", "ADDRESSES")
+        .help("IP addresses of other machines that may use --pigpio"),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "pigpio-first-write", "WORD").default("obey").help(
+        "'obey' applies every write. 'keep' ignores a connection's first write to a line if \
+         that write would switch the line off. Use 'keep' for programs that write zeros at \
+         startup",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "mqtt", "URL").reloadable().help(
+        "MQTT broker that receives the devices of all boards, for Home Assistant: \
+         mqtt://USER:PASSWORD@HOST, or mqtts:// for TLS",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "mqtt-ca", "FILE").reloadable().help(
+        "CA certificate for mqtts://, or the broker's own certificate; default: the \
+         system's trusted CAs",
+    ),
+    // Not implemented yet, or contrary to Solder's guarantees.
+    Key::rejected(
+        "unsafe-no-fsync",
+        &["false"],
+        "Solder always syncs a write to disk before acknowledging it. Remove this setting",
+    )
+    .switch(),
+    Key::rejected(
+        "wal-dir",
+        &[""],
+        "the WAL is always in the data directory. To use another disk, mount or link it at \
+         wal/ in that directory",
+    ),
+    Key::rejected(
+        "listen-client-http-urls",
+        &[""],
+        "every client URL serves HTTP. List the addresses in --listen-client-urls instead",
+    ),
+    Key::rejected("discovery-srv", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("discovery-srv-name", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("discovery-token", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("discovery-endpoints", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("discovery-proxy", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("client-cert-file", &[""], NO_TLS),
+    Key::rejected("client-key-file", &[""], NO_TLS),
+    Key::rejected("client-crl-file", &[""], NO_TLS),
+    Key::rejected("client-cert-allowed-hostname", &[""], NO_TLS),
+    Key::rejected("auto-tls", &["false"], NO_TLS).switch(),
+    Key::rejected("peer-client-cert-file", &[""], NO_TLS),
+    Key::rejected("peer-client-key-file", &[""], NO_TLS),
+    Key::rejected("peer-cert-allowed-cn", &[""], NO_TLS),
+    Key::rejected("peer-cert-allowed-hostname", &[""], NO_TLS),
+    Key::rejected("peer-auto-tls", &["false"], NO_TLS).switch(),
+    Key::rejected("peer-crl-file", &[""], NO_TLS),
+    Key::rejected("cipher-suites", &[""], NO_TLS),
+    Key::rejected("tls-max-version", &[""], NO_TLS),
+    Key::rejected("proxy", &["", "off"], NO_PROXY),
+    Key::rejected("enable-v2", &["false"], NO_V2).switch(),
+    Key::rejected("experimental-enable-v2v3", &[""], NO_V2),
+    Key::rejected("experimental-memory-mlock", &["false"], NO_MLOCK).switch(),
+    Key::rejected("memory-mlock", &["false"], NO_MLOCK).switch(),
+    // Settings of etcd that Solder does not need.
+    Key::ignored(
+        "snapshot-count",
+        "Solder flushes the WAL directly to the database, without snapshot files",
+    ),
+    Key::ignored(
+        "experimental-snapshot-catchup-entries",
+        "Solder limits the in-memory Raft log by size in bytes",
+    ),
+    Key::ignored(
+        "snapshot-catchup-entries",
+        "Solder limits the in-memory Raft log by size in bytes",
+    ),
+    Key::ignored("max-snapshots", "Solder keeps no snapshot files"),
+    Key::ignored("max-wals", "Solder reuses its WAL files"),
+    Key::ignored("backend-bbolt-freelist-type", NO_BBOLT),
+    Key::ignored("experimental-backend-bbolt-freelist-type", NO_BBOLT),
+    Key::ignored("backend-batch-interval", "use --flush-interval instead"),
+    Key::ignored("backend-batch-limit", "use --flush-pages-max instead"),
+    Key::ignored("initial-election-tick-advance", "a single board never waits for an election")
+        .switch(),
+    Key::ignored("pre-vote", "pre-vote is always on").switch(),
+    Key::ignored("max-concurrent-streams", NO_GRPC),
+    Key::ignored("enable-grpc-gateway", "the HTTP/JSON API is always on").switch(),
+    Key::ignored("grpc-keepalive-min-time", NO_GRPC),
+    Key::ignored("grpc-keepalive-interval", NO_GRPC),
+    Key::ignored("grpc-keepalive-timeout", NO_GRPC),
+    Key::ignored("socket-reuse-port", "Solder never shares a port with another server").switch(),
+    Key::ignored("socket-reuse-address", "address reuse is always on").switch(),
+    Key::ignored("raft-read-timeout", "Solder detects broken connections within 5 s"),
+    Key::ignored("raft-write-timeout", "Solder detects broken connections within 5 s"),
+    Key::ignored(
+        "discovery-fallback",
+        "Solder has no v2 proxy. A board joins the cluster even if it is full",
+    ),
+    Key::ignored("discovery-dial-timeout", NO_DISCOVERY_TUNING),
+    Key::ignored("discovery-request-timeout", NO_DISCOVERY_TUNING),
+    Key::ignored("discovery-keepalive-time", NO_DISCOVERY_TUNING),
+    Key::ignored("discovery-keepalive-timeout", NO_DISCOVERY_TUNING),
+    Key::ignored("discovery-insecure-transport", NO_DISCOVERY_TUNING).switch(),
+    Key::ignored("v2-deprecation", NO_V2),
+    Key::ignored("self-signed-cert-validity", "Solder sets the validity of its certificates"),
+    Key::ignored("enable-pprof", "Solder is not a Go program, so it has no pprof").switch(),
+    Key::ignored("metrics", "metrics have only one level of detail"),
+    Key::ignored("logger", NO_LOG_FILES),
+    Key::ignored("log-outputs", NO_LOG_FILES),
+    Key::ignored("log-package-levels", "use --log-level instead"),
+    Key::ignored("debug", "use --log-level instead").switch(),
+    Key::ignored("enable-log-rotation", NO_LOG_FILES).switch(),
+    Key::ignored("log-rotation-config-json", NO_LOG_FILES),
+    Key::ignored("proxy-failure-wait", NO_PROXY),
+    Key::ignored("proxy-refresh-interval", NO_PROXY),
+    Key::ignored("proxy-dial-timeout", NO_PROXY),
+    Key::ignored("proxy-write-timeout", NO_PROXY),
+    Key::ignored("proxy-read-timeout", NO_PROXY),
+    Key::ignored("experimental-enable-distributed-tracing", NO_TRACING).switch(),
+    Key::ignored("experimental-distributed-tracing-address", NO_TRACING),
+    Key::ignored("experimental-distributed-tracing-service-name", NO_TRACING),
+    Key::ignored("experimental-distributed-tracing-instance-id", NO_TRACING),
+    Key::ignored("experimental-distributed-tracing-sampling-rate", NO_TRACING),
+    Key::ignored("enable-distributed-tracing", NO_TRACING).switch(),
+    Key::ignored("distributed-tracing-address", NO_TRACING),
+    Key::ignored("distributed-tracing-service-name", NO_TRACING),
+    Key::ignored("distributed-tracing-instance-id", NO_TRACING),
+    Key::ignored("distributed-tracing-sampling-rate", NO_TRACING),
+    Key::ignored(
+        "experimental-initial-corrupt-check",
+        "Solder always checks the WAL and the records for corruption",
+    )
+    .switch(),
+    Key::ignored("experimental-corrupt-check-time", ALWAYS_HASHED),
+    Key::ignored("corrupt-check-time", ALWAYS_HASHED),
+    Key::ignored("experimental-compact-hash-check-enabled", ALWAYS_HASHED).switch(),
+    Key::ignored("experimental-compact-hash-check-time", ALWAYS_HASHED),
+    Key::ignored("compact-hash-check-time", ALWAYS_HASHED),
+    Key::ignored("experimental-enable-lease-checkpoint", "long leases are always checkpointed")
+        .switch(),
+    Key::ignored(
+        "experimental-enable-lease-checkpoint-persist",
+        "long leases are always checkpointed",
+    )
+    .switch(),
+    Key::ignored("experimental-compaction-batch-limit", "use --flush-pages-max instead"),
+    Key::ignored("compaction-batch-limit", "use --flush-pages-max instead"),
+    Key::ignored(
+        "experimental-compaction-sleep-interval",
+        "compaction runs as part of the regular flushes",
+    ),
+    Key::ignored("compaction-sleep-interval", "compaction runs as part of the regular flushes"),
+    Key::ignored(
+        "experimental-peer-skip-client-san-verification",
+        "Solder does not check host names in client certificates",
+    )
+    .switch(),
+    Key::ignored(
+        "peer-skip-client-san-verification",
+        "Solder does not check host names in client certificates",
+    )
+    .switch(),
+    Key::ignored(
+        "experimental-downgrade-check-time",
+        "Solder does not support etcd's downgrade procedure",
+    ),
+    Key::ignored("downgrade-check-time", "Solder does not support etcd's downgrade procedure"),
+    Key::ignored(
+        "experimental-warning-apply-duration",
+        "use --warning-unary-request-duration instead",
+    ),
+    Key::ignored("warning-apply-duration", "use --warning-unary-request-duration instead"),
+    Key::ignored("experimental-txn-mode-write-with-shared-buffer", NO_BBOLT).switch(),
+    Key::ignored(
+        "experimental-bootstrap-defrag-threshold-megabytes",
+        "use `solder defrag` instead",
+    ),
+    Key::ignored("bootstrap-defrag-threshold-megabytes", "use `solder defrag` instead"),
+    Key::ignored("experimental-stop-grpc-service-on-defrag", NO_GRPC).switch(),
+    Key::ignored("feature-gates", "Solder has no feature gates"),
+];

@@ -1,0 +1,69 @@
+//! Formats the output of `solder check-config`. It is a config file that reproduces the effective
+//! settings.
+
+use std::fmt::Write as _;
+use std::path::Path;
+
+use solder_base::logging::hide_secrets;
+use toml::Value;
+
+use crate::Settings;
+use crate::file::FileEntry;
+use crate::keys::KEYS;
+use crate::raw::RawSettings;
+use crate::reader::{ReportEntry, SettingsReport};
+
+/// Settings are padded to this many columns, to align the comments that give their origins.
+const SETTING_WIDTH: usize = 60;
+
+pub(crate) fn text(settings: &Settings, report: &SettingsReport, raw: &RawSettings) -> String {
+    let mut text = String::new();
+    for warning in &settings.warnings {
+        let _ = writeln!(text, "# warning: {warning}");
+    }
+    write_settings(&mut text, report);
+    for (path, entries) in &raw.tables {
+        write_tables(&mut text, path, entries);
+    }
+
+    hide_secrets(text.trim_start())
+}
+
+/// Writes the top-level settings, with a heading wherever the group changes.
+fn write_settings(text: &mut String, report: &SettingsReport) {
+    let mut group = "";
+    for key in KEYS {
+        let Some(spec) = key.spec() else { continue };
+        let Some(ReportEntry { value, origin }) = report.get(key.name) else { continue };
+
+        if group != spec.group {
+            group = spec.group;
+            let _ = writeln!(text, "\n# {group}");
+        }
+        write_setting(text, key.name, value, origin);
+    }
+}
+
+/// Writes the device and service tables of one config file, in their order.
+fn write_tables(text: &mut String, path: &Path, entries: &[FileEntry]) {
+    let mut current_table = None;
+    for entry in entries {
+        if let Some(table) = &entry.table
+            && current_table != Some(table)
+        {
+            current_table = Some(table);
+            let quoted_name = Value::from(table.name.as_str());
+            let _ = writeln!(text, "\n[{}.{quoted_name}]", table.kind.prefix());
+        }
+
+        if !entry.is_placeholder() {
+            let origin = format!("{} line {}", path.display(), entry.line);
+            write_setting(text, &entry.key, &entry.to_toml(), &origin);
+        }
+    }
+}
+
+fn write_setting(text: &mut String, key: &str, value: &Value, origin: &str) {
+    let setting = format!("{key} = {value}");
+    let _ = writeln!(text, "{setting:<SETTING_WIDTH$} # {origin}");
+}

@@ -1,0 +1,165 @@
+//! Validates the raw settings and derives the effective ones, following etcd's rules and Solder's
+//! for small boards.
+//!
+//! A value is *explicit* if the user set it by flag, environment variable or config file. Otherwise
+//! it comes from the default or from the *profile*, a set of defaults for a kind of board. In
+//! general, an explicit value that does not fit is an error, while other values are adjusted.
+//!
+//! Reading a key through `SettingsReader` also records its value and source in the *report* that
+//! `solder check-config` prints. `record_derived` replaces that entry with a computed value.
+
+use solder_base::logging;
+use solder_edge::programs::{Program, alert};
+
+use crate::error::{ConfigError, ConflictError, ValueError};
+use crate::file::TableKind;
+use crate::raw::RawSettings;
+use crate::reader::{SettingsReader, SettingsReport, parse_bool};
+use crate::{
+    BoardSettings, Handling, HostInfo, IntegrationSettings, ProgramSettings, Settings, clients,
+    cluster, endurance, member, peers, services, store,
+};
+#[cfg(feature = "gpio")]
+use crate::{devices, integrations};
+
+/// Returns the effective settings, and their sources for `solder check-config`. Stops at the first
+/// invalid setting.
+pub(crate) fn settings(
+    raw: &RawSettings,
+    host: &HostInfo,
+) -> Result<(Settings, SettingsReport), ConfigError> {
+    let mut reader = SettingsReader::new(raw, host);
+    let settings = read_settings(&mut reader)?;
+    Ok((settings, reader.report))
+}
+
+fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigError> {
+    reject_unsupported(reader)?;
+    if !cfg!(feature = "gpio")
+        && let Some(device) = reader.raw.sections(TableKind::Device).first()
+    {
+        return Err(ConfigError::DevicesUnsupported { path: device.path.to_owned() });
+    }
+
+    let name = member::name(reader)?;
+    let discovery = cluster::discovery(reader)?;
+    if discovery.is_some() && reader.is_explicit("initial-cluster") {
+        return Err(ConflictError::DiscoveryWithInitialCluster.into());
+    }
+    let data_dir = member::data_dir(reader, &name)?;
+
+    let clients = clients::settings(reader)?;
+    let peers = peers::settings(reader, &name, discovery.as_ref())?;
+    let resources = store::resources(reader)?;
+    let services = services::settings(reader, discovery.is_some())?;
+    let cluster = cluster::settings(reader, discovery)?;
+    let store = store::settings(reader, &resources, &data_dir)?;
+    let api = clients::api_settings(reader)?;
+    let log = log_options(reader)?;
+    let board = board_settings(reader)?;
+    let on_alert = on_alert(reader)?;
+
+    Ok(Settings {
+        name,
+        is_default_name: !reader.is_explicit("name"),
+        data_dir,
+        clients,
+        peers,
+        cluster,
+        store,
+        api,
+        resources,
+        log,
+        board,
+        services,
+        #[cfg(feature = "gpio")]
+        devices: devices::settings(reader)?,
+        integrations: IntegrationSettings {
+            on_alert,
+            #[cfg(feature = "gpio")]
+            pigpio: integrations::pigpio(reader)?,
+            #[cfg(feature = "gpio")]
+            mqtt: integrations::mqtt(reader)?,
+        },
+        // This field comes last, because reading the others can add warnings.
+        warnings: reader.warnings.iter().map(|warning| logging::hide_secrets(warning)).collect(),
+    })
+}
+
+/// Like `settings`, but resolves only what is needed to run the configured external programs and to
+/// drive the devices' outputs.
+pub(crate) fn program_settings(
+    raw: &RawSettings,
+    host: &HostInfo,
+) -> Result<ProgramSettings, ConfigError> {
+    let reader = &mut SettingsReader::new(raw, host);
+    let name = member::name(reader)?;
+    let joins_by_url = reader.is_explicit("discovery");
+
+    Ok(ProgramSettings {
+        data_dir: member::data_dir(reader, &name)?,
+        name,
+        services: services::settings(reader, joins_by_url)?,
+        on_alert: on_alert(reader)?,
+        #[cfg(feature = "gpio")]
+        devices: devices::settings(reader)?,
+    })
+}
+
+fn on_alert(reader: &mut SettingsReader<'_>) -> Result<Option<Program>, ConfigError> {
+    reader.optional("on-alert", |text| Program::parse(text, alert::TIME_LIMIT))
+}
+
+/// Refuses settings that Solder does not support, and warns about each that it does not need.
+fn reject_unsupported(reader: &mut SettingsReader<'_>) -> Result<(), ConfigError> {
+    for (key, value) in reader.raw.explicit_values() {
+        match &key.handling {
+            Handling::Supported(_) => {}
+            Handling::Ignored(reason) => {
+                let location = reader.location(key.name);
+                reader.warnings.push(format!("{location} is ignored: {reason}"));
+            }
+            Handling::Rejected { unless, because } => {
+                // A boolean has several spellings, but `unless` lists only `false`.
+                let text = if key.switch {
+                    reader.parse(key.name, parse_bool)?.to_string()
+                } else {
+                    value.text.clone()
+                };
+
+                let is_harmless = unless.iter().any(|word| word.eq_ignore_ascii_case(&text));
+                if !is_harmless {
+                    return Err(reader.error(key.name, ValueError::Unsupported { because }));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn log_options(reader: &mut SettingsReader<'_>) -> Result<logging::Options, ConfigError> {
+    let level = reader.choice("log-level", &logging::LEVELS)?;
+    let format = reader.choice("log-format", &logging::Format::NAMES)?;
+    Ok(logging::Options { level, format })
+}
+
+fn board_settings(reader: &mut SettingsReader<'_>) -> Result<BoardSettings, ConfigError> {
+    Ok(BoardSettings {
+        profile: profile_name(reader),
+        is_explicit: reader.is_explicit("board"),
+        card_endurance_bytes: endurance::settings(reader)?,
+    })
+}
+
+/// Returns the name of the board profile, and records in the report which profile `auto` has
+/// selected.
+fn profile_name(reader: &mut SettingsReader<'_>) -> Option<String> {
+    let requested = reader.text("board");
+    let selected = reader.raw.profile.as_ref().map(|profile| profile.name.clone());
+
+    if requested == "auto" {
+        let origin = format!("auto, {}", reader.source("board"));
+        reader.record_derived("board", selected.as_deref().unwrap_or("none"), origin);
+    }
+    selected
+}
