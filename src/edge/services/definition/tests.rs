@@ -93,7 +93,7 @@ fn errors_name_the_key_and_the_problem() {
         ("address=127.0.0.1", "address: other machines cannot reach"),
         ("address=10.0.0.300", "address: \"10.0.0.300\" is not a valid IP address"),
         ("port=80;Port=81", "port is given twice"),
-        (&format!("tags={}", "x".repeat(3600)), "the instance is too large"),
+        (&format!("tags={}", "x".repeat(4100)), "the instance is too large"),
         (&format!("meta=a={}", "x".repeat(513)), "meta: the value of \"a\" is too long"),
         ("meta=x", "meta: \"x\" is not a KEY=VALUE pair"),
         ("check-command=x", "check-command: \"x\" has no directory"),
