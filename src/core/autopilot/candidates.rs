@@ -83,15 +83,6 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The next voters that have no CA key yet, best first.
-    pub(super) fn need_ca_key(&self) -> Vec<NodeId> {
-        self.next_voters()
-            .iter()
-            .filter(|member| !member.has_ca_key)
-            .map(|member| member.id)
-            .collect()
-    }
-
     /// Returns whether some learners qualify for promotion, or have not finished their test.
     pub(super) fn may_promote(&self) -> bool {
         if !self.wants_voters() {

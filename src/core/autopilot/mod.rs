@@ -26,6 +26,7 @@
 
 mod candidates;
 mod explain;
+mod key_recipients;
 mod plan;
 #[cfg(test)]
 mod tests;

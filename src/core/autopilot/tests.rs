@@ -610,6 +610,19 @@ fn assert_voters_are_optimal(cluster: &TestCluster) {
     }
 }
 
+#[test]
+fn a_brief_stall_does_not_spread_the_ca_key() {
+    let mut cluster = TestCluster::new(settings(3), "1 | 2k 3k 4k");
+    assert_eq!(cluster.wait_for_step(MINUTE), None);
+    assert_eq!(cluster.advise().need_ca_key, [NodeId(2), NodeId(3)]);
+
+    cluster.member_mut(2).is_caught_up = false;
+    assert_eq!(cluster.advise().need_ca_key, [NodeId(3)]);
+
+    assert_eq!(cluster.wait_for_step(key_recipients::RESERVATION_TIME), None);
+    assert_eq!(cluster.advise().need_ca_key, [NodeId(3), NodeId(4)]);
+}
+
 /// Learners are promoted in pairs, and only once both have the CA key. A learner with the key is
 /// preferred to one that joined earlier.
 #[test]

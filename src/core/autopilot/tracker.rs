@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use solder_base::types::NodeId;
 
+use super::key_recipients::KeyRecipients;
 use super::plan::Planner;
 use super::{Advice, AutopilotSettings, MemberState, Observation, STABILIZATION_TIME, explain};
 
@@ -44,6 +45,7 @@ struct LeaderView {
     timers: BTreeMap<NodeId, MemberTimers>,
     /// Runs while the number of voters is even.
     even_voters: Stopwatch,
+    key_recipients: KeyRecipients,
 }
 
 /// How long one member has been in each state, as the leader has observed it.
@@ -138,7 +140,7 @@ impl Autopilot {
         Advice {
             step: plan.step(),
             reasons: states.iter().map(|member| explain::role_reason(&plan, member)).collect(),
-            need_ca_key: plan.need_ca_key(),
+            need_ca_key: self.leader_view.key_recipients.update(now, &plan),
             to_test: plan.to_test(),
             distinct: self.distinct_members(members),
         }
