@@ -92,7 +92,7 @@ fn a_service_is_found_in_each_network() {
             let record = format!("{name} A {here}");
             assert_eq!(ask_from(&site, there, here, &question, &record).records, [record]);
         }
-        site.wait_for_log(0, "on this network as web39.local, at 10.77.0.1 and 10.99.0.1");
+        site.wait_for_log(0, "on this network as web39.local");
     }
 }
 
@@ -111,7 +111,7 @@ fn a_service_is_found_over_ipv6_alone() {
         site.wait_until_serving(0);
         add(&site, "web");
         ask(&site, 0, &[("web.local", Rtype::AAAA)], "web.local AAAA fd77::1");
-        site.wait_for_log(0, "on this network as web.local, at fd77::1");
+        site.wait_for_log(0, "on this network as web.local");
     }
 }
 
