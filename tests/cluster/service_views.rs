@@ -1,7 +1,7 @@
 //! Adds, drains, breaks and removes instances at random, while boards restart and are cut off.
 //! After each round, every view on every board must agree with which instances really respond.
 //!
-//! Each instance is a real listener with a port of its own, so a view is a set of ports.
+//! Each instance is a real listener with its own port, so a view is a set of ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;

@@ -1,4 +1,4 @@
-//! Consul's discovery API, as a view of the service catalog. It stores nothing of its own.
+//! Consul's discovery API, as a view of the service catalog. It stores no data.
 //!
 //! Consul calls a board a *node*, the local board the *agent*, and a drain *maintenance*.
 //!

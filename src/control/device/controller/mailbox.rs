@@ -150,7 +150,7 @@ impl Controller {
     }
 
     /// Tells whether the command in `set` may have been meant for an earlier device of this name.
-    /// A command that only holds the output off does no harm.
+    /// A command that only holds the output off is safe.
     fn may_predate_device(&self, name: &str) -> bool {
         let is_harmless = self.keys.device(name).action().is_some_and(|action| {
             action != Action::Auto
