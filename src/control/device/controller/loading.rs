@@ -82,10 +82,10 @@ impl Controller {
         // Of all modes, `all` switches on least, so it stands in for an invalid mode.
         let combine =
             keys.text(KeyPart::Combine).map(|text| Combine::parse(&text).unwrap_or(Combine::All));
-        output.automations.combine = match combine {
+        output.set_combine(match combine {
             Some(Combine::Any) if self.config.bugs.has(Bug::AnyActsAsLatest) => Combine::Latest,
             combine => combine.unwrap_or_default(),
-        };
+        });
         output.automations.has_invalid = !device.status.ignored.is_empty();
 
         // Just after a start, this board's own store may have lacked an automation. So one that
@@ -120,6 +120,15 @@ impl Controller {
 }
 
 impl Output {
+    /// Leaving `latest` ends a plain "on" override. Under `latest`, that may only be the level that
+    /// a removed wire has left behind, which must not beat the rules in the other modes.
+    fn set_combine(&mut self, combine: Combine) {
+        if self.automations.is_latest() && combine != Combine::Latest {
+            self.end_plain_on();
+        }
+        self.automations.combine = combine;
+    }
+
     /// If a key was replaced by another with the same rule, its input was renamed, so the
     /// automation keeps running. Returns the new names.
     fn move_renamed(&mut self, definitions: &Definitions) -> Vec<DeviceName> {

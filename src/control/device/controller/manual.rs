@@ -210,6 +210,15 @@ impl Output {
         }
     }
 
+    /// Ends the override of a plain command for a level above off.
+    pub(super) fn end_plain_on(&mut self) {
+        let is_plain_on =
+            |current: &mut Override| current.is_plain() && current.action.level().is_on();
+        if self.manual.current.take_if(is_plain_on).is_some() {
+            self.decisions += 1;
+        }
+    }
+
     /// Ends the commands that last only until the rules change to this level.
     pub(super) fn yield_to_rules(&mut self, rules: &Demand) {
         if self.attempt.as_ref().is_some_and(|attempt| yields_to_rules(attempt.action, rules.level))

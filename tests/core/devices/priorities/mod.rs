@@ -103,6 +103,12 @@ fn a_window_that_has_just_closed_agrees_with_the_model() {
     assert_eq!(run(25_153, Bugs::default()).err(), None);
 }
 
+/// A removed wire leaves the output on, a new hold wire wants "off", and the mode becomes `any`.
+#[test]
+fn the_level_of_a_removed_wire_ends_with_the_mode_latest() {
+    assert_eq!(run(91_835, Bugs::default()).err(), None);
+}
+
 #[test]
 fn bugs_are_found() {
     for (bug, symptom) in [
