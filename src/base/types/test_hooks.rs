@@ -1,4 +1,4 @@
-//! Test hooks that crash the process as a power failure would, pause it, or shorten its timeouts.
+//! Test hooks that crash the process as a power failure would, pause it, or change its timeouts.
 
 use std::path::Path;
 use std::time::Duration;
@@ -40,6 +40,13 @@ pub fn pause_point(name: &str) {
     while path.exists() {
         thread::sleep(PAUSE_POLL_INTERVAL);
     }
+}
+
+/// Returns a short deadline unchanged. With the `testing` feature, extends it to outlast the stalls
+/// of a busy machine.
+pub const fn relaxed_deadline(deadline: Duration) -> Duration {
+    const FACTOR: u32 = 20;
+    if cfg!(feature = "testing") { deadline.saturating_mul(FACTOR) } else { deadline }
 }
 
 /// Returns a long timeout unchanged. With the `testing` feature, divides it by

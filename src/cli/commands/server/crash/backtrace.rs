@@ -6,9 +6,12 @@
 
 use std::ffi::{c_int, c_long, c_uint, c_void};
 use std::ptr;
+use std::time::Duration;
+
+use solder_base::types::relaxed_deadline;
 
 const FRAMES_MAX: usize = 48;
-const DEADLINE_SECONDS: c_uint = 1;
+const DEADLINE: Duration = relaxed_deadline(Duration::from_secs(1));
 const HEADING: &[u8] =
     b"Solder crashed. Please report this backtrace and the output of `solder version`:\n";
 
@@ -43,7 +46,7 @@ fn print_and_exit() -> ! {
     }
     super::unblock_signals();
     // SAFETY: the call takes no pointers.
-    unsafe { libc::alarm(DEADLINE_SECONDS) };
+    unsafe { libc::alarm(DEADLINE.as_secs() as c_uint) };
 
     let mut frames = [ptr::null_mut(); FRAMES_MAX];
     let count = capture(&mut frames);
