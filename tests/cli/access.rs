@@ -20,16 +20,32 @@ use crate::support::wait::until;
 
 /// It can be reached by https, and has simulated lines.
 pub(crate) fn kitchen() -> Board {
-    Board(Server::with(&[
+    let board = Board(Server::with(&[
         "--listen-peer-urls=http://127.0.0.1:0",
         "--name=kitchen",
         "--gpio=simulated",
-    ]))
+    ]));
+
+    if cfg!(feature = "gpio") {
+        until("the lines are published", || !board.ok(&["get", "devices/kitchen"]).is_empty());
+    }
+    board
+}
+
+/// Creates an access token, and returns its URL once HTTPS works. The command itself waits only
+/// briefly for the certificate.
+pub(crate) fn new_access(board: &Board, flags: &[&str]) -> String {
+    let url = create_token(board, flags);
+    until("HTTPS works", || {
+        let (status, _, stderr) = board.run(&["--endpoints", &url, "get", "key"]);
+        status == 0 || stderr.contains("permission denied")
+    });
+    url
 }
 
 /// The URL of a new access. The server listens on loopback as well, whatever addresses this machine
 /// has.
-pub(crate) fn new_access(board: &Board, flags: &[&str]) -> String {
+fn create_token(board: &Board, flags: &[&str]) -> String {
     let output = board.ok(&[&["access", "new", "guest"], flags].concat());
     let url = output.lines().find(|line| line.contains("/access/")).expect("a URL");
     let (_, rest) = url.split_once("/access/").expect("an access");
@@ -53,7 +69,7 @@ fn the_first_token_waits_for_the_certificate() {
     let certificate = board.0.data_dir().join("tls/client.crt");
     mkfifoat(CWD, &certificate, Mode::RUSR | Mode::WUSR).expect("a FIFO");
     let started = Instant::now();
-    let url = new_access(&board, &[]);
+    let url = create_token(&board, &[]);
     assert!(started.elapsed() >= HTTPS_READY_TIMEOUT, "the URL was printed before it could work");
     fs::write(&certificate, "").expect("the server is reading the FIFO");
     until("the URL works", || board.run(&["--endpoints", &url, "get", "key"]).0 == 0);
@@ -250,8 +266,7 @@ fn a_login_shows_its_secret_to_no_removed_board() {
 #[test]
 fn the_certificate_warning_clears_after_a_transient_error() {
     let board = kitchen();
-    let url = new_access(&board, &[]);
-    until("HTTPS works", || board.run(&["--endpoints", &url, "get", "key"]).0 == 0);
+    new_access(&board, &[]);
     let has_warning = || board.condition("https-no-certificate").is_some();
 
     let ca = board.0.data_dir().join("tls/ca.crt");

@@ -124,6 +124,9 @@ fn the_key_of_a_killed_check_has_a_short_lease() {
             && client.call("/v3/kv/range", &all).expect("a range")["kvs"].is_null()
         {}
         check.kill().and_then(|()| check.wait()).expect("the check ends");
+
+        // The check may have sent its revocation just before it died. A write waits for that.
+        client.delete(b"missing").expect("a write");
         !keys().is_empty()
     });
     let lease = keys().replace("solder-check-perf/", "");

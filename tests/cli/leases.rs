@@ -27,11 +27,12 @@ fn state(dir: &Path) -> Vec<(PathBuf, u64, SystemTime)> {
     found
 }
 
-/// Waits until nothing is written any more.
+/// Waits until nothing is written for longer than the flush interval. The writes of a new server
+/// can miss its first flush.
 fn settled(server: &Server) -> Vec<(PathBuf, u64, SystemTime)> {
     let mut before = state(&server.data_dir());
     until_ok(TIMEOUT, || {
-        thread::sleep(Duration::from_millis(300));
+        thread::sleep(Duration::from_millis(1500));
         let last = std::mem::replace(&mut before, state(&server.data_dir()));
         if last == before { Ok(last) } else { Err("the server still writes") }
     })
@@ -70,7 +71,7 @@ fn keep_alives_write_nothing() {
 fn after_a_kill_a_lease_has_its_full_time_again() {
     let mut board = Board::new();
     let mut client = board.0.client();
-    for (id, ttl) in [("1", "400"), ("2", "3")] {
+    for (id, ttl) in [("1", "400"), ("2", "8")] {
         client.call("/v3/lease/grant", &json!({"ID": id, "TTL": ttl})).expect("a lease");
     }
     board.ok(&["put", "brief", "v", "--lease", "2"]);
@@ -83,10 +84,10 @@ fn after_a_kill_a_lease_has_its_full_time_again() {
     let (long, brief) = (left_s(&board, "1"), left_s(&board, "2"));
     let since = begun.elapsed().as_secs() as i64 + 1;
     assert!(
-        (400 - since..=400).contains(&long) && (3 - since..=3).contains(&brief),
+        (400 - since..=400).contains(&long) && (8 - since..=8).contains(&brief),
         "{long} and {brief}"
     );
     assert_eq!(board.ok(&["get", "brief"]), "brief\nv\n");
     until("the lease expires", || board.ok(&["get", "brief"]).is_empty());
-    assert!(begun.elapsed() > Duration::from_millis(2900), "early: after {:?}", begun.elapsed());
+    assert!(begun.elapsed() > Duration::from_millis(7900), "early: after {:?}", begun.elapsed());
 }

@@ -188,14 +188,14 @@ fn a_command_is_told_to_end_when_the_lock_is_lost() {
     let script =
         "trap 'echo told; exit 0' TERM; echo $SOLDER_LOCK_KEY; while :; do sleep 0.1; done";
     let mut holder =
-        Running::start(board.command(&["lock", "--ttl", "2s", "door", "--", "sh", "-c", script]));
+        Running::start(board.command(&["lock", "--ttl", "6s", "door", "--", "sh", "-c", script]));
     let key = holder.line();
     let lease = key.trim_end().strip_prefix("door/").expect("a key").to_owned();
     board.ok(&["lease", "revoke", &lease]);
     let (status, output, errors) = holder.end();
     assert_eq!((status, output.as_str()), (1, "told\n"), "{errors}");
     assert!(errors.starts_with("Error: session expired. Stopping the command"), "{errors}");
-    let mut holder = Running::start(board.command(&["lock", "--ttl", "2s", "door"]));
+    let mut holder = Running::start(board.command(&["lock", "--ttl", "6s", "door"]));
     let lease = holder.line().trim_end().strip_prefix("door/").expect("a key").to_owned();
     board.ok(&["lease", "revoke", &lease]);
     holder.line();
@@ -209,7 +209,7 @@ const LOST: &str =
 #[test]
 fn a_leader_whose_board_is_gone_ends_without_waiting_for_it() {
     let board = Board::new();
-    let mut leader = Running::start(board.command(&["elect", "--ttl", "2s", "pump", "hall"]));
+    let mut leader = Running::start(board.command(&["elect", "--ttl", "6s", "pump", "hall"]));
     assert!(leader.line().starts_with("pump/"));
     assert_eq!((leader.line(), leader.line()), ("hall\n".into(), "2\n".into()));
     drop(board);
@@ -222,7 +222,8 @@ fn a_write_with_the_lock_is_refused_without_it() {
     let board = Board::new();
     let script = "\"$0\" put --if-locked k 1; \"$0\" lease revoke ${SOLDER_LOCK_KEY#door/}; \"$0\" put --if-locked k 2";
     let binary = env!("CARGO_BIN_EXE_solder");
-    let (status, output, errors) = board.run(&["lock", "door", "--", "sh", "-c", script, binary]);
+    let (status, output, errors) =
+        board.run(&["lock", "--ttl=1h", "door", "--", "sh", "-c", script, binary]);
     assert!(status == 1 && output.starts_with("OK\nlease "), "{status} {output} {errors}");
     assert!(
         errors.contains("nothing was changed: the lock \"door/") && errors.contains("was lost"),
@@ -304,7 +305,7 @@ fn a_command_that_waits_at_a_board_that_hangs() {
     client.call("/v3/lease/grant", &json!({"ID": "7", "TTL": "1000"})).expect("a lease");
     client.call("/v3/lock/lock", &json!({"name": b64(b"door"), "lease": "7"})).expect("the lock");
     let endpoints = [follower, leader].map(|place| cluster.address(place).to_string());
-    let mut waiting = Running::start(solder(&endpoints, &["lock", "--ttl", "6s", "door"]));
+    let mut waiting = Running::start(solder(&endpoints, &["lock", "--ttl", "9s", "door"]));
     until("it waits", || client.prefix(b"door/").is_ok_and(|found| found.rows.len() == 2));
     cluster.signal(follower, Signal::STOP);
     client.call("/v3/lock/unlock", &json!({"key": b64(b"door/7")})).expect("an answer");

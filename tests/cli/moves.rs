@@ -1,11 +1,11 @@
 //! Endpoints that are missing, or disappear.
 
 use std::io::{BufRead as _, BufReader};
-use std::net::TcpListener;
 use std::process::{Command, Output, Stdio};
 
 use super::scripted::{Reply, Scripted};
 use crate::support::runner;
+use crate::support::server::free_address;
 
 pub(crate) fn solder(endpoints: &[String], arguments: &[&str]) -> Command {
     let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
@@ -24,8 +24,7 @@ fn errors(output: &Output) -> String {
 
 /// An endpoint without a server.
 fn nobody() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("an address").to_string()
+    free_address().to_string()
 }
 
 fn got() -> Reply {

@@ -97,7 +97,7 @@ fn a_job_at_the_limits_does_not_stop_the_workers() {
             "q",
             "--forever",
             "--tries=1",
-            "--ttl=3s",
+            "--ttl=6s",
             "--",
             "sh",
             "-c",

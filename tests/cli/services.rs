@@ -134,13 +134,16 @@ fn a_command_leaves_a_service_of_the_same_name() {
     let board = board();
     board.ok(&["service", "add", "web", "--port", "4711", "--check", "off"]);
     let mut running = board
-        .command(&["service", "run", "web", "--port", "4712", "--", "sleep", "2"])
+        .command(&["service", "run", "web", "--port", "4712", "--", "cat"])
+        .stdin(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .expect("it starts");
     let mut told = String::new();
     BufReader::new(running.stderr.take().expect("piped")).read_line(&mut told).expect("text");
     assert!(told.contains("already has a service web") && told.contains("keeps running"), "{told}");
+
+    drop(running.stdin.take());
     running.wait().expect("it ends");
     assert!(board.ok(&["service", "resolve", "web"]).ends_with(":4711\n"));
 }

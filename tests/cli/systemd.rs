@@ -15,10 +15,13 @@ use crate::support::server::free_address;
 /// With a file `retrying`, the service is between two failed starts.
 const SYSTEMCTL: &str = r#"#!/bin/sh
 cd "$SYSTEMD"
-runs() { grep -qs 'State:.[RSDT]' "/proc/$(cat pid)/status"; }
+# The server holds its ports and locks until its last thread has exited.
+runs() { grep -qs '^State:.[^ZX]' "/proc/$(cat pid)"/task/*/status; }
 stop() {
     if runs; then kill "$(cat pid)"; fi
     while runs; do sleep 0.05; done
+    # Another process may get the same ID.
+    echo 0 >pid
 }
 case "$1" in
     stop) stop ;;

@@ -52,7 +52,7 @@ pub(super) fn is(cluster: &Cluster, key: &str, expected: &str) {
 
 /// Removes the note that a board adds when the cluster needs more than 500 ms to confirm a local
 /// command. On a busy machine, that can happen at any time.
-pub(super) fn without_delay_note(stdout: &str) -> String {
+pub(crate) fn without_delay_note(stdout: &str) -> String {
     stdout.replace(". Applied locally: the cluster has not confirmed it yet", "")
 }
 

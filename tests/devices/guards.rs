@@ -120,6 +120,9 @@ fn pigpio_clients_on_any_board_cannot_override_a_limit() {
     ok(&cluster, &["gpio", "limit", "m0/pump", "--while", "m0/valve on"]);
 
     for address in [local, remote] {
+        // The second board learns of the limit from its own store.
+        cluster.wait_until_serving(1);
+
         let mut client = until_ok(TIMEOUT, || TcpStream::connect(address));
         let mut write = |level| pigpio(&mut client, PIGPIO_WRITE, 10, level);
 

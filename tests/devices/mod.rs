@@ -2,7 +2,7 @@
 
 mod alerts;
 mod automations;
-mod commands;
+pub(crate) mod commands;
 mod conditions;
 mod costs;
 mod drivers;

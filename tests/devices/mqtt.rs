@@ -103,6 +103,8 @@ struct State {
 
 struct Client {
     id: String,
+    /// Identifies the connection. The socket forgets its peer after a reset.
+    address: SocketAddr,
     stream: TcpStream,
     filters: Vec<String>,
 }
@@ -144,6 +146,7 @@ impl Broker {
     }
 
     fn serve(&self, mut stream: TcpStream) {
+        let Ok(address) = stream.peer_addr() else { return };
         let Some((_, connect)) = packet(&mut stream) else { return };
         // After the protocol's name, its version, flags and the keep-alive: client id, topic and
         // text of the last will, user, password.
@@ -163,15 +166,19 @@ impl Broker {
                 let _ = other.stream.shutdown(std::net::Shutdown::Both);
             }
             let copy = stream.try_clone().expect("a socket");
-            state.clients.push(Client { id: id.clone(), stream: copy, filters: Vec::new() });
+            state.clients.push(Client {
+                id: id.clone(),
+                address,
+                stream: copy,
+                filters: Vec::new(),
+            });
             let _ = stream.write_all(&answer(CONNECT << 4, &[]));
         }
-        let own = stream.peer_addr().ok();
         let mut is_lost = true;
         while let Some((kind, body)) = packet(&mut stream) {
             let mut state = self.state.lock().expect("no panic");
             let _ = stream.write_all(&answer(kind, &body));
-            let is_own = |client: &&mut Client| client.stream.peer_addr().ok() == own;
+            let is_own = |client: &&mut Client| client.address == address;
             match kind >> 4 {
                 PUBLISH => {
                     let (topic, text) =
@@ -203,7 +210,7 @@ impl Broker {
             }
         }
         let mut state = self.state.lock().expect("no panic");
-        state.clients.retain(|client| client.stream.peer_addr().ok() != own);
+        state.clients.retain(|client| client.address != address);
         if is_lost && let [topic, text] = will {
             state.publish(topic, text.as_bytes(), true);
         }

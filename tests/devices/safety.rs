@@ -157,8 +157,11 @@ fn fail_safe_does_the_same_after_a_crash() {
     let mut shed = Shed::start();
     shed.switch_all_on();
     let live = shed.cluster.data_dir(0).join("devices.live");
-    until("the deadline is recorded", || {
-        fs::read_to_string(&live).is_ok_and(|text| text.contains("timed"))
+    until("the pump's deadline is recorded", || {
+        let text = fs::read_to_string(&live).unwrap_or_default();
+        let first_line = text.lines().next().unwrap_or_default();
+        serde_json::from_str::<serde_json::Value>(first_line)
+            .is_ok_and(|state| state["outputs"]["pump"]["timed"] == true)
     });
     shed.cluster.kill(0);
     shed.fail_safe();

@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use crate::devices::commands::without_delay_note;
 use crate::support::http::{Connection, Request};
 use crate::support::server::free_address;
 use crate::support::skip;
@@ -150,7 +151,18 @@ fn kitchen_board() -> Store {
     let config = tempfile::NamedTempFile::new().expect("a temporary file");
     fs::write(&config, lamp).expect("a writable file");
     let config = config.path().to_str().expect("UTF-8");
-    Store::start(&["serve", "--name", "kitchen", "--gpio", "simulated", "--config-file", config])
+    let store = Store::start(&[
+        "serve",
+        "--name",
+        "kitchen",
+        "--gpio",
+        "simulated",
+        "--config-file",
+        config,
+    ]);
+
+    until("the lamp is published", || !store.run("solder get devices/kitchen/lamp").is_empty());
+    store
 }
 
 /// Cargo needs the package's name, because the repository has several packages with binaries.
@@ -196,7 +208,7 @@ fn console_lines_print_what_the_pages_show() {
                 let store = store.as_ref().expect("there are blocks");
                 let printed = store.run(&command.replace("curl ", "curl -sS "));
                 assert_eq!(
-                    printed.trim_end(),
+                    without_delay_note(&printed).trim_end(),
                     expected.trim_end(),
                     "{}: {command}",
                     path.display()

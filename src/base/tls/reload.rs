@@ -177,6 +177,10 @@ mod tests {
         let certificate = params.self_signed(&key_pair).expect("a certificate");
 
         fs::write(path, certificate.pem()).expect("free space");
+
+        // Two writes within one tick of the kernel's clock would get the same modification time.
+        let modified = UNIX_EPOCH + Duration::from_secs(u64::from(expiry_year.unsigned_abs()));
+        fs::File::open(path).and_then(|file| file.set_modified(modified)).expect("a new time");
     }
 
     fn watched(path: &Path, clock: Clock) -> Reloadable<usize> {

@@ -44,10 +44,14 @@ fn fuzz(name: &str) {
     let corpus = corpus(name);
     assert!(!corpus.is_empty(), "{name} has no corpus");
     corpus.iter().for_each(|input| run(name, *target, input));
-    let seed = env_number("FUZZ_SEED").unwrap_or_else(|| fastrand::u64(..));
+
+    // An ordinary run is repeatable. Only a run with a chosen length explores new inputs.
+    let seconds: Option<u64> = env_number("FUZZ_SECONDS");
+    let default_seed = if seconds.is_some() { fastrand::u64(..) } else { 0 };
+    let seed = env_number("FUZZ_SEED").unwrap_or(default_seed);
     println!("FUZZ_SEED={seed}");
     let mut mutator = Mutator::new(seed, &corpus);
-    let end = Instant::now() + Duration::from_secs(env_number("FUZZ_SECONDS").unwrap_or(SECONDS));
+    let end = Instant::now() + Duration::from_secs(seconds.unwrap_or(SECONDS));
     let mut runs = 0u64;
     while Instant::now() < end {
         let mut input = mutator.next();
