@@ -148,6 +148,22 @@ impl Scenario {
     fn remove(&mut self, position: usize) {
         let TestInstance { service, id, board, .. } = self.instances.remove(position);
         self.change(board, "DELETE", &format!("/services/{service}?id={id}"), "");
+
+        // The board deletes the instance's drain in the background. Until then, a crash would keep
+        // the drain, and a new drain for this ID would be lost.
+        self.catch_up(board);
+        until_ok(TIMEOUT, || -> Outcome<()> {
+            let drains = self.get(board, "/drains")?;
+            if items(&drains).any(|drain| drain["board"] == name(board) && drain["id"] == id) {
+                return Err(format!("{id} is still drained").into());
+            }
+            Ok(())
+        });
+    }
+
+    /// Waits until the board has applied all completed writes, and those that it has proposed.
+    fn catch_up(&self, board: usize) {
+        self.cluster.put(board, "barrier", "");
     }
 
     fn break_or_repair(&mut self, position: usize) {
@@ -179,6 +195,10 @@ impl Scenario {
     fn take_board_offline(&mut self, fault: Fault) {
         let board = self.rng.usize(0..BOARDS);
         eprintln!("{}: {fault:?}", name(board));
+
+        // A board that is cut off keeps its last view, so no change may still be in flight.
+        self.catch_up(board);
+        self.wait_for_agreement();
         self.offline = Some(board);
 
         match fault {

@@ -19,7 +19,7 @@ fn ends_with(site: &mut Site, place: usize, words: &[&str]) {
 }
 
 fn ids(site: &Site, at: usize) -> Vec<u64> {
-    let members = site.members(at);
+    let members = site.members_in_time(at);
     members.iter().map(|member| unsigned(&member["ID"])).collect()
 }
 

@@ -262,6 +262,9 @@ fn saved_history_moves_only_with_the_clock_that_dated_it() {
 
         clock.set("+0");
         start(&mut site, &[&config]);
+        until("the saved entries are corrected", || {
+            history_times(&site).into_iter().all(is_recent)
+        });
         site.boards[0].terminate();
         let after = history_times(&site);
         assert!(after.len() >= before.len() && after.iter().copied().all(is_recent), "{after:?}");

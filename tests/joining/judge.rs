@@ -6,7 +6,6 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::site::Site;
-use crate::support::client::Trouble;
 use crate::support::cluster::{name, unsigned};
 use crate::support::wait::{TIMEOUT, until_ok};
 
@@ -112,12 +111,12 @@ fn hash(site: &Site, place: usize, revision: i64) -> Value {
 }
 
 fn assert_holds(site: &Site, place: usize, book: &Book) {
-    let held: Result<Book, Trouble> = site.client(place, TIMEOUT, |client| {
-        let rows = client.prefix(b"book/")?.rows.into_iter();
+    let held: Book = site.client(place, TIMEOUT, |client| {
+        let rows = client.until(TIMEOUT, |client| client.prefix(b"book/")).rows.into_iter();
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("it was text");
-        Ok(rows.map(|row| (text(row.key), text(row.value))).collect())
+        rows.map(|row| (text(row.key), text(row.value))).collect()
     });
-    let held = held.expect("it serves");
+
     let lost: Vec<_> = book.iter().filter(|(key, value)| held.get(*key) != Some(value)).collect();
     assert!(lost.is_empty(), "{} has lost {lost:?}\n{}", name(place), site.log_tails());
 }

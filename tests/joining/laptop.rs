@@ -206,8 +206,8 @@ fn a_removed_board_watches_no_longer(site: &Site, removed: usize) {
 
 /// Its settings have the URL by which it joined.
 fn a_stolen_board_cannot_join_again(site: &Site, left: usize) {
-    let id = |place: usize| site.status(place).expect("it serves").id;
-    let (stolen, invitations) = (id(left), || site.command(0, &["invite", "--list"]).output);
+    let stolen = site.id(left);
+    let invitations = || site.command(0, &["invite", "--list"]).output;
     assert!(!invitations().is_empty());
     let removal = site.command(0, &["member", "remove", &name(left)]);
     assert!(removal.status == 0 && removal.errors.contains("can still rejoin"), "{removal:?}");

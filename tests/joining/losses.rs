@@ -40,7 +40,7 @@ pub(crate) fn id_of(site: &Site, place: usize) -> u64 {
 }
 
 fn votes(site: &Site, at: usize, id: u64) -> bool {
-    site.members(at).iter().any(|member| unsigned(&member["ID"]) == id && is_voter(member))
+    site.members_in_time(at).iter().any(|member| unsigned(&member["ID"]) == id && is_voter(member))
 }
 
 fn wait(site: &Site, what: &str, is_so: impl Fn(&Site) -> bool) {
@@ -116,8 +116,9 @@ fn a_board_that_lost_its_disk_comes_back_by_itself() {
             site.wait_until_serving(place);
             let new = id_of(site, place);
             assert_ne!(new, id, "a board without its old votes must get a new id");
-            let is_gone =
-                |site: &Site| !site.members(0).iter().any(|member| unsigned(&member["ID"]) == id);
+            let is_gone = |site: &Site| {
+                !site.members_in_time(0).iter().any(|member| unsigned(&member["ID"]) == id)
+            };
             wait(site, "the old member is removed", is_gone);
             // Wait for three voters: with only two, the cluster would lose its majority when
             // another board loses its data.

@@ -69,7 +69,7 @@ fn members_move_one_after_the_other() {
     let leader = site.leader_among(&site.all());
     let is_learner = |place: &usize| {
         let status = site.status_in_time(*place);
-        let members = site.members(leader);
+        let members = site.members_in_time(leader);
         let own = members
             .iter()
             .find(|member| unsigned(&member["ID"]) == status.id)

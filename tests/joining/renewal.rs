@@ -212,7 +212,7 @@ fn a_lone_board_and_a_learner_renew_their_keys() {
     // From another board, without any access.
     let before = key(&site, 1);
     let said = site.command(0, &["member", "renew-key", &name(1)]);
-    let id = format!("{:x}", site.status(1).expect("it serves").id);
+    let id = format!("{:x}", site.id(1));
     assert!(said.output.contains(&id), "{said:?}");
     assert!(said.status == 0 && key(&site, 1) != before, "{said:?}\n{}", site.log_tails());
     is_one_cluster(&site, &site.all(), 1, &book);

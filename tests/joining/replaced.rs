@@ -15,7 +15,7 @@ use crate::support::wait::until;
 const GPIO: &str = "--gpio=simulated";
 
 fn names(site: &Site, at: usize) -> Vec<String> {
-    let members = site.members(at);
+    let members = site.members_in_time(at);
     let mut names: Vec<String> = members
         .iter()
         .map(|member| member["name"].as_str().unwrap_or_default().to_owned())

@@ -14,13 +14,16 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::support::client::{Client, Trouble};
-use crate::support::cluster::{Cluster, STATUS_TIMEOUT, name};
+use crate::support::cluster::{Cluster, name};
 use crate::support::http::{Answer, Connection, Request};
 use crate::support::runner;
 use crate::support::server::Server;
 use crate::support::wait::{TIMEOUT, until, until_ok};
 
 const HERE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 2379);
+
+/// Enough for a busy machine, but shorter than a board waits for a quorum.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The service comes first, so that it ends before its network is removed.
 pub(crate) struct Site {
@@ -110,7 +113,7 @@ impl Site {
     }
 
     pub(crate) fn get(&self, place: usize, path: &str) -> std::io::Result<Answer> {
-        let ask = || Connection::open_within(HERE, STATUS_TIMEOUT)?.call(&Request::get(path));
+        let ask = || Connection::open_within(HERE, RESPONSE_TIMEOUT)?.call(&Request::get(path));
         self.net().at_home(place, ask)
     }
 
@@ -180,7 +183,7 @@ impl Site {
 
     /// Makes a call to a board that may not answer.
     pub(crate) fn ask(&self, place: usize, path: &str, body: &Value) -> Result<Value, Trouble> {
-        self.client(place, STATUS_TIMEOUT, |client| client.call(path, body))
+        self.client(place, RESPONSE_TIMEOUT, |client| client.call(path, body))
     }
 
     pub(crate) fn client<T: Send>(

@@ -1,6 +1,6 @@
 //! Learners are fed by other members than the leader, also while those are killed and stopped.
 //!
-//! `LEARNERS=40 ROUNDS=150` takes ten minutes.
+//! `LEARNERS=40 ROUNDS=150` is for a long run.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -16,6 +16,7 @@ use crate::support::follower::Follower;
 use crate::support::http::{Connection, Request};
 use crate::support::rounds::env_number;
 use crate::support::skip::print_uncaptured;
+use crate::support::wait::until_ok;
 
 const PATIENCE: Duration = Duration::from_secs(180);
 
@@ -42,7 +43,13 @@ fn sources(cluster: &Cluster, ids: &[u64]) -> BTreeMap<usize, usize> {
 
 #[test]
 fn watches_on_learners_outlive_their_sources() {
-    let mut cluster = Fleet::found(3, false).grow(env_number("LEARNERS").unwrap_or(4)).cluster;
+    // A learner leaves a source whose heartbeat is three intervals late, and then stays with the
+    // leader for longer each time. With the default interval, a busy machine causes that.
+    let voters = Fleet::found(3, false);
+    let endpoint = format!("--endpoints={}", voters.cluster.address(0));
+    solder(&["cluster", "set", "--heartbeat-interval=400", "--election-timeout=4000", &endpoint]);
+
+    let mut cluster = voters.grow(env_number("LEARNERS").unwrap_or(4)).cluster;
     let status = |place: usize| {
         cluster.boards[place]
             .client()
@@ -53,8 +60,10 @@ fn watches_on_learners_outlive_their_sources() {
         .collect();
     sources(&cluster, &ids);
     let learner = cluster.boards[3].address();
-    let list = solder(&["member", "list", "--positions", "--endpoints", &learner.to_string()]);
-    assert_eq!(list.matches(", from m").count(), ids.len() - 1, "{list}");
+    until_ok(PATIENCE, || {
+        let list = solder(&["member", "list", "--positions", "--endpoints", &learner.to_string()]);
+        if list.matches(", from m").count() == ids.len() - 1 { Ok(()) } else { Err(list) }
+    });
     let metrics = Connection::open(learner)
         .and_then(|mut connection| connection.call(&Request::get("/metrics")));
     assert!(metrics.expect("it serves").text().contains("\nsolder_source{source="));

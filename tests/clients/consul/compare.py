@@ -80,7 +80,7 @@ def call(consul: str, port: int, line: str) -> tuple[int, Any]:
 
 def compare(consul: str, line: str) -> None:
     """Exits unless the results agree. Reads are repeated, because both servers publish in the background."""
-    is_read = line.startswith(("GET", "consul watch"))
+    is_read = line.startswith(("GET", "consul watch")) or line == "consul maint"
     deadline = time.monotonic() + TIMEOUT_S
     while True:
         expected = call(consul, CONSUL_PORT, line)

@@ -12,11 +12,10 @@ use crate::support::cluster::{Cluster, name};
 /// responses.
 const MEMORY_MAX: u64 = 64 << 20;
 
-/// Starts a cluster and waits until it is healthy. `None` if the test must be skipped.
+/// Starts a cluster and waits until all members have published their names. `None` if the test must
+/// be skipped.
 pub(crate) fn start_cluster(members: usize, knobs: Knobs) -> Option<Cluster> {
-    let mut cluster = stopped_cluster(members, knobs)?;
-    cluster.launch_all();
-    Some(cluster)
+    stopped_cluster(members, knobs).map(Cluster::bootstrap)
 }
 
 /// Like [`start_cluster`], without starting the members.

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::support::client::{Client, Trouble, b64, number};
+use crate::support::wait::TIMEOUT;
 
 pub(crate) const PREFIX: &[u8] = b"l/";
 
@@ -135,8 +136,8 @@ impl Lease {
 pub(crate) fn all_end(client: &mut Client) {
     let deadline = Instant::now() + Duration::from_secs(5) + LATE;
     loop {
-        let keys = client.prefix(PREFIX).expect("it serves").rows;
-        let leases = client.call("/v3/lease/leases", &json!({})).expect("it serves");
+        let keys = client.until(TIMEOUT, |client| client.prefix(PREFIX)).rows;
+        let leases = client.until(TIMEOUT, |client| client.call("/v3/lease/leases", &json!({})));
         let leases = leases["leases"].as_array().map_or(0, Vec::len);
         if keys.is_empty() && leases == 0 {
             return;

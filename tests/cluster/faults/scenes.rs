@@ -16,7 +16,7 @@ use crate::support::cluster::Cluster;
 use crate::support::disk::SmallDisk;
 use crate::support::rounds::env_number;
 use crate::support::skip::print_uncaptured;
-use crate::support::wait::TIMEOUT;
+use crate::support::wait::{TIMEOUT, until};
 
 /// The leader's kernel reports its end, so no timeout is needed.
 #[test]
@@ -203,7 +203,7 @@ fn an_isolated_leader_serves_only_serializable_reads() {
     let leader = cluster.newest_leader();
     let others = cluster.addresses_but(leader);
     let patient = |time| cluster.boards[leader].client().patient_for(Duration::from_millis(time));
-    patient(60_000).put(b"k", b"old").expect("it leads");
+    cluster.put(leader, "k", "old");
     cluster.all_but(leader).into_iter().for_each(|other| cluster.net().cut_both(leader, other));
     let may_be_stale = json!({"key": b64(b"k"), "serializable": true});
     // Before it has noticed its isolation, and afterwards.
@@ -216,13 +216,12 @@ fn an_isolated_leader_serves_only_serializable_reads() {
         assert!(patient(100).get(b"k").is_err(), "read at a minority");
     }
     until_written(&others, TIMEOUT).expect("there is a majority");
-    let status = cluster.status_in_time(leader);
-    assert_eq!(status.leader, 0, "the isolated leader still reports a leader");
+    until("the isolated leader steps down", || cluster.status_in_time(leader).leader == 0);
     let rows =
         patient(60_000).range(&may_be_stale).expect("a serializable read needs no other member");
     assert_eq!(rows.rows[0].value, b"old");
     cluster.heal();
-    let revision = cluster.boards[leader].client().get(b"k").expect("it serves").revision;
+    let revision = cluster.client(leader).until(TIMEOUT, |client| client.get(b"k")).revision;
     cluster.assert_equal_at(revision);
 }
 

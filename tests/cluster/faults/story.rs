@@ -117,7 +117,7 @@ impl Story {
         for (number, address) in (readers..).zip(&addresses) {
             Clerk::new(number, &[*address], self.seed).look_at_all(&self.book);
         }
-        let last = cluster.boards[0].client().get(KEYS[0]).expect("it serves").revision;
+        let last = cluster.client(0).until(TIMEOUT, |client| client.get(KEYS[0])).revision;
         cluster.assert_equal_at(last);
         let mut truth = Truth::default();
         for watch in &mut self.watches {

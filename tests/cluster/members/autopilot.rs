@@ -1,10 +1,7 @@
 //! A cluster that chooses its voters by itself.
 
-use std::thread;
-use std::time::Duration;
-
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::commands::ok;
 use super::{post, until};
@@ -64,18 +61,20 @@ fn an_odd_number_votes_and_dead_voters_are_replaced() {
         cluster.client(0).put(b"meanwhile", b"1").expect("the cluster is writable throughout");
         !is_learner(&cluster, fourth)
     });
-    assert_eq!(voters(&cluster, 0), 3);
+    // The promoted member can apply the change before the first member does.
+    until("three vote again", || voters(&cluster, 0) == 3);
     cluster.start(lost);
     until("the board logs its demotion", || {
         cluster.log_tail(lost).contains("this board is a learner now: it was unreachable for")
     });
-    assert!(is_learner(&cluster, lost));
+    until("the board reports its new role", || is_learner(&cluster, lost));
 
     ok(&cluster, &["cluster", "set", "--voters", "1"]);
     until("one votes", || voters(&cluster, 0) == 1);
     ok(&cluster, &["cluster", "set", "--voters", "0"]);
-    thread::sleep(Duration::from_secs(2));
-    assert_eq!(post(cluster.address(0), "/v3/cluster/roles", "{}").1.get("roles"), None::<&Value>);
+    until("no reasons are shown", || {
+        cluster.call(0, "/v3/cluster/roles", &json!({})).get("roles").is_none()
+    });
     let list = ok(&cluster, &["member", "list"]);
     assert!(list.lines().all(|line| line.split(", ").count() == 6), "{list}");
 }

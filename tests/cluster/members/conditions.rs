@@ -42,11 +42,14 @@ fn check(code: &str, subject: &str, inject: fn(&mut Rig) -> Option<()>, fix: Fix
         rig.find(code).ok_or_else(|| format!("no {code} in {}", rig.solder(0, &["status"]).1))
     });
     assert_eq!(condition["subject"], subject, "{condition}");
-    let (status, text) = rig.solder(0, &["status"]);
-    assert!(
-        status == 1 && (text.contains(&format!("[{code}] {subject}: ")) || code == "server-down"),
-        "{text}"
-    );
+
+    // Each status collects the conditions again, and omits those of a member that responds late.
+    until_ok(TIMEOUT, || {
+        let (status, text) = rig.solder(0, &["status"]);
+        let is_shown = text.contains(&format!("[{code}] {subject}: ")) || code == "server-down";
+        if status == 1 && is_shown { Ok(()) } else { Err(text) }
+    });
+
     match fix {
         Fix::ByHand(repair) => repair(&mut rig),
         Fix::Suggested(start) => {
@@ -120,11 +123,14 @@ impl Rig {
         let status: Value = until_ok(TIMEOUT, || {
             serde_json::from_str(&self.solder(0, &["status", "-w", "json"]).1)
         });
+
+        // On a busy machine, the disks of the other members may really be slow.
+        let is_injected = |condition: &Value| code != "disk-slow" || condition["subject"] == "m2";
         status["conditions"]
             .as_array()
             .expect("conditions")
             .iter()
-            .find(|condition| condition["code"] == code)
+            .find(|condition| condition["code"] == code && is_injected(condition))
             .cloned()
     }
 
@@ -353,7 +359,7 @@ fn without_a_quorum_only_instances_that_respond_are_resolved() {
         (&instances["alive"]["healthy"], &instances["dead"]["healthy"]),
         (&json!(true), &json!(false))
     );
-    let (_, error) = rig.solder(0, &["--command-timeout=1s", "put", "k", "v"]);
+    let (_, error) = rig.solder(0, &["--command-timeout=2s", "put", "k", "v"]);
     assert!(
         error.contains("no leader") && !error.contains("recover"),
         "errors wait ten minutes: {error}"

@@ -104,10 +104,11 @@ fn said(address: SocketAddr, path: &str, body: &str) -> (u16, Value) {
 #[test]
 fn every_call_works_at_a_follower_as_at_the_leader() {
     let clusters = [Cluster::of(3), Cluster::of(3)];
-    let asked = [clusters[0].leader(), clusters[1].follower()];
-    let [leader, follower] = [0, 1].map(|which| clusters[which].address(asked[which]));
     // Some answers are different until the members have been connected for five seconds.
     std::thread::sleep(std::time::Duration::from_secs(6));
+
+    let leader = clusters[0].address(clusters[0].leader());
+    let follower = clusters[1].address(clusters[1].follower());
     for (path, body) in CALLS {
         if is_etcd() && *path == "/v3/kv/nothing" {
             continue;

@@ -241,7 +241,7 @@ fn a_member_without_space_for_the_store_reports_it_and_continues_later() {
     until("it is filled", || {
         post(cluster.address(learner), "/v3/kv/range", last).1["count"] == "1"
     });
-    assert!(!is_blocked());
+    until("the condition clears", || !is_blocked());
 }
 
 /// Three members. Member 0 leads, and member 2 has its data on `disk`.

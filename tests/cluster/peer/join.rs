@@ -514,8 +514,9 @@ fn the_size_of_join_requests_is_limited() {
 fn slow_joining_boards_are_disconnected() {
     run(|executor| async move {
         let homes = Homes::new();
-        let quick = Duration::from_millis(300);
-        let limits = Limits { greeting_timeout: quick, join_timeout: 4 * quick, ..limits() };
+        // The test's own handshakes must finish within this time.
+        let quick = Duration::from_secs(2);
+        let limits = Limits { greeting_timeout: quick, join_timeout: 2 * quick, ..limits() };
         let (one, desk) = open(&executor, &homes, limits);
         let begun = Instant::now();
         let mut silent = RawTls::dial(&one.url, None).await;

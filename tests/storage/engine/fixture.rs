@@ -72,6 +72,7 @@ pub(crate) async fn introduced(member: &Member) {
     let committed = || member.health().metrics().proposals_committed;
     let mut before = 0;
     while before != committed()
+        || member.membership().cluster_level() == 0
         || member.membership().list(false).await.is_ok_and(|all| all[0].name.is_empty())
     {
         before = committed();

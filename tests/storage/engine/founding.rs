@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use futures_lite::future::zip;
 use solder_base::types::{
     AutopilotChange, Command, Error, Forming, KeyRange, LeaseId, PutRequest, RangeRequest,
     Revision, TxnOp, TxnRequest,
@@ -24,7 +25,6 @@ fn founder(dir: &std::path::Path) -> Options {
 
     let mut options = options(dir);
     options.membership.autopilot = Some(autopilot);
-    options.timing.request_timeout = Duration::from_millis(400);
     options.timing.heartbeat = Duration::from_millis(20);
     options.timing.election = Duration::from_millis(200);
     options
@@ -36,11 +36,14 @@ async fn txn(member: &Member, op: TxnOp) -> Result<(), Error> {
 }
 
 async fn refuses_writes(member: &Member) {
-    assert_eq!(put(member, "a", "1").await, Err(MISSING));
-    assert_eq!(member.compact(Revision(1), false).await, Err(MISSING));
-    assert_eq!(member.leases().grant(LeaseId(7), 60).await, Err(MISSING));
+    // Each write waits two seconds for the missing board, so they run concurrently.
+    let plain_put = async { assert_eq!(put(member, "a", "1").await, Err(MISSING)) };
+    let compaction = async { assert_eq!(member.compact(Revision(1), false).await, Err(MISSING)) };
+    let grant = async { assert_eq!(member.leases().grant(LeaseId(7), 60).await, Err(MISSING)) };
     let op = TxnOp::Put(PutRequest { key: "a".into(), ..PutRequest::default() });
-    assert_eq!(txn(member, op).await, Err(MISSING));
+    let transaction = async { assert_eq!(txn(member, op).await, Err(MISSING)) };
+    Box::pin(zip(zip(plain_put, compaction), zip(grant, transaction))).await;
+
     // Reads are answered.
     assert_eq!(get(member, "a").await, None);
     let op = TxnOp::Range(RangeRequest { range: KeyRange::single("a"), ..RangeRequest::default() });

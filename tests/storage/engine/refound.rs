@@ -10,11 +10,18 @@ use solder_node::startup;
 use tempfile::TempDir;
 
 use super::fixture::{get, options, put, put_of, with};
+use crate::support::wait::until_async;
 
 fn forced(dir: &Path) -> Options {
     let mut options = options(dir);
     options.recovery.force_new_cluster = true;
     options
+}
+
+fn wal_contains(wal: &Path, text: &str) -> bool {
+    let segments = fs::read_dir(wal).unwrap().flatten();
+    let mut contents = segments.filter_map(|segment| fs::read(segment.path()).ok());
+    contents.any(|bytes| String::from_utf8_lossy(&bytes).contains(text))
 }
 
 /// A member with one key in its database and one only in its log, and a second voter that is
@@ -25,6 +32,8 @@ fn lost() -> TempDir {
         put(&member, "flushed", "1").await.unwrap();
         member.stop().await;
     });
+
+    let wal = dir.path().join("wal");
     with(options(dir.path()), |member, executor| async move {
         put(&member, "logged", "1").await.unwrap();
         let grant = Command::LeaseGrant { id: solder_base::types::LeaseId(7), ttl_s: 600 };
@@ -34,6 +43,7 @@ fn lost() -> TempDir {
         let never = executor
             .spawn(async move { late.propose(put_of("never committed", "1")).await.is_ok() });
         smol::Timer::after(Duration::from_millis(200)).await;
+        until_async("the put is in the WAL", || wal_contains(&wal, "never committed")).await;
         assert!(!never.is_finished(), "the put was committed without a majority");
     });
     dir

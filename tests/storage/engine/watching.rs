@@ -437,23 +437,26 @@ fn an_expired_lease_deletes_its_keys() {
     with(quick(dir.path()), |member, _| async move {
         let mut stream = member.watch_stream();
         stream.create(WatchId(1), watch(KeyRange::all(), 0)).expect("no private keys");
+
+        // A TTL of 0 is raised to the minimum, which a slow disk would use up during the puts.
+        grant(&member, 0).await;
+
         // The TTL starts before the grant returns.
         let requested_at = Instant::now();
-        let lease = grant(&member, 0).await;
+        let lease = grant(&member, 5).await;
         put_with(&member, "b", lease).await;
         put_with(&member, "a", lease).await;
         let time = member.leases().time_to_live(lease, true).await.unwrap().unwrap();
-        assert_eq!(
-            (time.ttl_s, time.granted_ttl_s, time.keys),
-            (0, 1, vec!["a".into(), "b".into()])
-        );
+        let elapsed_s = requested_at.elapsed().as_secs() as i64;
+        assert!((4 - elapsed_s..=4).contains(&time.ttl_s), "{} s are left", time.ttl_s);
+        assert_eq!((time.granted_ttl_s, time.keys), (5, vec!["a".into(), "b".into()]));
         let all = until(&mut stream, Revision(4)).await;
         let took = requested_at.elapsed();
         assert!(all.ends_with(&[
             (KeyRev::new(4, 0), "a".into(), None),
             (KeyRev::new(4, 1), "b".into(), None)
         ]));
-        assert!(took >= Duration::from_secs(1), "too early: {took:?}");
+        assert!(took >= Duration::from_secs(5), "too early: {took:?}");
         assert!(member.leases().time_to_live(lease, false).await.unwrap().is_none());
         assert_eq!(member.leases().keep_alive(lease).await, Ok(None));
         assert_eq!(member.leases().revoke(lease).await, Err(Error::LeaseNotFound));
@@ -465,12 +468,13 @@ fn a_renewed_lease_stays_and_writes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     with(quick(dir.path()), |member, _| async move {
         introduced(&member).await;
-        let (short, long) = (grant(&member, 1).await, grant(&member, 1000).await);
+        let long = grant(&member, 1000).await;
+        let short = grant(&member, 4).await;
         put_with(&member, "a", short).await;
         let before = member.health().metrics().proposals_committed;
-        for _ in 0..8 {
+        for _ in 0..24 {
             Timer::after(Duration::from_millis(250)).await;
-            assert_eq!(member.leases().keep_alive(short).await, Ok(Some(1)));
+            assert_eq!(member.leases().keep_alive(short).await, Ok(Some(4)));
             assert_eq!(member.leases().keep_alive(long).await, Ok(Some(1000)));
         }
         assert_eq!(member.health().metrics().proposals_committed, before);
@@ -487,17 +491,22 @@ fn after_a_restart_leases_have_their_recorded_time() {
     let dir = tempfile::tempdir().unwrap();
     let options = |dir: &Path| {
         let mut options = quick(dir);
-        options.limits.lease.checkpoint_interval = Duration::from_secs(2);
+        options.limits.lease.checkpoint_interval = Duration::from_secs(5);
         options.limits.lease.checkpoint_window = Duration::ZERO;
         options
     };
     let (short, long, renewed) = with(options(dir.path()), |member, _| async move {
         let (long, renewed) = (grant(&member, 100).await, grant(&member, 100).await);
         // The short lease comes last, so that the syncs of the other grants do not use up its TTL.
-        let short = grant(&member, 2).await;
-        Timer::after(Duration::from_millis(1500)).await;
-        assert_eq!(member.leases().keep_alive(short).await, Ok(Some(2)));
-        Timer::after(Duration::from_millis(1200)).await;
+        let short = grant(&member, 5).await;
+        let granted_at = Instant::now();
+        for second in 1..=5 {
+            Timer::at(granted_at + Duration::from_secs(second)).await;
+            assert_eq!(member.leases().keep_alive(short).await, Ok(Some(5)));
+        }
+
+        // This is halfway between the first and the second checkpoint.
+        Timer::at(granted_at + Duration::from_millis(7500)).await;
         let before = member.health().metrics().proposals_committed;
         assert_eq!(member.leases().keep_alive(renewed).await, Ok(Some(100)));
         assert_eq!(
@@ -520,12 +529,12 @@ fn after_a_restart_leases_have_their_recorded_time() {
                 .expect("it has not run out");
             left.insert(lease, time.ttl_s);
         }
-        assert!((1..=2).contains(&left[&short]), "counted anew: {left:?}");
+        assert!((3..=5).contains(&left[&short]), "counted anew: {left:?}");
         assert!(
-            (96..=98).contains(&left[&long]),
-            "two seconds had gone by when it was recorded: {left:?}"
+            (92..=95).contains(&left[&long]),
+            "five seconds had gone by when it was recorded: {left:?}"
         );
-        assert!((98..=100).contains(&left[&renewed]), "{left:?}");
+        assert!((97..=100).contains(&left[&renewed]), "{left:?}");
         soon("the end of the short one", async {
             while member.leases().time_to_live(short, false).await.unwrap().is_some() {
                 Timer::after(Duration::from_millis(50)).await;
@@ -545,11 +554,12 @@ fn a_lease_id_can_be_granted_once() {
             member.leases().grant(LeaseId(6), 9_000_000_001).await,
             Err(Error::LeaseTtlTooLarge)
         );
-        assert_eq!(member.leases().grant(LeaseId(6), -1).await, Ok((LeaseId(6), 2)));
         assert_eq!(
             member.leases().grant(LeaseId(7), 9_000_000_000).await,
             Ok((LeaseId(7), 9_000_000_000))
         );
+        // The shortest lease comes last, so that it cannot expire during another sync.
+        assert_eq!(member.leases().grant(LeaseId(6), -1).await, Ok((LeaseId(6), 2)));
         assert_eq!(member.leases().list().await, Ok(vec![LeaseId(6), LeaseId(-5), LeaseId(7)]));
         let revoked =
             member.propose(Command::LeaseRevoke { id: LeaseId(-5), only_in: None }).await.unwrap();

@@ -315,7 +315,8 @@ fn salvage_asks_first_and_keeps_copies() {
     rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive).expect("a lock");
     let refused = solder(&["salvage", "--give-up"], directory.path());
     assert!(stderr(&refused).contains("is in use"), "{}", stderr(&refused));
-    drop(lock);
+    // Closing is not enough, because a process that another test is starting may have a copy.
+    rustix::fs::flock(&lock, rustix::fs::FlockOperation::Unlock).expect("a lock");
 
     let done = solder(&["salvage", "--give-up"], directory.path());
     assert!(done.status.success(), "{}", stderr(&done));
