@@ -64,7 +64,10 @@ impl SingletonKeys<'_> {
 /// Lists the singletons in this board's copy of the store, sorted by unit.
 pub async fn singletons(cluster: &Cluster) -> Result<Vec<SingletonState>, Error> {
     let (rows, _) = cluster.read_local(KeyRange::prefix(PREFIX.as_bytes())).await?;
-    let members = cluster.named_members().into_values().collect();
+
+    // A new board accepts writes before it has published its name to the cluster.
+    let mut members: BTreeSet<String> = cluster.named_members().into_values().collect();
+    members.insert(cluster.name());
 
     let mut oldest_first = BTreeMap::new();
     for row in &rows {

@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 
 use super::permissions::{ask_with, secret};
 use super::server::Server;
+use crate::support::http::Connection;
+use crate::support::server::{Server as Process, skip_on_etcd};
 use crate::support::wait::until;
 
 /// Sends a request that must succeed, and returns the response's body.
@@ -158,6 +160,23 @@ fn a_singleton_is_down_until_its_holder_runs_it() {
     send(&server, "PUT", "/kv/singleton/.holders/web.service", &holder.to_string());
     assert_eq!(conditions(&server, "singleton-"), [""; 0]);
     assert_eq!(get(&server, "/singletons")[0]["holder"], board);
+}
+
+#[test]
+fn a_singleton_is_listed_before_its_board_has_published_its_name() {
+    if skip_on_etcd() {
+        return;
+    }
+    // A new board publishes its name at its first Raft tick.
+    let server =
+        Process::with(&["--name=hall", "--heartbeat-interval=5000", "--election-timeout=50000"]);
+    let mut client = Connection::open(server.address()).expect("a connection");
+
+    let report = client.send("PUT", "/kv/singleton/.boards/web.service/hall", &[], b"it failed");
+    assert_eq!(report.status, 200);
+
+    let listing = client.send("GET", "/singletons", &[], b"");
+    assert!(listing.text().contains(r#""hall":"it failed""#), "{}", listing.text());
 }
 
 #[test]
