@@ -152,11 +152,13 @@ impl Browser {
         answer["result"]["value"].clone()
     }
 
-    /// Waits until an expression is true.
+    /// Waits until an expression is true. Until then it may throw, because an element is missing.
     pub(crate) fn until(&mut self, expression: &str) {
-        until_ok(TIMEOUT, || match self.value(&format!("Boolean({expression})")) == json!(true) {
-            true => Ok(()),
-            false => Err((expression, self.value("document.body.innerText"))),
+        let guarded = format!("try {{ Boolean({expression}) }} catch (error) {{ String(error) }}");
+        until_ok(TIMEOUT, || match self.value(&guarded) {
+            Value::Bool(true) => Ok(()),
+            // A page that is still loading has no body.
+            result => Err((expression, result, self.value("document.body?.innerText"))),
         });
     }
 

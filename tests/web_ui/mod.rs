@@ -84,9 +84,10 @@ fn a_lamp_is_switched_by_keyboard_alone() {
     browser.press(" ", 32, " ");
     // The board has reported it, not the page assumed it.
     browser.until(&format!("{LAMP}.ariaChecked === 'true' && !{LAMP}.ariaBusy"));
-    let value = Connection::open(server.address())
-        .and_then(|mut connection| connection.call(&Request::get("/kv/devices/kitchen/GPIO17")));
-    assert_eq!(value.expect("an answer").text(), "on");
+    // The page gets a board's own reports before they are stored.
+    until("the level is stored", || {
+        call(&server, "GET", "/kv/devices/kitchen/GPIO17", "").text() == "on"
+    });
     assert_eq!(
         browser.value(&format!("document.activeElement === {LAMP}")),
         json!(true),
@@ -162,7 +163,10 @@ fn texts_of_users_stay_text() {
     put(&server, "devices/<img src=x>/<img src=x>/info", &info.to_string());
     for section in SECTIONS {
         browser.open(&url(&server, section));
-        browser.until("document.querySelector('main').innerText.includes('<img')");
+        // The previous section stays until the page has handled the new fragment.
+        browser.until(&format!(
+            "document.querySelector('main.{section}')?.innerText.includes('<img')"
+        ));
         assert_eq!(
             browser.value("document.querySelectorAll('main img, main script').length"),
             json!(0),
@@ -255,7 +259,8 @@ fn a_key_is_changed_unless_it_has_changed() {
     browser.open(&url(&server, "keys"));
     let open = "document.querySelector('.tree .key').click()";
     let save = "[...document.querySelectorAll('dialog button')].find(one => one.textContent === 'Save').click()";
-    browser.until("document.querySelector('.tree .key')");
+    // The keys can arrive before the event stream has started. The board's name arrives after it.
+    browser.until("document.querySelector('.tree .key') && document.querySelector('.identity')");
     browser.value(open);
     browser.until("document.querySelector('dialog textarea')?.value === 'hello'");
     browser.value("document.querySelector('dialog textarea').value = 'mine'");
@@ -490,7 +495,8 @@ fn a_command_that_waits_is_there_after_a_reload_and_can_be_cancelled() {
         format!("{}?.innerText.includes('Switches to off when hall is back online')", row("Lamp"));
     browser.until(&waits);
     assert_eq!(call(&server, "GET", &path("devices/hall/lamp/set"), "").text(), "off");
-    browser.call("Page.reload", json!({}));
+    // A URL without a fragment loads the page again. `Page.reload` would not wait for that.
+    browser.open(&format!("http://{}/", server.address()));
     browser.until(&waits);
     browser.value(&format!(
         "[...{}.querySelectorAll('button')].find(one => one.innerText === 'Cancel').click()",

@@ -34,7 +34,7 @@ const ALONE: [(&str, &str); 3] = [
     ("maintenance_nospace", "the alarm of one member"),
 ];
 
-/// Cases that a busy machine can disturb, and which are played again then: leases of two seconds
+/// Cases that a busy machine can disturb, and which are played again then: short leases
 /// end before their time comes, and the status of a leader has notes when the others are slow.
 const HURRIED: [&str; 4] = ["json_body", "lease_expiry", "maintenance_basic", "watch_lease_expiry"];
 

@@ -119,7 +119,7 @@ fn round(etcd: &Path, seed: u64, steps: u64) -> Vec<String> {
         }
         if step % 50 == 49 {
             let request = caller.watch();
-            let [theirs, ours] = pair.addresses.map(|address| watch::history(address, &request));
+            let [theirs, ours] = watch::histories(pair.addresses, &request);
             if theirs != ours {
                 differences.push(format!(
                     "SEED={seed} step {step}: watch\n  {request}\n  etcd:   {theirs:#?}\n  solder: {ours:#?}"

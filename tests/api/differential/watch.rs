@@ -5,19 +5,37 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::http::{Connection, Request, Stream};
+use crate::support::http::{Connection, PATIENCE, Request, Stream};
 
-/// Longer than a store needs for the next message of a short history.
+/// Usually longer than a store needs for the next message of a short history.
 const QUIET: Duration = Duration::from_millis(250);
 
+/// Returns the history of both servers. Nothing marks its end, and a busy server may pause. So each
+/// server gets much more time for as many lines as the other has sent.
+pub(crate) fn histories(addresses: [SocketAddr; 2], request: &str) -> [Vec<String>; 2] {
+    let mut expected_lines = 0;
+    loop {
+        let [theirs, ours] = addresses.map(|address| history(address, request, expected_lines));
+
+        let most_lines = theirs.len().max(ours.len());
+        if theirs.len() == ours.len() || most_lines <= expected_lines {
+            return [theirs, ours];
+        }
+        expected_lines = most_lines;
+    }
+}
+
 /// All events until there are no more, one by one, since their grouping is not defined.
-pub(crate) fn history(address: SocketAddr, request: &str) -> Vec<String> {
+fn history(address: SocketAddr, request: &str, expected_lines: usize) -> Vec<String> {
     let connection = Connection::open(address).expect("it serves");
     let mut stream = Stream::open(connection, &Request::post("/v3/watch", request.as_bytes()))
         .expect("an answer");
-    stream.set_patience(QUIET).expect("a socket");
     let mut seen = vec![stream.status().to_string()];
-    while let Ok(Some(message)) = stream.message() {
+    loop {
+        let timeout = if seen.len() < expected_lines { PATIENCE } else { QUIET };
+        stream.set_patience(timeout).expect("a socket");
+        let Ok(Some(message)) = stream.message() else { break };
+
         let message: Value = serde_json::from_slice(&message).expect("a message is a document");
         let mut result = message["result"].clone();
         let Some(fields) = result.as_object_mut() else {

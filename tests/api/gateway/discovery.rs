@@ -234,6 +234,10 @@ fn polls_are_answered_when_a_member_registers() {
         client
     })
     .collect();
+    // A poll without an index would miss a member that registers before the poll has started.
+    until("the server has started the polls", || {
+        get(&server, "/metrics").text().contains("\netcd_debugging_mvcc_watch_stream_total 3\n")
+    });
     for client in &mut waiting {
         assert!(client.is_quiet());
     }

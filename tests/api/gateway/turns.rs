@@ -79,13 +79,16 @@ fn a_lease_that_ends_while_it_waits_gets_no_lock() {
     let server = Server::start();
     grant(&server, 1, 1000);
     grant(&server, 2, 1000);
-    grant(&server, 3, 2);
     assert_eq!(lock(&server, 1).0, 200);
-    let (mut revoked, mut expires) = (waiting(&server, 2), waiting(&server, 3));
+    let mut revoked = waiting(&server, 2);
     revoke(&server, 2);
     let expired = (500, json!("mutex: session is expired"));
     assert_eq!(told(&revoked.receive()), expired);
-    assert_eq!(told(&expires.receive()), expired);
+
+    // A lease that had expired before the call would cause a different error.
+    grant(&server, 3, 4);
+    let response = server.send("POST", "/v3/lock/lock", &[], locking(3).as_bytes());
+    assert_eq!(told(&response), expired);
     assert_eq!(keys(&server), ["door/1"]);
 }
 

@@ -47,7 +47,7 @@ fn a_server_without_descriptors_waits_without_using_the_processor() {
         return;
     }
     let listener = Listener::bind(([127, 0, 0, 1], 0).into(), false).expect("a free port");
-    let address = listener.address();
+    let address = listener.address().tcp().expect("a TCP listener");
     let (stop, stopped) = channel::bounded::<()>(1);
     let server = std::thread::spawn(move || {
         let executor = Rc::new(LocalExecutor::new());
@@ -62,7 +62,9 @@ fn a_server_without_descriptors_waits_without_using_the_processor() {
     let socket =
         || net::socket(AddressFamily::INET, SocketType::STREAM, None).expect("a descriptor");
     let clients: Vec<OwnedFd> = (0..20).map(|_| socket()).collect();
-    let next = u64::try_from(socket().as_raw_fd()).expect("a descriptor");
+    // The next free number can be lower, if the server has only now closed the first connection.
+    let highest = clients.iter().map(AsRawFd::as_raw_fd).max().expect("a client");
+    let next = u64::try_from(highest + 1).expect("a descriptor");
     setrlimit(Resource::Nofile, Rlimit { current: Some(next), maximum: Some(next) })
         .expect("less is allowed");
     clients.iter().for_each(|client| net::connect(client, &address).expect("it listens"));

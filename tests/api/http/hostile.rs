@@ -10,6 +10,10 @@ use crate::support::http::Connection;
 use crate::support::wait::until;
 
 const SHORT: Duration = Duration::from_millis(200);
+
+/// A timeout that a well-behaved client must meet, even if a busy machine pauses it.
+const GENEROUS: Duration = Duration::from_secs(3);
+
 const GOOD: &[u8] = b"GET /ignore HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
 /// All timeouts are long, except the one that a test sets.
@@ -17,24 +21,40 @@ fn limits() -> Limits {
     Limits { head_timeout: LONG, body_timeout: LONG, idle_timeout: LONG, ..Limits::default() }
 }
 
-/// Checks that the client is disconnected, not too early and not long after the timeout.
-fn assert_cut(mut client: Connection, what: &str) -> String {
+/// Sends `request` on a new connection, and returns what arrives until the server closes it. That
+/// must happen neither too early nor long after the timeout `SHORT`.
+fn read_until_cut(server: &Server, request: &[u8]) -> String {
     let start = Instant::now();
-    let rest = client.rest();
-    assert!(start.elapsed() > SHORT / 2, "{what}: cut after {:?}", start.elapsed());
-    assert!(start.elapsed() < LONG / 2, "{what}: cut only after {:?}", start.elapsed());
-    rest
+    let mut client = server.connect();
+    client.write(request);
+    let received = client.rest();
+
+    let elapsed = start.elapsed();
+    let expected = SHORT / 2..LONG / 2;
+    assert!(expected.contains(&elapsed), "{}: cut after {elapsed:?}", request.escape_ascii());
+    received
+}
+
+#[test]
+fn a_second_head_must_come_in_time() {
+    let server = Server::with_limits(Limits { head_timeout: GENEROUS, ..limits() });
+    let mut client = server.connect();
+    client.write(GOOD);
+    client.answer();
+
+    let start = Instant::now();
+    client.write(b"GET / HT");
+
+    assert_eq!(client.rest(), "");
+    let elapsed = start.elapsed();
+    assert!((GENEROUS / 2..LONG * 3 / 4).contains(&elapsed), "cut after {elapsed:?}");
 }
 
 #[test]
 fn a_head_must_come_in_time() {
     let server = Server::with_limits(Limits { head_timeout: SHORT, ..limits() });
-    assert_eq!(assert_cut(server.connect(), "silent from the beginning"), "");
-    let mut client = server.connect();
-    client.write(GOOD);
-    client.answer();
-    client.write(b"GET / HT");
-    assert_eq!(assert_cut(client, "in the middle of a second head"), "");
+    assert_eq!(read_until_cut(&server, b""), "");
+
     // Sending single bytes does not extend the time.
     let mut client = server.connect();
     client.write(b"GET / HTTP/1.1\r\nHost: localhost\r\nX: ");
@@ -48,10 +68,8 @@ fn a_head_must_come_in_time() {
 #[test]
 fn an_idle_connection_ends() {
     let server = Server::with_limits(Limits { idle_timeout: SHORT, ..limits() });
-    let mut client = server.connect();
-    client.write(GOOD);
-    client.answer();
-    assert_eq!(assert_cut(client, "idle"), "");
+    assert!(read_until_cut(&server, GOOD).ends_with("ignored\n"));
+
     // A watch that waits for events is not idle.
     let mut watcher = server.connect();
     watcher.write(b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n");
@@ -63,9 +81,9 @@ fn an_idle_connection_ends() {
 fn a_body_must_come_in_time() {
     let server = Server::with_limits(Limits { body_timeout: SHORT, ..limits() });
     for head in ["Content-Length: 100000\r\n\r\n", "Transfer-Encoding: chunked\r\n\r\n186a0\r\n"] {
-        let mut client = server.connect();
-        client.write(format!("POST /echo HTTP/1.1\r\nHost: localhost\r\n{head}abc").as_bytes());
-        assert_eq!(assert_cut(client, head), "");
+        let request = format!("POST /echo HTTP/1.1\r\nHost: localhost\r\n{head}abc");
+        assert_eq!(read_until_cut(&server, request.as_bytes()), "");
+
         // Sending a byte now and then does not extend the time.
         let mut client = server.connect();
         client.write(format!("POST /echo HTTP/1.1\r\nHost: localhost\r\n{head}").as_bytes());
@@ -82,12 +100,16 @@ fn a_body_must_come_in_time() {
         assert!(start.elapsed() < LONG, "small chunks may take for ever");
         std::thread::sleep(Duration::from_millis(20));
     }
-    // Slow, but fast enough.
+}
+
+#[test]
+fn a_body_that_makes_progress_may_take_longer_than_the_timeout() {
+    let server = Server::with_limits(Limits { body_timeout: GENEROUS, ..limits() });
     let mut client = server.connect();
     client.write(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000\r\n\r\n");
     for _ in 0..20 {
         client.write(&[b'x'; 5000]);
-        std::thread::sleep(SHORT / 10);
+        std::thread::sleep(GENEROUS / 10);
     }
     assert!(client.answer().starts_with("HTTP/1.1 200 OK"), "a slow body");
 }
@@ -97,7 +119,8 @@ fn an_answer_must_be_taken_in_time() {
     let server = Server::with_limits(Limits { body_timeout: SHORT, ..limits() });
     let mut client = server.connect();
     client.write(b"GET /flood HTTP/1.1\r\nHost: localhost\r\n\r\n");
-    std::thread::sleep(4 * SHORT);
+    server.gone.recv_timeout(LONG / 2).expect("the server gives up the response");
+
     let mut taken = 0;
     let mut piece = vec![0; 1 << 20];
     while let Ok(bytes @ 1..) = client.socket().read(&mut piece) {
@@ -169,7 +192,7 @@ fn large_bodies_wait_for_each_other() {
 /// While others wait for the memory, it does not help to send a little now and then.
 #[test]
 fn a_slow_client_does_not_keep_the_memory_of_others() {
-    let limits = Limits { bodies_bytes_max: 100_000, body_timeout: SHORT, ..limits() };
+    let limits = Limits { bodies_bytes_max: 100_000, body_timeout: GENEROUS, ..limits() };
     let server = Server::with_limits(limits);
     let mut slow = server.connect();
     slow.write(
@@ -190,7 +213,7 @@ fn a_slow_client_does_not_keep_the_memory_of_others() {
         while slow.socket().write_all(&[b'x'; 5000]).is_ok() {
             sent += 5000;
             assert!(sent < 1_000_000, "the slow body has arrived");
-            std::thread::sleep(SHORT / 10);
+            std::thread::sleep(GENEROUS / 10);
         }
         other.join().expect("a client")
     });

@@ -23,7 +23,7 @@ pub(crate) struct Server {
     pub(crate) address: SocketAddr,
     stop: messages::Sender<()>,
     thread: Option<JoinHandle<()>>,
-    /// One message for each `/watch` with a client that has disconnected.
+    /// One message for each `/watch` or `/flood` whose connection has ended.
     pub(crate) gone: Receiver<()>,
     /// One message for each `/slow` that has reached the handler.
     pub(crate) slow_started: Receiver<()>,
@@ -36,7 +36,7 @@ impl Server {
 
     pub(crate) fn listen(needs_tls: bool, options: Options) -> Server {
         let listener = Listener::bind(([127, 0, 0, 1], 0).into(), needs_tls).expect("a free port");
-        let address = listener.address();
+        let address = listener.address().tcp().expect("a TCP listener");
         let (stop, stopped) = messages::bounded::<()>(1);
         let (told, gone) = channel();
         let (slow_sender, slow_started) = channel();
@@ -122,7 +122,11 @@ impl Handler for Little {
             "/unfinished" => exchange.start(TEXT).await,
             "/silent" => Ok(()),
             "/watch" => self.watch(exchange).await,
-            "/flood" => flood(exchange).await,
+            "/flood" => {
+                let result = flood(exchange).await;
+                let _ = self.told.send(());
+                result
+            }
             "/slow" => self.slow(exchange).await,
             "/websocket" => websocket(exchange).await,
             "/split" => {

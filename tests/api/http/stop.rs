@@ -6,6 +6,7 @@ use std::time::Duration;
 use solder_server::http::*;
 
 use super::server::*;
+use crate::support::wait::until;
 
 #[test]
 fn requests_under_way_are_answered() {
@@ -30,7 +31,8 @@ fn requests_under_way_are_answered() {
     for client in [&mut idle, &mut fresh, &mut half] {
         assert_eq!(client.rest(), "");
     }
-    TcpStream::connect(server.address).expect_err("the server no longer listens");
+    // A process that another test is starting holds a copy of the listener for a moment.
+    until("the server no longer listens", || TcpStream::connect(server.address).is_err());
 }
 
 #[test]

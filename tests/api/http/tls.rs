@@ -158,7 +158,9 @@ fn an_address_for_https_alone() {
 /// They cost little, end in time, and hold up no other client.
 #[test]
 fn half_open_handshakes() {
-    let server = server(Limits { head_timeout: Duration::from_secs(3), ..Limits::default() });
+    // The good client's handshake must also finish in this time, behind 250 others on a thread of
+    // low priority.
+    let server = server(Limits { head_timeout: Duration::from_secs(6), ..Limits::default() });
     let mut hello = Vec::new();
     session().write_tls(&mut hello).expect("memory");
     let mut half_open: Vec<_> = (0..500).map(|_| server.connect()).collect();

@@ -4,7 +4,7 @@
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tempfile::TempDir;
@@ -29,6 +29,9 @@ const GROUP_BYTES: u64 = 96 << 20;
 
 /// Hundreds of large answers take their time on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(300);
+
+/// How long a large request waits for memory before the server asks the client to send it again.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A server like that of a board with 512 MB.
 struct Board {
@@ -105,9 +108,21 @@ fn ask(address: SocketAddr, head: &str, body: &[&[u8]]) -> io::Result<(String, u
     }
 }
 
+/// On a busy machine, the queue can take longer than `MEMORY_TIMEOUT`. Only then is the request
+/// sent again, so an earlier rejection still fails the test.
 fn put(address: SocketAddr, key: &str, value: &[u8]) -> io::Result<(String, usize)> {
     let start = format!("{{\"key\":\"{}\",\"value\":\"", b64(key.as_bytes()));
-    ask(address, "POST /v3/kv/put", &[start.as_bytes(), value, b"\"}"])
+    let deadline = Instant::now() + PATIENCE;
+
+    loop {
+        let sent_at = Instant::now();
+        let (status, bytes) = ask(address, "POST /v3/kv/put", &[start.as_bytes(), value, b"\"}"])?;
+
+        let has_timed_out = status.contains(" 503 ") && sent_at.elapsed() >= MEMORY_TIMEOUT;
+        if !has_timed_out || Instant::now() >= deadline {
+            return Ok((status, bytes));
+        }
+    }
 }
 
 /// Runs this for each client at the same time, and panics if one of them fails.

@@ -25,7 +25,7 @@ impl Witness {
         let (mut client, told) = (server.client(), stop.clone());
         let behaved = thread::spawn(move || {
             let mut times = Vec::new();
-            while !told.load(Ordering::Relaxed) {
+            while times.is_empty() || !told.load(Ordering::Relaxed) {
                 let start = Instant::now();
                 let value = format!("{}", times.len()).into_bytes();
                 client.put(b"behaved", &value).expect("a client that behaves is served");

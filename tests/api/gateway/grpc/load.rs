@@ -101,8 +101,11 @@ fn large_puts_on_one_connection_do_not_block_each_other() {
 fn a_stalled_write_is_aborted_only_for_others_and_not_as_refused() {
     let body_timeout = Duration::from_millis(500);
     let server = Server::with_limits(Limits { body_timeout, ..Limits::default() });
-    json::<rpc::PutResponse>(&server, "/v3/kv/put", &put("large", vec![b'x'; 1_500_000]));
     run(&server, async |mut connection| {
+        // Over HTTP/1.1, the short timeout would also apply to this request.
+        let large = put("large", vec![b'x'; 1_500_000]);
+        connection.unary::<rpc::PutResponse>(PUT, &large).await.unwrap();
+
         let request = framed(&proto::encode(&put_and_get("a")));
         let mut paused = connection.call(TXN, &[], request.clone(), true).await;
         Timer::after(3 * body_timeout).await;
@@ -202,7 +205,7 @@ fn long_lists_are_rejected_while_they_are_decoded() {
 
 #[test]
 fn a_connection_too_many_is_told_why() {
-    let server = Server::with_limits(Limits { connections_max: 4, ..Limits::default() });
+    let server = Server::with_limits(Limits { connections_max: 2, ..Limits::default() });
     let ask = async |mut connection: Connection| {
         connection.unary::<rpc::RangeResponse>(RANGE, &get("a")).await
     };
