@@ -9,9 +9,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
-use rustls::pki_types::pem::SectionKind;
 use solder_base::input::{self, DurationError, PathError};
-use solder_base::tls::{TlsFileError, public_key, read_signing_key};
+use solder_base::tls::{TlsFileError, read_private_key, read_public_key};
 use solder_node::auth::{self, Jwt, JwtError, JwtKeys, password};
 
 use crate::HostInfo;
@@ -19,7 +18,7 @@ use crate::error::ConfigError;
 use crate::reader::SettingsReader;
 
 /// The largest `--auth-token-ttl`. A longer lifetime would give no protection against a leaked
-/// token. This limit does not apply to `ttl=`.
+/// token. A longer `ttl=` only causes a warning, because etcd and older versions accept it.
 const TTL_S_MAX: i64 = 30 * 86_400;
 
 /// etcd's default for `ttl=`.
@@ -46,8 +45,6 @@ pub enum TokenOptionError {
     ReadSecret { path: PathBuf, source: io::Error },
     #[error(transparent)]
     ReadKey(#[from] TlsFileError),
-    #[error("pub-key is not a public key")]
-    InvalidPublicKey,
     #[error("pub-key is a private key, not a public key")]
     PublicKeyIsPrivate,
     #[error(transparent)]
@@ -61,6 +58,12 @@ pub(crate) fn settings(reader: &mut SettingsReader<'_>) -> Result<auth::Options,
 
     let token_text = reader.text(TOKEN_KEY);
     let jwt = jwt(&token_text, reader.host).map_err(|error| reader.error(TOKEN_KEY, error))?;
+    if jwt.as_ref().is_some_and(|keys| keys.ttl.as_secs() > TTL_S_MAX as u64) {
+        let location = reader.location(TOKEN_KEY);
+        reader.warnings.push(format!(
+            "{location}: a leaked token would stay valid for more than 30 days. Use a shorter ttl"
+        ));
+    }
 
     Ok(auth::Options { bcrypt_cost, token_ttl: Duration::from_secs(ttl_s), jwt })
 }
@@ -105,6 +108,10 @@ impl JwtOptions {
             };
 
             match name {
+                "priv-key" | "pub-key" | "ttl" if value.is_empty() => {}
+                "sign-method" if value.eq_ignore_ascii_case("EdDSA") => {
+                    parsed.method = "EdDSA".into()
+                }
                 "sign-method" => parsed.method = value.to_ascii_uppercase(),
                 "priv-key" => parsed.private_key = Some(host.resolve_path(value)?),
                 "pub-key" => parsed.public_key = Some(host.resolve_path(value)?),
@@ -128,19 +135,19 @@ impl JwtOptions {
         }
 
         if let Some(path) = &self.private_key {
-            let (_, der) = read_signing_key(path)?;
-            keys.private = Some(der);
+            keys.private = Some(read_private_key(path)?.secret_der().to_vec());
         }
 
-        // A `pub-key` file that holds a private key is ignored if `priv-key` is set, and an error
-        // otherwise.
         if let Some(path) = &self.public_key {
-            let (kind, der) = read_signing_key(path)?;
-            if kind == SectionKind::PublicKey {
-                let key = public_key(&der).ok_or(TokenOptionError::InvalidPublicKey)?;
-                keys.public = Some(key.to_vec());
-            } else if keys.private.is_none() {
-                return Err(TokenOptionError::PublicKeyIsPrivate);
+            match read_public_key(path) {
+                Ok(key) => keys.public = Some(key),
+                // A `pub-key` file that holds a private key is ignored if `priv-key` is set.
+                Err(_) if read_private_key(path).is_ok() => {
+                    if keys.private.is_none() {
+                        return Err(TokenOptionError::PublicKeyIsPrivate);
+                    }
+                }
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(keys)

@@ -3,52 +3,67 @@
 //! `record` and `record_derived` note a key's effective value and origin for `solder check-config`.
 //! `discovery_only` is set if the process is a standalone discovery service instead of a member.
 
-use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
-use solder_base::input::Url;
-use solder_base::tls::ClientPolicy;
 use solder_base::types::limits;
 
-use crate::error::{ConfigError, ConflictError, ValueError};
+use crate::client_url::{ClientUrl, client_urls, listen_urls};
+use crate::error::{ConfigError, ValueError};
 use crate::reader::SettingsReader;
-use crate::{ApiSettings, ClientSettings, ClientTls, authentication};
+use crate::{ApiSettings, ClientSettings, authentication, tls};
 
-pub(crate) fn settings(reader: &mut SettingsReader<'_>) -> Result<ClientSettings, ConfigError> {
+pub(crate) fn settings(
+    reader: &mut SettingsReader<'_>,
+    data_dir: &Path,
+) -> Result<ClientSettings, ConfigError> {
     const KEY: &str = "listen-client-urls";
-    let urls = reader.urls(KEY)?;
-    let listen_client = reader.bind_addresses(KEY, &urls)?;
-    let (client_tls, tls_policy) = client_tls(reader)?;
-    if listen_client.is_empty() {
+    const METRICS_KEY: &str = "listen-metrics-urls";
+
+    let mut urls = listen_urls(reader, KEY)?;
+    if urls.is_empty() {
         return Err(reader.error(KEY, ValueError::NoClientUrl));
     }
+    urls.extend(listen_urls(reader, "listen-client-http-urls")?);
 
-    let mut https_only = Vec::new();
-    for (url, address) in urls.iter().zip(&listen_client) {
-        if url.is_tls {
-            https_only.push(*address);
-        }
+    let (client_tls, tls_policy) = tls::client_tls(reader, data_dir)?;
+    let listen_metrics = listen_urls(reader, METRICS_KEY)?;
+    if client_tls.is_none() && listen_metrics.iter().any(|url| url.is_tls) {
+        return Err(reader.error(METRICS_KEY, ValueError::MetricsWithoutCertificate));
     }
 
     Ok(ClientSettings {
-        listen_client,
-        https_only,
+        listen_client: urls.iter().filter_map(|url| url.address.tcp()).collect(),
+        listen_urls: urls,
         client_tls,
         tls_policy,
-        listen_metrics: listen_metrics(reader)?,
-        advertise_client_urls: advertise_client_urls(reader, urls)?,
+        listen_metrics,
+        advertise_client_urls: advertise_client_urls(reader)?,
     })
+}
+
+/// etcd has no upper limit, and operators set huge values to mean that. Such a value is lowered.
+fn txn_ops_max(reader: &mut SettingsReader<'_>) -> Result<usize, ConfigError> {
+    let requested = reader.number("max-txn-ops", 1..=i32::MAX.into())? as usize;
+    let supported = limits::LARGE_TXN_OPS_MAX;
+    if requested > supported {
+        reader.warnings.push(format!(
+            "max-txn-ops is {requested}, but a transaction can have at most {supported} operations"
+        ));
+    }
+    Ok(requested.min(supported))
 }
 
 pub(crate) fn api_settings(reader: &mut SettingsReader<'_>) -> Result<ApiSettings, ConfigError> {
     warn_about_patterns(reader);
 
-    let request_bytes = reader.bytes("max-request-bytes", 1..=limits::COMMAND_BYTES_MAX as i64)?;
-    let txn_ops = reader.number("max-txn-ops", 1..=limits::TXN_OPS_MAX as i64)?;
+    let request_bytes =
+        reader.bytes("max-request-bytes", 1..=limits::LARGE_COMMAND_BYTES_MAX as i64)?;
+    let txn_ops = txn_ops_max(reader)?;
 
     Ok(ApiSettings {
         request_bytes_max: request_bytes as usize,
-        txn_ops_max: txn_ops as usize,
+        txn_ops_max: txn_ops,
         auth: authentication::settings(reader)?,
         cors: cors_origins(reader)?,
         host_whitelist: reader.list("host-whitelist"),
@@ -59,27 +74,14 @@ pub(crate) fn api_settings(reader: &mut SettingsReader<'_>) -> Result<ApiSetting
     })
 }
 
-fn listen_metrics(reader: &mut SettingsReader<'_>) -> Result<Vec<SocketAddr>, ConfigError> {
-    const KEY: &str = "listen-metrics-urls";
-    let urls = reader.urls(KEY)?;
-    if let Some(url) = urls.iter().find(|url| url.is_tls) {
-        return Err(reader.error(KEY, ValueError::MetricsOverTls { url: url.clone() }));
-    }
-
-    reader.bind_addresses(KEY, &urls)
-}
-
 /// Defaults to the listen addresses, whereas etcd requires --advertise-client-urls for non-default
 /// listen addresses. `http://0.0.0.0:2379` is kept as is. The member replaces it with its current
 /// address, which may change.
-fn advertise_client_urls(
-    reader: &mut SettingsReader<'_>,
-    mut listen: Vec<Url>,
-) -> Result<Vec<String>, ConfigError> {
+fn advertise_client_urls(reader: &mut SettingsReader<'_>) -> Result<Vec<String>, ConfigError> {
     const KEY: &str = "advertise-client-urls";
-    let urls = reader.urls(KEY)?;
+    let urls = client_urls(reader, KEY)?;
     if !urls.is_empty() {
-        return Ok(urls.into_iter().map(format_wildcard_url).collect());
+        return Ok(urls.into_iter().map(ClientUrl::into_advertised).collect());
     }
 
     // With the default listen address, a member advertises etcd's default.
@@ -89,73 +91,15 @@ fn advertise_client_urls(
         return Ok(urls);
     }
 
-    // Other boards cannot use a loopback address.
-    if listen.iter().any(|url| !url.is_loopback()) {
-        listen.retain(|url| !url.is_loopback());
+    // Other boards cannot use a loopback address or a unix socket.
+    let mut listen = client_urls(reader, "listen-client-urls")?;
+    if listen.iter().any(|url| !url.is_local()) {
+        listen.retain(|url| !url.is_local());
     }
 
-    let urls: Vec<String> = listen.into_iter().map(format_wildcard_url).collect();
+    let urls: Vec<String> = listen.into_iter().map(ClientUrl::into_advertised).collect();
     reader.record_derived(KEY, urls.clone(), "listen-client-urls");
     Ok(urls)
-}
-
-/// Formats a URL, and rewrites `http://:2379` as `http://0.0.0.0:2379`. Both mean all IPv4
-/// addresses.
-fn format_wildcard_url(url: Url) -> String {
-    if url.host.is_empty() {
-        Url { host: "0.0.0.0".into(), ..url }.to_string()
-    } else {
-        url.to_string()
-    }
-}
-
-/// Requires both the certificate and its key, or neither. Without them, a board that joined by URL
-/// generates its own.
-fn client_tls(
-    reader: &mut SettingsReader<'_>,
-) -> Result<(Option<ClientTls>, ClientPolicy), ConfigError> {
-    let requires_certificate = reader.parse_bool("client-cert-auth")?;
-    let cert = reader.optional_path("cert-file")?;
-    let key = reader.optional_path("key-file")?;
-    let trusted_ca = reader.optional_path("trusted-ca-file")?;
-    let requires_tls13 = requires_tls13(reader)?;
-
-    if cert.is_none() && trusted_ca.is_some() {
-        let warning = "--trusted-ca-file is ignored without --cert-file and --key-file";
-        reader.warnings.push(warning.to_owned());
-    }
-
-    let files = match (cert, key) {
-        (Some(cert), Some(key)) => Some(ClientTls { cert, key, trusted_ca }),
-        (None, None) => None,
-        (None, Some(_)) => return Err(missing("cert-file", "key-file")),
-        (Some(_), None) => return Err(missing("key-file", "cert-file")),
-    };
-
-    if requires_certificate {
-        let Some(files) = &files else { return Err(missing("cert-file", "client-cert-auth")) };
-        if files.trusted_ca.is_none() {
-            return Err(missing("trusted-ca-file", "client-cert-auth"));
-        }
-    }
-
-    Ok((files, ClientPolicy { requires_certificate, requires_tls13 }))
-}
-
-fn missing(key: &'static str, required_by: &'static str) -> ConfigError {
-    ConflictError::Missing { key, required_by }.into()
-}
-
-fn requires_tls13(reader: &mut SettingsReader<'_>) -> Result<bool, ConfigError> {
-    const KEY: &str = "tls-min-version";
-    let is_required = reader.parse(KEY, |text| match text.to_ascii_uppercase().as_str() {
-        "" | "TLS1.2" | "1.2" => Ok(false),
-        "TLS1.3" | "1.3" => Ok(true),
-        _ => Err(ValueError::InvalidTlsVersion { text: text.into() }),
-    })?;
-
-    reader.record(KEY, if is_required { "TLS1.3" } else { "TLS1.2" });
-    Ok(is_required)
 }
 
 fn cors_origins(reader: &mut SettingsReader<'_>) -> Result<Vec<String>, ConfigError> {

@@ -138,6 +138,10 @@ pub enum ConflictError {
          --peer-trusted-ca-file"
     )]
     PeerTlsIncomplete { missing: &'static str },
+    #[error("--{key} cannot be enforced at {url}. Use https:// in --listen-peer-urls")]
+    PeerRuleWithoutTls { key: &'static str, url: Url },
+    #[error("--{key} and --{other} are mutually exclusive. Remove one of them")]
+    Exclusive { key: &'static str, other: &'static str },
     #[error("--{key} is missing. --{required_by} requires it")]
     Missing { key: &'static str, required_by: &'static str },
     #[error(transparent)]
@@ -177,7 +181,7 @@ pub enum ValueError {
     #[error("{} is too short. The minimum is {}", write_duration(*duration), write_duration(*min))]
     TooShort { duration: Duration, min: Duration },
     #[error("{url} is listed twice")]
-    DuplicateUrl { url: Url },
+    DuplicateUrl { url: String },
     #[error(transparent)]
     Integer(#[from] IntegerError),
     #[error(transparent)]
@@ -224,8 +228,24 @@ pub enum ValueError {
     // Clients.
     #[error("at least one URL is required to serve clients")]
     NoClientUrl,
-    #[error("{url} uses TLS, but metrics URLs only support plain HTTP. Use http://")]
-    MetricsOverTls { url: Url },
+    #[error("the socket's path is missing. Example: unix:///run/solder/clients.sock")]
+    NoSocketPath,
+    #[error(
+        "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
+    )]
+    MetricsWithoutCertificate,
+    #[error("{text:?} is neither a host name nor an IP address")]
+    InvalidHost { text: String },
+    #[error("min version (TLS1.3) is greater than max version (TLS1.2)")]
+    NoTlsVersion,
+    #[error("unexpected TLS cipher suite {name:?}. Example: TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256")]
+    UnknownCipherSuite { name: String },
+    #[error("Solder does not support {}. Use ECDHE with AES-GCM or ChaCha20", names.join(", "))]
+    ObsoleteCipherSuites { names: Vec<String> },
+    #[error("TLS 1.2 cipher suites cannot be configured when only TLS1.3 is enabled")]
+    CipherSuitesWithTls13,
+    #[error("these suites need TLS 1.3. List a TLS 1.2 suite, or remove --tls-max-version")]
+    NoCipherSuite,
     #[error("{text:?} is not supported. Use TLS1.2 or TLS1.3")]
     InvalidTlsVersion { text: String },
     #[error("{text:?} is not a valid origin. Use the form http://host:port, or *")]

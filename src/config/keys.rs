@@ -13,8 +13,8 @@
 use crate::Key;
 
 // Reasons for ignoring or rejecting a key, which several keys share.
-const NO_TLS: &str =
-    "Solder does not support this TLS setting. Remove it only if you do not rely on it";
+const NO_GATEWAY_CLIENT: &str =
+    "Solder's JSON API needs no client certificate of its own. Remove this setting";
 const NO_BBOLT: &str = "Solder does not use bbolt";
 const NO_GRPC: &str = "Solder's gRPC server has no such setting";
 const NO_V2: &str = "Solder has no v2 store";
@@ -30,7 +30,7 @@ const ALWAYS_HASHED: &str = "Solder compares hashes at every compaction";
 /// All settings, in display order. `docs/reference/settings.md` is generated from this table.
 pub const KEYS: &[Key] = &[
     Key::supported("Member", "config-file", "FILE").help(
-        "TOML config file whose keys are the flag names. Flags and environment variables \
+        "TOML or YAML config file whose keys are the flag names. Flags and environment variables \
          override it. If it is named solder.toml, Solder also reads conf.d/*.toml beside it",
     ),
     Key::supported("Member", "name", "NAME").help("Name of this member; default: the host name"),
@@ -40,7 +40,9 @@ pub const KEYS: &[Key] = &[
     ),
     Key::supported("Member", "listen-client-urls", "URLS")
         .default("http://127.0.0.1:2379")
-        .help("URLs to listen on for clients"),
+        .help("URLs to listen on for clients: http://, https://, unix:// or unixs://"),
+    Key::supported("Member", "listen-client-http-urls", "URLS")
+        .help("More URLs to listen on for clients. All client URLs serve both HTTP and gRPC"),
     Key::supported("Member", "advertise-client-urls", "URLS")
         .help("Client URLs to publish to the cluster; default: the URLs in --listen-client-urls"),
     Key::supported("Clients", "cert-file", "FILE").help(
@@ -54,6 +56,22 @@ pub const KEYS: &[Key] = &[
         .default("false")
         .switch()
         .help("Require every HTTPS client to have a certificate signed by --trusted-ca-file"),
+    Key::supported("Clients", "client-crl-file", "FILE")
+        .help("Revocation list for client certificates. Implies --client-cert-auth"),
+    Key::supported("Clients", "client-cert-allowed-hostname", "HOSTS")
+        .help("Accept only client certificates for these hosts. Implies --client-cert-auth"),
+    Key::supported("Clients", "auto-tls", "BOOL").default("false").switch().help(
+        "Generate a self-signed certificate for HTTPS client URLs. As with plain HTTP, clients \
+         need no access token",
+    ),
+    Key::supported("Clients", "self-signed-cert-validity", "YEARS")
+        .default("1")
+        .help("Lifetime of the certificate that --auto-tls generates"),
+    Key::supported("Clients", "cipher-suites", "NAMES")
+        .help("TLS cipher suites for clients; default: ECDHE with AES-GCM or ChaCha20"),
+    Key::supported("Clients", "tls-max-version", "VERSION")
+        .default("TLS1.3")
+        .help("Maximum TLS version for clients: TLS1.2 or TLS1.3. Peers always use TLS 1.3"),
     Key::supported("Clients", "tls-min-version", "VERSION")
         .default("TLS1.2")
         .help("Minimum TLS version for clients: TLS1.2 or TLS1.3. Peers always use TLS 1.3"),
@@ -95,6 +113,20 @@ pub const KEYS: &[Key] = &[
         .default("false")
         .switch()
         .help("Require certificates from peers. This is always on with HTTPS peer URLs"),
+    Key::supported("Cluster", "peer-client-cert-file", "FILE")
+        .help("Certificate for connecting to other members; default: --peer-cert-file"),
+    Key::supported("Cluster", "peer-client-key-file", "FILE")
+        .help("Private key for --peer-client-cert-file"),
+    Key::supported("Cluster", "peer-crl-file", "FILE")
+        .help("Revocation list for the members' certificates"),
+    Key::supported("Cluster", "peer-cert-allowed-cn", "NAMES")
+        .help("Accept only peer certificates with one of these common names"),
+    Key::supported("Cluster", "peer-cert-allowed-hostname", "HOSTS")
+        .help("Accept only peer certificates for one of these hosts"),
+    Key::supported("Cluster", "peer-auto-tls", "BOOL")
+        .default("false")
+        .switch()
+        .help("Encrypt HTTPS peer URLs with a self-signed certificate, without authentication"),
     Key::supported("Cluster", "heartbeat-interval", "MS")
         .default("100")
         .in_profiles()
@@ -149,11 +181,11 @@ pub const KEYS: &[Key] = &[
     Key::supported("Clients", "max-request-bytes", "BYTES")
         .default("1572864")
         .in_profiles()
-        .help("Maximum size of a request"),
+        .help("Maximum size of a request, up to 10 MiB"),
     Key::supported("Clients", "max-txn-ops", "N")
         .default("128")
         .in_profiles()
-        .help("Maximum number of operations in a transaction"),
+        .help("Maximum number of operations in a transaction, up to 65536"),
     // etcd defaults to '*', which would let any web page write to a board on its visitor's
     // network.
     Key::supported("Clients", "cors", "ORIGINS")
@@ -308,29 +340,21 @@ pub const KEYS: &[Key] = &[
         "the WAL is always in the data directory. To use another disk, mount or link it at \
          wal/ in that directory",
     ),
-    Key::rejected(
-        "listen-client-http-urls",
-        &[""],
-        "every client URL serves HTTP. List the addresses in --listen-client-urls instead",
-    ),
     Key::rejected("discovery-srv", &[""], NO_OTHER_DISCOVERY),
     Key::rejected("discovery-srv-name", &[""], NO_OTHER_DISCOVERY),
     Key::rejected("discovery-token", &[""], NO_OTHER_DISCOVERY),
     Key::rejected("discovery-endpoints", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("discovery-cert", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("discovery-key", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("discovery-cacert", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("discovery-user", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("discovery-password", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("discovery-insecure-skip-tls-verify", &["false"], NO_OTHER_DISCOVERY).switch(),
     Key::rejected("discovery-proxy", &[""], NO_OTHER_DISCOVERY),
-    Key::rejected("client-cert-file", &[""], NO_TLS),
-    Key::rejected("client-key-file", &[""], NO_TLS),
-    Key::rejected("client-crl-file", &[""], NO_TLS),
-    Key::rejected("client-cert-allowed-hostname", &[""], NO_TLS),
-    Key::rejected("auto-tls", &["false"], NO_TLS).switch(),
-    Key::rejected("peer-client-cert-file", &[""], NO_TLS),
-    Key::rejected("peer-client-key-file", &[""], NO_TLS),
-    Key::rejected("peer-cert-allowed-cn", &[""], NO_TLS),
-    Key::rejected("peer-cert-allowed-hostname", &[""], NO_TLS),
-    Key::rejected("peer-auto-tls", &["false"], NO_TLS).switch(),
-    Key::rejected("peer-crl-file", &[""], NO_TLS),
-    Key::rejected("cipher-suites", &[""], NO_TLS),
-    Key::rejected("tls-max-version", &[""], NO_TLS),
+    Key::rejected("client-cert-file", &[""], NO_GATEWAY_CLIENT),
+    Key::rejected("client-key-file", &[""], NO_GATEWAY_CLIENT),
+    Key::rejected("ca-file", &[""], "use --trusted-ca-file and --client-cert-auth instead"),
+    Key::rejected("peer-ca-file", &[""], "use --peer-trusted-ca-file instead"),
     Key::rejected("proxy", &["", "off"], NO_PROXY),
     Key::rejected("enable-v2", &["false"], NO_V2).switch(),
     Key::rejected("experimental-enable-v2v3", &[""], NO_V2),
@@ -344,7 +368,8 @@ pub const KEYS: &[Key] = &[
     Key::ignored(
         "experimental-snapshot-catchup-entries",
         "Solder limits the in-memory Raft log by size in bytes",
-    ),
+    )
+    .alias("experimental-snapshot-catch-up-entries"),
     Key::ignored(
         "snapshot-catchup-entries",
         "Solder limits the in-memory Raft log by size in bytes",
@@ -377,11 +402,10 @@ pub const KEYS: &[Key] = &[
     Key::ignored("discovery-keepalive-timeout", NO_DISCOVERY_TUNING),
     Key::ignored("discovery-insecure-transport", NO_DISCOVERY_TUNING).switch(),
     Key::ignored("v2-deprecation", NO_V2),
-    Key::ignored("self-signed-cert-validity", "Solder sets the validity of its certificates"),
     Key::ignored("enable-pprof", "Solder is not a Go program, so it has no pprof").switch(),
     Key::ignored("metrics", "metrics have only one level of detail"),
     Key::ignored("logger", NO_LOG_FILES),
-    Key::ignored("log-outputs", NO_LOG_FILES),
+    Key::ignored("log-outputs", NO_LOG_FILES).alias("log-output"),
     Key::ignored("log-package-levels", "use --log-level instead"),
     Key::ignored("debug", "use --log-level instead").switch(),
     Key::ignored("enable-log-rotation", NO_LOG_FILES).switch(),
@@ -452,5 +476,8 @@ pub const KEYS: &[Key] = &[
     ),
     Key::ignored("bootstrap-defrag-threshold-megabytes", "use `solder defrag` instead"),
     Key::ignored("experimental-stop-grpc-service-on-defrag", NO_GRPC).switch(),
+    Key::ignored("experimental-set-member-localaddr", "the kernel selects the source address")
+        .switch(),
+    Key::ignored("experimental-wait-cluster-ready-timeout", "a member serves without a quorum"),
     Key::ignored("feature-gates", "Solder has no feature gates"),
 ];

@@ -21,12 +21,13 @@
 //! - An unknown setting is rejected, and the error suggests the closest known name.
 //!
 //! Unlike in etcd, `--config-file` does not disable flags and environment variables. Each key is
-//! looked up separately.
+//! looked up separately. [`Dialect`] lists what differs when Solder runs under the name `etcd`.
 //!
 //! Reading settings has no side effects. This module opens no sockets and does not read the store.
 
 mod arguments;
 mod authentication;
+mod client_url;
 mod clients;
 mod cluster;
 mod compat;
@@ -40,6 +41,8 @@ mod edit;
 mod endurance;
 mod error;
 mod file;
+mod flatten;
+mod format;
 mod host;
 #[cfg(feature = "gpio")]
 mod integrations;
@@ -60,9 +63,11 @@ mod settings;
 mod sources;
 mod store;
 mod suggest;
+mod tls;
+mod variables;
 mod yaml;
 
-pub use arguments::{Flags, normalize_args};
+pub use arguments::{Dialect, Flags, normalize_args};
 pub use definitions::{Definition, DropIn, Item};
 #[cfg(feature = "gpio")]
 pub use device_table::device_keys;
@@ -77,8 +82,8 @@ pub use profile::Profile;
 pub use quota::{DiskSpace, default_quota_bytes};
 use raw::RawSettings;
 pub use settings::{
-    ApiSettings, BoardSettings, ClientSettings, ClientTls, ClusterSettings, IntegrationSettings,
-    PeerSettings, ResourceLimits, Settings, StoreSettings,
+    ApiSettings, BoardSettings, CertificateSource, ClientSettings, ClientTls, ClusterSettings,
+    IntegrationSettings, ListenUrl, PeerSettings, ResourceLimits, Settings, StoreSettings,
 };
 use sources::ConfigFile;
 pub use sources::{ProgramSettings, Sources};
@@ -97,10 +102,13 @@ pub fn resolve(flags: &Flags, host: &HostInfo) -> Result<Settings, ConfigError> 
     Ok(settings)
 }
 
-/// Returns true if a flag or environment variable sets any server setting or the config directory.
+/// Returns true if a flag or environment variable sets any server setting or the config directory,
+/// or if the settings are etcd's.
 pub fn has_explicit_settings(flags: &Flags, host: &HostInfo) -> bool {
     let overrides = RawSettings::from_flags_and_env(flags, host);
-    !overrides.is_empty() || host.environment.contains_key("CONFIGURATION_DIRECTORY")
+    flags.dialect == Dialect::Etcd
+        || !overrides.is_empty()
+        || host.environment.contains_key("CONFIGURATION_DIRECTORY")
 }
 
 /// The output of `solder check-config`: a config file with all settings, each with its source.

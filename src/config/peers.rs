@@ -7,11 +7,11 @@ use solder_base::input::{self, Url};
 use solder_base::types::{Error, limits};
 use solder_node::board::PeerNetwork;
 use solder_node::join::JoinUrl;
-use solder_node::peer::TlsFiles;
+use solder_node::peer::Tls;
 
-use crate::PeerSettings;
 use crate::error::{ConfigError, ConflictError, ValueError};
 use crate::reader::{SettingsReader, url_strings};
+use crate::{PeerSettings, tls};
 
 /// etcd's defaults, used with --initial-cluster.
 const DEFAULT_LISTEN_PEER: &str = "http://127.0.0.1:2380";
@@ -31,7 +31,10 @@ pub(crate) fn settings(
     let (advertise_peer_urls, initial_cluster) = members(reader, name)?;
 
     // With a join URL the board generates its own keys, so it needs no certificate files.
-    let peer_tls = peer_tls(reader)?;
+    let peer_tls = tls::peer_tls(reader, &listen_peer)?;
+    if discovery.is_some() && peer_tls == Some(Tls::SelfSigned) {
+        return Err(ConflictError::Exclusive { key: "peer-auto-tls", other: "discovery" }.into());
+    }
     if discovery.is_some() && peer_tls.is_some() {
         return Err(ConflictError::DiscoveryWithPeerTls.into());
     }
@@ -42,7 +45,7 @@ pub(crate) fn settings(
         }
     }
 
-    // A board with an administrator's certificate files does not use invitations.
+    // A board with certificate files or --peer-auto-tls does not use invitations.
     let network = match peer_tls {
         Some(_) => None,
         None => Some(network(&listen_peer, &advertise_peer_urls, discovery)),
@@ -150,7 +153,7 @@ fn initial_cluster(
     for item in input::split_commas(&text) {
         let (name, url) = parse_member(item).map_err(|error| reader.error(KEY, error))?;
         if cluster.values().flatten().any(|other| *other == url) {
-            return Err(reader.error(KEY, ValueError::DuplicateUrl { url }));
+            return Err(reader.error(KEY, ValueError::DuplicateUrl { url: url.to_string() }));
         }
         cluster.entry(name.into()).or_default().push(url);
     }
@@ -169,36 +172,6 @@ fn parse_member(text: &str) -> Result<(&str, Url), ValueError> {
 
     let url = Url::parse_listen(&input::clean_url(url))?;
     Ok((name, url))
-}
-
-/// Requires all three files or none. Peers must always present a certificate, so
-/// `--peer-client-cert-auth=false` has no effect.
-fn peer_tls(reader: &mut SettingsReader<'_>) -> Result<Option<TlsFiles>, ConfigError> {
-    const CERT: &str = "peer-cert-file";
-    const KEY: &str = "peer-key-file";
-    const TRUSTED_CA: &str = "peer-trusted-ca-file";
-
-    let requires_certificate = reader.parse_bool("peer-client-cert-auth")?;
-    let cert = reader.text(CERT);
-    let key = reader.text(KEY);
-    let trusted_ca = reader.text(TRUSTED_CA);
-
-    let has_no_files = cert.is_empty() && key.is_empty() && trusted_ca.is_empty();
-    if has_no_files && !requires_certificate {
-        return Ok(None);
-    }
-
-    for (setting, text) in [(CERT, &cert), (KEY, &key), (TRUSTED_CA, &trusted_ca)] {
-        if text.is_empty() {
-            return Err(ConflictError::PeerTlsIncomplete { missing: setting }.into());
-        }
-    }
-
-    Ok(Some(TlsFiles {
-        cert: reader.path(CERT, &cert)?,
-        key: reader.path(KEY, &key)?,
-        trusted_ca: reader.path(TRUSTED_CA, &trusted_ca)?,
-    }))
 }
 
 /// Computes how peers reach this board once it has invited others. It then always uses TLS, and

@@ -162,10 +162,6 @@ impl<'a> SettingsReader<'a> {
         Ok(duration)
     }
 
-    pub(crate) fn path(&self, key: &'static str, text: &str) -> Result<PathBuf, ConfigError> {
-        self.host.resolve_path(text).map_err(|error| self.error(key, error))
-    }
-
     /// Parses a file path. Returns `None` if the setting is empty.
     pub(crate) fn optional_path(
         &mut self,
@@ -201,7 +197,7 @@ impl<'a> SettingsReader<'a> {
         for text in self.list(key) {
             let url = Url::parse_listen(&text).map_err(|error| self.error(key, error))?;
             if urls.contains(&url) {
-                return Err(self.error(key, ValueError::DuplicateUrl { url }));
+                return Err(self.error(key, ValueError::DuplicateUrl { url: url.to_string() }));
             }
             urls.push(url);
         }

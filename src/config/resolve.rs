@@ -17,7 +17,7 @@ use crate::raw::RawSettings;
 use crate::reader::{SettingsReader, SettingsReport, parse_bool};
 use crate::{
     BoardSettings, Handling, HostInfo, IntegrationSettings, ProgramSettings, Settings, clients,
-    cluster, endurance, member, peers, services, store,
+    cluster, endurance, member, peers, services, store, tls,
 };
 #[cfg(feature = "gpio")]
 use crate::{devices, integrations};
@@ -48,8 +48,12 @@ fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigErro
     }
     let data_dir = member::data_dir(reader, &name)?;
 
-    let clients = clients::settings(reader)?;
+    let clients = clients::settings(reader, &data_dir)?;
     let peers = peers::settings(reader, &name, discovery.as_ref())?;
+    if peers.peer_tls.is_some() || discovery.is_some() {
+        tls::warn_if_peers_exceed(reader, clients.tls_policy.cipher_suites);
+    }
+
     let resources = store::resources(reader)?;
     let services = services::settings(reader, discovery.is_some())?;
     let cluster = cluster::settings(reader, discovery)?;
@@ -60,6 +64,7 @@ fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigErro
     let on_alert = on_alert(reader)?;
 
     Ok(Settings {
+        dialect: reader.raw.dialect,
         name,
         is_default_name: !reader.is_explicit("name"),
         data_dir,

@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use solder_base::logging;
-use solder_base::tls::ClientPolicy;
+use solder_base::system::ListenAddress;
+use solder_base::tls::{CertificateRules, ClientPolicy};
 use solder_edge::programs::Program;
 use solder_edge::services::ServiceSettings;
 #[cfg(feature = "gpio")]
@@ -16,9 +17,9 @@ use solder_edge::{devices::DeviceSettings, mqtt::Broker, pigpio::PigpioSettings}
 use solder_node::auth;
 use solder_node::board::{AutoCompaction, AutopilotOptions, PeerNetwork};
 use solder_node::join::JoinUrl;
-use solder_node::peer::{PeerUrl, TlsFiles};
+use solder_node::peer::{PeerUrl, Tls};
 
-use crate::SettingLocation;
+use crate::{Dialect, SettingLocation};
 
 /// etcd's port for clients.
 const DEFAULT_CLIENT_PORT: u16 = 2379;
@@ -26,6 +27,7 @@ const DEFAULT_CLIENT_PORT: u16 = 2379;
 /// All settings of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
+    pub dialect: Dialect,
     pub name: String,
     /// True if the name is a default. The cluster may then choose another name if this one is
     /// taken.
@@ -51,14 +53,14 @@ pub struct Settings {
 /// Where clients connect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientSettings {
+    pub listen_urls: Vec<ListenUrl>,
+    /// The TCP addresses in `listen_urls`.
     pub listen_client: Vec<SocketAddr>,
-    /// The addresses in `listen_client` that reject plain HTTP.
-    pub https_only: Vec<SocketAddr>,
-    /// Certificates that an administrator provides for https.
+    /// The certificates for HTTPS, unless they come from the cluster's CA.
     pub client_tls: Option<ClientTls>,
     pub tls_policy: ClientPolicy,
     /// Additional addresses for /metrics and /health only.
-    pub listen_metrics: Vec<SocketAddr>,
+    pub listen_metrics: Vec<ListenUrl>,
     pub advertise_client_urls: Vec<String>,
 }
 
@@ -67,6 +69,28 @@ impl ClientSettings {
     pub fn https_port(&self) -> u16 {
         self.listen_client.first().map_or(DEFAULT_CLIENT_PORT, SocketAddr::port)
     }
+
+    /// Whether HTTPS at `listen_urls` is as open as plain HTTP. As in etcd, `--auto-tls` alone only
+    /// encrypts.
+    pub fn is_https_open(&self) -> bool {
+        let Some(tls) = &self.client_tls else { return false };
+        tls.source != CertificateSource::Provided && tls.trusted_ca.is_none()
+    }
+
+    /// Whether every client that completes a handshake at `listen_metrics` is served. If the
+    /// handshake does not enforce `--trusted-ca-file`, each request is checked instead.
+    pub fn is_metrics_https_open(&self) -> bool {
+        let Some(tls) = &self.client_tls else { return false };
+        tls.trusted_ca.is_none() || self.tls_policy.requires_certificate
+    }
+}
+
+/// An address for clients or metrics.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListenUrl {
+    pub address: ListenAddress,
+    /// Plain HTTP is rejected.
+    pub is_tls: bool,
 }
 
 /// How members reach each other.
@@ -79,7 +103,7 @@ pub struct PeerSettings {
     /// existing members.
     pub initial_cluster: BTreeMap<String, Vec<String>>,
     /// For https peer URLs.
-    pub peer_tls: Option<TlsFiles>,
+    pub peer_tls: Option<Tls>,
     /// How other boards reach this one once they are invited. `None` if `peer_tls` is set.
     pub network: Option<PeerNetwork>,
     pub heartbeat_interval: Duration,
@@ -113,6 +137,8 @@ pub struct ClusterSettings {
     pub cluster_token: String,
     /// Reject membership changes that would lose the quorum.
     pub strict_reconfig_check: bool,
+    /// Ignored `ETCD_` variables that a new cluster must not be created without.
+    pub dropped_variables: Vec<String>,
 }
 
 /// How much data and history the store keeps.
@@ -174,8 +200,19 @@ pub struct IntegrationSettings {
 pub struct ClientTls {
     pub cert: PathBuf,
     pub key: PathBuf,
+    pub source: CertificateSource,
     /// Clients with a certificate signed by this CA need no other credential.
     pub trusted_ca: Option<PathBuf>,
+    pub rules: CertificateRules,
+}
+
+/// Who writes the certificate and key files of a [`ClientTls`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CertificateSource {
+    /// `--cert-file`: the administrator.
+    Provided,
+    /// `--auto-tls`: Solder, at startup.
+    SelfSigned { validity_years: u32 },
 }
 
 /// The resource limits for this kind of board.

@@ -7,3 +7,4 @@ mod gateway;
 mod http;
 mod openapi;
 mod overload;
+mod security;

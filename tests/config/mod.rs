@@ -12,11 +12,13 @@ use tempfile::TempDir;
 
 use crate::support::{golden, runner};
 
+mod as_etcd;
 mod devices;
 mod drop_ins;
 mod service;
 mod services;
 mod state_directory;
+mod yaml;
 
 #[derive(Parser)]
 struct Line {
@@ -440,7 +442,7 @@ fn invalid_settings_and_their_messages() {
         ),
         (
             "--listen-metrics-urls=https://127.0.0.1:1",
-            "--listen-metrics-urls: https://127.0.0.1:1 uses TLS, but metrics URLs only support plain HTTP. Use http://",
+            "--listen-metrics-urls: client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url",
         ),
         (
             "--initial-advertise-peer-urls=",
@@ -502,10 +504,13 @@ fn invalid_settings_and_their_messages() {
             "--auto-compaction-retention: \"1h\" is not a whole number like 10. Specify a number of revisions",
         ),
         (
-            "--max-request-bytes=2MiB",
-            "--max-request-bytes: 2097152 is too large. The maximum is 1572864",
+            "--max-request-bytes=11MiB",
+            "--max-request-bytes: 11534336 is too large. The maximum is 10485760",
         ),
-        ("--max-txn-ops=129", "--max-txn-ops: 129 is too large. The maximum is 128"),
+        (
+            "--max-txn-ops=2147483648",
+            "--max-txn-ops: 2147483648 is too large. The maximum is 2147483647",
+        ),
         (
             "--cors=a.example",
             "--cors: \"a.example\" is not a valid origin. Use the form http://host:port, or *",
@@ -567,8 +572,8 @@ fn invalid_settings_and_their_messages() {
             "--trusted-ca-file is missing. --client-cert-auth requires it",
         ),
         (
-            "--auto-tls",
-            "--auto-tls: Solder does not support this TLS setting. Remove it only if you do not rely on it",
+            "--client-cert-file=x",
+            "--client-cert-file: Solder's JSON API needs no client certificate of its own. Remove this setting",
         ),
         (
             "--peer-client-cert-auth",
@@ -584,7 +589,7 @@ fn invalid_settings_and_their_messages() {
         ),
         (
             "--auth-token=jwt",
-            "--auth-token: sign-method is missing. Use ES256, ES384, or RS, PS or HS followed by 256, 384 or 512",
+            "--auth-token: sign-method is missing. Use ES256, ES384, EdDSA, or RS, PS or HS followed by 256, 384 or 512",
         ),
         ("--enable-v2=x", "--enable-v2: \"x\" is neither true nor false"),
     ] {
@@ -631,15 +636,15 @@ fn errors_name_the_place() {
     for (text, expected) in [
         (
             "\nmax-txn-ops = 'x'",
-            "PATH: line 2: max-txn-ops: \"x\" is not a whole number from 1 to 128",
+            "PATH: line 2: max-txn-ops: \"x\" is not a whole number from 1 to 2147483647",
         ),
         ("data_dir = '/x'", "PATH: line 1: unknown key `data_dir`: did you mean `data-dir`?"),
         ("nmae = 'x'", "PATH: line 1: unknown key `nmae`: did you mean `name`?"),
         ("zzz = 1", "PATH: line 1: unknown key `zzz`"),
         ("config-file = 'x'", "PATH: line 1: `config-file` cannot be set in a config file"),
         (
-            "auto-tls = true",
-            "PATH: line 1: auto-tls: Solder does not support this TLS setting. Remove it only if you do not rely on it",
+            "client-cert-file = 'x'",
+            "PATH: line 1: client-cert-file: Solder's JSON API needs no client certificate of its own. Remove this setting",
         ),
         (
             "name = ",
@@ -784,8 +789,8 @@ fn check_config_as_a_command() {
         0,
         "nothing is made by looking"
     );
-    let (code, out, err) = run("--auto-tls");
-    let expected = "solder: --auto-tls: Solder does not support this TLS setting. Remove it only if you do not rely on it\n";
+    let (code, out, err) = run("--client-cert-file=x");
+    let expected = "solder: --client-cert-file: Solder's JSON API needs no client certificate of its own. Remove this setting\n";
     assert_eq!((code, out.as_str(), err.as_str()), (Some(1), "", expected));
     let (code, _, err) = run("--data-dri x");
     assert!(code == Some(2) && err.contains("a similar argument exists: '--data-dir'"), "{err}");

@@ -170,10 +170,16 @@ impl Cluster {
         position
     }
 
+    pub fn use_https_peer_urls(&mut self) {
+        for url in &mut self.peers {
+            *url = url.replace("http:", "https:");
+        }
+    }
+
     /// Makes the members use TLS between each other, with certificates of a new CA. Call it before
     /// [`Cluster::configure`].
     pub fn use_tls(&mut self) {
-        self.peers.iter_mut().for_each(|url| *url = url.replace("http:", "https:"));
+        self.use_https_peer_urls();
         let dir = self.scratch.path().join(format!("authority{}", fastrand::u64(..)));
         fs::create_dir(&dir).expect("a directory");
         let mut hosts: Vec<String> =

@@ -31,7 +31,7 @@ const HINT: &str = "write for example http://192.168.1.20:2379";
 pub enum UrlError {
     #[error("URL scheme must be http or https: {0}: {HINT}")]
     UnknownScheme(String),
-    #[error("Solder does not support unix sockets: {0}")]
+    #[error("unix sockets cannot be used here: {0}")]
     UnixSocket(String),
     #[error("URL must not contain a path: {0}")]
     HasPath(String),
@@ -174,7 +174,7 @@ mod tests {
             ("foo", "URL scheme must be http or https: foo"),
             ("a:1", "URL scheme must be http or https: a:1"),
             ("ftp://a:1", "URL scheme must be http or https: ftp://a:1"),
-            ("unix:///run/x", "Solder does not support unix sockets: unix:///run/x"),
+            ("unix:///run/x", "unix sockets cannot be used here: unix:///run/x"),
             (
                 "http://127.0.0.1",
                 "URL address does not have the form \"host:port\": http://127.0.0.1",

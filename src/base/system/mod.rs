@@ -12,7 +12,9 @@ pub use self::files::{
     write_atomic,
 };
 pub use self::priority::lower_priority;
-pub use self::sockets::{explain_bind_error, host_name, is_own_address, listen, listen_freebind};
+pub use self::sockets::{
+    ListenAddress, explain_bind_error, host_name, is_own_address, listen, listen_freebind,
+};
 pub use self::storage::{
     UnsuitableFs, VolatileStorage, detect_unsuitable, detect_volatile, disable_copy_on_write,
     is_copy_on_write,

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, TcpListener, UdpSocket};
 use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
@@ -11,6 +12,24 @@ use rustix::system::uname;
 
 /// As in the standard library.
 const BACKLOG: i32 = 128;
+
+/// Where a server listens.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+pub enum ListenAddress {
+    Tcp(SocketAddr),
+    #[display("{}", _0.display())]
+    Unix(PathBuf),
+}
+
+impl ListenAddress {
+    /// Returns `None` for a unix socket.
+    pub fn tcp(&self) -> Option<SocketAddr> {
+        match self {
+            ListenAddress::Tcp(address) => Some(*address),
+            ListenAddress::Unix(_) => None,
+        }
+    }
+}
 
 /// Binds a TCP listener. `[::]` listens on all IPv6 and IPv4 addresses, whatever the system's
 /// default is. On a system without IPv6, it listens on all IPv4 addresses.

@@ -1,4 +1,4 @@
-//! Reads certificate and key files, in PEM or DER.
+//! Reads certificates, keys and revocation lists, in PEM or DER.
 //!
 //! These functions block on file I/O, so call them only on threads that can wait for a slow SD
 //! card.
@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use rustls::pki_types::pem::{self, PemObject, SectionKind, from_buf};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
+use super::x509::{SerialNumber, public_key, revoked_serials};
 use super::{Validity, roots};
 use crate::input::{self, TextError};
 
@@ -42,8 +43,12 @@ pub enum TlsFileError {
     NoCertificate { path: PathBuf },
     #[error("cannot read a certificate from {path}: {source}")]
     BadCertificate { path: PathBuf, source: pem::Error },
-    #[error("{path} contains no PEM key")]
-    NoKey { path: PathBuf },
+    #[error(
+        "{path} is not a valid certificate revocation list. Create one with `openssl ca -gencrl`"
+    )]
+    BadRevocationList { path: PathBuf },
+    #[error("{path} contains no public key or certificate in PEM format")]
+    NoPublicKey { path: PathBuf },
     #[error("cannot read a private key from {path}: {source}")]
     BadPemKey { path: PathBuf, source: pem::Error },
     #[error(
@@ -59,19 +64,42 @@ pub enum TlsFileError {
     NoSystemBundle,
 }
 
-/// Reads the first private or public key in a PEM file, and returns its kind and DER.
-pub fn read_signing_key(path: &Path) -> Result<(SectionKind, Vec<u8>), TlsFileError> {
-    use SectionKind::{EcPrivateKey, PrivateKey, PublicKey, RsaPrivateKey};
+/// Reads the first public key or certificate in a PEM file, and returns the key in `ring`'s form.
+pub fn read_public_key(path: &Path) -> Result<Vec<u8>, TlsFileError> {
+    // The PEM parser would skip a section with PKCS #1's label.
+    let text = String::from_utf8_lossy(&read(path)?).replace("RSA PUBLIC KEY", "PUBLIC KEY");
 
-    let text = read(path)?;
-    let mut rest = &text[..];
+    let mut rest = text.as_bytes();
     while let Ok(Some((kind, der))) = from_buf(&mut rest) {
-        if matches!(kind, PublicKey | PrivateKey | RsaPrivateKey | EcPrivateKey) {
-            return Ok((kind, der));
+        if matches!(kind, SectionKind::PublicKey | SectionKind::Certificate)
+            && let Some(key) = public_key(&der)
+        {
+            return Ok(key);
         }
     }
 
-    Err(TlsFileError::NoKey { path: path.into() })
+    Err(TlsFileError::NoPublicKey { path: path.into() })
+}
+
+/// Reads the entries of all revocation lists in a PEM file, or of a single list in DER.
+pub(super) fn read_revoked_serials(path: &Path) -> Result<Vec<SerialNumber>, TlsFileError> {
+    let invalid = || TlsFileError::BadRevocationList { path: path.into() };
+
+    let bytes = read(path)?;
+    if is_der(&bytes) {
+        return revoked_serials(&bytes).ok_or_else(invalid);
+    }
+
+    let mut lists = Vec::new();
+    for der in CertificateRevocationListDer::pem_slice_iter(&bytes) {
+        let der = der.map_err(|_| invalid())?;
+        lists.push(revoked_serials(&der).ok_or_else(invalid)?);
+    }
+
+    if lists.is_empty() {
+        return Err(invalid());
+    }
+    Ok(lists.into_iter().flatten().collect())
 }
 
 /// The certificates of a file, at least one: in PEM, or a single one in DER.

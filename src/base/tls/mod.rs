@@ -9,27 +9,35 @@
 //!
 //! This module opens no sockets, and does not map certificates to members or clients.
 
+mod ciphers;
+mod client_verifier;
 mod clock;
 mod files;
+mod filter;
 mod pem;
 mod reload;
 mod rule;
+mod self_signed;
 mod server;
 mod system;
 mod trust;
 mod verifier;
 mod x509;
 
+pub use self::ciphers::CipherSuites;
+pub use self::client_verifier::ClientVerifier;
 pub use self::clock::{Clock, FIXED_CLOCK};
-pub use self::files::{TlsFileError, read_certificates, read_private_key, read_signing_key};
+pub use self::files::{TlsFileError, read_certificates, read_private_key, read_public_key};
+pub use self::filter::{AllowedNames, CertificateFilter, CertificateRules};
 pub use self::pem::pem;
 pub use self::reload::{Expiry, Reloadable, expiries};
 pub use self::rule::{BOARD_NAME, UnknownBoard, roots, sha256};
-pub use self::server::{ClientPolicy, ClientVerifier, ServerTlsSettings, server_config};
+pub use self::self_signed::{SelfSignError, self_signed};
+pub use self::server::{ClientPolicy, ServerTlsSettings, server_config};
 pub use self::system::system_authorities;
 pub use self::trust::{ClientCertificate, Trust};
 pub use self::verifier::ServerVerifier;
-pub use self::x509::{Subject, Validity, authority_key_id, public_key, subject_key_id};
+pub use self::x509::{Subject, Validity, authority_key_id, subject_key_id};
 
 /// The TLS versions that a connection may use.
 type Versions = &'static [&'static rustls::SupportedProtocolVersion];

@@ -3,18 +3,13 @@
 
 use std::sync::Arc;
 
-use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::ring;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{
-    DigitallySignedStruct, DistinguishedName, Error, RootCertStore, ServerConfig, SignatureScheme,
-    SupportedProtocolVersion,
-};
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::NoServerSessionStorage;
+use rustls::{Error, ServerConfig};
 
-use super::clock::verification_time;
-use super::{ANY_VERSION, Clock, ONLY_TLS13, roots};
+use super::x509::may_sign_certificates;
+use super::{CertificateFilter, CipherSuites, ClientVerifier, Clock, roots};
 
 /// The TLS settings of a listener for clients.
 pub struct ServerTlsSettings {
@@ -31,29 +26,43 @@ pub struct ServerTlsSettings {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientPolicy {
     pub requires_certificate: bool,
-    pub requires_tls13: bool,
+    pub cipher_suites: CipherSuites,
 }
 
 impl ServerTlsSettings {
     /// Builds the rustls configuration. Fails if a certificate or the key is unusable, or if they
     /// do not match.
     pub fn config(self, clock: Clock) -> Result<Arc<ServerConfig>, Error> {
-        let ClientPolicy { requires_certificate, requires_tls13 } = self.policy;
+        self.config_with_filter(CertificateFilter::default(), clock)
+    }
+
+    /// Like `config`, but client certificates must also pass `filter`.
+    pub fn config_with_filter(
+        self,
+        filter: CertificateFilter,
+        clock: Clock,
+    ) -> Result<Arc<ServerConfig>, Error> {
+        let ClientPolicy { requires_certificate, cipher_suites } = self.policy;
         let verifier = if self.client_authorities.is_empty() {
             None
         } else {
-            let roots = roots(self.client_authorities)?;
+            // A client whose own certificate is listed must not be able to sign another one, with
+            // the name of any user.
+            let mut cas = self.client_authorities.clone();
+            cas.retain(|der| may_sign_certificates(der));
+
             let is_optional = !requires_certificate;
-            Some(ClientVerifier::new(roots, is_optional)?)
+            let verifier = ClientVerifier::new(roots(cas)?, is_optional)?;
+            Some(verifier.with_listed(self.client_authorities)?.with_filter(filter))
         };
 
-        let versions = if requires_tls13 { ONLY_TLS13 } else { ANY_VERSION };
         // ALPN picks the first protocol that the client supports. Browsers and curl support both,
         // gRPC clients only h2.
         let protocols: &[&[u8]] =
             if cfg!(feature = "grpc") { &[b"http/1.1", b"h2"] } else { &[b"http/1.1"] };
 
-        let config = server_config(self.chain, self.key, verifier, protocols, versions, clock)?;
+        let config =
+            server_config(self.chain, self.key, verifier, protocols, cipher_suites, clock)?;
         Ok(Arc::new(config))
     }
 }
@@ -65,12 +74,15 @@ pub fn server_config(
     key: PrivateKeyDer<'static>,
     verifier: Option<ClientVerifier>,
     protocols: &[&[u8]],
-    versions: &[&'static SupportedProtocolVersion],
+    cipher_suites: CipherSuites,
     clock: Clock,
 ) -> Result<ServerConfig, Error> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(CryptoProvider {
+        cipher_suites: cipher_suites.to_vec(),
+        ..ring::default_provider()
+    });
     let builder = ServerConfig::builder_with_details(provider, Arc::new(clock))
-        .with_protocol_versions(versions)?;
+        .with_protocol_versions(&cipher_suites.versions())?;
     let builder = match verifier {
         Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),
         None => builder.with_no_client_auth(),
@@ -83,67 +95,4 @@ pub fn server_config(
 
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     Ok(config)
-}
-
-/// Verifies client certificates against a set of roots. Accepts certificates that are not yet
-/// valid, because a board's clock may be far behind after a power cut.
-#[derive(Debug)]
-pub struct ClientVerifier {
-    webpki: Arc<dyn ClientCertVerifier>,
-}
-
-impl ClientVerifier {
-    /// `is_optional` also accepts clients without a certificate.
-    pub fn new(roots: Arc<RootCertStore>, is_optional: bool) -> Result<ClientVerifier, Error> {
-        let provider = Arc::new(ring::default_provider());
-        let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider);
-        if is_optional {
-            builder = builder.allow_unauthenticated();
-        }
-
-        let webpki = builder.build().map_err(|error| Error::General(error.to_string()))?;
-        Ok(ClientVerifier { webpki })
-    }
-}
-
-impl ClientCertVerifier for ClientVerifier {
-    fn client_auth_mandatory(&self) -> bool {
-        self.webpki.client_auth_mandatory()
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.webpki.root_hint_subjects()
-    }
-
-    fn verify_client_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        let now = verification_time(now, end_entity, intermediates);
-        self.webpki.verify_client_cert(end_entity, intermediates, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki.verify_tls12_signature(message, cert, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki.verify_tls13_signature(message, cert, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.webpki.supported_verify_schemes()
-    }
 }

@@ -2,26 +2,30 @@
 //!
 //! rustls asks its verifier two things in a handshake:
 //!
-//! 1. Whether the server's certificate is trusted. The rule decides that.
+//! 1. Whether the server's certificate is trusted. The rule and the filter decide that.
 //! 2. Whether the server has signed the handshake with that certificate's key. This is the standard
 //!    check, whatever the rule is.
 
 use std::sync::Arc;
 
-use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{Resumption, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
 use super::rule::{CaSet, Presented, TrustRule};
-use super::{ClientCertificate, Clock, Versions};
+use super::x509::{Role, check_usable};
+use super::{CertificateFilter, ClientCertificate, Clock, Versions};
 
 /// Checks the certificates of servers.
 #[derive(Debug)]
 pub struct ServerVerifier {
     provider: Arc<CryptoProvider>,
     rule: TrustRule,
+    listed: Vec<CertificateDer<'static>>,
+    filter: CertificateFilter,
 }
 
 impl ServerVerifier {
@@ -31,7 +35,21 @@ impl ServerVerifier {
     }
 
     pub(super) fn with_rule(rule: TrustRule) -> ServerVerifier {
-        ServerVerifier { provider: Arc::new(ring::default_provider()), rule }
+        ServerVerifier {
+            provider: Arc::new(ring::default_provider()),
+            rule,
+            listed: Vec::new(),
+            filter: CertificateFilter::default(),
+        }
+    }
+
+    /// Also accepts these exact certificates, if they match the host and have not expired.
+    pub fn with_listed(self, listed: Vec<CertificateDer<'static>>) -> ServerVerifier {
+        ServerVerifier { listed, ..self }
+    }
+
+    pub fn with_filter(self, filter: CertificateFilter) -> ServerVerifier {
+        ServerVerifier { filter, ..self }
     }
 
     /// Builds the client configuration. Resumption is disabled, because a resumed session skips
@@ -65,7 +83,14 @@ impl ServerCertVerifier for ServerVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.rule.verify(&Presented { leaf, chain, ocsp, now }, name)?;
+        if self.listed.contains(leaf) {
+            check_usable(leaf, Role::Server, now)?;
+            verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
+        } else {
+            self.rule.verify(&Presented { leaf, chain, ocsp, now }, name)?;
+        }
+
+        self.filter.check(leaf, chain)?;
         Ok(ServerCertVerified::assertion())
     }
 

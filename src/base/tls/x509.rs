@@ -2,12 +2,16 @@
 //!
 //! Parsing verifies nothing. Callers must verify the certificate separately.
 
+use rustls::CertificateError;
+use rustls::pki_types::UnixTime;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::oid_registry::OID_X509_COMMON_NAME;
 use x509_parser::prelude::FromDer as _;
+use x509_parser::public_key::RSAPublicKey;
+use x509_parser::revocation_list::CertificateRevocationList;
 use x509_parser::time::ASN1Time;
-use x509_parser::x509::SubjectPublicKeyInfo;
+use x509_parser::x509::{SubjectPublicKeyInfo, X509Version};
 
 use super::sha256;
 
@@ -90,9 +94,67 @@ pub fn authority_key_id(der: &[u8]) -> Option<&[u8]> {
     None
 }
 
-/// Returns the raw key inside a SubjectPublicKeyInfo, in the form that `ring` uses.
-pub fn public_key(der: &[u8]) -> Option<Vec<u8>> {
-    let (_rest, info) = SubjectPublicKeyInfo::from_der(der).ok()?;
+/// The side of a connection that presents a certificate.
+#[derive(Clone, Copy)]
+pub(super) enum Role {
+    Client,
+    Server,
+}
+
+/// Checks the expiry and the purpose of a certificate that is trusted without a CA's signature.
+pub(super) fn check_usable(der: &[u8], role: Role, now: UnixTime) -> Result<(), CertificateError> {
+    let certificate = parse_certificate(der).ok_or(CertificateError::BadEncoding)?;
+    if unix_seconds(certificate.validity().not_after) < now.as_secs() {
+        return Err(CertificateError::Expired);
+    }
+
+    let usage = certificate.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;
+    let suits_role = usage.is_none_or(|usage| match role {
+        Role::Client => usage.value.any || usage.value.client_auth,
+        Role::Server => usage.value.any || usage.value.server_auth,
+    });
+    if suits_role { Ok(()) } else { Err(CertificateError::InvalidPurpose) }
+}
+
+/// Returns false if the certificate is known not to be a CA's. X.509 v1 has no such mark.
+pub(super) fn may_sign_certificates(der: &[u8]) -> bool {
+    let Some(certificate) = parse_certificate(der) else { return true };
+    certificate.version() == X509Version::V1 || certificate.is_ca()
+}
+
+/// A certificate's serial number: big-endian, without leading zeros.
+#[derive(PartialEq, Eq)]
+pub(super) struct SerialNumber(Vec<u8>);
+
+impl SerialNumber {
+    fn new(bytes: &[u8]) -> SerialNumber {
+        let zeros = bytes.iter().take_while(|byte| **byte == 0).count();
+        SerialNumber(bytes[zeros..].to_vec())
+    }
+}
+
+pub(super) fn serial_number(der: &[u8]) -> Option<SerialNumber> {
+    Some(SerialNumber::new(parse_certificate(der)?.raw_serial()))
+}
+
+/// Returns the entries of a revocation list, or `None` if the bytes are not exactly one list.
+pub(super) fn revoked_serials(der: &[u8]) -> Option<Vec<SerialNumber>> {
+    let Ok(([], list)) = CertificateRevocationList::from_der(der) else { return None };
+    let entries = list.iter_revoked_certificates();
+    Some(entries.map(|entry| SerialNumber::new(entry.raw_serial())).collect())
+}
+
+/// Returns a public key in the form that `ring` uses. `der` is an RSA key in PKCS #1, a
+/// certificate, or a SubjectPublicKeyInfo.
+pub(super) fn public_key(der: &[u8]) -> Option<Vec<u8>> {
+    if RSAPublicKey::from_der(der).is_ok() {
+        return Some(der.to_vec());
+    }
+
+    let info = match parse_certificate(der) {
+        Some(certificate) => certificate.tbs_certificate.subject_pki,
+        None => SubjectPublicKeyInfo::from_der(der).ok()?.1,
+    };
     let key = info.subject_public_key;
     if key.unused_bits != 0 {
         return None;

@@ -10,12 +10,10 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use ring::error::{KeyRejected, Unspecified};
-use ring::hmac;
-use ring::rand::SystemRandom;
-use ring::signature::{self as sig, EcdsaKeyPair, KeyPair as _, RsaKeyPair, UnparsedPublicKey};
 use serde::{Deserialize, Serialize};
 
+use super::jwt_error::JwtError;
+use super::jwt_method::Method;
 use crate::clock::{self, BootInstant};
 
 /// The configuration for signing and verifying tokens.
@@ -25,8 +23,8 @@ use crate::clock::{self, BootInstant};
 pub struct JwtKeys {
     /// etcd's `sign-method`, such as ES256.
     pub method: String,
-    /// The shared secret for HS256 to HS512, otherwise a DER key in PKCS #8 or PKCS #1 format.
-    /// `None` if only other members issue tokens.
+    /// The shared secret for HS256 to HS512, otherwise a DER key in PKCS #8, PKCS #1 or SEC 1
+    /// format. `None` if only other members issue tokens.
     pub private: Option<Vec<u8>>,
     /// The raw public key, in ring's format. If `None`, it is derived from the private key.
     pub public: Option<Vec<u8>>,
@@ -41,12 +39,9 @@ pub struct Jwt {
     verifying_key: Vec<u8>,
 }
 
-/// A signature algorithm. The asymmetric algorithms have parameters for signing and for verifying.
-#[derive(Clone, Copy)]
-enum Method {
-    Hmac(hmac::Algorithm),
-    Ecdsa(&'static sig::EcdsaSigningAlgorithm, &'static sig::EcdsaVerificationAlgorithm),
-    Rsa(&'static dyn sig::RsaEncoding, &'static sig::RsaParameters),
+#[derive(Deserialize)]
+struct Header {
+    alg: String,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -56,6 +51,9 @@ struct Claims {
     revision: u64,
     /// Unix seconds.
     exp: u64,
+    /// "Not before", in Unix seconds. Only other issuers set it.
+    #[serde(default, skip_serializing)]
+    nbf: f64,
     /// The expiry time by the uptime of the issuing board.
     #[serde(default)]
     solder_ends: Option<BootInstant>,
@@ -84,48 +82,12 @@ pub struct VerifiedJwt {
     pub ends_at_uptime: Duration,
 }
 
-const METHOD_ADVICE: &str = "Use ES256, ES384, or RS, PS or HS followed by 256, 384 or 512";
-
-/// Why the keys are unusable, or a token cannot be issued.
-#[derive(Debug, thiserror::Error)]
-pub enum JwtError {
-    #[error("sign-method is missing. {METHOD_ADVICE}")]
-    MissingMethod,
-    #[error("unknown sign-method {name:?}. {METHOD_ADVICE}")]
-    UnknownMethod { name: String },
-    #[error("priv-key is missing. Set it to the file that contains the secret")]
-    MissingSecret,
-    #[error("priv-key is empty. Write the secret to that file")]
-    EmptySecret,
-    #[error("pub-key is missing. Set it to the file that contains the public key")]
-    MissingPublicKey,
-    #[error("this board has no priv-key to sign tokens. Log in to another member")]
-    MissingPrivateKey,
-    #[error("priv-key is not a usable RSA key: {0}")]
-    InvalidRsaKey(KeyRejected),
-    #[error(
-        "priv-key is not a PKCS #8 key for this sign-method: {0}. Convert it with `openssl pkcs8 \
-         -topk8 -nocrypt`"
-    )]
-    InvalidEcdsaKey(KeyRejected),
-    #[error("the RSA key is too small")]
-    RsaKeyTooSmall,
-    #[error("priv-key and pub-key do not match")]
-    KeyMismatch,
-    /// Signing a test token has failed.
-    #[error("cannot sign with priv-key: {0}")]
-    SelfTest(Box<JwtError>),
-    #[error("cannot generate random numbers")]
-    Random,
-    #[error(transparent)]
-    Claims(#[from] serde_json::Error),
-}
-
 impl Jwt {
     /// Checks the keys. With a private key, this includes signing and verifying a test token.
     pub fn new(keys: &JwtKeys) -> Result<Jwt, JwtError> {
         let method = Method::parse(&keys.method)?;
-        let verifying_key = method.verifying_key(keys)?;
+        let verifying_key =
+            method.verifying_key(keys.private.as_deref(), keys.public.as_deref())?;
         let jwt = Jwt { keys: keys.clone(), method, verifying_key };
 
         if keys.private.is_some() {
@@ -150,7 +112,8 @@ impl Jwt {
         let claims = Claims {
             username: user.to_owned(),
             revision,
-            exp: (now + self.keys.ttl).as_secs(),
+            exp: now.saturating_add(self.keys.ttl).as_secs(),
+            nbf: 0.0,
             solder_ends: Some(BootInstant::after(self.keys.ttl)),
         };
         let claims = serde_json::to_vec(&claims)?;
@@ -161,125 +124,30 @@ impl Jwt {
         Ok(format!("{message}.{}", BASE64.encode(signature)))
     }
 
-    /// Verifies a token's signature and returns its claims. `now` is the Unix time.
+    /// Verifies a token's signature, algorithm and start time, and returns its claims. `now` is the
+    /// Unix time.
     pub fn verify(&self, token: &str, now: Duration) -> Option<VerifiedJwt> {
         let (message, signature) = token.rsplit_once('.')?;
         let signature = BASE64.decode(signature).ok()?;
         self.method.verify(&self.verifying_key, message.as_bytes(), &signature).ok()?;
 
-        let (_header, encoded_claims) = message.split_once('.')?;
-        let json = BASE64.decode(encoded_claims).ok()?;
-        let claims: Claims = serde_json::from_slice(&json).ok()?;
+        let (header, claims) = message.split_once('.')?;
+        let header: Header = serde_json::from_slice(&BASE64.decode(header).ok()?).ok()?;
+        let claims: Claims = serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()?;
+        if header.alg != self.keys.method || now.as_secs_f64() < claims.nbf {
+            return None;
+        }
 
         let ends_at_uptime = claims.ends_at_uptime(now);
         Some(VerifiedJwt { user: claims.username, auth_revision: claims.revision, ends_at_uptime })
     }
 }
 
-impl Method {
-    fn parse(name: &str) -> Result<Method, JwtError> {
-        Ok(match name {
-            "HS256" => Method::Hmac(hmac::HMAC_SHA256),
-            "HS384" => Method::Hmac(hmac::HMAC_SHA384),
-            "HS512" => Method::Hmac(hmac::HMAC_SHA512),
-            "ES256" => {
-                Method::Ecdsa(&sig::ECDSA_P256_SHA256_FIXED_SIGNING, &sig::ECDSA_P256_SHA256_FIXED)
-            }
-            "ES384" => {
-                Method::Ecdsa(&sig::ECDSA_P384_SHA384_FIXED_SIGNING, &sig::ECDSA_P384_SHA384_FIXED)
-            }
-            "RS256" => Method::Rsa(&sig::RSA_PKCS1_SHA256, &sig::RSA_PKCS1_2048_8192_SHA256),
-            "RS384" => Method::Rsa(&sig::RSA_PKCS1_SHA384, &sig::RSA_PKCS1_2048_8192_SHA384),
-            "RS512" => Method::Rsa(&sig::RSA_PKCS1_SHA512, &sig::RSA_PKCS1_2048_8192_SHA512),
-            "PS256" => Method::Rsa(&sig::RSA_PSS_SHA256, &sig::RSA_PSS_2048_8192_SHA256),
-            "PS384" => Method::Rsa(&sig::RSA_PSS_SHA384, &sig::RSA_PSS_2048_8192_SHA384),
-            "PS512" => Method::Rsa(&sig::RSA_PSS_SHA512, &sig::RSA_PSS_2048_8192_SHA512),
-            "" => return Err(JwtError::MissingMethod),
-            _ => return Err(JwtError::UnknownMethod { name: name.to_owned() }),
-        })
-    }
-
-    /// Returns the shared secret or the public key, whichever this method verifies with.
-    fn verifying_key(self, keys: &JwtKeys) -> Result<Vec<u8>, JwtError> {
-        if let Method::Hmac(_) = self {
-            return match &keys.private {
-                None => Err(JwtError::MissingSecret),
-                Some(secret) if secret.is_empty() => Err(JwtError::EmptySecret),
-                Some(secret) => Ok(secret.clone()),
-            };
-        }
-
-        // An invalid private key is an error even if the public key is configured.
-        let derived = match &keys.private {
-            Some(private) => Some(self.public_key(private)?),
-            None => None,
-        };
-        keys.public.clone().or(derived).ok_or(JwtError::MissingPublicKey)
-    }
-
-    /// Derives the public key from an ECDSA or RSA private key.
-    fn public_key(self, private: &[u8]) -> Result<Vec<u8>, JwtError> {
-        if let Method::Ecdsa(algorithm, _) = self {
-            let key_pair = ecdsa_key_pair(algorithm, private)?;
-            return Ok(key_pair.public_key().as_ref().to_vec());
-        }
-
-        let key_pair = rsa_key_pair(private)?;
-        Ok(key_pair.public_key().as_ref().to_vec())
-    }
-
-    fn sign(self, key: &[u8], message: &[u8]) -> Result<Vec<u8>, JwtError> {
-        let random = SystemRandom::new();
-        match self {
-            Method::Hmac(algorithm) => {
-                let key = hmac::Key::new(algorithm, key);
-                Ok(hmac::sign(&key, message).as_ref().to_vec())
-            }
-            Method::Ecdsa(algorithm, _) => {
-                let key = ecdsa_key_pair(algorithm, key)?;
-                let signature = key.sign(&random, message).map_err(|_| JwtError::Random)?;
-                Ok(signature.as_ref().to_vec())
-            }
-            Method::Rsa(padding, _) => {
-                let key = rsa_key_pair(key)?;
-                let mut signature = vec![0; key.public().modulus_len()];
-                key.sign(padding, &random, message, &mut signature)
-                    .map_err(|_| JwtError::RsaKeyTooSmall)?;
-                Ok(signature)
-            }
-        }
-    }
-
-    fn verify(self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), Unspecified> {
-        match self {
-            Method::Hmac(algorithm) => {
-                hmac::verify(&hmac::Key::new(algorithm, key), message, signature)
-            }
-            Method::Ecdsa(_, algorithm) => {
-                UnparsedPublicKey::new(algorithm, key).verify(message, signature)
-            }
-            Method::Rsa(_, parameters) => {
-                UnparsedPublicKey::new(parameters, key).verify(message, signature)
-            }
-        }
-    }
-}
-
-fn rsa_key_pair(private: &[u8]) -> Result<RsaKeyPair, JwtError> {
-    RsaKeyPair::from_pkcs8(private)
-        .or_else(|_| RsaKeyPair::from_der(private))
-        .map_err(JwtError::InvalidRsaKey)
-}
-
-fn ecdsa_key_pair(
-    method: &'static sig::EcdsaSigningAlgorithm,
-    key: &[u8],
-) -> Result<EcdsaKeyPair, JwtError> {
-    EcdsaKeyPair::from_pkcs8(method, key, &SystemRandom::new()).map_err(JwtError::InvalidEcdsaKey)
-}
-
 #[cfg(test)]
 mod tests {
+    use ring::rand::SystemRandom;
+    use ring::signature::{self as sig, EcdsaKeyPair};
+
     use super::*;
 
     const NOW: Duration = Duration::from_secs(3_999_999_000);
@@ -310,7 +178,7 @@ mod tests {
         let private = pkcs8.expect("a key").as_ref().to_vec();
         let issuer = Jwt::new(&keys("ES256", Some(&private), None)).expect("a valid key");
 
-        let public = issuer.method.public_key(&private).expect("a valid key");
+        let public = issuer.verifying_key.clone();
         let verifier = Jwt::new(&keys("ES256", None, Some(public))).expect("a valid key");
         (issuer, verifier)
     }

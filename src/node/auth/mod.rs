@@ -18,6 +18,8 @@
 mod credential;
 mod jwt;
 mod jwt_cache;
+mod jwt_error;
+mod jwt_method;
 mod login_limiter;
 pub mod password;
 mod password_cache;
@@ -28,8 +30,9 @@ use std::time::Duration;
 pub use self::credential::{
     BROWSER_PREFIX, Credential, SECRET_BYTES, Secret, is_basic, parse_basic, parse_bearer,
 };
-pub use self::jwt::{Jwt, JwtError, JwtKeys, VerifiedJwt};
+pub use self::jwt::{Jwt, JwtKeys, VerifiedJwt};
 pub use self::jwt_cache::JwtCache;
+pub use self::jwt_error::JwtError;
 pub use self::login_limiter::{LoginLimiter, client_network};
 pub use self::password_cache::PasswordCache;
 pub use self::rights::{AccessToken, MIRROR_PREFIX, Need, Rights};

@@ -43,6 +43,8 @@ pub(super) const MEMBER: &str = "member.toml";
 const MEMBER_NEW: &str = "member.toml.new";
 const MEMBER_OLD: &str = "member.toml.old";
 const TLS: &str = "tls";
+/// The folder in which etcd, too, keeps the certificate of `--auto-tls`.
+const FIXTURES: &str = "fixtures";
 const WAL: &str = "wal";
 const DB: &str = "db";
 /// These files belong to the member, although another layer writes them.
@@ -202,6 +204,11 @@ pub fn tls_dir(data_dir: &Path) -> PathBuf {
     data_dir.join(TLS)
 }
 
+/// The folder of the certificate and key that `--auto-tls` generates.
+pub fn auto_tls_dir(data_dir: &Path) -> PathBuf {
+    data_dir.join(FIXTURES).join("client")
+}
+
 /// The cluster that a data directory belongs to. Works while its member runs.
 pub fn cluster(data_dir: &Path) -> Result<ClusterId, OpenError> {
     read_identity(data_dir).map(|identity| identity.cluster)
@@ -291,7 +298,7 @@ fn foreign_file(path: &Path) -> Result<Option<String>, OpenError> {
 }
 
 fn may_exist_without_member(name: &str) -> bool {
-    [LOCK, MEMBER_NEW, LOST_AND_FOUND, TLS].contains(&name)
+    [LOCK, MEMBER_NEW, LOST_AND_FOUND, TLS, FIXTURES].contains(&name)
         || BOARD_FILES.contains(&name)
         || swap::is_left_by_swap(name)
 }

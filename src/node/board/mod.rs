@@ -18,7 +18,8 @@ pub use self::addresses::{
     primary_address, source_address_for, urls_for_name,
 };
 pub use self::data_dir::{
-    DataDir, cluster, has_data, incarnation, is_in_use, lock_data_dir, member_name, tls_dir,
+    DataDir, auto_tls_dir, cluster, has_data, incarnation, is_in_use, lock_data_dir, member_name,
+    tls_dir,
 };
 pub use self::device_keys::DeviceKeys;
 pub use self::hardware::Hardware;

@@ -20,7 +20,7 @@ use futures_lite::future::yield_now;
 use super::exchange::join::JoinSession;
 use super::exchange::{ca_key, certificate, member_query};
 use super::link::{
-    Greetings, PeerEvent, PeerListener, Shared, read_greeting, session, write_greeting,
+    Greetings, PeerEvent, PeerListener, Shared, error_text, read_greeting, session, write_greeting,
 };
 use super::protocol::{
     BYE_TIMEOUT, Greeting, PeerRejection, Purpose, greeting_check, with_timeout,
@@ -147,7 +147,7 @@ fn release_pending_slot(shared: &Shared, id: u64) {
 fn report_failed_handshake(shared: &Shared, address: SocketAddr, error: &io::Error) {
     shared.incoming.metrics.borrow_mut().handshakes_failed += 1;
 
-    let message = format!("peer handshake with {address} failed: {error}");
+    let message = format!("peer handshake with {address} failed: {}", error_text(error));
     match error.kind() {
         // A peer closes silently if this board is not the member that it wanted to reach.
         ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => log::debug!("{message}"),

@@ -32,7 +32,7 @@ pub(super) struct Connection {
     input: Vec<u8>,
     head: Range<usize>,
     cursor: usize,
-    /// The bytes reserved for the WebSocket message that is being received.
+    /// The bytes reserved for the largest WebSocket message so far.
     message_bytes: usize,
     /// The client has closed its side.
     pub is_eof: bool,
@@ -302,19 +302,20 @@ impl Connection {
         Ok(())
     }
 
-    /// Reserves memory for this many bytes of a WebSocket message.
+    /// Grows the WebSocket's reservation to cover a message of this size. It never shrinks while
+    /// the socket is open, because tungstenite keeps the buffer of its largest message.
     pub(super) fn reserve_message(&mut self, bytes: usize) -> Result<(), BodyError> {
         let before = counted_bytes(self.message_bytes);
-        let after = counted_bytes(self.message_bytes + bytes);
+        let after = counted_bytes(bytes);
         if after > before && !self.shared.reserve_message(after - before, before) {
             return Err(BodyError::Busy);
         }
 
-        self.message_bytes += bytes;
+        self.message_bytes = self.message_bytes.max(bytes);
         Ok(())
     }
 
-    /// Releases the memory reservations of the current request or WebSocket message.
+    /// Releases the memory reservations of the current request or WebSocket.
     pub(super) fn release_body(&mut self) {
         self.socket.hold_memory(None);
         let message_bytes = std::mem::take(&mut self.message_bytes);
@@ -352,7 +353,7 @@ mod tests {
     fn a_waiting_connection_is_small() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let socket = TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
-        let socket = ClientSocket::new(Async::new(socket).expect("a socket"));
+        let socket = ClientSocket::new(Async::new(socket.into()).expect("a socket"));
         let shared = Rc::new(ServerState::new(Options::default()));
         let localhost = IpAddr::from([127, 0, 0, 1]);
         let addresses = ConnectionAddresses { local: localhost, peer: localhost };

@@ -1,13 +1,17 @@
 //! The listening sockets of the server.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::os::fd::AsRawFd;
+use std::path::Path;
 use std::time::Duration;
 
 use async_io::Async;
 use rustix::net::sockopt;
-use solder_base::system;
+use socket2::Socket;
+use solder_base::system::{self, ListenAddress};
+
+use super::socket_file::{self, SocketFile};
 
 /// The length of the queue of connections that wait to be accepted, for many clients that connect
 /// at the same moment.
@@ -20,59 +24,105 @@ const UNSENT_BYTES_MAX: libc::c_int = 64 << 10;
 
 /// The server cannot listen on an address. The message is one line that includes the fix.
 #[derive(Debug, thiserror::Error)]
-#[error("{}", system::explain_bind_error(*address, "--listen-client-urls", source))]
+#[error("{}", self.explain())]
 pub struct BindError {
-    pub address: SocketAddr,
+    pub address: ListenAddress,
     pub source: io::Error,
 }
 
-/// A listening socket.
+impl BindError {
+    fn explain(&self) -> String {
+        match &self.address {
+            ListenAddress::Tcp(address) => {
+                system::explain_bind_error(address, "--listen-client-urls", &self.source)
+            }
+            ListenAddress::Unix(path) => socket_file::explain_bind_error(path, &self.source),
+        }
+    }
+}
+
+/// A listening TCP or unix socket.
 pub struct Listener {
-    pub(super) socket: Async<TcpListener>,
-    address: SocketAddr,
+    socket: Async<Socket>,
+    /// Declared after `socket`, which must be closed before its file is removed.
+    _file: Option<SocketFile>,
+    address: ListenAddress,
     /// Clients must use TLS.
     pub(super) needs_tls: bool,
+    /// HTTPS clients are trusted like plain HTTP clients. Otherwise they need a credential.
+    pub is_https_open: bool,
 }
 
 impl Listener {
     /// Binds an address. `[::]` means all addresses, including IPv4.
     pub fn bind(address: SocketAddr, needs_tls: bool) -> Result<Listener, BindError> {
         system::listen(address)
-            .and_then(|socket| Listener::new(socket, needs_tls))
-            .map_err(|source| BindError { address, source })
+            .and_then(|socket| Listener::tcp(socket, needs_tls))
+            .map_err(|source| BindError { address: ListenAddress::Tcp(address), source })
     }
 
-    /// Like `bind`, but also accepts an address that the board does not have yet. It works once the
-    /// address appears.
-    pub fn bind_early(address: SocketAddr, needs_tls: bool) -> Result<Listener, BindError> {
-        system::listen_freebind(address)
-            .and_then(|socket| Listener::new(socket, needs_tls))
-            .map_err(|source| BindError { address, source })
+    /// Like `bind`, but also accepts a unix socket, or an address that the board does not have yet.
+    /// The latter works once the address appears.
+    pub fn bind_early(address: &ListenAddress, needs_tls: bool) -> Result<Listener, BindError> {
+        let bound = match address {
+            ListenAddress::Tcp(address) => system::listen_freebind(*address)
+                .and_then(|socket| Listener::tcp(socket, needs_tls)),
+            ListenAddress::Unix(path) => Listener::unix(path, needs_tls),
+        };
+        bound.map_err(|source| BindError { address: address.clone(), source })
     }
 
-    fn new(socket: TcpListener, needs_tls: bool) -> io::Result<Listener> {
-        // The standard library's queue is too short for the clients that reconnect after a restart.
-        rustix::net::listen(&socket, BACKLOG)?;
+    fn tcp(socket: TcpListener, needs_tls: bool) -> io::Result<Listener> {
         set_socket_options(&socket)?;
+        let address = ListenAddress::Tcp(socket.local_addr()?);
+        Listener::new(socket.into(), address, needs_tls)
+    }
 
-        let address = socket.local_addr()?;
-        Ok(Listener { socket: Async::new(socket)?, address, needs_tls })
+    fn unix(path: &Path, needs_tls: bool) -> io::Result<Listener> {
+        let (socket, file) = SocketFile::bind(path)?;
+        let listener = Listener::new(socket, ListenAddress::Unix(path.to_owned()), needs_tls)?;
+        Ok(Listener { _file: Some(file), ..listener })
+    }
+
+    fn new(socket: Socket, address: ListenAddress, needs_tls: bool) -> io::Result<Listener> {
+        // The standard library's queue is too short for the clients that reconnect after a restart.
+        socket.listen(BACKLOG)?;
+
+        let socket = Async::new(socket)?;
+        Ok(Listener { socket, _file: None, address, needs_tls, is_https_open: false })
     }
 
     /// Duplicates the socket handle. Each incoming connection is accepted by only one of the two
     /// handles.
     pub fn try_clone(&self) -> io::Result<Listener> {
-        let socket = self.socket.get_ref().try_clone()?;
-        Ok(Listener {
-            socket: Async::new(socket)?,
-            address: self.address,
-            needs_tls: self.needs_tls,
-        })
+        let socket = Async::new(self.socket.get_ref().try_clone()?)?;
+        Ok(Listener { socket, _file: None, address: self.address.clone(), ..*self })
     }
 
     /// The bound address: with the port that the system has chosen if 0 was given.
-    pub fn address(&self) -> SocketAddr {
-        self.address
+    pub fn address(&self) -> &ListenAddress {
+        &self.address
+    }
+
+    pub fn url(&self) -> String {
+        let scheme = match (&self.address, self.needs_tls) {
+            (ListenAddress::Tcp(_), false) => "http",
+            (ListenAddress::Tcp(_), true) => "https",
+            (ListenAddress::Unix(_), false) => "unix",
+            (ListenAddress::Unix(_), true) => "unixs",
+        };
+        format!("{scheme}://{}", self.address)
+    }
+
+    /// Returns a connection and the client's address. A client of a unix socket is on this board,
+    /// so it counts as a loopback client.
+    pub(super) async fn accept(&self) -> io::Result<(Async<Socket>, IpAddr)> {
+        let (socket, from) = self.socket.read_with(Socket::accept).await?;
+        let peer = match from.as_socket() {
+            Some(address) => address.ip().to_canonical(),
+            None => Ipv4Addr::LOCALHOST.into(),
+        };
+        Ok((Async::new(socket)?, peer))
     }
 }
 
@@ -115,9 +165,9 @@ mod tests {
     #[test]
     fn connections_inherit_what_is_set() {
         let listener = Listener::bind(([127, 0, 0, 1], 0).into(), false).expect("a free port");
-        let _client = TcpStream::connect(listener.address()).expect("it listens");
-        let (socket, _) =
-            futures_lite::future::block_on(listener.socket.accept()).expect("a connection");
+        let _client =
+            TcpStream::connect(listener.address().tcp().expect("TCP")).expect("it listens");
+        let (socket, _) = futures_lite::future::block_on(listener.accept()).expect("a connection");
 
         assert!(sockopt::tcp_nodelay(&socket).expect("open"));
         assert!(sockopt::socket_keepalive(&socket).expect("open"));

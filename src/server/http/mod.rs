@@ -35,6 +35,7 @@ mod response;
 mod server;
 mod shared;
 mod socket;
+mod socket_file;
 mod sweeper;
 mod tls;
 mod websocket;
@@ -43,7 +44,7 @@ pub use exchange::Exchange;
 pub use guard::{BoardIdentity, OriginGuard, RequestSource};
 pub use head::{Framing, HeadError, RequestHead, parse_head};
 #[cfg(feature = "grpc")]
-pub use http2::{LimitError, MessageProgress, Stream};
+pub use http2::{AuthorityRewriter, LimitError, MessageProgress, Stream};
 pub use limits::{Limits, Options, Traffic};
 pub use listener::{BindError, Listener};
 pub use requester::Requester;

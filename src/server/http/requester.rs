@@ -48,6 +48,11 @@ impl<'a> Requester<'a> {
         self.socket.is_tls()
     }
 
+    /// The client uses TLS, at a listener that does not trust anonymous HTTPS clients.
+    pub fn is_restricted_tls(&self) -> bool {
+        self.is_tls() && !self.socket.is_https_open
+    }
+
     /// The client's certificate in DER, if it presented one that the server trusts.
     pub fn client_certificate(&self) -> Option<Vec<u8>> {
         self.socket.client_certificate()

@@ -3,16 +3,18 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::io::{self, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::{Async, Timer};
 use futures_lite::future::{or, yield_now};
 use smol::{LocalExecutor, Task};
+use socket2::Socket;
 use solder_base::logging::RateLimit;
 use solder_base::signal::within;
+use solder_base::system::ListenAddress;
 
 use super::connection::{Connection, ConnectionAddresses};
 #[cfg(feature = "grpc")]
@@ -35,7 +37,7 @@ pub struct HttpServer<H> {
     handler: Rc<H>,
     executor: Rc<LocalExecutor<'static>>,
     /// One accept task per address. Dropping a task closes its listener, but not its connections.
-    accepting: RefCell<BTreeMap<SocketAddr, Task<()>>>,
+    accepting: RefCell<BTreeMap<ListenAddress, Task<()>>>,
 }
 
 impl<H: Handler> HttpServer<H> {
@@ -50,15 +52,15 @@ impl<H: Handler> HttpServer<H> {
 
     /// Accepts connections on one more address.
     pub fn open(&self, listener: Listener) {
-        let address = listener.address();
+        let address = listener.address().clone();
         let accepting =
             accept(listener, self.shared.clone(), self.handler.clone(), self.executor.clone());
         self.accepting.borrow_mut().insert(address, self.executor.spawn(accepting));
     }
 
     /// Stops accepting connections on this address. Existing connections stay open.
-    pub fn close(&self, address: SocketAddr) {
-        drop(self.accepting.borrow_mut().remove(&address));
+    pub fn close(&self, address: &ListenAddress) {
+        drop(self.accepting.borrow_mut().remove(address));
     }
 
     /// Serves until `stop` completes. Then waits up to `stop_timeout` for requests in flight, and
@@ -108,17 +110,9 @@ async fn accept<H: Handler>(
     let mut log_limit = RateLimit::default();
     loop {
         for _ in 0..ACCEPT_BATCH {
-            match listener.socket.accept().await {
-                Ok((socket, from)) => {
-                    let peer = from.ip().to_canonical();
-                    spawn_connection(
-                        socket,
-                        peer,
-                        listener.needs_tls,
-                        &shared,
-                        &handler,
-                        &executor,
-                    );
+            match listener.accept().await {
+                Ok((socket, peer)) => {
+                    spawn_connection(socket, peer, &listener, &shared, &handler, &executor);
                 }
                 Err(error) => handle_accept_error(&listener, &error, &mut log_limit).await,
             }
@@ -148,9 +142,9 @@ async fn handle_accept_error(listener: &Listener, error: &io::Error, log_limit: 
 /// Spawns the task that serves an accepted connection, or rejects the client if there are too many
 /// connections.
 fn spawn_connection<H: Handler>(
-    socket: Async<TcpStream>,
+    socket: Async<Socket>,
     peer: IpAddr,
-    needs_tls: bool,
+    listener: &Listener,
     shared: &Rc<ServerState>,
     handler: &Rc<H>,
     executor: &Rc<LocalExecutor<'static>>,
@@ -165,9 +159,16 @@ fn spawn_connection<H: Handler>(
 
     // This fails if the client has already disconnected.
     let Ok(local) = socket.get_ref().local_addr() else { return };
-    let addresses = ConnectionAddresses { local: local.ip().to_canonical(), peer };
-    let connection =
-        Connection::new(shared.clone(), ClientSocket::new(socket), addresses, needs_tls);
+    let local = match local.as_socket() {
+        Some(address) => address.ip().to_canonical(),
+        // A unix socket has no address. Its clients make up a `Host`, which loopback would reject.
+        None => Ipv4Addr::UNSPECIFIED.into(),
+    };
+
+    let addresses = ConnectionAddresses { local, peer };
+    let mut socket = ClientSocket::new(socket);
+    socket.is_https_open = listener.is_https_open;
+    let connection = Connection::new(shared.clone(), socket, addresses, listener.needs_tls);
 
     let serving = http1::run(connection, handler.clone());
     #[cfg(feature = "grpc")]
@@ -185,11 +186,11 @@ fn spawn_connection<H: Handler>(
 }
 
 /// Sends a 503 response, if that is possible without blocking.
-fn reject_busy(socket: &Async<TcpStream>) {
+fn reject_busy(socket: &Async<Socket>) {
     let mut out = Vec::new();
     response::write_error(&mut out, 503, &[], "too many connections");
 
-    let mut stream = socket.get_ref();
-    let _ = stream.write(&out);
+    let stream = socket.get_ref();
+    let _ = stream.send_with_flags(&out, libc::MSG_NOSIGNAL);
     let _ = stream.shutdown(std::net::Shutdown::Write);
 }

@@ -12,7 +12,6 @@
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
-use std::net::TcpStream;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -21,7 +20,8 @@ use std::time::Duration;
 use async_io::{Async, ReadableOwned};
 use rustix::buffer::spare_capacity;
 use rustix::io::{read, retry_on_intr};
-use rustix::net::{self, SendFlags, Shutdown};
+use rustix::net::{self, RecvFlags, SendFlags, Shutdown};
+use socket2::Socket;
 use solder_base::budget::BudgetPermit;
 
 use super::limits::{CONTENDED_PROGRESS_BYTES_MIN, LINGER_TIMEOUT, Limits, PROGRESS_BYTES_MIN};
@@ -73,13 +73,15 @@ impl Phase {
 
 /// A client's socket with its timeout state. The connection's task and the sweeper share it.
 pub(super) struct ClientSocket {
-    stream: Arc<Async<TcpStream>>,
+    stream: Arc<Async<Socket>>,
     /// The current wait for input. It outlives its callers, so that the socket need not be
     /// registered for each of them.
-    pending_read: Cell<Option<ReadableOwned<TcpStream>>>,
+    pending_read: Cell<Option<ReadableOwned<Socket>>>,
     /// What is left of `READS_PER_TURN`.
     reads_left: Cell<u8>,
     tls: RefCell<Option<TlsSession>>,
+    /// See `Listener::is_https_open`.
+    pub(super) is_https_open: bool,
     phase: Cell<Phase>,
     /// When the sweeper first saw the current phase. The sweeper sets it, so that requests need not
     /// read the clock.
@@ -104,12 +106,13 @@ struct ProgressSample {
 }
 
 impl ClientSocket {
-    pub(super) fn new(stream: Async<TcpStream>) -> ClientSocket {
+    pub(super) fn new(stream: Async<Socket>) -> ClientSocket {
         ClientSocket {
             stream: Arc::new(stream),
             pending_read: Cell::new(None),
             reads_left: Cell::new(READS_PER_TURN),
             tls: RefCell::new(None),
+            is_https_open: false,
             phase: Cell::new(Phase::Head),
             since_ms: Cell::new(None),
             phase_bytes: Cell::new(0),
@@ -329,7 +332,8 @@ impl ClientSocket {
     /// closed its side.
     pub(super) async fn peek_byte(&self) -> io::Result<Option<u8>> {
         let mut first = [0];
-        let peeked = self.stream.peek(&mut first).await?;
+        let peek = |socket: &Socket| Ok(net::recv(socket, &mut first[..], RecvFlags::PEEK)?);
+        let (peeked, _) = self.stream.read_with(peek).await?;
         Ok((peeked > 0).then_some(first[0]))
     }
 

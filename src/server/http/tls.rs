@@ -12,7 +12,6 @@
 
 use std::cell::OnceCell;
 use std::io::{self, IoSlice, Read as _, Write as _};
-use std::net::TcpStream;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::thread;
 
@@ -20,6 +19,7 @@ use async_io::Async;
 use rustix::net::sockopt;
 use rustls::{CertificateError, Error, ServerConfig, ServerConnection};
 use smol::channel::{Receiver, Sender, bounded};
+use socket2::Socket;
 use solder_base::system;
 
 /// The first byte of a TLS handshake. No HTTP method begins with it.
@@ -100,7 +100,10 @@ pub(super) fn describe_failure(error: &io::Error) -> Option<String> {
             "it sent no certificate, which --client-cert-auth requires".into()
         }
         Error::PeerIncompatible(cause) => {
-            format!("no common TLS version or cipher ({cause:?}). See --tls-min-version")
+            format!(
+                "no common TLS version or cipher ({cause:?}). See --tls-min-version, \
+                 --tls-max-version and --cipher-suites"
+            )
         }
         _ => return None,
     };
@@ -119,6 +122,10 @@ fn describe_certificate_error(error: &CertificateError) -> String {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "its certificate was not signed by a CA in --trusted-ca-file".into()
         }
+        CertificateError::Revoked => "its certificate is revoked by --client-crl-file".into(),
+        CertificateError::ApplicationVerificationFailure => {
+            "its certificate does not match --client-cert-allowed-hostname".into()
+        }
         _ => format!("its certificate is invalid: {error}"),
     }
 }
@@ -130,7 +137,7 @@ impl TlsSession {
     /// Performs the handshake with a client that has sent its first byte. All socket I/O stays on
     /// this thread.
     pub(super) async fn accept(
-        socket: &Async<TcpStream>,
+        socket: &Async<Socket>,
         worker: &HandshakeWorker,
     ) -> io::Result<Self> {
         let config = worker.config().ok_or_else(|| io::Error::other("TLS is off"))?;
@@ -181,7 +188,7 @@ impl TlsSession {
     }
 
     /// Reads decrypted bytes. Returns 0 if the client has closed its side.
-    pub(super) fn read(&mut self, mut socket: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+    pub(super) fn read(&mut self, mut socket: &Socket, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.0.reader().read(buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -204,7 +211,7 @@ impl TlsSession {
 
     /// Encrypts as much as fits in the send buffer, and sends what the socket accepts. `flush`
     /// sends the rest.
-    pub(super) fn write(&mut self, socket: &TcpStream, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+    pub(super) fn write(&mut self, socket: &Socket, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         self.flush(socket)?;
         let bytes = self.0.writer().write_vectored(parts)?;
         match self.flush(socket) {
@@ -213,7 +220,7 @@ impl TlsSession {
         }
     }
 
-    pub(super) fn flush(&mut self, mut socket: &TcpStream) -> io::Result<()> {
+    pub(super) fn flush(&mut self, mut socket: &Socket) -> io::Result<()> {
         while self.0.wants_write() {
             self.0.write_tls(&mut socket)?;
         }
@@ -221,7 +228,7 @@ impl TlsSession {
     }
 
     /// Sends close_notify.
-    pub(super) fn close(&mut self, socket: &TcpStream) {
+    pub(super) fn close(&mut self, socket: &Socket) {
         self.0.send_close_notify();
         // If the socket is full, the client sees only the TCP shutdown.
         let _ = self.flush(socket);

@@ -14,7 +14,7 @@ use solder_base::input::UrlError;
 use solder_base::logging::RateLimit;
 use solder_base::signal::join_all;
 use solder_node::board::{self, Bootstrap, Options};
-use solder_node::peer::{ExchangeError, MemberList, MemberListClient, PeerUrl, Tls};
+use solder_node::peer::{ExchangeError, MemberList, MemberListClient, PeerUrl};
 use solder_node::startup::{check_founding, find_own_member};
 
 use super::error::{MemberListError, ServeError};
@@ -58,7 +58,7 @@ pub(super) fn start_mode(
         return Ok(options.start.clone());
     }
 
-    let tls = settings.peers.peer_tls.clone().map(Tls::Files);
+    let tls = settings.peers.peer_tls.clone();
     let others = OtherBoards { client: MemberListClient::new(tls, SystemTime::now)?, urls };
     if settings.cluster.joins_existing {
         let joining = Box::pin(join(&others, settings, options, waiting));

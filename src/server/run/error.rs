@@ -1,10 +1,11 @@
 //! The errors that keep a board from serving, and how soon each is worth another attempt.
 
+use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use solder_base::input::UrlError;
-use solder_base::tls::TlsFileError;
+use solder_base::tls::{SelfSignError, TlsFileError};
 use solder_edge::dns::DnsBindError;
 #[cfg(feature = "gpio")]
 use solder_edge::pigpio::PigpioBindError;
@@ -14,6 +15,7 @@ use solder_node::member::FatalError;
 use solder_node::peer::{ExchangeError, IdentityError, ListenError, PeerTlsError};
 use solder_node::startup::BootstrapError;
 
+use super::etcd_guard::EtcdGuardError;
 use crate::http::BindError;
 
 /// The pause after a problem that needs a manual fix on this board.
@@ -40,6 +42,10 @@ pub enum ServeError {
     #[error("{} and {} cannot be used together: {source}", cert.display(), key.display())]
     HttpsKeyMismatch { cert: PathBuf, key: PathBuf, source: Box<rustls::Error> },
     #[error(transparent)]
+    SelfSign(#[from] SelfSignError),
+    #[error("cannot write {} for --auto-tls: {source}", path.display())]
+    SaveCertificate { path: PathBuf, source: io::Error },
+    #[error(transparent)]
     PeerTls(#[from] PeerTlsError),
     #[error(transparent)]
     PeerUrl(#[from] UrlError),
@@ -47,6 +53,8 @@ pub enum ServeError {
     Identity(#[from] IdentityError),
     #[error(transparent)]
     Open(#[from] OpenError),
+    #[error(transparent)]
+    EtcdGuard(#[from] EtcdGuardError),
     #[error(
         "cannot fetch cluster info from peer urls: --initial-cluster lists no other member. Use \
          the value that `solder member add` printed"

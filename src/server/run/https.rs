@@ -4,8 +4,9 @@
 //! The listeners of `--listen-client-urls` accept both HTTP and HTTPS. While any access token
 //! exists, a board that listens only on loopback also opens its other addresses, for HTTPS only.
 //!
-//! The certificate comes from `--cert-file`, or else from the cluster's CA. To *install* it is to
-//! put it in the [`CertificateSlot`], where the HTTP server finds it for new connections.
+//! The certificate comes from `--cert-file` or `--auto-tls`, or else from the cluster's CA. To
+//! *install* it is to put it in the [`CertificateSlot`], where the HTTP server finds it for new
+//! connections.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -17,7 +18,10 @@ use async_io::Timer;
 use futures_lite::future;
 use rustls::ServerConfig;
 use solder_base::signal::within;
-use solder_base::tls::{self, ClientPolicy, Clock, Expiry, Reloadable, ServerTlsSettings};
+use solder_base::system::ListenAddress;
+use solder_base::tls::{
+    self, CertificateFilter, ClientPolicy, Clock, Expiry, Reloadable, ServerTlsSettings,
+};
 use solder_client::rpc::conditions::HTTPS_NOT_LISTENING;
 use solder_node::board::addresses;
 use solder_node::member::Member;
@@ -25,7 +29,7 @@ use solder_node::member::Member;
 use super::error::ServeError;
 use super::readiness::until_ready;
 use crate::api::Api;
-use crate::config::{ClientTls, Settings};
+use crate::config::{CertificateSource, ClientTls, Settings};
 use crate::http::{CertificateSlot, HttpServer, Listener};
 
 /// How often to check this board's addresses, because a router may assign a new one.
@@ -38,7 +42,7 @@ const IDLE_GRACE_PERIOD: Duration = Duration::from_secs(600);
 /// How often to check the files of `--cert-file` for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The certificate that an administrator provides.
+/// The certificate in the files of `--cert-file` or `--auto-tls`.
 pub(super) struct ProvidedCert {
     config: Reloadable<Arc<ServerConfig>>,
 }
@@ -60,23 +64,35 @@ impl ProvidedCert {
         Ok(Some(ProvidedCert { config }))
     }
 
-    /// Installs the certificate, and reloads it whenever its files change.
-    async fn keep_installed(mut self, slot: CertificateSlot) {
-        loop {
-            install(&slot, Some(self.config.current()));
-            self = smol::unblock(move || self.refresh()).await;
-            Timer::after(RELOAD_INTERVAL).await;
-        }
+    /// Installs the certificate, after rereading its files if they have changed.
+    pub(super) fn install(&mut self, slot: &CertificateSlot) {
+        install(slot, Some(self.config.current()));
+        self.config.warn_about_expiry();
     }
 
-    /// Rereads the files if they have changed. Takes and returns `self`, so that it can run off the
-    /// main thread.
-    fn refresh(mut self) -> ProvidedCert {
-        // `current` reloads changed files as a side effect.
-        self.config.current();
-        self.config.warn_about_expiry();
-        self
+    /// Repeats `install` periodically, off the main thread.
+    async fn keep_installed(mut self, slot: CertificateSlot) {
+        loop {
+            Timer::after(RELOAD_INTERVAL).await;
+
+            let slot = slot.clone();
+            let reload = move || {
+                self.install(&slot);
+                self
+            };
+            self = smol::unblock(reload).await;
+        }
     }
+}
+
+/// Checks the files of `--cert-file`, so that a mistake fails before any data is touched.
+pub(super) fn check_provided_files(settings: &Settings) -> Result<(), ServeError> {
+    if let Some(files) = &settings.clients.client_tls
+        && files.source == CertificateSource::Provided
+    {
+        load_config(files, settings.clients.tls_policy, Clock(SystemTime::now))?;
+    }
+    Ok(())
 }
 
 fn load_config(
@@ -91,12 +107,15 @@ fn load_config(
         None => Vec::new(),
     };
     let key = tls::read_private_key(&files.key)?;
+    let filter = CertificateFilter::load(&files.rules)?;
 
     let settings = ServerTlsSettings { chain, key, client_authorities, policy };
-    let config = settings.config(clock).map_err(|error| ServeError::HttpsKeyMismatch {
-        cert: files.cert.clone(),
-        key: files.key.clone(),
-        source: Box::new(error),
+    let config = settings.config_with_filter(filter, clock).map_err(|error| {
+        ServeError::HttpsKeyMismatch {
+            cert: files.cert.clone(),
+            key: files.key.clone(),
+            source: Box::new(error),
+        }
     })?;
     Ok((config, expiry))
 }
@@ -127,7 +146,7 @@ pub(super) async fn serve(
     match provided {
         Some(provided) => future::or(provided.keep_installed(slot), listening).await,
         None => {
-            let is_always_needed = !settings.clients.https_only.is_empty();
+            let is_always_needed = settings.clients.listen_urls.iter().any(|url| url.is_tls);
             future::or(keep_cluster_cert(&member, &slot, is_always_needed), listening).await;
         }
     }
@@ -191,7 +210,7 @@ struct HttpsListeners<'a> {
     server: &'a HttpServer<Api>,
     settings: &'a Settings,
     /// The address of the listener for each IP address.
-    open: BTreeMap<IpAddr, SocketAddr>,
+    open: BTreeMap<IpAddr, ListenAddress>,
 }
 
 impl HttpsListeners<'_> {
@@ -218,7 +237,7 @@ impl HttpsListeners<'_> {
     fn close_all_except(&mut self, kept: &[IpAddr]) {
         for (ip, address) in &self.open {
             if !kept.contains(ip) {
-                self.server.close(*address);
+                self.server.close(address);
             }
         }
         self.open.retain(|ip, _| kept.contains(ip));
@@ -235,7 +254,7 @@ impl HttpsListeners<'_> {
 
         match Listener::bind(SocketAddr::new(ip, port), needs_tls) {
             Ok(listener) => {
-                let address = listener.address();
+                let address = listener.address().clone();
                 log::info!("serving clients that have an access token at https://{address}");
                 self.open.insert(ip, address);
                 self.server.open(listener);

@@ -24,7 +24,7 @@ use super::shutdown::{Cause, Shutdown};
 use super::signals::StopSignal;
 use super::{Executor, ServerConfig, notify, options, voltage, watchdog};
 use crate::api::{Api, MetricsHandler, watch_wear};
-use crate::config::Settings;
+use crate::config::{ListenUrl, Settings};
 use crate::http::{self, HttpServer, Listener};
 
 /// The listening sockets for clients, metrics, DNS and pigpio.
@@ -39,9 +39,10 @@ pub(super) struct Listeners {
 
 impl Listeners {
     pub(super) fn bind(settings: &Settings) -> Result<Listeners, ServeError> {
+        let clients = &settings.clients;
         Ok(Listeners {
-            clients: bind_http(&settings.clients.listen_client, settings)?,
-            metrics: bind_http(&settings.clients.listen_metrics, settings)?,
+            clients: bind_http(&clients.listen_urls, clients.is_https_open())?,
+            metrics: bind_http(&clients.listen_metrics, clients.is_metrics_https_open())?,
             dns: services::bind_dns(settings)?,
             pigpio: PigpioSockets::bind(settings)?,
             mdns: Rc::default(),
@@ -51,7 +52,7 @@ impl Listeners {
     /// Publishes the client addresses locally, so that commands on this board find the server
     /// without --endpoints. They stay published until the returned socket is dropped.
     pub(super) fn publish_addresses(&self) -> Option<UnixDatagram> {
-        let mut addresses: Vec<SocketAddr> = self.clients.iter().map(Listener::address).collect();
+        let mut addresses: Vec<SocketAddr> = self.clients.iter().filter_map(tcp_address).collect();
         // The addresses that this board has now come first.
         addresses.sort_by_key(|address| !is_own_address(address.ip()));
 
@@ -69,7 +70,7 @@ impl Listeners {
 
     /// The addresses of the HTTP and DNS listeners, which this board may not have yet.
     pub(super) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        self.http().map(Listener::address).chain(self.dns.iter().map(DnsSockets::address))
+        self.http().filter_map(tcp_address).chain(self.dns.iter().map(DnsSockets::address))
     }
 
     /// The listeners that speak HTTP.
@@ -89,7 +90,7 @@ impl Listeners {
         started_at: Instant,
     ) {
         let settings = config.settings.get();
-        let urls = client_urls(&self.clients, &settings);
+        let urls = client_urls(&self.clients);
         let status = Rc::new(ServiceStatus::new(member.clone()));
 
         let api = Api::new(member.clone(), options::api_options(&settings));
@@ -160,7 +161,7 @@ impl HttpTasks {
     fn spawn(
         client_listeners: Vec<Listener>,
         metrics_listeners: Vec<Listener>,
-        cert: Option<ProvidedCert>,
+        mut cert: Option<ProvidedCert>,
         api: &Rc<Api>,
         member: &Member,
         settings: &Settings,
@@ -168,11 +169,13 @@ impl HttpTasks {
     ) -> HttpTasks {
         let stop = StopSignal::new();
         let slot = http::CertificateSlot::default();
+        if let Some(cert) = &mut cert {
+            cert.install(&slot);
+        }
 
-        // Both servers share the traffic counters, but only the client server accepts TLS.
+        // Both servers share the traffic counters and the certificate.
         let client_options = options::http_options(settings, Some(slot.clone()));
-        let traffic = client_options.traffic.clone();
-        let metrics_options = http::Options { traffic, ..options::http_options(settings, None) };
+        let metrics_options = client_options.clone();
 
         let server = Rc::new(HttpServer::new(client_options, api.clone(), executor.clone()));
         let https = https::serve(member.clone(), server.clone(), slot, cert, settings.clone());
@@ -193,23 +196,26 @@ impl HttpTasks {
     }
 }
 
-fn bind_http(addresses: &[SocketAddr], settings: &Settings) -> Result<Vec<Listener>, ServeError> {
+fn bind_http(urls: &[ListenUrl], is_https_open: bool) -> Result<Vec<Listener>, ServeError> {
     let mut listeners = Vec::new();
-    for address in addresses {
-        let needs_tls = settings.clients.https_only.contains(address);
-        listeners.push(Listener::bind_early(*address, needs_tls)?);
+    for url in urls {
+        let mut listener = Listener::bind_early(&url.address, url.is_tls)?;
+        listener.is_https_open = is_https_open;
+        listeners.push(listener);
     }
     Ok(listeners)
 }
 
+fn tcp_address(listener: &Listener) -> Option<SocketAddr> {
+    listener.address().tcp()
+}
+
 /// Returns the URLs of the client listeners whose addresses this board has now.
-fn client_urls(listeners: &[Listener], settings: &Settings) -> Vec<String> {
+fn client_urls(listeners: &[Listener]) -> Vec<String> {
     let mut urls = Vec::new();
-    for address in listeners.iter().map(Listener::address) {
-        if is_own_address(address.ip()) {
-            let needs_tls = settings.clients.https_only.contains(&address);
-            let scheme = if needs_tls { "https" } else { "http" };
-            urls.push(format!("{scheme}://{address}"));
+    for listener in listeners {
+        if tcp_address(listener).is_none_or(|address| is_own_address(address.ip())) {
+            urls.push(listener.url());
         }
     }
     urls

@@ -23,10 +23,12 @@ mod addresses;
 mod admission;
 mod advertise;
 mod alerts;
+mod auto_tls;
 mod bootstrap;
 #[cfg_attr(not(feature = "gpio"), path = "no_devices.rs")]
 mod devices;
 mod error;
+mod etcd_guard;
 mod foreign_data;
 mod https;
 mod listeners;
@@ -75,7 +77,7 @@ use self::shutdown::Shutdown;
 use self::startup::StartupPlan;
 use self::waiting::WaitingServer;
 use self::warnings::{plain_http_warning, startup_warnings, warn_while_auth_disabled};
-use crate::config::{Settings, Sources};
+use crate::config::{Dialect, Settings, Sources};
 
 /// The executor of the main thread, which runs the member's engine and all server tasks.
 type Executor = Rc<LocalExecutor<'static>>;
@@ -122,7 +124,10 @@ fn serve_with(config: ServerConfig) -> Result<(), ServeError> {
 
     // A service manager would restart the server every few seconds. So if only an operator can fix
     // the error, this call replaces the process with one that reports the error and waits.
-    needs_operator::reexec_to_wait(&error);
+    // etcd's units expect an exit instead, and may not restart the server after the wait.
+    if settings.dialect == Dialect::Solder {
+        needs_operator::reexec_to_wait(&error);
+    }
     Err(error)
 }
 
@@ -134,7 +139,7 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     prepare_process(settings);
 
     let sockets = Listeners::bind(settings)?;
-    let cert = ProvidedCert::load(settings)?;
+    https::check_provided_files(settings)?;
     // While this value lives, commands on this board find the server without --endpoints.
     let _published = sockets.publish_addresses();
     notify::extend_startup(START_TIMEOUT);
@@ -144,6 +149,9 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     let waiting = WaitingServer::new(&sockets, settings);
     let StartupPlan { dir_lock, mut options, board_keys, tls, listen, founding, ignored_url } =
         startup::prepare(settings, &waiting)?;
+
+    auto_tls::ensure_certificate(&settings.clients)?;
+    let cert = ProvidedCert::load(settings)?;
     if let Some(files) = &settings.clients.client_tls {
         options.https.pin = Some(https::certificate_pin(files)?);
     }

@@ -17,7 +17,7 @@ use solder_node::peer::{PeerUrl, Tls, TlsIdentity};
 use super::error::ServeError;
 use super::foreign_data::{self, DataDecision};
 use super::waiting::WaitingServer;
-use super::{bootstrap, options};
+use super::{bootstrap, etcd_guard, options};
 use crate::config::Settings;
 
 /// Everything that the member needs to run.
@@ -50,8 +50,10 @@ pub(super) fn prepare(
         );
     }
 
+    etcd_guard::check(settings)?;
+
     let options = options::member_options(settings);
-    // `network` is `None` if the settings name certificate files for peers.
+    // `network` is `None` if the settings name certificate files for peers, or --peer-auto-tls.
     let Some(network) = &settings.peers.network else {
         return prepare_static(settings, options, waiting);
     };
@@ -82,7 +84,7 @@ fn prepare_static(
         dir_lock,
         options,
         board_keys: None,
-        tls: settings.peers.peer_tls.clone().map(Tls::Files),
+        tls: settings.peers.peer_tls.clone(),
         listen: settings.peers.listen_peer.clone(),
         founding: None,
         ignored_url: None,

@@ -37,21 +37,23 @@ fn force_new_cluster_warning(settings: &Settings) -> Option<Condition> {
     Some(conditions::FORCE_NEW_CLUSTER_SET.with(details, fix))
 }
 
-/// Returns a warning if other machines can reach this board over plain HTTP.
+/// Returns a warning if other machines can reach this board over plain HTTP, or over the equally
+/// open HTTPS of `--auto-tls`.
 pub(super) fn plain_http_warning(settings: &Settings) -> Option<Condition> {
     if settings.api.discovery_only {
         return None;
     }
 
     let clients = &settings.clients;
-    let address = clients
-        .listen_client
-        .iter()
-        .find(|address| !address.ip().is_loopback() && !clients.https_only.contains(address))?;
+    let url = clients.listen_urls.iter().find(|url| {
+        let is_public = url.address.tcp().is_some_and(|address| !address.ip().is_loopback());
+        is_public && (!url.is_tls || clients.is_https_open())
+    })?;
 
+    let scheme = if url.is_tls { "https" } else { "http" };
     let details = format!(
-        "any machine that can reach http://{address} can read and change all data without a \
-         password"
+        "any machine that can reach {scheme}://{} can read and change all data without a password",
+        url.address
     );
     let fix = "remove that address from --listen-client-urls, and create an access token for each \
                machine with `solder access new NAME`";

@@ -59,7 +59,7 @@ impl Server {
         let chain = vec![params.self_signed(&key).unwrap().der().clone()];
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
         let policy =
-            solder_base::tls::ClientPolicy { requires_certificate: true, requires_tls13: false };
+            solder_base::tls::ClientPolicy { requires_certificate: true, ..Default::default() };
         let config = ServerTlsSettings { chain, key, client_authorities, policy }
             .config(FIXED_CLOCK)
             .unwrap();
@@ -102,7 +102,7 @@ impl Server {
             let opened = startup::open(member_options).unwrap();
             let (member, engine) = opened.start(None);
             let listener = Listener::bind(([127, 0, 0, 1], 0).into(), false).unwrap();
-            let address = listener.address();
+            let address = listener.address().tcp().expect("a TCP listener");
             let executor = Rc::new(LocalExecutor::new());
             let inner = executor.clone();
             let serving = executor.spawn(async move {

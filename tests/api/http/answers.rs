@@ -246,7 +246,7 @@ fn errors_about_ports_have_advice() {
     let listener = Listener::bind(([127, 0, 0, 1], 0).into(), false).expect("a free port");
     let error =
         |address| Listener::bind(address, false).err().expect("it cannot be bound").to_string();
-    let in_use = error(listener.address());
+    let in_use = error(listener.address().tcp().expect("a TCP listener"));
     assert!(in_use.starts_with(&format!("cannot listen on {}: ", listener.address())), "{in_use}");
     assert!(in_use.contains("another program") && in_use.lines().count() == 1, "{in_use}");
     assert!(

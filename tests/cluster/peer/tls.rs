@@ -72,7 +72,10 @@ impl Authority {
 
 fn with(id: u64, files: [PathBuf; 3]) -> Options {
     let [cert, key, trusted_ca] = files;
-    Options { tls: Some(Tls::Files(TlsFiles { cert, key, trusted_ca })), ..options(id) }
+    Options {
+        tls: Some(Tls::Files(TlsFiles { cert, key, trusted_ca, ..TlsFiles::default() })),
+        ..options(id)
+    }
 }
 
 /// A board that belongs to the cluster of `authority`.

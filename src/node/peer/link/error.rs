@@ -6,6 +6,7 @@ use solder_base::input::Url;
 use solder_base::types::NodeId;
 
 use crate::peer::protocol::Refusal;
+use crate::peer::tls::verifier::describe_filter_error;
 
 /// Why an attempt to connect failed.
 #[derive(Debug, derive_more::From)]
@@ -82,7 +83,7 @@ fn summarize_io_error(is_tls: bool, error: &io::Error) -> String {
         }
         kind => {
             // The error number means nothing to users.
-            let text = error.to_string();
+            let text = error_text(error);
             let text = text.split(" (os error").next().unwrap_or(&text);
 
             let is_handshake = is_tls && kind == io::ErrorKind::InvalidData;
@@ -94,6 +95,10 @@ fn summarize_io_error(is_tls: bool, error: &io::Error) -> String {
 /// Returns the error's text. Replaces rustls's message for a missing `close_notify`, which is a
 /// link to its manual.
 pub(crate) fn error_text(error: &io::Error) -> String {
+    if let Some(description) = describe_filter_error(error) {
+        return description.into();
+    }
+
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "the peer closed the connection".into(),
         _ => error.to_string(),
@@ -103,7 +108,7 @@ pub(crate) fn error_text(error: &io::Error) -> String {
 /// Describes a connection error for users, with advice.
 fn describe_io_error(url: &Url, error: &io::Error) -> String {
     let is_handshake = url.is_tls && error.kind() == io::ErrorKind::InvalidData;
-    let advice = if is_handshake {
+    let advice = if is_handshake && describe_filter_error(error).is_none() {
         ". Both boards need certificates from the same CA. With --peer-trusted-ca-file, the \
          certificates must match the names in the peer URLs. Without that flag, both boards must \
          have joined the same cluster"

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use solder_base::tls::TlsFileError;
+use solder_base::tls::{SelfSignError, TlsFileError};
 
 /// Why TLS cannot be set up for peer connections.
 #[derive(Debug, thiserror::Error)]
@@ -15,6 +15,8 @@ pub enum PeerTlsError {
     NotConfigured,
     #[error(transparent)]
     File(#[from] TlsFileError),
+    #[error(transparent)]
+    SelfSign(#[from] SelfSignError),
     #[error("no CA certificate in {path}: {error}")]
     NoCa { path: PathBuf, error: Box<rustls::Error> },
     #[error("{cert} and {key} cannot be used together: {error}")]

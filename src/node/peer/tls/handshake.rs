@@ -112,7 +112,7 @@ impl Handshaker {
     pub(crate) fn start(tls: Tls, clock: Clock) -> Result<Handshaker, PeerTlsError> {
         let key_dir = match &tls {
             Tls::Board(dir) => Some(dir.clone()),
-            Tls::Files(_) => None,
+            Tls::Files(_) | Tls::SelfSigned => None,
         };
 
         let credentials = Arc::new(Mutex::new(credentials::watch(tls, clock)?));

@@ -13,14 +13,14 @@
 //! boards have issued themselves. They do not read the board's clock.
 
 use std::io;
-use std::sync::Arc;
 
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::{ClientConfig, Error, RootCertStore, ServerConfig};
+use rustls::{AlertDescription, CertificateError, ClientConfig, Error, ServerConfig};
 use solder_base::tls::{
-    ClientVerifier, Clock, FIXED_CLOCK, ONLY_TLS13, ServerVerifier, Trust, roots, server_config,
+    CertificateFilter, CipherSuites, ClientVerifier, Clock, FIXED_CLOCK, ONLY_TLS13,
+    ServerVerifier, Trust, roots, server_config,
 };
 use solder_base::types::Bytes;
 
@@ -30,30 +30,43 @@ use super::identity::MEMBER_NAME;
 /// signature that it knows the invitation's secret (see `join_proof`).
 pub(super) const JOIN_BY_SIGNATURE: &[u8] = b"solder-join-2";
 
-/// Builds a member's configurations for accepting and for dialling. Resumption is disabled, because
-/// a resumed session would skip verification even if the certificate files have changed.
-pub(super) fn build_configs(
+/// Returns the verifiers of callers and of dialled members, for a board that has its own keys.
+pub(super) fn for_board(
+    authorities: Vec<CertificateDer<'static>>,
+) -> Result<(ClientVerifier, ServerVerifier), Error> {
+    let roots = roots(authorities)?;
+
+    // A joining board has no certificate yet.
+    let allow_anonymous = true;
+    Ok((ClientVerifier::new(roots.clone(), allow_anonymous)?, ServerVerifier::new(roots)?))
+}
+
+/// Like `for_board`, for an administrator's CA file. The file may also list members' self-signed
+/// certificates.
+pub(super) fn for_files(
+    authorities: Vec<CertificateDer<'static>>,
+    filter: CertificateFilter,
+) -> Result<(ClientVerifier, ServerVerifier), Error> {
+    let roots = roots(authorities.clone())?;
+
+    let allow_anonymous = false;
+    let callers = ClientVerifier::new(roots.clone(), allow_anonymous)?
+        .with_listed(authorities.clone())?
+        .with_filter(filter.clone());
+    let servers = ServerVerifier::new(roots)?.with_listed(authorities).with_filter(filter);
+    Ok((callers, servers))
+}
+
+/// Builds the configuration for accepting connections. Without `callers`, anyone may connect.
+pub(super) fn accepting_config(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-    authorities: Arc<RootCertStore>,
-    allow_anonymous: bool,
+    callers: Option<ClientVerifier>,
     clock: Clock,
-) -> Result<(ServerConfig, ClientConfig), Error> {
-    let caller_verifier = ClientVerifier::new(authorities.clone(), allow_anonymous)?;
+) -> Result<ServerConfig, Error> {
     // Members offer no protocol, so none is selected for them.
     let protocols = [JOIN_BY_SIGNATURE];
-    let accepting = server_config(
-        chain.clone(),
-        key.clone_key(),
-        Some(caller_verifier),
-        &protocols,
-        ONLY_TLS13,
-        clock,
-    )?;
-
-    let server_verifier = ServerVerifier::new(authorities)?;
-    let dialling = server_verifier.config(Some((chain, key)), ONLY_TLS13, clock)?;
-    Ok((accepting, dialling))
+    server_config(chain, key, callers, &protocols, CipherSuites::tls13(), clock)
 }
 
 /// Builds the configuration for a joining board, which has no certificate. The server's CA must
@@ -76,6 +89,29 @@ pub(crate) fn anonymous_client_config(fingerprint: Option<Bytes>) -> ClientConfi
 pub(crate) fn is_certificate_error(error: &io::Error) -> bool {
     let error = error.get_ref().and_then(|error| error.downcast_ref());
     matches!(error, Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented))
+}
+
+/// Explains a handshake that a `CertificateFilter` on either side has rejected. Where etcd has a
+/// message, the text starts with it.
+pub(crate) fn describe_filter_error(error: &io::Error) -> Option<&'static str> {
+    let description = match error.get_ref()?.downcast_ref()? {
+        Error::InvalidCertificate(CertificateError::Revoked) => {
+            "the peer's certificate is revoked by --peer-crl-file"
+        }
+        Error::AlertReceived(AlertDescription::CertificateRevoked) => {
+            "this board's certificate is revoked by the peer's --peer-crl-file"
+        }
+        Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure) => {
+            "client certificate authentication failed: the peer's certificate does not match \
+             --peer-cert-allowed-cn or --peer-cert-allowed-hostname"
+        }
+        Error::AlertReceived(AlertDescription::AccessDenied) => {
+            "remote error: tls: bad certificate: this board's certificate does not match the \
+             peer's --peer-cert-allowed-cn or --peer-cert-allowed-hostname"
+        }
+        _ => return None,
+    };
+    Some(description)
 }
 
 /// Checks that this is a member's certificate, as every board that trusts `ca` will.

@@ -76,7 +76,8 @@ impl Api {
 
     /// While authentication is disabled, a client needs an access token in three cases:
     ///
-    /// - It uses HTTPS without a trusted client certificate.
+    /// - It uses HTTPS without a trusted client certificate. Open HTTPS, such as that of
+    ///   `--auto-tls`, counts as plain HTTP.
     /// - It uses plain HTTP through a proxy, whose address says nothing about its clients. A public
     ///   discovery service is exempt.
     /// - It uses plain HTTP and sends a password to `/kv/`. None is required, but a wrong one must
@@ -87,7 +88,7 @@ impl Api {
         header: Option<&[u8]>,
         requester: &Requester<'_>,
     ) -> bool {
-        if requester.is_tls() {
+        if requester.is_restricted_tls() {
             return requester.client_certificate().is_none();
         }
 
@@ -263,7 +264,7 @@ fn login_required() -> ApiError {
 }
 
 /// Returns whether the route rejects unauthenticated clients up front. The monitoring endpoints are
-/// open over plain HTTP, as in etcd, but never over HTTPS.
+/// open over plain HTTP, as in etcd, but not over restricted HTTPS.
 fn needs_login(route: &Route, exchange: &Exchange<'_>) -> bool {
     match route {
         Route::Key(_)
@@ -272,7 +273,7 @@ fn needs_login(route: &Route, exchange: &Exchange<'_>) -> bool {
         | Route::SelfInfo(_)
         | Route::WebUi(_) => true,
         Route::Call(_) | Route::UnknownCall | Route::PublicWebUi(_) => false,
-        _ => exchange.is_tls(),
+        _ => exchange.requester().is_restricted_tls(),
     }
 }
 

@@ -97,7 +97,8 @@ pub(super) async fn handle(
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Closed> {
     let is_open_path = matches!(path, DiscoveryPath::Token(..)) || api.options.discovery.public;
-    let is_plain_anonymous = matches!(caller, Caller::Unauthenticated(_)) && !exchange.is_tls();
+    let is_plain_anonymous =
+        matches!(caller, Caller::Unauthenticated(_)) && !exchange.requester().is_restricted_tls();
     if is_open_path && is_plain_anonymous {
         // `None` exempts this request's writes from the store's authentication check.
         api.member.authorize(None);

@@ -1,0 +1,147 @@
+//! Which clients may use HTTPS, and with which versions and cipher suites.
+
+use std::fs;
+use std::net::TcpStream;
+
+use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
+use rustls::version::{TLS12, TLS13};
+use rustls::{CipherSuite, SupportedProtocolVersion};
+use solder_base::tls::{Trust, read_certificates};
+
+use super::pki::{Pki, ca_params, params};
+use super::requests::{get, https_status, tls};
+use crate::support::server::{Server, free_address};
+
+const CERT: &str = "--cert-file=DIR/server.crt --key-file=DIR/server.key";
+const CA: &str = "--trusted-ca-file=DIR/ca.crt";
+
+#[test]
+fn revocations_apply_to_the_next_connection_on_every_listener() {
+    let pki = Pki::new(&["server", "alice", "bob"]);
+    pki.write("crl", pki.revoke(&["bob"]).der());
+    let metrics = free_address();
+    let server = pki.serve(&format!(
+        "{CERT} {CA} --client-crl-file=DIR/crl --listen-metrics-urls=https://{metrics}"
+    ));
+
+    for address in [server.address(), metrics] {
+        assert_eq!(https_status(address, Some(pki.identity("alice"))), Some(200));
+        assert_eq!(https_status(address, Some(pki.identity("bob"))), None);
+        assert_eq!(https_status(address, None), None);
+    }
+
+    let lists = [pki.revoke(&[]).pem().unwrap(), pki.revoke(&["alice"]).pem().unwrap()];
+    for content in [&lists.concat(), "a damaged file keeps the previous list"] {
+        pki.write("crl", content);
+        assert_eq!(https_status(server.address(), Some(pki.identity("alice"))), None);
+        assert_eq!(https_status(server.address(), Some(pki.identity("bob"))), Some(200));
+    }
+}
+
+#[test]
+fn only_certificates_for_allowed_hosts_connect() {
+    let pki = Pki::new(&["server", "alice", "bob", "10.0.0.5"]);
+    let server = pki.serve(&format!("{CERT} {CA} --client-cert-allowed-hostname=alice,10.0.0.5"));
+
+    for (name, status) in [("alice", Some(200)), ("10.0.0.5", Some(200)), ("bob", None)] {
+        assert_eq!(https_status(server.address(), Some(pki.identity(name))), status, "{name}");
+    }
+    assert_eq!(https_status(server.address(), None), None);
+}
+
+#[test]
+fn a_self_signed_certificate_in_the_ca_file_connects() {
+    let pki = Pki::new(&["server"]);
+    // `openssl req -x509` marks its certificates as CAs.
+    pki.create("openssl", ca_params("openssl"), None);
+    pki.create("unlisted", ca_params("openssl"), None);
+    let leaf = pki.create("leaf", params("leaf"), None);
+    pki.create("signed-by-leaf", params("root"), Some(&leaf));
+
+    let mut expired = ca_params("expired");
+    expired.not_after = date_time_ymd(2020, 1, 1);
+    pki.create("expired", expired, None);
+
+    let mut server_only = ca_params("server-only");
+    server_only.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    pki.create("server-only", server_only, None);
+
+    let listed = ["openssl.crt", "leaf.crt", "expired.crt", "server-only.crt"];
+    pki.write("ca.crt", listed.map(|file| fs::read(pki.path(file)).unwrap()).concat());
+    let server = pki.serve(&format!("{CERT} {CA} --client-cert-auth"));
+
+    for name in ["openssl", "leaf"] {
+        assert_eq!(https_status(server.address(), Some(pki.identity(name))), Some(200), "{name}");
+    }
+    for name in ["unlisted", "signed-by-leaf", "expired", "server-only"] {
+        assert_eq!(https_status(server.address(), Some(pki.identity(name))), None, "{name}");
+    }
+}
+
+#[test]
+fn https_metrics_need_no_token_but_the_client_port_does() {
+    let pki = Pki::new(&["server"]);
+    let metrics = free_address();
+    let server = pki.serve(&format!("{CERT} --listen-metrics-urls=https://{metrics}"));
+
+    assert_eq!(https_status(metrics, None), Some(200));
+    assert_eq!(get(TcpStream::connect(metrics).unwrap(), "/metrics", ""), Some(400));
+    assert_eq!(https_status(server.address(), None), Some(401));
+}
+
+#[test]
+fn auto_tls_keeps_its_certificate_while_it_is_usable() {
+    let mut server = Server::with(&["--auto-tls"]);
+    let dir = server.data_dir().join("fixtures/client");
+    let trust = Trust::Authorities(read_certificates(&dir.join("cert.pem")).unwrap());
+
+    server.kill();
+    server.start();
+    let stream = tls(TcpStream::connect(server.address()).unwrap(), trust.config(None).unwrap());
+    assert_eq!(get(stream, "/kv/missing", ""), Some(404));
+
+    // A power cut has interrupted a renewal.
+    server.kill();
+    fs::write(dir.join("key.pem"), rcgen::KeyPair::generate().unwrap().serialize_pem()).unwrap();
+    server.start();
+    assert_eq!(https_status(server.address(), None), Some(200));
+}
+
+#[test]
+fn auto_tls_enforces_a_ca_file() {
+    let pki = Pki::new(&["alice"]);
+    let server = pki.serve(&format!("--auto-tls {CA}"));
+
+    assert_eq!(https_status(server.address(), Some(pki.identity("alice"))), Some(200));
+    assert_eq!(https_status(server.address(), None), Some(401));
+}
+
+type Versions = &'static [&'static SupportedProtocolVersion];
+
+fn negotiated_suite(server: &Server, versions: Versions) -> Option<CipherSuite> {
+    let config = Trust::Any.config_with(None, versions).unwrap();
+    let mut stream = tls(TcpStream::connect(server.address()).unwrap(), config);
+    get(&mut stream, "/version", "")?;
+    Some(stream.conn.negotiated_cipher_suite()?.suite())
+}
+
+#[test]
+fn versions_and_cipher_suites_are_restricted() {
+    const ONLY_TLS12: Versions = &[&TLS12];
+    const ONLY_TLS13: Versions = &[&TLS13];
+
+    let suites = "--cipher-suites=TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305,TLS_RSA_WITH_RC4_128_SHA";
+    let chacha = Some(CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256);
+
+    let server = Server::with(&["--auto-tls", suites]);
+    assert_eq!(negotiated_suite(&server, ONLY_TLS12), chacha);
+    assert!(negotiated_suite(&server, ONLY_TLS13).is_some());
+
+    let server = Server::with(&["--auto-tls", suites, "--tls-max-version=TLS1.2"]);
+    assert_eq!(negotiated_suite(&server, rustls::ALL_VERSIONS), chacha);
+    assert_eq!(negotiated_suite(&server, ONLY_TLS13), None);
+
+    let server = Server::with(&["--auto-tls", "--cipher-suites=TLS_AES_128_GCM_SHA256"]);
+    assert_eq!(negotiated_suite(&server, ONLY_TLS12), None);
+    assert_eq!(negotiated_suite(&server, ONLY_TLS13), Some(CipherSuite::TLS13_AES_128_GCM_SHA256));
+}

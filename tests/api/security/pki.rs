@@ -1,0 +1,130 @@
+//! A directory with a CA, which issues and revokes the certificates of a test.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationList,
+    CertificateRevocationListParams, DnType, IsCa, Issuer, KeyIdMethod, KeyPair, RevokedCertParams,
+    SerialNumber, date_time_ymd,
+};
+use solder_base::tls::{ClientCertificate, read_certificates, read_private_key};
+use tempfile::TempDir;
+
+use crate::support::server::Server;
+
+pub(super) type Signer = Issuer<'static, KeyPair>;
+
+/// The certificate for NAME is in `NAME.crt`, and its key in `NAME.key`. The CA's name is `ca`.
+pub(super) struct Pki {
+    dir: TempDir,
+    ca: Signer,
+}
+
+/// Describes a certificate whose common name, host name and serial number are all `name`.
+pub(super) fn params(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.serial_number = Some(SerialNumber::from_slice(name.as_bytes()));
+    params
+}
+
+pub(super) fn ca_params(name: &str) -> CertificateParams {
+    let mut params = params(name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params
+}
+
+fn create(dir: &Path, name: &str, params: CertificateParams, signer: Option<&Signer>) -> Signer {
+    let key = KeyPair::generate().unwrap();
+    let certificate = match signer {
+        Some(signer) => params.signed_by(&key, signer),
+        None => params.self_signed(&key),
+    };
+
+    fs::write(dir.join(format!("{name}.crt")), certificate.unwrap().pem()).unwrap();
+    fs::write(dir.join(format!("{name}.key")), key.serialize_pem()).unwrap();
+    Issuer::new(params, key)
+}
+
+impl Pki {
+    /// Creates the CA, and a certificate for each name.
+    pub(super) fn new(names: &[&str]) -> Pki {
+        let dir = TempDir::new().unwrap();
+        let ca = create(dir.path(), "ca", ca_params("ca"), None);
+
+        let pki = Pki { dir, ca };
+        for name in names {
+            pki.issue(name, params(name));
+        }
+        pki
+    }
+
+    pub(super) fn issue(&self, name: &str, params: CertificateParams) {
+        create(self.dir.path(), name, params, Some(&self.ca));
+    }
+
+    /// Creates a certificate that the CA has not signed. Without `signer`, it is self-signed.
+    pub(super) fn create(
+        &self,
+        name: &str,
+        params: CertificateParams,
+        signer: Option<&Signer>,
+    ) -> Signer {
+        create(self.dir.path(), name, params, signer)
+    }
+
+    /// Returns a revocation list that is overdue for an update.
+    pub(super) fn revoke(&self, names: &[&str]) -> CertificateRevocationList {
+        let revoked = names.iter().map(|name| RevokedCertParams {
+            serial_number: SerialNumber::from_slice(name.as_bytes()),
+            revocation_time: date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        });
+
+        let params = CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(2021, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: revoked.collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        params.signed_by(&self.ca).unwrap()
+    }
+
+    pub(super) fn path(&self, file: &str) -> PathBuf {
+        self.dir.path().join(file)
+    }
+
+    pub(super) fn write(&self, file: &str, content: impl AsRef<[u8]>) {
+        fs::write(self.path(file), content).unwrap();
+    }
+
+    pub(super) fn identity(&self, name: &str) -> ClientCertificate {
+        let chain = read_certificates(&self.path(&format!("{name}.crt"))).unwrap();
+        let key = read_private_key(&self.path(&format!("{name}.key"))).unwrap();
+        (chain, key)
+    }
+
+    /// Splits flags at spaces, and replaces `DIR` with this directory.
+    pub(super) fn flags(&self, line: &str) -> Vec<String> {
+        let dir = self.dir.path().to_str().unwrap();
+        line.split_whitespace().map(|flag| flag.replace("DIR", dir)).collect()
+    }
+
+    /// Starts a server. Its address accepts both HTTP and HTTPS.
+    pub(super) fn serve(&self, line: &str) -> Server {
+        let flags = self.flags(line);
+        Server::with(&flags.iter().map(String::as_str).collect::<Vec<_>>())
+    }
+
+    /// Returns the log of a server that must refuse to start.
+    pub(super) fn startup_error(&self, line: &str) -> String {
+        let home = TempDir::new().unwrap();
+        let flags = self.flags(line);
+        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+        Server::stopped(home.path(), &flags).try_start().expect_err(line)
+    }
+}

@@ -1,0 +1,41 @@
+//! Clients on unix sockets, and the sockets' files.
+
+use std::fs;
+use std::os::unix::net::UnixStream;
+
+use solder_base::tls::Trust;
+
+use super::pki::Pki;
+use super::requests::{get, tls};
+
+#[test]
+fn serves_unix_sockets_after_a_crash_and_removes_them_at_exit() {
+    let pki = Pki::new(&[]);
+    let mut server = pki.serve("--auto-tls --listen-client-http-urls=unix://DIR/a,unixs://DIR/b");
+    server.kill();
+    server.start();
+
+    let connect = |file| UnixStream::connect(pki.path(file)).unwrap();
+    assert_eq!(get(connect("a"), "/version", ""), Some(200));
+    assert_eq!(get(connect("b"), "/version", ""), Some(400));
+    let secured = tls(connect("b"), Trust::Any.config(None).unwrap());
+    assert_eq!(get(secured, "/version", ""), Some(200));
+
+    assert!(server.terminate().success());
+    assert!(!pki.path("a").exists());
+}
+
+#[test]
+fn never_replaces_a_live_socket_or_another_file() {
+    let pki = Pki::new(&[]);
+    pki.write("notes", "important");
+    let _server = pki.serve("--listen-client-http-urls=unix://DIR/live");
+
+    for file in ["live", "notes"] {
+        let log = pki.startup_error(&format!("--listen-client-http-urls=unix://DIR/{file}"));
+        assert!(log.contains("another server or file uses this path"), "{log}");
+    }
+
+    assert_eq!(get(UnixStream::connect(pki.path("live")).unwrap(), "/version", ""), Some(200));
+    assert_eq!(fs::read_to_string(pki.path("notes")).unwrap(), "important");
+}
