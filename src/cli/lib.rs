@@ -14,7 +14,7 @@
 //!
 //! Results go to standard output, and an error is one line on standard error. Exit statuses follow
 //! etcdctl (see `Status`). A command line that cannot be parsed exits with 2, or with 1 in etcdctl
-//! mode, which is when the binary is invoked as `etcdctl`.
+//! mode, which is when the binary is invoked as `etcdctl`. Invoked as `etcd`, it runs the server.
 
 #[macro_use]
 mod output;
@@ -30,7 +30,7 @@ use std::sync::OnceLock;
 use clap::error::ContextKind;
 use clap::{CommandFactory as _, Parser, Subcommand};
 use solder_base::logging::hide_secrets;
-use solder_server::config;
+use solder_server::config::{self, Dialect};
 
 use self::commands::client;
 use self::commands::cluster::{discovery, join, login, restore, snapshot};
@@ -38,7 +38,7 @@ use self::commands::cluster::{discovery, join, login, restore, snapshot};
 use self::commands::edge::gpio::{fail_safe, run_device};
 use self::commands::edge::singleton;
 pub use self::commands::keys::txn::{ParseTxnError, parse as parse_txn};
-use self::commands::server::{check_config, copy_config, reload, serve, wal};
+use self::commands::server::{as_etcd, check_config, copy_config, reload, serve, wal};
 use self::commands::tools::demo;
 // The other modules import the most common of these items from here, as in
 // `use crate::{Output, Session, go}`.
@@ -46,6 +46,7 @@ use self::output::print::{Format, Response};
 use self::output::progress::Progress;
 use self::output::{Output, go, help, print_line, progress};
 use self::support::error::{CliError, CliResult, Status};
+pub use self::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
 use self::support::session::{GlobalArgs, Session, os_bytes};
 use self::support::{argument_file, child, flags, store, values, verbs};
 
@@ -165,12 +166,21 @@ pub fn main(commit: Option<&'static str>) -> ExitCode {
 
 fn parse_and_run() -> CliResult {
     let name = std::env::args_os().next().unwrap_or_default();
-    let as_etcdctl = Path::new(&name).file_name().is_some_and(|name| name == "etcdctl");
+    let name = Path::new(&name).file_name().unwrap_or_default();
+    let as_etcdctl = name == "etcdctl";
+    let dialect = if name == "etcd" { Dialect::Etcd } else { Dialect::Solder };
+
+    let mut args = argument_file::expand(std::env::args_os().collect())?;
+    if dialect == Dialect::Etcd {
+        if as_etcd::asks_for_version(&args) {
+            as_etcd::print_version(COMMIT.get().copied().flatten());
+            return Ok(());
+        }
+        as_etcd::imply_serve(&mut args);
+    }
 
     let command = values::use_config_parsers(command(as_etcdctl));
-    // Rewrite what clap would not accept: `@FILE`, typographic dashes, Go's `-flag` and
-    // `--switch=true`.
-    let args = argument_file::expand(std::env::args_os().collect())?;
+    // Rewrite what clap would not accept: typographic dashes, Go's `-flag` and `--switch=true`.
     let args = flags::normalize_dashes(args.into_iter(), &command);
     let args = config::normalize_args(args).into_iter().skip(1);
     let args = flags::normalize_switches(args, &command);
@@ -181,7 +191,7 @@ fn parse_and_run() -> CliResult {
         client::run(parsed.command, parsed.globals, as_etcdctl)
     } else {
         // `BadConnection` is used only for its value, exit status 2.
-        run(parse(command, args, Status::BadConnection)?)
+        run(parse(command, args, Status::BadConnection)?, dialect)
     }
 }
 
@@ -234,9 +244,9 @@ fn hide_global_flags(mut command: clap::Command) -> clap::Command {
 }
 
 /// Runs a command outside etcdctl mode. `CliError::daemon` gives an error the prefix `solder:`.
-fn run(args: Cli) -> CliResult {
+fn run(args: Cli, dialect: Dialect) -> CliResult {
     match args.command {
-        Command::Serve(flags) => serve::run(&flags).map_err(CliError::daemon),
+        Command::Serve(flags) => serve::run(&flags.with_dialect(dialect)).map_err(CliError::daemon),
         Command::Join(args) => join::run(args),
         Command::Backup(mut save_args) => {
             save_args.is_backup = true;
@@ -249,7 +259,7 @@ fn run(args: Cli) -> CliResult {
         Command::Logout => login::logout(),
         Command::Reload => reload::run(),
         Command::CopyConfig(args) => copy_config::run(&args).map_err(CliError::daemon),
-        Command::CheckConfig(args) => check_config::run(args).map_err(CliError::daemon),
+        Command::CheckConfig(args) => check_config::run(args, dialect).map_err(CliError::daemon),
         #[cfg(feature = "gpio")]
         Command::RunDevice(args) => run_device::run(&args),
         #[cfg(feature = "gpio")]

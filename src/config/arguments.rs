@@ -6,10 +6,21 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use serde::{Deserialize, Serialize};
 use solder_base::input;
 use solder_node::join::JoinUrl;
 
 use crate::{Handling, KEYS, Key};
+
+/// Whose conventions the server follows. The name of the executable decides.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Dialect {
+    #[default]
+    Solder,
+    /// `ETCD_` variables apply, the config file overrides flags, an empty value selects the
+    /// default, and the default name and data directory are etcd's.
+    Etcd,
+}
 
 /// The flags that were given, as written. Flatten it into a command that takes settings.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +29,7 @@ pub struct Flags {
     pub(crate) values: BTreeMap<&'static str, String>,
     /// The process is a standalone discovery service instead of a member.
     pub(crate) discovery_only: bool,
+    pub(crate) dialect: Dialect,
 }
 
 impl Flags {
@@ -32,7 +44,11 @@ impl Flags {
             }
         }
 
-        Flags { values, discovery_only: false }
+        Flags { values, ..Flags::default() }
+    }
+
+    pub fn with_dialect(self, dialect: Dialect) -> Flags {
+        Flags { dialect, ..self }
     }
 
     /// Sets `--config-file`.

@@ -11,7 +11,7 @@ use solder_node::join::JoinUrl;
 use crate::error::{ConfigError, ValueError};
 use crate::member::validate_name;
 use crate::reader::SettingsReader;
-use crate::{ClusterSettings, HostInfo, Origin};
+use crate::{ClusterSettings, HostInfo, Origin, variables};
 
 pub(crate) fn settings(
     reader: &mut SettingsReader<'_>,
@@ -41,6 +41,7 @@ pub(crate) fn settings(
         force_new_cluster_source,
         cluster_token: reader.text("initial-cluster-token"),
         strict_reconfig_check: reader.parse_bool("strict-reconfig-check")?,
+        dropped_variables: variables::dropped(reader.raw, reader.host),
     })
 }
 

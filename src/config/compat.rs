@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::Dialect;
 use crate::member::DEFAULT_NAME;
 use crate::reader::SettingsReader;
 
@@ -39,6 +40,14 @@ fn legacy_candidates(reader: &SettingsReader<'_>, name: &str) -> Vec<String> {
     let raw = reader.raw;
     if reader.is_explicit("data-dir") {
         return vec![raw.value("data-dir").as_written];
+    }
+
+    // Older versions used Solder's default directories under any name.
+    if raw.dialect == Dialect::Etcd
+        && let Some(directory) = reader.host.systemd_directory("STATE_DIRECTORY")
+        && has_data(directory)
+    {
+        return vec![directory.display().to_string()];
     }
 
     // The systemd unit sets both variables. It must not adopt a store that someone created in `/`.

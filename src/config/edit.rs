@@ -13,20 +13,25 @@ pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, FileE
     let existing_line = entries.iter().find(|entry| sets_key(entry, key)).map(|entry| entry.line);
 
     let text = input::decode_text(file)?;
-    let setting = format!("{key} = {}", toml::Value::from(value));
-    let mut lines: Vec<&str> = text.lines().collect();
-    match existing_line {
-        Some(line) => lines[line - 1] = &setting,
-        None => lines.insert(insertion_index(&lines, key), &setting),
-    }
-    let edited = lines.join("\n") + "\n";
 
-    // If the old value had several lines, only the first has been replaced.
-    if !changes_only_key(&entries, &edited, key, value) {
-        let line = existing_line.unwrap_or(lines.len());
-        return Err(LineError::NotEditable { key: key.into() }.at(line));
+    // Only simple YAML can be mixed with a line of TOML.
+    for separator in [" = ", ": "] {
+        let setting = format!("{key}{separator}{}", toml::Value::from(value));
+        let mut lines: Vec<&str> = text.lines().collect();
+        match existing_line {
+            Some(line) => lines[line - 1] = &setting,
+            None => lines.insert(insertion_index(&lines, key), &setting),
+        }
+
+        // If the old value had several lines, only the first has been replaced.
+        let edited = lines.join("\n") + "\n";
+        if changes_only_key(&entries, &edited, key, value) {
+            return Ok(edited);
+        }
     }
-    Ok(edited)
+
+    let line = existing_line.unwrap_or(text.lines().count() + 1);
+    Err(LineError::NotEditable { key: key.into() }.at(line))
 }
 
 /// Returns true if `entry` is the top-level setting `key`.

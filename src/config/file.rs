@@ -13,8 +13,7 @@
 //!
 //! The parser is lenient about missing or typographic quotation marks, so `name = door` works too.
 //!
-//! A file that is not valid TOML is rewritten by `repair.rs` and parsed again. This also accepts
-//! etcd's YAML format.
+//! `format.rs` decides how to read a file that is not valid TOML, such as etcd's YAML file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,8 +23,9 @@ use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
 use crate::error::{ConfigError, TableError};
-use crate::repair;
+use crate::format;
 use crate::suggest::Hint;
+use crate::yaml::YamlError;
 
 /// What is wrong with the content of a config file, or of a board profile (a file of default
 /// settings for a kind of board).
@@ -57,6 +57,10 @@ pub enum LineError {
     /// `message` comes from the TOML parser.
     #[error("{message}. Example: {example}")]
     Syntax { message: String, example: &'static str },
+    #[error(transparent)]
+    Yaml(YamlError),
+    #[error("unknown section `{name}`{hint}")]
+    UnknownSection { name: String, hint: Hint },
     #[error("this key is already set above")]
     DuplicateKey,
     #[error("`{key}` is already set on line {first_line}")]
@@ -211,16 +215,13 @@ impl Section<'_> {
 /// Parses a file into entries, in file order.
 pub(crate) fn parse_entries(file: &[u8]) -> Result<Vec<FileEntry>, FileError> {
     let file = input::decode_text(file)?;
-    let entries = match parse_toml(&file) {
-        Ok(entries) => entries,
-        Err(_) => parse_toml(&repair::to_toml(&file))?,
-    };
+    let entries = format::parse(&file)?;
 
     reject_duplicate_keys(&entries)?;
     Ok(entries)
 }
 
-/// Rejects keys that differ only in case. The TOML parser has already rejected identical keys.
+/// Rejects repeated keys, ignoring case.
 fn reject_duplicate_keys(entries: &[FileEntry]) -> Result<(), FileError> {
     let mut lines_by_key = BTreeMap::new();
     for FileEntry { table, key, line, .. } in entries {
@@ -234,7 +235,7 @@ fn reject_duplicate_keys(entries: &[FileEntry]) -> Result<(), FileError> {
 }
 
 /// Parses strict TOML into entries.
-fn parse_toml(file: &str) -> Result<Vec<FileEntry>, FileError> {
+pub(crate) fn parse_toml(file: &str) -> Result<Vec<FileEntry>, FileError> {
     let document = DeTable::parse(file).map_err(|error| syntax_error(file, &error))?;
 
     let mut entries = Vec::new();

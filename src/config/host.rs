@@ -12,6 +12,7 @@ use solder_base::input::{self, PathError};
 
 use crate::error::ConfigError;
 use crate::quota::DiskSpace;
+use crate::variables::etcd_key;
 
 /// The unit of a file's block count in `stat`, whatever the block size of the file system.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -69,8 +70,10 @@ fn environment() -> Result<BTreeMap<String, String>, ConfigError> {
     for (name, value) in env::vars_os() {
         let Ok(name) = name.into_string() else { continue };
 
-        if name.starts_with("ETCD_") {
-            // These variables only cause a warning, so their values are not needed.
+        if etcd_key(&name).is_some() {
+            variables.insert(name, value.to_string_lossy().into_owned());
+        } else if name.starts_with("ETCD_") {
+            // A warning needs only the name. The value may be another program's password.
             variables.insert(name, String::new());
         } else if affects_settings(&name) {
             let Ok(value) = value.into_string() else {

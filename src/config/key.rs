@@ -136,6 +136,11 @@ impl Key {
         self.spec().is_some_and(|spec| spec.in_profiles)
     }
 
+    /// Returns true if the value is a duration without a unit of its own, such as milliseconds.
+    pub(crate) fn is_duration(&self) -> bool {
+        self.spec().is_some_and(|spec| spec.value_name == "DURATION")
+    }
+
     pub(crate) fn needs_restart(&self) -> bool {
         self.spec().is_some_and(|spec| !spec.reloadable)
     }

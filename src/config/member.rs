@@ -4,9 +4,9 @@
 
 use std::path::PathBuf;
 
-use crate::compat;
 use crate::error::{ConfigError, ValueError};
 use crate::reader::SettingsReader;
+use crate::{Dialect, compat};
 
 /// etcd's default.
 pub(crate) const DEFAULT_NAME: &str = "default";
@@ -25,12 +25,13 @@ pub(crate) fn name(reader: &mut SettingsReader<'_>) -> Result<String, ConfigErro
 }
 
 /// Returns the host name without its domain. Returns etcd's default if the host name is not a valid
-/// name, or if --initial-cluster is set.
+/// name, if --initial-cluster is set, or under the name `etcd`.
 fn default_name(reader: &mut SettingsReader<'_>) -> String {
     let hostname = reader.host.hostname.split('.').next().unwrap_or_default();
     let is_usable = !hostname.is_empty() && validate_name(hostname).is_ok();
 
-    if is_usable && !reader.is_explicit("initial-cluster") {
+    if is_usable && !reader.is_explicit("initial-cluster") && reader.raw.dialect == Dialect::Solder
+    {
         reader.record_derived("name", hostname, "host name");
         hostname.to_owned()
     } else {
@@ -55,6 +56,8 @@ pub(crate) fn data_dir(
 ) -> Result<PathBuf, ConfigError> {
     let configured = if reader.is_explicit("data-dir") {
         explicit_data_dir(reader)?
+    } else if reader.raw.dialect == Dialect::Etcd {
+        etcd_data_dir(reader, name)
     } else {
         default_data_dir(reader, name)
     };
@@ -79,6 +82,13 @@ fn explicit_data_dir(reader: &mut SettingsReader<'_>) -> Result<PathBuf, ConfigE
 
     reader.record("data-dir", path.display().to_string());
     Ok(path)
+}
+
+/// Returns etcd's default, so that the server does not overlook etcd's data.
+fn etcd_data_dir(reader: &mut SettingsReader<'_>, name: &str) -> PathBuf {
+    let path = reader.host.current_dir.join(format!("{name}.etcd"));
+    reader.record_derived("data-dir", path.display().to_string(), "default");
+    path
 }
 
 /// Returns systemd's `STATE_DIRECTORY`, or else a directory in the current directory.

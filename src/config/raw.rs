@@ -9,8 +9,10 @@ use solder_base::input;
 use crate::error::{ConfigError, ValueError};
 use crate::file::{FileEntry, FileError, LineError, Section, TableKind};
 use crate::sources::ConfigFile;
-use crate::suggest::{Hint, nearest};
-use crate::{Flags, HostInfo, KEYS, Key, Origin, Profile, definitions, drop_ins};
+use crate::suggest::Hint;
+use crate::{
+    Dialect, Flags, HostInfo, KEYS, Key, Origin, Profile, definitions, drop_ins, variables,
+};
 
 /// The defaults that differ for a standalone discovery service. It serves other boards, has no
 /// peers, and needs no history.
@@ -42,6 +44,7 @@ pub(crate) struct RawSettings {
     values: BTreeMap<&'static str, RawValue>,
     /// The settings are for a standalone discovery service.
     pub(crate) discovery_only: bool,
+    pub(crate) dialect: Dialect,
     pub(crate) profile: Option<Profile>,
     /// Each config file, with the entries of its device and service tables.
     pub(crate) tables: Vec<(PathBuf, Vec<FileEntry>)>,
@@ -58,7 +61,8 @@ impl RawSettings {
     ) -> Result<RawSettings, ConfigError> {
         let mut raw = RawSettings {
             discovery_only: flags.discovery_only,
-            warnings: variable_warnings(host),
+            dialect: flags.dialect,
+            warnings: variables::warnings(flags, host),
             ..RawSettings::default()
         };
 
@@ -71,8 +75,17 @@ impl RawSettings {
         }
         definitions::reject_duplicates(&defined)?;
 
-        // Flags and variables override the file.
-        raw.values.extend(RawSettings::from_flags_and_env(flags, host));
+        // Flags and variables override the file, unless it is etcd's.
+        let has_etcd_file = variables::has_etcd_file(flags, host);
+        for (key, value) in RawSettings::from_flags_and_env(flags, host) {
+            if has_etcd_file && raw.values.contains_key(key) {
+                raw.warnings.push(format!("{} is ignored: the config file sets it", value.source));
+            } else {
+                raw.values.insert(key, value);
+            }
+        }
+
+        variables::check_encoding(&raw)?;
         Ok(raw)
     }
 
@@ -83,8 +96,7 @@ impl RawSettings {
     ) -> BTreeMap<&'static str, RawValue> {
         let mut overrides = BTreeMap::new();
         for key in KEYS {
-            for name in key.names() {
-                let variable = Key::env_name(name);
+            for variable in variables::names(key, flags, host) {
                 let Some(text) = host.environment.get(&variable) else { continue };
 
                 // As in etcd, an empty variable is ignored.
@@ -95,7 +107,9 @@ impl RawSettings {
             }
 
             for name in key.names() {
-                if let Some(text) = flags.values.get(name) {
+                if let Some(text) = flags.values.get(name)
+                    && !is_unset(key, text, flags.dialect)
+                {
                     overrides.insert(key.name, RawValue::new(text, Origin::Flag { name }));
                 }
             }
@@ -114,6 +128,10 @@ impl RawSettings {
             };
             if key.name == "config-file" {
                 return Err(LineError::NestedConfigFile.at(line));
+            }
+
+            if is_unset(key, &text, self.dialect) {
+                continue;
             }
 
             let source = Origin::File { path: path.to_owned(), line };
@@ -205,6 +223,11 @@ impl RawSettings {
     }
 }
 
+/// etcd replaces an empty value with the default. But it derives IDs from an empty cluster token.
+fn is_unset(key: &Key, text: &str, dialect: Dialect) -> bool {
+    dialect == Dialect::Etcd && text.is_empty() && key.name != "initial-cluster-token"
+}
+
 /// The file from the flag or variable; else the one in systemd's ConfigurationDirectory, which may
 /// not exist.
 pub(crate) fn config_path(flags: &Flags, host: &HostInfo) -> Result<Option<PathBuf>, ConfigError> {
@@ -221,38 +244,4 @@ pub(crate) fn config_path(flags: &Flags, host: &HostInfo) -> Result<Option<PathB
         Ok(path) => Ok(Some(path)),
         Err(error) => Err(ConfigError::setting("config-file", source.clone(), error)),
     }
-}
-
-/// Warns about `SOLDER_` variables that look misspelled. This is not an error, because other
-/// programs may use them. Also warns about `ETCD_` variables, which Solder ignores, and names the
-/// `SOLDER_` equivalent of each.
-fn variable_warnings(host: &HostInfo) -> Vec<String> {
-    let known: Vec<String> = KEYS.iter().flat_map(Key::names).map(Key::env_name).collect();
-    let mut warnings = Vec::new();
-
-    for name in host.environment.keys() {
-        if !known.contains(name)
-            && let Some(suffix) = nearest_variable_suffix(name, &known)
-        {
-            warnings.push(format!("{name} is unknown: did you mean SOLDER_{suffix}?"));
-        }
-    }
-
-    for name in host.environment.keys() {
-        let Some(suffix) = name.strip_prefix("ETCD_") else { continue };
-        let equivalent = format!("SOLDER_{suffix}");
-        if known.contains(&equivalent) {
-            warnings.push(format!("{name} is ignored. Use {equivalent} instead"));
-        }
-    }
-    warnings
-}
-
-/// Finds a known variable that is similar to `name`. Compares and returns only the part after
-/// `SOLDER_`, because the common prefix would make any two short names look similar.
-fn nearest_variable_suffix<'a>(name: &str, known: &'a [String]) -> Option<&'a str> {
-    let name = name.to_ascii_uppercase();
-    let suffix = name.strip_prefix("SOLDER_")?;
-    let known_suffixes = known.iter().filter_map(|name| name.strip_prefix("SOLDER_"));
-    nearest(suffix, known_suffixes)
 }

@@ -10,14 +10,14 @@ use toml::Value;
 use toml::de::DeTable;
 
 use crate::file::TableKind;
-use crate::yaml;
+use crate::flatten::flatten;
 
 const COMMENT_MARKERS: [&str; 3] = ["#", ";", "//"];
 
 /// Rewrites `file` as TOML, as far as that is possible. It may be in etcd's YAML format, so nested
 /// YAML keys are first moved to the top level.
 pub(crate) fn to_toml(file: &str) -> String {
-    let lines = yaml::flatten(file);
+    let lines = flatten(file);
     let repaired: Vec<_> = lines.iter().map(|line| repair_line(line)).collect();
     repaired.join("\n")
 }

@@ -21,12 +21,14 @@ use solder_edge::services::ServiceSettings;
 use crate::error::ConfigError;
 use crate::file::{self, FileEntry};
 use crate::raw::{self, RawSettings};
-use crate::{Flags, HostInfo, KEYS, Key, Settings, drop_ins, resolve};
+use crate::{Dialect, Flags, HostInfo, KEYS, Key, Settings, drop_ins, resolve};
 
 /// Everything that a server was configured with. The serialized form must stay compatible: after an
 /// upgrade, the new version reads what the old version has written.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sources {
+    #[serde(default)]
+    dialect: Dialect,
     flags: BTreeMap<String, String>,
     environment: BTreeMap<String, String>,
     current_dir: PathBuf,
@@ -81,9 +83,10 @@ impl Sources {
             None => read_files(flags, host)?,
         };
 
-        let flags = flags.values.iter().map(|(name, text)| (name.to_string(), text.clone()));
+        let values = flags.values.iter().map(|(name, text)| (name.to_string(), text.clone()));
         Ok(Sources {
-            flags: flags.collect(),
+            dialect: flags.dialect,
+            flags: values.collect(),
             environment: host.environment.clone(),
             current_dir: host.current_dir.clone(),
             config_path,
@@ -218,6 +221,7 @@ impl Sources {
     fn flags(&self) -> Flags {
         let names = KEYS.iter().flat_map(Key::names);
         Flags::from_pairs(names.map(|name| (name, self.flags.get(name).cloned())))
+            .with_dialect(self.dialect)
     }
 
     /// Describes this machine, with the server's environment and current directory.

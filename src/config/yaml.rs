@@ -1,100 +1,251 @@
-//! Accepts etcd's YAML config file by rewriting the few constructs in it that TOML lacks.
+//! Reads etcd's YAML config file: a mapping of settings, some of which are in *sections*.
 //!
 //! ```yaml
-//! name: kitchen                  # repair.rs converts this
+//! name: kitchen
 //! wal-dir:                       # not set
-//! peer-transport-security:
+//! peer-transport-security:       # a section
 //!   cert-file: /etc/peer.crt     # --peer-cert-file
-//! log-outputs: [stderr]
+//! log-outputs:                   # --log-outputs=stderr,stdout
+//!   - stderr
+//!   - stdout
 //! ```
+//!
+//! Scalars keep their text, because each setting has its own parser. Sections and lists cannot
+//! nest, which bounds both the recursion and the expansion of aliases.
 
-use std::borrow::Cow;
-use std::str::Lines;
+use std::collections::BTreeMap;
 
-use solder_base::input;
-use toml::Value;
+use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 
-/// Returns the file's lines with nested keys moved to the top level. The number of lines stays the
-/// same, to keep line numbers in errors correct.
-pub(crate) fn flatten(file: &str) -> Vec<Cow<'_, str>> {
-    let mut flattened = Vec::new();
-    let mut prefix = None;
+use crate::Key;
+use crate::file::{FileEntry, FileError, LineError};
+use crate::suggest::Hint;
 
-    let mut lines = file.lines();
-    while let Some(line) = lines.next() {
-        // A top-level line ends the current section, and may begin another.
-        let is_top_level = !is_indented(line) && !line.is_empty() && !line.starts_with('#');
-        if is_top_level {
-            prefix = key_without_value(line).and_then(section_prefix);
+const CLIENT_SECTION: &str = "client-transport-security";
+const PEER_SECTION: &str = "peer-transport-security";
+
+/// Each section, with the prefix that turns its keys into flag names.
+const SECTIONS: [(&str, &str); 3] =
+    [(CLIENT_SECTION, ""), (PEER_SECTION, "peer-"), ("socket-options", "socket-")];
+
+/// `<<: *other` copies the keys of another section.
+const MERGE_KEY: &str = "<<";
+
+pub(crate) const NULL_WORDS: [&str; 4] = ["~", "null", "Null", "NULL"];
+
+/// As seconds, this would be more than 11 days. As nanoseconds, it is one millisecond.
+const NANOSECONDS_MIN: u64 = 1_000_000;
+
+#[derive(Debug, thiserror::Error)]
+pub enum YamlError {
+    /// The text comes from the YAML parser.
+    #[error("invalid YAML: {0}")]
+    Syntax(String),
+    #[error("expected a setting. Example: name: kitchen")]
+    ExpectedSetting,
+    #[error("expected a single value. Check the indentation")]
+    ExpectedValue,
+    #[error("a list item cannot contain a comma. Write one value per item")]
+    CommaInList,
+    #[error("`<<` needs the alias of one section. Example: <<: *tls")]
+    InvalidMerge,
+    #[error("the file has a second YAML document. Remove the `---` above this line")]
+    SecondDocument,
+}
+
+/// Parses a file into entries, in file order.
+pub(crate) fn parse(file: &str) -> Result<Vec<FileEntry>, FileError> {
+    let mut reader =
+        YamlReader { parser: Parser::new_from_str(file), anchors: BTreeMap::new(), line: 1 };
+
+    let mut entries = Vec::new();
+    for Pair { key, value, line } in reader.document()? {
+        match value {
+            Value::Null => {}
+            Value::Text(text) => entries.push(entry(key, text, line)),
+            Value::Section(pairs) => entries.extend(section_entries(&key, pairs, line)?),
         }
+    }
+    Ok(entries)
+}
 
-        match line.split_once(": [") {
-            Some((key, first_items)) => {
-                let list_lines = flatten_list(key, first_items, &mut lines);
-                flattened.extend(list_lines);
+fn section_entries(name: &str, pairs: Vec<Pair>, line: usize) -> Result<Vec<FileEntry>, FileError> {
+    let Some((_, prefix)) = SECTIONS.iter().find(|(known, _)| *known == name) else {
+        let hint = Hint::similar(name, SECTIONS.iter().map(|(known, _)| *known));
+        return Err(LineError::UnknownSection { name: name.into(), hint }.at(line));
+    };
+
+    let mut entries = Vec::new();
+    for Pair { key, value, line } in pairs {
+        let flag = match (name, key.as_str()) {
+            (CLIENT_SECTION, "allowed-cn" | "allowed-hostname") => format!("client-cert-{key}"),
+            (PEER_SECTION, "allowed-cn" | "allowed-hostname") => format!("peer-cert-{key}"),
+            (CLIENT_SECTION, "crl-file") => format!("client-{key}"),
+            _ => format!("{prefix}{key}"),
+        };
+
+        if let Value::Text(text) = value
+            && !text.is_empty()
+        {
+            entries.push(entry(flag, text, line));
+        }
+    }
+    Ok(entries)
+}
+
+fn entry(key: String, text: String, line: usize) -> FileEntry {
+    let mut entry = FileEntry { table: None, key, text, collection: None, line };
+    mark_nanoseconds(&mut entry);
+    entry
+}
+
+/// Adds the unit to a large duration that has none. etcd's file has durations in nanoseconds,
+/// whereas Solder's default unit is the second.
+pub(crate) fn mark_nanoseconds(entry: &mut FileEntry) {
+    let is_duration = entry.table.is_none() && Key::find(&entry.key).is_some_and(Key::is_duration);
+    if is_duration && entry.text.parse().is_ok_and(|number: u64| number >= NANOSECONDS_MIN) {
+        entry.text.push_str("ns");
+    }
+}
+
+#[derive(Clone)]
+struct Pair {
+    key: String,
+    value: Value,
+    line: usize,
+}
+
+#[derive(Clone)]
+enum Value {
+    Null,
+    /// A scalar, or the items of a list with commas between them.
+    Text(String),
+    Section(Vec<Pair>),
+}
+
+/// What contains a value.
+#[derive(Clone, Copy, PartialEq)]
+enum Parent {
+    Document,
+    Section,
+    List,
+}
+
+/// Builds values from the parser's events.
+struct YamlReader<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    /// The values that aliases can refer to, by the parser's ID for their anchor.
+    anchors: BTreeMap<usize, Value>,
+    /// The line of the latest event.
+    line: usize,
+}
+
+impl<'a> YamlReader<'a> {
+    /// Reads the only document that is not empty.
+    fn document(&mut self) -> Result<Vec<Pair>, FileError> {
+        let mut pairs = Vec::new();
+        loop {
+            match self.next_event()? {
+                Event::StreamEnd => return Ok(pairs),
+                Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => {}
+                Event::Scalar(text, style, ..) if is_null(&text, style) => {}
+                _ if !pairs.is_empty() => return Err(self.error(YamlError::SecondDocument)),
+                Event::MappingStart(..) => pairs = self.mapping(Parent::Document)?,
+                _ => return Err(self.error(YamlError::ExpectedSetting)),
             }
-            None => flattened.push(flatten_line(line, prefix)),
         }
     }
-    flattened
-}
 
-/// If `name` is a nested section of etcd's file, returns the prefix that turns its keys into flag
-/// names.
-fn section_prefix(name: &str) -> Option<&'static str> {
-    match name {
-        "client-transport-security" => Some(""),
-        "peer-transport-security" => Some("peer-"),
-        _ => None,
+    /// Reads the rest of a mapping.
+    fn mapping(&mut self, parent: Parent) -> Result<Vec<Pair>, FileError> {
+        let mut pairs = Vec::new();
+        let mut merged = Vec::new();
+        loop {
+            let key = match self.next_event()? {
+                Event::MappingEnd => break,
+                Event::Scalar(key, ..) => key.into_owned(),
+                _ => return Err(self.error(YamlError::ExpectedSetting)),
+            };
+            let line = self.line;
+
+            let event = self.next_event()?;
+            match self.value(event, parent)? {
+                Value::Section(other) if key == MERGE_KEY => merged.extend(other),
+                _ if key == MERGE_KEY => return Err(self.error(YamlError::InvalidMerge)),
+                Value::Section(_) if parent == Parent::Section => {
+                    return Err(self.error(YamlError::ExpectedValue));
+                }
+                value => pairs.push(Pair { key, value, line }),
+            }
+        }
+
+        // The mapping's own keys take precedence.
+        for pair in merged {
+            if pairs.iter().all(|own| own.key != pair.key) {
+                pairs.push(pair);
+            }
+        }
+        Ok(pairs)
+    }
+
+    /// Reads the value that begins with `event`.
+    fn value(&mut self, event: Event<'a>, parent: Parent) -> Result<Value, FileError> {
+        let (anchor, value) = match event {
+            Event::Alias(anchor) => {
+                let value = self.anchors.get(&anchor).cloned();
+                return value.ok_or_else(|| self.error(YamlError::ExpectedValue));
+            }
+            Event::Scalar(text, style, anchor, _) if is_null(&text, style) => (anchor, Value::Null),
+            Event::Scalar(text, _, anchor, _) => (anchor, Value::Text(text.into_owned())),
+            Event::SequenceStart(anchor, _) if parent != Parent::List => (anchor, self.list()?),
+            Event::MappingStart(anchor, _) if parent == Parent::Document => {
+                (anchor, Value::Section(self.mapping(Parent::Section)?))
+            }
+            _ => return Err(self.error(YamlError::ExpectedValue)),
+        };
+
+        // Values without an anchor have the ID 0, which no alias uses.
+        self.anchors.insert(anchor, value.clone());
+        Ok(value)
+    }
+
+    /// Reads the rest of a list.
+    fn list(&mut self) -> Result<Value, FileError> {
+        let mut items = Vec::new();
+        loop {
+            let item = match self.next_event()? {
+                Event::SequenceEnd => return Ok(Value::Text(items.join(","))),
+                event => self.value(event, Parent::List)?,
+            };
+
+            match item {
+                Value::Null => {}
+                Value::Text(text) if !text.contains(',') => items.push(text),
+                Value::Text(_) => return Err(self.error(YamlError::CommaInList)),
+                Value::Section(_) => return Err(self.error(YamlError::ExpectedValue)),
+            }
+        }
+    }
+
+    fn next_event(&mut self) -> Result<Event<'a>, FileError> {
+        match self.parser.next_event() {
+            Some(Ok((event, span))) => {
+                self.line = span.start.line();
+                Ok(event)
+            }
+            Some(Err(error)) => {
+                self.line = error.marker().line();
+                Err(self.error(YamlError::Syntax(error.info().to_owned())))
+            }
+            None => Ok(Event::StreamEnd),
+        }
+    }
+
+    fn error(&self, error: YamlError) -> FileError {
+        LineError::Yaml(error).at(self.line)
     }
 }
 
-/// Adds the current section's `prefix` to a nested key. A key without a value becomes an empty
-/// line.
-fn flatten_line<'a>(line: &'a str, prefix: Option<&str>) -> Cow<'a, str> {
-    if key_without_value(line).is_some() {
-        return Cow::Borrowed("");
-    }
-
-    let text = line.trim_start();
-    let is_nested_key = is_indented(line) && !text.starts_with('#');
-    match prefix {
-        Some(prefix) if is_nested_key => Cow::Owned(format!("{prefix}{text}")),
-        _ => Cow::Borrowed(line),
-    }
-}
-
-/// Reads the rest of a list in brackets from `lines`. Returns a line with a TOML array of strings,
-/// followed by an empty line for each continuation line.
-fn flatten_list(key: &str, first_items: &str, lines: &mut Lines<'_>) -> Vec<Cow<'static, str>> {
-    let mut text = first_items.to_owned();
-    let mut line_count = 1;
-    while !text.contains(']') {
-        let Some(line) = lines.next() else { break };
-        text.push(' ');
-        text.push_str(line);
-        line_count += 1;
-    }
-
-    let items = text.split(']').next().unwrap_or_default();
-    let array = Value::Array(input::split_commas(items).map(Value::from).collect());
-
-    let mut flattened = vec![Cow::Owned(format!("{key} = {array}"))];
-    flattened.resize(line_count, Cow::Borrowed(""));
-    flattened
-}
-
-fn is_indented(line: &str) -> bool {
-    line.starts_with([' ', '\t'])
-}
-
-/// Returns the key if the line has a key but no value, such as `data-dir:`.
-fn key_without_value(line: &str) -> Option<&str> {
-    let (key, rest) = line.trim_start().split_once(':')?;
-    let rest = rest.trim_start();
-
-    let is_key = key.starts_with(|first: char| first.is_ascii_lowercase())
-        && key.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
-    let has_value = !rest.is_empty() && !rest.starts_with('#');
-    if is_key && !has_value { Some(key) } else { None }
+fn is_null(text: &str, style: ScalarStyle) -> bool {
+    style == ScalarStyle::Plain && (text.is_empty() || NULL_WORDS.contains(&text))
 }

@@ -428,6 +428,7 @@ fn flags_that_the_pages_name_exist() {
             "Start etcd with",
             "from etcd's",
             "docker ",
+            "dpkg-divert ",
             "podman ",
             "gpg ",
             "nm -",

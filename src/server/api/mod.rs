@@ -76,7 +76,8 @@ use solder_edge::services::{Catalog, ServicesHandle};
 use solder_node::member::{self, Applied, Member};
 
 use self::auth::{Caller, PasswordChecker, send_unauthorized};
-use self::calls::{CallCounters, HashCache, WaiterLimit};
+pub(crate) use self::calls::watches_max;
+use self::calls::{CallCounters, HashCache, WaiterLimit, WatchLimit};
 pub use self::calls::{CallInfo, calls};
 use self::codec::{ApiError, ApiResult, Code, query, send_error, text};
 pub use self::discovery::Options as DiscoveryOptions;
@@ -89,10 +90,10 @@ use self::no_web_ui as web_ui;
 pub use self::overview::{send_alerts, summarize};
 use self::routes::Route;
 pub use self::routes::paths;
-use crate::http::{Closed, Exchange, Handler};
+use crate::http::{Closed, Exchange, Handler, Limits};
 
 /// The etcd version whose API Solder implements.
-const SERVER_VERSION: &str = "3.5.30";
+pub const SERVER_VERSION: &str = "3.5.30";
 
 /// etcd's cluster version if all members have that version.
 const CLUSTER_VERSION: &str = "3.5.0";
@@ -107,6 +108,9 @@ const LARGE_VALUE_BYTES: usize = 64 << 10;
 /// base64 data.
 const JSON_OVERHEAD_BYTES: usize = 64 << 10;
 
+/// The further allowance for each operation that `max-txn-ops` allows beyond its default.
+const JSON_OP_OVERHEAD_BYTES: usize = 128;
+
 /// The interval of progress notifications in a watch without events, etcd's
 /// `--experimental-watch-progress-notify-interval`.
 const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
@@ -116,8 +120,10 @@ const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 pub struct Options {
     /// etcd's `--max-request-bytes`.
     pub request_bytes_max: usize,
-    /// etcd's `--max-txn-ops`. The store accepts at most 128 in any case.
+    /// etcd's `--max-txn-ops`.
     pub txn_ops_max: usize,
+    /// The most watches on all `Watch` streams together.
+    pub watches_max: usize,
     pub watch_progress_interval: Duration,
     pub discovery: DiscoveryOptions,
     pub auth: solder_node::auth::Options,
@@ -129,6 +135,7 @@ impl Default for Options {
         Options {
             request_bytes_max: limits::COMMAND_BYTES_MAX,
             txn_ops_max: limits::TXN_OPS_MAX,
+            watches_max: watches_max(Limits::default().connections_max),
             watch_progress_interval: WATCH_PROGRESS_INTERVAL,
             discovery: DiscoveryOptions::default(),
             auth: solder_node::auth::Options::default(),
@@ -145,7 +152,9 @@ impl Options {
 
     /// The largest JSON request body: the largest gRPC message, entirely in base64.
     fn body_bytes_max(&self) -> usize {
-        self.message_bytes_max().div_ceil(3) * 4 + JSON_OVERHEAD_BYTES
+        let extra_ops = self.txn_ops_max.saturating_sub(limits::TXN_OPS_MAX);
+        let overhead_bytes = JSON_OVERHEAD_BYTES + extra_ops * JSON_OP_OVERHEAD_BYTES;
+        self.message_bytes_max().div_ceil(3) * 4 + overhead_bytes
     }
 }
 
@@ -169,6 +178,7 @@ pub struct ApiState {
     hash_cache: HashCache,
     token_limiter: TokenRateLimiter,
     waiters: WaiterLimit,
+    watch_limit: WatchLimit,
     auth_log_limit: RefCell<RateLimit>,
     passwords: PasswordChecker,
     services: Option<ServicesHandle>,
@@ -215,6 +225,7 @@ impl Api {
         let shared = ApiState {
             passwords: PasswordChecker::new(options.auth.clone()),
             wear: monitoring::WearMeter::new(options.wear),
+            watch_limit: WatchLimit::new(options.watches_max),
             options,
             counters: CallCounters::default(),
             hash_cache: HashCache::default(),

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use solder_base::signal::within;
 use solder_base::types::Revision;
-use solder_node::member::Member;
+use solder_node::member::{Cluster, Member};
 
 use super::service_status::ServiceStatus;
 use super::{notify, resources};
-use crate::config::Settings;
+use crate::config::{Dialect, Settings};
 
 /// The delay between checks of whether the member is ready to serve.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -57,6 +57,24 @@ pub(super) async fn report_ready(
 
     service_status.set_ready(status);
     resources::return_free_pages();
+
+    if settings.dialect == Dialect::Etcd {
+        log_etcd_ready_line(&member).await;
+    }
+}
+
+/// Scripts wait for this line, which etcd logs once a quorum has recorded the member's name.
+async fn log_etcd_ready_line(member: &Member) {
+    member.ready().await;
+
+    let cluster = Cluster::new(member);
+    let mut names = cluster.named_members();
+    while names.get(&cluster.id()).is_none_or(String::is_empty) {
+        cluster.members_changed(&names).await;
+        names = cluster.named_members();
+    }
+
+    log::info!("ready to serve client requests");
 }
 
 fn status_line(settings: &Settings, urls: &[String]) -> String {

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use clap::Args;
 use solder_base::logging::hide_secrets;
-use solder_server::config::{self, Flags, Settings};
+use solder_server::config::{self, Dialect, Flags, Settings};
 
 use crate::support::systemd;
 use crate::{CliError, CliResult};
@@ -19,7 +19,8 @@ pub(crate) struct CheckConfigArgs {
     flags: Flags,
 }
 
-pub(crate) fn run(CheckConfigArgs { file, mut flags }: CheckConfigArgs) -> CliResult {
+pub(crate) fn run(CheckConfigArgs { file, flags }: CheckConfigArgs, dialect: Dialect) -> CliResult {
+    let mut flags = flags.with_dialect(dialect);
     if let Some(file) = file {
         flags.set_config_file(file);
     }

@@ -1,5 +1,6 @@
 //! Commands that run or inspect the server on this board.
 
+pub(crate) mod as_etcd;
 pub(crate) mod check_config;
 pub(crate) mod copy_config;
 pub(crate) mod crash;

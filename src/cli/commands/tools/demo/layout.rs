@@ -155,15 +155,16 @@ impl DemoLayout {
         args
     }
 
-    /// Builds the command that starts a member. Removes inherited `SOLDER_` variables, which are
-    /// meant for another server.
+    /// Builds the command that starts a member. Removes inherited `SOLDER_` and `ETCD_` variables,
+    /// which are meant for another server.
     pub(super) fn command(&self, index: usize) -> Command {
         let mut command = Command::new(&self.binary);
         command.args(self.arguments(index)).process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
 
         for (name, _) in env::vars_os() {
-            if name.to_string_lossy().starts_with("SOLDER_") {
+            let text = name.to_string_lossy();
+            if text.starts_with("SOLDER_") || text.starts_with("ETCD_") {
                 command.env_remove(name);
             }
         }

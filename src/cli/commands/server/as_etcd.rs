@@ -1,0 +1,25 @@
+//! The command line under the name `etcd`, which lets etcd's service units and scripts run Solder.
+
+use std::env::consts::{ARCH, OS};
+use std::ffi::OsString;
+
+use solder_server::api::SERVER_VERSION;
+
+/// Inserts `serve` unless there is a command. `args` begins with the program's name.
+pub(crate) fn imply_serve(args: &mut Vec<OsString>) {
+    if args.get(1).is_none_or(|word| word.as_encoded_bytes().starts_with(b"-")) {
+        args.insert(1, "serve".into());
+    }
+}
+
+pub(crate) fn asks_for_version(args: &[OsString]) -> bool {
+    let spellings = ["--version", "-version", "--version=true", "-V"];
+    args.iter().any(|word| spellings.iter().any(|spelling| word == spelling))
+}
+
+/// Installers read the first line, which has the version of etcd that Solder behaves like.
+pub(crate) fn print_version(commit: Option<&str>) {
+    outln!("etcd Version: {SERVER_VERSION}");
+    outln!("Git SHA: {}", commit.unwrap_or("Not provided"));
+    outln!("Solder {} ({OS}/{ARCH})", env!("CARGO_PKG_VERSION"));
+}
