@@ -9,6 +9,7 @@ mod commands;
 mod data_partition;
 mod demo;
 mod disks;
+mod etcd_import;
 #[cfg(feature = "gpio")]
 mod gpio_add;
 mod hanging;
@@ -21,6 +22,7 @@ mod lists;
 mod locks;
 mod long_running;
 mod mirror;
+mod mirror_order;
 mod moves;
 mod progress;
 mod pty;

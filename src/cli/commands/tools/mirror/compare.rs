@@ -17,6 +17,7 @@ use solder_base::types::Bytes;
 use solder_client::rpc::{KeyValue, RangeRequest};
 
 use super::checkpoint::Checkpoint;
+use super::order::{LeasedKeys, TargetCopy};
 use super::writer::BatchWriter;
 use super::{MirrorResult, OnSide as _, Route, Side, is_copied};
 use crate::store::{self, RangeCursor};
@@ -25,6 +26,7 @@ use crate::{Progress, go};
 /// Makes the target equal to the source as it is now. Only what differs is written.
 ///
 /// Walks both sides in key order. A key that only the target has is deleted, unless it is foreign.
+/// Keys that keep their leases are created last, in their original order.
 pub(super) async fn compare(route: &Route, writer: &mut BatchWriter<'_>) -> MirrorResult {
     let source = &route.source;
     let revision = source.header(&route.range).await?.revision;
@@ -42,6 +44,9 @@ pub(super) async fn compare(route: &Route, writer: &mut BatchWriter<'_>) -> Mirr
     }
     comparison.delete_extra_keys(None, writer).await?;
     comparison.warn_about_foreign_keys();
+
+    drop(progress);
+    comparison.leased_keys.write(source, revision, writer).await?;
 
     writer.checkpoint.complete_revision(revision);
     writer.checkpoint.is_comparing = false;
@@ -77,6 +82,7 @@ struct Comparison<'a> {
     /// The source keys that changed after `copied_revision`, with their values.
     changed_keys: RangeCursor<'a>,
     target_keys: RangeCursor<'a>,
+    leased_keys: LeasedKeys,
     foreign_keys_kept: usize,
     /// The example for the warning about foreign keys.
     last_foreign_key: Option<Bytes>,
@@ -96,6 +102,7 @@ impl<'a> Comparison<'a> {
             source_keys: RangeCursor::new(&source.client, all),
             changed_keys: RangeCursor::new(&source.client, changed),
             target_keys: RangeCursor::new(&target.client, store::range_at(range.clone(), 0)),
+            leased_keys: LeasedKeys::default(),
             foreign_keys_kept: 0,
             last_foreign_key: None,
         }
@@ -125,16 +132,45 @@ impl<'a> Comparison<'a> {
     }
 
     /// Writes a key from `source_keys` to the target, unless the target has an up-to-date copy.
+    /// A leased key is only updated here. `leased_keys` creates it.
     async fn copy_key(&mut self, kv: &KeyValue, writer: &mut BatchWriter<'_>) -> MirrorResult {
         // Read this even for a key that is skipped, so that `changed_keys` moves past the key.
-        let mut original = self.read_if_changed(kv).await?;
+        let original = self.read_if_changed(kv).await?;
         if !is_copied(&kv.key) {
             return Ok(());
         }
 
         // If the key's lease has expired, the next `delete_extra_keys` deletes its copy.
         let Some(lease) = writer.lease_of(kv).await? else { return Ok(()) };
-        let copy = self.read_own_copy(&kv.key, lease, writer).await?;
+        let copy = self.target_keys.next_if(|key| *key == kv.key).await.on(&self.route.target)?;
+
+        if lease != 0 {
+            let state = match &copy {
+                None => TargetCopy::Missing,
+                Some(copy) if !writer.is_on_lease(copy, lease) => TargetCopy::WrongLease,
+                Some(copy) => TargetCopy::CreatedAt(copy.create_revision),
+            };
+            self.leased_keys.add(kv, state, original.clone());
+            if !matches!(state, TargetCopy::CreatedAt(_)) {
+                return Ok(());
+            }
+        }
+        self.update_copy(kv, original, copy, lease, writer).await
+    }
+
+    /// Writes the source's key `kv` unless `copy` matches it. `original` is that key with its
+    /// value, if it has been read.
+    async fn update_copy(
+        &self,
+        kv: &KeyValue,
+        mut original: Option<KeyValue>,
+        copy: Option<KeyValue>,
+        lease: i64,
+        writer: &mut BatchWriter<'_>,
+    ) -> MirrorResult {
+        // A foreign key must be rewritten even if its value matches, so that the mirror owns it.
+        let copy = copy
+            .filter(|copy| writer.is_on_lease(copy, lease) && !writer.checkpoint.is_foreign(copy));
 
         if original.is_none() {
             let is_up_to_date = kv.mod_revision <= self.copied_revision && copy.is_some();
@@ -165,21 +201,6 @@ impl<'a> Comparison<'a> {
         } else {
             Ok(None)
         }
-    }
-
-    /// Returns the target's copy of `key`, if the mirror wrote it and it is on `lease`. A foreign
-    /// key must be rewritten even if its value matches, so that the mirror owns it.
-    async fn read_own_copy(
-        &mut self,
-        key: &Bytes,
-        lease: i64,
-        writer: &BatchWriter<'_>,
-    ) -> MirrorResult<Option<KeyValue>> {
-        let copy = self.target_keys.next_if(|next| next == key).await.on(&self.route.target)?;
-        let is_own = |copy: &KeyValue| {
-            writer.is_on_lease(copy, lease) && !writer.checkpoint.is_foreign(copy)
-        };
-        Ok(copy.filter(is_own))
     }
 
     fn warn_about_foreign_keys(&self) {

@@ -198,6 +198,10 @@ impl Change {
         self.kv.mod_revision
     }
 
+    fn creates_leased_key(&self) -> bool {
+        self.kv.lease != 0 && self.kv.create_revision == self.revision()
+    }
+
     async fn write(&self, writer: &mut BatchWriter<'_>) -> MirrorResult {
         // Keys that describe the source cluster itself, such as its alerts, are not mirrored.
         if !is_copied(&self.kv.key) {
@@ -285,6 +289,10 @@ impl Replay {
 
         let keeps_every_value = newest_revision - revision < FAR_BEHIND_REVISIONS;
         if keeps_every_value && changes.iter().any(|change| writer.is_pending(&change.kv.key)) {
+            writer.flush().await?;
+        }
+        // Locks and elections depend on the order in which their leased keys were created.
+        if writer.copies_leases() && changes.iter().any(Change::creates_leased_key) {
             writer.flush().await?;
         }
         // Start a new transaction unless the whole revision fits into the current one.

@@ -15,7 +15,7 @@
 //!   if the stored checkpoint is unchanged. So nothing is written twice, even after a lost response
 //!   or with two mirrors running.
 //! - `identity` recognizes a cluster, and `topology` finds other mirrors of the same keys.
-//! - `leases` copies leases for `--once`.
+//! - `leases` copies leases for `--once`, and `order` keeps the order of their keys.
 //! - `remote` connects to the other cluster, and `route` holds the clients of both clusters.
 //!
 //! The *source* is the cluster that is read, and the *target* is the cluster that is written. The
@@ -26,6 +26,7 @@ mod compare;
 mod follow;
 mod identity;
 mod leases;
+mod order;
 mod preflight;
 mod remote;
 mod route;
