@@ -86,7 +86,9 @@ pub(crate) fn dropped(raw: &RawSettings, host: &HostInfo) -> Vec<String> {
         let text = input::unquote(text);
 
         let is_off = text.is_empty() || (key.switch && input::parse_bool(text) == Some(false));
-        let is_lost = !is_off && effective.source == Origin::Default && text != effective.text;
+        // Another config file need not have the same settings.
+        let is_replaced = effective.source != Origin::Default && variable != ETCD_CONFIG_FILE;
+        let is_lost = !is_off && !is_replaced && text != effective.text;
         if is_lost && is_essential(key, text) {
             dropped.push(variable.clone());
         }
@@ -95,8 +97,10 @@ pub(crate) fn dropped(raw: &RawSettings, host: &HostInfo) -> Vec<String> {
 }
 
 fn is_essential(key: &Key, text: &str) -> bool {
-    let listens_with_tls = key.name.starts_with("listen-") && text.contains("https://");
-    listens_with_tls
+    // File permissions protect a Unix socket, whereas every local user can reach the default URL.
+    let is_protected = ["https:", "unix:", "unixs:"].iter().any(|scheme| text.contains(scheme));
+
+    (key.name.starts_with("listen-") && is_protected)
         || DISCOVERY_KEYS.contains(&key.name)
         || ESSENTIAL_WORDS.iter().any(|word| key.name.contains(word))
 }

@@ -34,7 +34,7 @@ const MERGE_KEY: &str = "<<";
 pub(crate) const NULL_WORDS: [&str; 4] = ["~", "null", "Null", "NULL"];
 
 /// As seconds, this would be more than 11 days. As nanoseconds, it is one millisecond.
-const NANOSECONDS_MIN: u64 = 1_000_000;
+const NANOSECONDS_MIN: f64 = 1_000_000.0;
 
 #[derive(Debug, thiserror::Error)]
 pub enum YamlError {
@@ -103,8 +103,14 @@ fn entry(key: String, text: String, line: usize) -> FileEntry {
 /// whereas Solder's default unit is the second.
 pub(crate) fn mark_nanoseconds(entry: &mut FileEntry) {
     let is_duration = entry.table.is_none() && Key::find(&entry.key).is_some_and(Key::is_duration);
-    if is_duration && entry.text.parse().is_ok_and(|number: u64| number >= NANOSECONDS_MIN) {
-        entry.text.push_str("ns");
+
+    // YAML also has the forms `5_000_000_000` and `5e9`.
+    if is_duration
+        && let Ok(number) = entry.text.replace('_', "").parse::<f64>()
+        && number.is_finite()
+        && number >= NANOSECONDS_MIN
+    {
+        entry.text = format!("{number:.0}ns");
     }
 }
 

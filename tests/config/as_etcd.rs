@@ -111,13 +111,17 @@ fn only_membership_storage_and_security_variables_count_as_dropped() {
         "ETCD_CONFIG_FILE=/x",
         "ETCD_DATA_DIR=/x",
         "ETCD_CLIENT_CERT_AUTH=true",
+        "ETCD_LISTEN_CLIENT_URLS=unix://a:1",
         "ETCD_PEER_AUTO_TLS=true",
         "ETCD_LISTEN_CLIENT_URLS=https://127.0.0.1:2379",
     ] {
         assert_eq!(dropped("", variable).len(), 1, "{variable}");
     }
 
+    assert_eq!(dropped("--config-file /dev/null", "ETCD_CONFIG_FILE=/x"), ["ETCD_CONFIG_FILE"]);
+
     for (line, variables) in [
+        ("--config-file /dev/null", "ETCD_CONFIG_FILE=/dev/null"),
         ("", "ETCD_NAME=a ETCD_LOG_LEVEL=debug ETCD_UNSUPPORTED_ARCH=arm ETCD_PORT=1"),
         ("", "ETCD_DATA_DIR= ETCD_AUTO_TLS=0 ETCD_INITIAL_CLUSTER_STATE=new"),
         ("--data-dir /y", "ETCD_DATA_DIR=/x"),

@@ -60,6 +60,8 @@ fn only_large_durations_in_yaml_are_nanoseconds() {
                 "experimental-watch-progress-notify-interval: 5000000000",
                 "--watch-progress-notify-interval 5s",
             ),
+            ("flush-interval: 5e+9", "--flush-interval 5s"),
+            ("flush-interval: 5_000_000_000", "--flush-interval 5s"),
             ("auth-token-ttl: 1000000", "--auth-token-ttl 1000000"),
             ("auto-compaction-retention: 1000000", "--auto-compaction-retention 1000000h"),
         ] {
