@@ -8,13 +8,13 @@ use std::fs;
 
 use sha2::{Digest, Sha256};
 use solder_base::types::{ClusterId, Index, Membership, NodeId};
-use solder_core::snapshot::{self, RestoreOptions};
+use solder_core::snapshot::{self, BlockReader, RestoreOptions};
 use solder_core::store::LmdbOptions;
 use solder_core::wal::{BLOCK, Inspector, StoreCheckpoint, VERSION, WalDirectory, peek};
 use tempfile::TempDir;
 
 /// Returns a temporary directory, in memory if possible, because its files need not survive.
-fn scratch() -> TempDir {
+pub(super) fn scratch() -> TempDir {
     TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).expect("a temporary directory")
 }
 
@@ -93,8 +93,9 @@ pub fn snapshot_stream(data: &[u8]) {
     fs::write(&file, bytes).expect("room in memory");
     let verified = snapshot::verify(&file, false);
     let dir = scratch.path().join("data");
-    let restored =
-        snapshot::restore(&file, &dir, &options(), fastrand::Rng::with_seed(1), |_| Ok(()));
+    let restored = BlockReader::open(&file, false).and_then(|mut blocks| {
+        snapshot::restore(&mut blocks, &dir, &options(), fastrand::Rng::with_seed(1), |_| Ok(()))
+    });
     match restored {
         Ok(restored) => {
             let summary = verified.expect("a snapshot that can be restored can be verified");
@@ -107,7 +108,7 @@ pub fn snapshot_stream(data: &[u8]) {
     }
 }
 
-fn options() -> RestoreOptions {
+pub(super) fn options() -> RestoreOptions {
     RestoreOptions {
         cluster: ClusterId(5),
         membership: Membership::from_voters([NodeId(1)]),
@@ -115,7 +116,7 @@ fn options() -> RestoreOptions {
         member: NodeId(1),
         bump_revision: 0,
         mark_compacted: false,
-        skip_hash_check: false,
+        quota_bytes: None,
         source_cluster: None,
         internal_keys: None,
         users: None,

@@ -4,7 +4,10 @@
 //! A target panics if the tested code panics or contradicts itself.
 
 mod disk;
+mod etcd;
 mod http;
+#[cfg(feature = "grpc")]
+mod http2;
 mod json;
 mod peer;
 mod raft;
@@ -13,7 +16,10 @@ mod txn;
 use solder_base::types::Command;
 
 pub use self::disk::{snapshot_stream, wal_records};
+pub use self::etcd::etcd_snapshot;
 pub use self::http::{http_chunked, http_head};
+#[cfg(feature = "grpc")]
+pub use self::http2::http2_authority;
 pub use self::json::{json_bodies, proto_messages};
 pub use self::peer::{peer_frames, peer_greeting};
 pub use self::raft::raft_step;
@@ -23,13 +29,16 @@ pub type Target = fn(&[u8]);
 
 /// All targets, with the names of their corpora.
 #[allow(dead_code, reason = "each binary in `fuzz_targets` uses only its own target")]
-pub const ALL: [(&str, Target); 11] = [
+pub const ALL: &[(&str, Target)] = &[
     ("http_head", http_head),
     ("http_chunked", http_chunked),
+    #[cfg(feature = "grpc")]
+    ("http2_authority", http2_authority),
     ("json_bodies", json_bodies),
     ("proto_messages", proto_messages),
     ("wal_records", wal_records),
     ("snapshot_stream", snapshot_stream),
+    ("etcd_snapshot", etcd_snapshot),
     ("command_decode", command_decode),
     ("peer_greeting", peer_greeting),
     ("peer_frames", peer_frames),

@@ -174,7 +174,7 @@ fn options(member: u64) -> RestoreOptions {
         member: NodeId(member),
         bump_revision: 0,
         mark_compacted: false,
-        skip_hash_check: false,
+        quota_bytes: None,
         source_cluster: None,
         internal_keys: None,
         users: None,
@@ -201,9 +201,13 @@ impl Scene {
         self.dir.path().join("data")
     }
 
+    fn blocks(&self) -> Result<BlockReader, SnapshotError> {
+        BlockReader::open(&self.file, false)
+    }
+
     fn restore(&self, options: &RestoreOptions) -> Result<RestoreReport, SnapshotError> {
         let rng = fastrand::Rng::with_seed(1);
-        restore(&self.file, &self.data(), options, rng, |dir| {
+        restore(&mut self.blocks()?, &self.data(), options, rng, |dir| {
             assert_eq!(fs::read_dir(dir)?.count(), 0, "it is empty still");
             fs::write(dir.join("member.toml"), "me")
         })
@@ -518,7 +522,7 @@ fn a_snapshot_of_etcd_is_recognized() {
     let scene = Scene::new(&page);
     let error = scene.restore(&options(9)).expect_err("another format").to_string();
     assert!(
-        error.contains("an etcd snapshot") && error.contains("etcdutl snapshot restore"),
+        error.contains("an etcd snapshot") && error.contains("solder snapshot restore"),
         "{error}"
     );
     assert!(scene.nothing_is_left());
@@ -543,10 +547,13 @@ fn a_damaged_snapshot_leaves_no_directory() {
     assert!(scene.nothing_is_left());
     // The same if the caller's part of the restore fails.
     let scene = Scene::new(&whole);
-    let failed =
-        restore(&scene.file, &scene.data(), &options(9), fastrand::Rng::with_seed(1), |_| {
-            Err(io::Error::other("no"))
-        });
+    let failed = restore(
+        &mut scene.blocks().expect("a snapshot"),
+        &scene.data(),
+        &options(9),
+        fastrand::Rng::with_seed(1),
+        |_| Err(io::Error::other("no")),
+    );
     assert!(failed.is_err() && scene.nothing_is_left());
 }
 
@@ -575,7 +582,7 @@ fn existing_files_are_not_overwritten() {
     assert!(!partial.exists());
     fs::write(scene.dir.path().join("file"), "x").expect("room");
     let error = restore(
-        &scene.file,
+        &mut scene.blocks().expect("a snapshot"),
         &scene.dir.path().join("file"),
         &options(9),
         fastrand::Rng::new(),

@@ -13,20 +13,31 @@ use std::{env, thread};
 
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The width of a progress bar, in characters.
+const BAR_WIDTH: usize = 20;
+
 static LINE: Mutex<Option<ProgressLine>> = Mutex::new(None);
 
 pub(super) struct ProgressLine {
     label: String,
     started: Instant,
-    amount: Option<String>,
+    amount: Option<Amount>,
     /// The text on the terminal. Empty if the line is erased.
     shown: String,
+}
+
+enum Amount {
+    Text(String),
+    Percent(usize),
 }
 
 impl ProgressLine {
     fn draw(&mut self) {
         let amount = match &self.amount {
-            Some(amount) => amount.clone(),
+            Some(Amount::Text(text)) => text.clone(),
+            Some(Amount::Percent(percent)) => {
+                format!("[{:BAR_WIDTH$}] {percent}%", "#".repeat(percent * BAR_WIDTH / 100))
+            }
             None => format!("{} s", self.started.elapsed().as_secs()),
         };
         let text = format!("{}: {amount} ", self.label);
@@ -65,17 +76,9 @@ impl Progress {
         Progress(())
     }
 
-    /// Shows "`done` of `total`". The first amount appears immediately, and later amounts with the
-    /// next redraw.
+    /// Shows "`done` of `total`".
     pub(crate) fn set_amount(&self, done: impl Display, total: impl Display) {
-        let mut line = lock();
-        let Some(line) = line.as_mut() else { return };
-
-        let is_first = line.amount.is_none();
-        line.amount = Some(format!("{done} of {total}"));
-        if is_first {
-            line.draw();
-        }
+        show_amount(Amount::Text(format!("{done} of {total}")));
     }
 }
 
@@ -89,6 +92,23 @@ impl Drop for Progress {
 pub(crate) fn during<T>(label: impl Display, work: impl FnOnce() -> T) -> T {
     let _progress = Progress::start(label);
     work()
+}
+
+/// Shows a bar in the current `Progress`, if there is one.
+pub(crate) fn set_fraction(done: u64, total: u64) {
+    let percent = done.saturating_mul(100).checked_div(total).unwrap_or(100).min(100);
+    show_amount(Amount::Percent(percent as usize));
+}
+
+/// The first amount appears immediately, and later amounts with the next redraw.
+fn show_amount(amount: Amount) {
+    let mut line = lock();
+    let Some(line) = line.as_mut() else { return };
+
+    let is_first = line.amount.replace(amount).is_none();
+    if is_first {
+        line.draw();
+    }
 }
 
 /// Erases the line. It is not redrawn until the result is dropped.

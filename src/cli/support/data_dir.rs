@@ -13,15 +13,23 @@
 //! leave a link to `/etc/shadow` there to receive a readable copy. So a link is followed only to
 //! files that this user owns anyway.
 //!
+//! `create` is for `snapshot restore`, which has no old data and knows of no service.
+//!
 //! `crash_point` marks the places at which tests kill the process.
 
+use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, lchown};
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, CWD, RenameFlags, access, renameat_with, statvfs};
+use rustix::fs::{
+    Access, CWD, Dir, Mode, OFlags, RenameFlags, access, openat, renameat_with, statvfs,
+};
 use rustix::io::Errno;
+use rustix::process::geteuid;
 use solder_base::system::{if_exists, sync_directory, with_suffix};
 use solder_base::types::crash_point;
 use solder_edge::services::SERVICES_FILE;
@@ -120,6 +128,43 @@ impl Replacement {
     }
 }
 
+/// Runs `fill`, which creates the data in `dir`, after creating any missing parent directories.
+///
+/// If root does this in another user's directory, such as `/var/lib/etcd`, that user gets the new
+/// files. The user's server could not open them otherwise.
+pub(crate) fn create<T>(dir: &Path, fill: impl FnOnce() -> CliResult<T>) -> CliResult<T> {
+    let failed = |error: io::Error| CliError::file(dir, &error);
+    let dir = std::path::absolute(dir).map_err(failed)?;
+    let owner = dir.ancestors().find_map(|path| Owner::of(path).ok());
+
+    let new_parents: Vec<_> = dir.ancestors().skip(1).take_while(|path| !path.exists()).collect();
+    if let Some(parent) = new_parents.first() {
+        fs::create_dir_all(parent).map_err(failed)?;
+    }
+    let filled = fill().inspect_err(|_| {
+        for parent in &new_parents {
+            // An empty directory that remains is harmless.
+            let _ = fs::remove_dir(parent);
+        }
+    })?;
+    for above in new_parents.iter().filter_map(|parent| parent.parent()) {
+        sync_directory(above).map_err(failed)?;
+    }
+
+    if let Some(owner) = owner.filter(|owner| owner.uid != 0 && geteuid().is_root()) {
+        let top = new_parents.last().copied().unwrap_or(&dir);
+        match resolve(top, owner).and_then(|top| hand_over(&top, owner)) {
+            Ok(()) => errln!("The files belong to user {}, like their directory", owner.uid),
+            Err(error) => errln!(
+                "Warning: cannot change the owner of {}: {error}. Give its files to the user that \
+                 runs the server",
+                dir.display()
+            ),
+        }
+    }
+    Ok(filled)
+}
+
 /// Returns the real path of the data directory, and creates the directory if it is missing.
 fn resolve(dir: &Path, owner: Owner) -> io::Result<PathBuf> {
     // A trailing slash would hide a link.
@@ -196,17 +241,31 @@ fn keep_as_backup(old: &Path, dir: &Path) -> PathBuf {
     backup
 }
 
-/// Gives a newly created tree to `owner`, and syncs it. The top directory comes last, so that the
-/// owner cannot add links while root is still walking the tree.
+/// Gives a newly created tree to `owner`, and syncs it. The owner may already control the top
+/// directory, so this follows no links.
 fn hand_over(path: &Path, owner: Owner) -> io::Result<()> {
-    if fs::symlink_metadata(path)?.is_dir() {
-        for entry in fs::read_dir(path)? {
-            hand_over(&entry?.path(), owner)?;
+    hand_over_at(CWD, path, owner)
+}
+
+fn hand_over_at(parent: BorrowedFd<'_>, name: &Path, owner: Owner) -> io::Result<()> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = File::from(openat(parent, name, flags, Mode::empty())?);
+
+    let metadata = file.metadata()?;
+    if metadata.is_dir() {
+        for entry in Dir::read_from(&file)? {
+            let entry = entry?;
+            let name = entry.file_name().to_bytes();
+            if !matches!(name, b"." | b".." | b"lost+found") {
+                hand_over_at(file.as_fd(), OsStr::from_bytes(name).as_ref(), owner)?;
+            }
         }
+    } else if metadata.nlink() > 1 {
+        return Err(foreign_link_error(name));
     }
 
-    lchown(path, Some(owner.uid), Some(owner.gid))?;
-    File::open(path)?.sync_all()
+    fchown(&file, Some(owner.uid), Some(owner.gid))?;
+    file.sync_all()
 }
 
 /// Adds advice to an error if the disk has no space for a second copy of the data.

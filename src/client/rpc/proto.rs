@@ -93,6 +93,22 @@ pub fn decode_into(message: &mut impl Message, bytes: &[u8]) -> Result<(), Malfo
 
 /// Reads each encoded field into `message`.
 pub(super) fn merge(message: &mut impl Message, encoded: Nested<'_>) -> Result<(), Malformed> {
+    visit_fields(encoded, |number, wire| message.merge_field(number, wire).map(drop))
+}
+
+/// Passes the number and value of each field to `visit`, for a message that has no type here.
+#[doc(hidden)]
+pub fn read_fields<'a>(
+    bytes: &'a [u8],
+    visit: &mut dyn FnMut(u32, Wire<'a>) -> Result<(), Malformed>,
+) -> Result<(), Malformed> {
+    visit_fields(Nested { bytes, depth: 0 }, visit)
+}
+
+fn visit_fields<'a>(
+    encoded: Nested<'a>,
+    mut visit: impl FnMut(u32, Wire<'a>) -> Result<(), Malformed>,
+) -> Result<(), Malformed> {
     if encoded.depth == DEPTH_MAX {
         return Err(Malformed::TooDeep);
     }
@@ -119,7 +135,7 @@ pub(super) fn merge(message: &mut impl Message, encoded: Nested<'_>) -> Result<(
             }
             _ => return Err(Malformed::WrongType),
         };
-        message.merge_field(number, wire)?;
+        visit(number, wire)?;
     }
     Ok(())
 }

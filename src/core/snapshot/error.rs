@@ -15,13 +15,18 @@ pub enum SnapshotError {
     /// The file is damaged or incomplete.
     #[error("{path} is not a valid snapshot: {what} (offset {offset}). Save the snapshot again")]
     Corrupt { path: PathBuf, offset: u64, what: String },
-    /// The file is a snapshot or database of etcd itself.
-    #[error(
-        "{path} is an etcd snapshot, which Solder cannot read. Restore it with \
-         `etcdutl snapshot restore`, start etcd on the result, and copy the keys. To read them, \
-         run `solder --endpoints HOST:PORT get --prefix ''`"
-    )]
+    /// The file is a snapshot or database of etcd, which needs another reader.
+    #[error("{path} is an etcd snapshot. Import it with `solder snapshot restore`")]
     Etcd { path: PathBuf },
+    /// The reader of another format has rejected the file.
+    #[error("{path} {reason}")]
+    Import { path: PathBuf, reason: Box<dyn std::error::Error + Send + Sync> },
+    /// The restored store would reject all writes.
+    #[error(
+        "the data in {path} needs {used_bytes} bytes, but the quota is {quota_bytes}. Raise \
+         --quota-backend-bytes, or compact the history and save a new snapshot"
+    )]
+    OverQuota { path: PathBuf, used_bytes: u64, quota_bytes: u64 },
     /// The file was written by a newer version.
     #[error(
         "{path} has format {version}, but this version supports up to {VERSION}. Upgrade Solder"

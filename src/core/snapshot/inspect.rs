@@ -8,7 +8,7 @@ use std::path::Path;
 
 use solder_base::types::{Bytes, KeyRange, KeyRev, LeaseId, NodeId, RangeAt, RangeRequest};
 
-use super::{Block, BlockReader, Head, SnapshotError, open_read_only};
+use super::{Block, BlockReader, BlockSource as _, Head, SnapshotError, open_read_only};
 use crate::store::{Lease, RangeCursor, ReadError, RevRecord, SliceLimits, Store};
 
 /// The size of one read from the store.

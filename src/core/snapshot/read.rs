@@ -12,11 +12,11 @@ use ring::digest::{Context, SHA256};
 use serde::de::DeserializeOwned;
 use solder_base::types::{Bytes, ClusterId, EntryId, NodeId, Revision};
 
-use super::SnapshotError;
 use super::format::{
     BLOCK_HEADER_BYTES, BlockHeader, BlockKind, Counts, Head, LeaseItem, MAGIC, MemberItem,
     SHA_BYTES, VERSION, decode_items, padding_bytes,
 };
+use super::{BlockSource, SnapshotError};
 use crate::store::RevRecord;
 use crate::wal::crc;
 
@@ -257,11 +257,6 @@ impl BlockReader {
         }
     }
 
-    /// An error about the bytes that were read last.
-    pub(super) fn corrupt(&self, what: &str) -> SnapshotError {
-        self.corrupt_at(self.offset, what)
-    }
-
     fn corrupt_at(&self, offset: u64, what: &str) -> SnapshotError {
         SnapshotError::Corrupt { path: self.path.clone(), offset, what: what.to_string() }
     }
@@ -280,9 +275,22 @@ impl BlockReader {
             version: VERSION,
         }
     }
+}
 
-    /// The first block of every snapshot.
-    pub(super) fn head(&mut self) -> Result<Box<Head>, SnapshotError> {
+impl BlockSource for BlockReader {
+    fn path(&self) -> &Path {
+        &self.path
+    }
+
+    fn next_block(&mut self) -> Result<Option<Block>, SnapshotError> {
+        BlockReader::next_block(self)
+    }
+
+    fn corrupt(&self, what: &'static str) -> SnapshotError {
+        self.corrupt_at(self.offset, what)
+    }
+
+    fn head(&mut self) -> Result<Box<Head>, SnapshotError> {
         match self.next_block()? {
             Some(Block::Head(head)) => Ok(head),
             other => unreachable!("`check_order` lets nothing come first but the head: {other:?}"),

@@ -21,7 +21,7 @@ use solder_base::types::{
 
 use super::staging::{StagingDir, check_empty};
 use super::store_builder::fill_store;
-use super::{BlockReader, Head, InternalKeys, SnapshotError};
+use super::{BlockSource, Head, InternalKeys, SnapshotError};
 use crate::store::LmdbOptions;
 use crate::wal::{self, Record, StoreCheckpoint, Wal, WalDirectory, WalError};
 
@@ -42,7 +42,8 @@ pub struct RestoreOptions {
     /// Marks the newest revision as compacted, so that watches and reads of history must start
     /// over.
     pub mark_compacted: bool,
-    pub skip_hash_check: bool,
+    /// If set, the restore fails if the store is larger than this.
+    pub quota_bytes: Option<u64>,
     /// If set, the snapshot must belong to this cluster, and its present and former members are
     /// marked as removed in the new one. Otherwise the new cluster would accept their certificates,
     /// which come from the same CA.
@@ -71,15 +72,14 @@ pub struct RestoreReport {
 ///
 /// Fails if the snapshot is damaged or the disk is full. No data directory is created in that case.
 pub fn restore(
-    snapshot: &Path,
+    snapshot: &mut dyn BlockSource,
     dir: &Path,
     options: &RestoreOptions,
     rng: Rng,
     add_files: impl FnOnce(&Path) -> io::Result<()>,
 ) -> Result<RestoreReport, SnapshotError> {
-    let mut reader = BlockReader::open(snapshot, options.skip_hash_check)?;
-    let head = reader.head()?;
-    let options = &options.with_old_members_removed(&head, snapshot)?;
+    let head = snapshot.head()?;
+    let options = &options.with_old_members_removed(&head, snapshot.path())?;
 
     let dir_exists = check_empty(dir)?;
     let staging = StagingDir::create(dir, dir_exists)?;
@@ -87,7 +87,7 @@ pub fn restore(
     add_files(&staged)
         .map_err(|error| SnapshotError::io(&staged, "cannot be initialized", error))?;
 
-    let report = fill_store(&mut reader, &head, &staged.join("db"), options)?;
+    let report = fill_store(snapshot, &head, &staged.join("db"), options)?;
     add_wal(&staged.join("wal"), options, report.applied, rng)?;
 
     staging.finish(dir).map_err(|error| SnapshotError::io(dir, "cannot be finished", error))?;

@@ -13,10 +13,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use solder_base::types::{
-    Bytes, EntryId, KeyRev, LeaseId, Membership, NodeId, Revision, USERS_ROW, is_private,
+    Bytes, ClusterRow, Command, EntryId, KeyRev, LeaseId, Membership, NodeId, Revision, USERS_ROW,
+    is_private, limits,
 };
 
-use super::{Block, BlockReader, Head, InternalKeys, RestoreOptions, RestoreReport, SnapshotError};
+use super::{Block, BlockSource, Head, InternalKeys, RestoreOptions, RestoreReport, SnapshotError};
 use crate::store::{
     self, Lease, Lmdb, ReceiveResult, RevRecord, Store, StoreError, TransferBase, TransferSlice,
     TransferTail,
@@ -28,12 +29,12 @@ const SLICE_BYTES: u64 = 256 << 10;
 
 /// Creates a database in the directory `db`, and fills it with the blocks that follow `head`.
 pub(super) fn fill_store(
-    reader: &mut BlockReader,
+    reader: &mut dyn BlockSource,
     head: &Head,
     db: &Path,
     options: &RestoreOptions,
 ) -> Result<RestoreReport, SnapshotError> {
-    let mut builder = StoreBuilder::new(head, db, options)?;
+    let mut builder = StoreBuilder::new(head, reader.finished_compaction(head), db, options)?;
     while let Some(block) = reader.next_block()? {
         builder
             .add_block(block, options)
@@ -49,15 +50,22 @@ pub(super) fn fill_store(
 enum BuildError {
     /// The data does not form a valid store.
     Invalid,
+    OverQuota {
+        used_bytes: u64,
+        quota_bytes: u64,
+    },
     #[from]
     Store(StoreError),
 }
 
 impl BuildError {
     /// Reports invalid data as `what`, at the reader's position in the file.
-    fn into_snapshot_error(self, reader: &BlockReader, what: &str) -> SnapshotError {
+    fn into_snapshot_error(self, reader: &dyn BlockSource, what: &'static str) -> SnapshotError {
         match self {
             BuildError::Invalid => reader.corrupt(what),
+            BuildError::OverQuota { used_bytes, quota_bytes } => {
+                SnapshotError::OverQuota { path: reader.path().to_owned(), used_bytes, quota_bytes }
+            }
             BuildError::Store(error) => error.into(),
         }
     }
@@ -78,11 +86,14 @@ struct StoreBuilder {
     /// The row of users and roles, if there is one.
     users: Vec<(NodeId, Bytes)>,
     records: u64,
+    /// A value is too large for versions before 0.3.
+    has_large_value: bool,
 }
 
 impl StoreBuilder {
     fn new(
         head: &Head,
+        finished_compaction: Revision,
         db: &Path,
         options: &RestoreOptions,
     ) -> Result<StoreBuilder, SnapshotError> {
@@ -90,10 +101,10 @@ impl StoreBuilder {
         let mut store = Store::open(lmdb, store::Options::default())?;
         store.init(options.cluster, Membership::default())?;
 
-        // A snapshot has no compacted records, so compaction is complete up to this position and
-        // has not gone beyond it.
-        let position = KeyRev { main: head.compacted.max(Revision(0)), sub: 0 };
-        let base = TransferBase { done: position, reach: position, applied: head.applied };
+        // All obsolete records before `done` are absent. Those before `reach` may be absent.
+        let done = KeyRev { main: finished_compaction.max(Revision(0)), sub: 0 };
+        let reach = KeyRev { main: head.compacted.max(Revision(0)), sub: 0 };
+        let base = TransferBase { done, reach, applied: head.applied };
         let cursor = store.receive_begin(base)?;
 
         let users = match &options.users {
@@ -110,6 +121,7 @@ impl StoreBuilder {
             dropped_leases: BTreeSet::new(),
             users,
             records: 0,
+            has_large_value: false,
         })
     }
 
@@ -138,6 +150,7 @@ impl StoreBuilder {
     }
 
     fn add_record(&mut self, record: RevRecord) -> Result<(), BuildError> {
+        self.has_large_value |= record.value.len() > limits::COMMAND_BYTES_MAX;
         self.buffer_bytes += record.weight_bytes();
         self.buffer.push(record);
 
@@ -184,6 +197,13 @@ impl StoreBuilder {
             return Err(BuildError::Invalid);
         }
 
+        let used_bytes = self.store.in_use_bytes();
+        if let Some(quota_bytes) = options.quota_bytes
+            && used_bytes > quota_bytes
+        {
+            return Err(BuildError::OverQuota { used_bytes, quota_bytes });
+        }
+
         Ok(RestoreReport {
             applied: self.store.applied(),
             revision: self.store.revision(),
@@ -217,6 +237,11 @@ impl StoreBuilder {
     }
 
     fn tail(&mut self, head: &Head, options: &RestoreOptions, revision: Revision) -> TransferTail {
+        let mut members = [&options.members[..], &self.users].concat();
+        if self.has_large_value {
+            raise_to_large_level(&mut members);
+        }
+
         TransferTail {
             cluster: options.cluster,
             at: head.applied,
@@ -225,11 +250,23 @@ impl StoreBuilder {
             last: self.cursor,
             state_hash: head.state_hash,
             membership: options.membership.clone(),
-            members: [&options.members[..], &self.users].concat(),
+            members,
             alarms: Vec::new(),
             leases: mem::take(&mut self.leases),
         }
     }
+}
+
+/// Raises the feature level in the cluster's settings, which keeps older versions out.
+fn raise_to_large_level(members: &mut Vec<(NodeId, Bytes)>) {
+    const SETTINGS_ROW: NodeId = NodeId(0);
+
+    let stored = members.iter().find(|(id, _)| *id == SETTINGS_ROW);
+    let mut settings = stored.and_then(|(_, row)| ClusterRow::decode(row).ok()).unwrap_or_default();
+    settings.level = settings.level.max(Command::LARGE_LEVEL);
+
+    members.retain(|(id, _)| *id != SETTINGS_ROW);
+    members.insert(0, (SETTINGS_ROW, settings.encode()));
 }
 
 /// The revision of the restored store, or `None` if it overflows.

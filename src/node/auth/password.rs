@@ -2,7 +2,7 @@
 //! password from its hash slow. Each call takes tens to hundreds of milliseconds, and longer on a
 //! small board.
 
-use bcrypt::{BcryptError, non_truncating_hash, non_truncating_verify};
+use bcrypt::{BcryptError, non_truncating_hash};
 use solder_base::types::PasswordHash;
 
 /// The range of bcrypt's cost parameter. Each step doubles the time.
@@ -29,11 +29,13 @@ pub fn hash(password: &str, cost: u32) -> Result<PasswordHash, HashError> {
 
 /// Verifies a password. `hash` is `None` if the user does not exist. That case takes equally long,
 /// so that the timing does not reveal which users exist.
+///
+/// As in etcd, only the first 72 bytes count. Users imported from etcd can have longer passwords.
 pub fn verify(password: &str, hash: Option<&PasswordHash>, cost: u32) -> bool {
     match hash {
-        Some(PasswordHash(hash)) => non_truncating_verify(password, hash).unwrap_or(false),
+        Some(PasswordHash(hash)) => bcrypt::verify(password, hash).unwrap_or(false),
         None => {
-            let _ = non_truncating_hash(password, cost);
+            let _ = bcrypt::hash(password, cost);
             false
         }
     }
@@ -64,6 +66,15 @@ mod tests {
         let second = hash("päss", COST_MIN).expect("short enough");
 
         assert_ne!(first, second);
+    }
+
+    #[test]
+    fn accepts_a_long_password_that_etcd_has_truncated() {
+        let password = "x".repeat(100);
+        let imported = PasswordHash(bcrypt::hash(&password, COST_MIN).expect("a valid cost"));
+
+        assert!(verify(&password, Some(&imported), COST_MIN));
+        assert!(!verify(&password[..71], Some(&imported), COST_MIN));
     }
 
     /// The length limit of etcd 3.5.30.

@@ -22,5 +22,5 @@ pub use self::lineage::BackupRelation;
 #[cfg(feature = "testing")]
 pub use self::open::open_on;
 pub use self::open::{MemberIds, open};
-pub use self::restore::{RestoreConfig, restore};
+pub use self::restore::{RestoreConfig, SnapshotOrigin, restore};
 pub use self::unused_store::{StoreUse, find_store_use};

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use solder_base::types::{AuthState, Bytes, ClusterId, Membership, NodeId};
-use solder_core::snapshot::{self, RestoreOptions, RestoreReport, SnapshotError};
+use solder_core::snapshot::{self, BlockSource, RestoreOptions, RestoreReport, SnapshotError};
 
 use super::cluster_identity::{ClusterSummary, IdentityRow};
 use super::founding::{initial_identity, initial_membership, new_identity, restored_membership};
@@ -32,6 +32,15 @@ enum Mode {
     Static,
 }
 
+/// The program that saved a snapshot.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum SnapshotOrigin {
+    #[default]
+    Solder,
+    /// The snapshot's cluster ID is a checksum of its data.
+    Etcd,
+}
+
 /// The options of a restore.
 #[derive(Clone, Copy, Default)]
 pub struct RestoreConfig<'a> {
@@ -41,7 +50,7 @@ pub struct RestoreConfig<'a> {
     /// Marks the newest revision as compacted, so that watches that resume from an older revision
     /// must start over.
     pub mark_compacted: bool,
-    pub skip_hash_check: bool,
+    pub origin: SnapshotOrigin,
     /// The CA of the snapshot's cluster. If given, the certificates that it signed stay valid.
     pub ca: Option<&'a CaBackup>,
     /// The access tokens and invitations for the new cluster. `None` keeps those in the snapshot.
@@ -60,7 +69,7 @@ pub struct RestoreConfig<'a> {
 ///
 /// Fails if the snapshot is corrupt or the disk is full. A failed restore leaves nothing behind.
 pub fn restore(
-    snapshot: &Path,
+    snapshot: &mut dyn BlockSource,
     backup: &ClusterSummary,
     options: &Options,
     config: RestoreConfig<'_>,
@@ -131,6 +140,13 @@ impl RestorePlan<'_> {
         };
 
         if self.mode == Mode::Static {
+            // An operator may import each etcd member's own database. If one of those lags behind,
+            // the members must reject each other, because Raft would never repair the difference.
+            if self.config.origin == SnapshotOrigin::Etcd {
+                let ids = [identity.cluster, self.backup.id].map(|id| id.0.to_be_bytes());
+                identity.cluster = ClusterId(derive_id([ids.as_flattened()]));
+            }
+
             let users = self.changed_users.as_ref();
             identity.cluster = static_cluster_id(identity.cluster, users, self.config.inherited);
         }
@@ -171,7 +187,9 @@ impl RestorePlan<'_> {
             member: identity.member,
             bump_revision: config.bump_revision,
             mark_compacted: config.mark_compacted,
-            skip_hash_check: config.skip_hash_check,
+            // A backup of a full store may be the only copy, so only an import must fit the quota.
+            quota_bytes: (config.origin == SnapshotOrigin::Etcd)
+                .then_some(self.options.storage.quota_bytes),
             // The snapshot must belong to this cluster, whose members are then marked as removed.
             source_cluster: (self.mode == Mode::AloneWithCa).then_some(source_cluster),
             internal_keys: config.inherited.map(|tokens| tokens.reassigned_to(identity.cluster)),

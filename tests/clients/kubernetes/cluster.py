@@ -36,6 +36,7 @@ options.add_argument(
 options.add_argument(
     "--idle", metavar="MINUTES", type=float, help="measure the store while three nodes send only heartbeats"
 )
+options.add_argument("--move", metavar="COMMAND", help="first move the data to another store with this bash command")
 options.add_argument("--store-flags", metavar="FLAGS", help="connect the API server with these flags instead")
 options.add_argument("--no-steps", action="store_true", help="skip the steps in expected.txt")
 options.add_argument("--pid", metavar="FILE", help="read the store's PID from FILE (default: the listener on PORT)")
@@ -44,6 +45,7 @@ given = options.parse_args()
 MAPS = "/api/v1/namespaces/{}/configmaps"
 EVENTS = "/api/v1/namespaces/default/events"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
+DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 T = TypeVar("T")
 
 running: dict[str, subprocess.Popen[bytes]] = {}
@@ -460,7 +462,7 @@ def compaction() -> str:
     return f"second server reads the same: {second}\nold page: {old_page}\nold watch: {code}\nnew list: {fresh}"
 
 
-CRD = {
+CRD: dict[str, Any] = {
     "apiVersion": "apiextensions.k8s.io/v1",
     "kind": "CustomResourceDefinition",
     "metadata": {"name": "lamps.home.test"},
@@ -576,6 +578,66 @@ def restarts() -> list[str]:
     return problems + seen.problems[:3]
 
 
+def create_custom_resources(count: int) -> list[str]:
+    """Creates custom resource definitions with one object each, and returns the paths that list the objects."""
+    api = Api()
+    groups = [f"room{number}.test" for number in range(count)]
+    for group in groups:
+        definition = {**CRD, "metadata": {"name": f"lamps.{group}"}, "spec": {**CRD["spec"], "group": group}}
+        status, response = api.call("POST", DEFINITIONS, definition)
+        assert status == 201, response
+
+    def create_lamp(group: str) -> str:
+        path = f"/apis/{group}/v1/namespaces/default/lamps"
+        status = until(201, lambda: api.call("POST", path, {**LAMP, "apiVersion": f"{group}/v1"})[0])
+        assert status == 201, f"{path}: {status}"
+        return path
+
+    return [create_lamp(group) for group in groups]
+
+
+def resource_versions(paths: list[str]) -> dict[str, str]:
+    api = Api()
+
+    def items(path: str) -> Any:
+        # The API server rejects requests while it fills its cache.
+        until(200, lambda: api.call("GET", path)[0])
+        return api.call("GET", path)[1]["items"]
+
+    return {
+        f"{path}/{item['metadata']['name']}": item["metadata"]["resourceVersion"]
+        for path in paths
+        for item in items(path)
+    }
+
+
+def move() -> list[str]:
+    """Replaces the store while the API server is stopped. No resource version may change."""
+    lamps = create_custom_resources(200)
+    paths = [*lamps, DEFINITIONS, "/api/v1/namespaces", "/apis/rbac.authorization.k8s.io/v1/clusterroles"]
+    before = resource_versions(paths)
+
+    stop(["API server"])
+    subprocess.run(["bash", "-ec", given.move], stdin=subprocess.DEVNULL, check=True)
+    api_server("API server", given.base)
+
+    after = resource_versions(paths)
+    print(f"move: compared the resource versions of {len(before)} objects")
+    problems = [
+        f"{name} had version {before.get(name)}, and now has {after.get(name)}"
+        for name in before | after
+        if before.get(name) != after.get(name)
+    ]
+
+    # An update must accept the version from before the move.
+    lamp = f"{lamps[0]}/l1"
+    patch = {"metadata": {"resourceVersion": before[lamp]}, "spec": {"on": False}}
+    status, response = Api().call("PATCH", lamp, patch, "application/merge-patch+json")
+    if status != 200:
+        problems.append(f"an update after the move failed: {response}")
+    return problems
+
+
 def store_pid() -> int | None:
     """Returns the PID of the local process that listens on PORT."""
     wanted = set()
@@ -654,6 +716,7 @@ def main() -> int:
     api_server("API server", given.base)
     if Api().call("GET", "/api/v1/namespaces/t1")[0] != 404:
         raise SystemExit("RESULT: FAIL: a fresh store is needed; this one has the namespace t1")
+    problems = move() if given.move else []
     shared = [
         "--kubeconfig=config",
         "--bind-address=127.0.0.1",
@@ -694,7 +757,7 @@ def main() -> int:
         if lines:
             bad += 1
             print(f"BAD: {name}", *(f"  {line[:200]}" for line in lines[:6]), sep="\n")
-    problems = restarts() if given.restart else []
+    problems += restarts() if given.restart else []
     if given.idle:
         idle(nodes)
     problems += [f"the {name} exited unexpectedly" for name, process in running.items() if process.poll() is not None]

@@ -75,17 +75,22 @@ fn run(name: &str, target: Target, input: &[u8]) {
 
 /// Makes a test of every target.
 macro_rules! tests {
-    ($($name:ident)*) => {
+    ($($(#[$condition:meta])? $name:ident)*) => {
         $(#[test]
+        $(#[$condition])?
         fn $name() {
             fuzz(stringify!($name));
         })*
 
-        const TESTED: &[&str] = &[$(stringify!($name)),*];
+        const TESTED: &[&str] = &[$($(#[$condition])? stringify!($name)),*];
     };
 }
 
-tests! { http_head http_chunked json_bodies proto_messages wal_records snapshot_stream command_decode peer_greeting peer_frames raft_step txn_text }
+tests! {
+    http_head http_chunked json_bodies proto_messages wal_records snapshot_stream etcd_snapshot
+    command_decode peer_greeting peer_frames raft_step txn_text
+    #[cfg(feature = "grpc")] http2_authority
+}
 
 #[test]
 fn every_target_has_a_test_and_a_file() {

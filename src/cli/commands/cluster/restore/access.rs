@@ -17,44 +17,12 @@
 //! second restore of the same backup would find newer data without these tokens, and take them for
 //! revoked.
 
-use std::path::Path;
+use solder_base::types::{AuthState, ROOT};
+use solder_node::startup::{BackupRelation, InheritedTokens, Predecessor};
 
-use solder_base::types::{AuthState, ROOT, is_private};
-use solder_core::snapshot::{self, SnapshotExtract};
-use solder_edge::services::SERVICES_PREFIX;
-use solder_node::startup::{BackupRelation, ClusterSummary, InheritedTokens, Predecessor};
-
+use super::backup::Backup;
 use super::tokens;
-use crate::{CliResult, progress};
-
-/// The parts of a snapshot that a restore decides on or reports.
-pub(crate) struct Backup {
-    pub(crate) contents: SnapshotExtract,
-    pub(crate) cluster: ClusterSummary,
-    /// Empty unless the snapshot was saved together with the cluster's CA (`--with-authority`).
-    pub(crate) tokens: InheritedTokens,
-}
-
-impl Backup {
-    /// Reads and verifies the whole file.
-    pub(crate) fn read(file: &Path, skip_hash_check: bool) -> CliResult<Backup> {
-        // Tokens and invitations are under `/_solder/`, which `is_private` matches. The services
-        // are for the final report.
-        let is_needed = |key: &[u8]| is_private(key) || key.starts_with(SERVICES_PREFIX.as_bytes());
-        let extract = || snapshot::extract_with(file, skip_hash_check, is_needed);
-        let contents = progress::during("verifying the snapshot", extract)?;
-
-        let cluster = ClusterSummary::from_snapshot(&contents);
-        let tokens = InheritedTokens::from_snapshot(&contents);
-        Ok(Backup { contents, cluster, tokens })
-    }
-
-    /// The names of all access tokens at the time of the backup. A snapshot without the CA omits
-    /// the tokens themselves, but still lists their names.
-    pub(crate) fn token_names(&self) -> Vec<String> {
-        [self.tokens.token_names(), snapshot::omitted_tokens(&self.contents.members)].concat()
-    }
-}
+use crate::CliResult;
 
 /// The data that a restore replaces.
 pub(crate) struct CurrentData {

@@ -13,7 +13,8 @@
 //! Clients trust the cluster's certificate authority (CA), which a snapshot does not contain. To
 //! keep them working, the restore takes the CA from `FILE.authority` or from the current data.
 
-pub(super) mod access;
+mod access;
+pub(super) mod backup;
 pub(super) mod next_steps;
 mod probe;
 pub(crate) mod recover;
@@ -28,13 +29,14 @@ use solder_base::types::AuthState;
 use solder_client::client::Client;
 use solder_core::snapshot;
 use solder_edge::services::SERVICES_FILE;
+use solder_node::board;
 use solder_node::member::CaBackup;
 use solder_node::startup::{Predecessor, RestoreConfig};
-use solder_node::{board, startup};
 use solder_server::config::Settings;
 use solder_server::run::member_options;
 
-use self::access::{Backup, ChosenTokens, CurrentData, choose_auth, choose_tokens};
+use self::access::{ChosenTokens, CurrentData, choose_auth, choose_tokens};
+use self::backup::Backup;
 use self::next_steps::RestoreOutcome;
 use self::service::{Readiness, poll_serving, require_root, roll_back};
 use super::snapshot::ca_copy;
@@ -44,8 +46,8 @@ use crate::{CliError, CliResult, child};
 
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
-    /// A snapshot file from 'solder backup'. If FILE.authority exists, the cluster's CA is restored
-    /// too.
+    /// A snapshot file from 'solder backup' or 'etcdctl snapshot save'. If FILE.authority exists,
+    /// the cluster's CA is restored too.
     file: PathBuf,
     /// The access tokens that stay valid: all, none, or their names. Without this flag, Solder
     /// prompts for them.
@@ -55,6 +57,9 @@ pub(crate) struct RestoreArgs {
     /// authentication off.
     #[arg(long)]
     auth_from_backup: bool,
+    /// Accept a snapshot whose checksum is missing or wrong.
+    #[arg(long)]
+    skip_hash_check: bool,
 }
 
 pub(crate) fn run(args: &RestoreArgs) -> CliResult {
@@ -70,8 +75,7 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
     let dir = &settings.data_dir;
     let owner = require_root(&unit, dir, &format!("restore '{}'", file.display()))?;
 
-    let skip_hash_check = false;
-    let backup = Backup::read(file, skip_hash_check)?;
+    let backup = Backup::read(file, args.skip_hash_check)?;
     let saved_ca =
         ca_copy::path(file).exists().then(|| ca_copy::load(file, &backup.cluster)).transpose()?;
 
@@ -255,7 +259,7 @@ impl<'a> RestoreAttempt<'a> {
         let has_services = dir.join(SERVICES_FILE).exists();
         let replacement = data_dir::replace(dir, self.owner, |new| {
             new.clone_into(&mut options.data_dir);
-            startup::restore(&self.args.file, &self.backup.cluster, &options, config)?;
+            self.backup.restore(&options, config)?;
             keys = snapshot::count_keys(new)?;
             data_dir::copy_services(new, dir)
         })?;

@@ -13,7 +13,8 @@ use solder_edge::services::{Instance, InstanceId, parse_instance_key};
 use solder_node::startup::{ClusterSummary, InheritedTokens};
 use solder_server::config::Settings;
 
-use super::access::{Backup, CurrentData};
+use super::access::CurrentData;
+use super::backup::{Backup, BackupFile};
 
 /// What a restore started from, and what it created.
 pub(crate) struct RestoreOutcome<'a> {
@@ -159,6 +160,17 @@ impl RestoreOutcome<'_> {
         // Boards listed in `--initial-cluster` do not rejoin. Each is restored separately.
         if self.settings.peers.initial_cluster.len() > 1 {
             return self.print_static_members();
+        }
+
+        if let BackupFile::Etcd(etcd) = &self.backup.file
+            && etcd.members() > 1
+        {
+            errln!(
+                "Warning: etcd had {} members, but this board starts a cluster alone. Add the \
+                 other members to it with empty data directories, or restore every member with \
+                 --initial-cluster",
+                etcd.members()
+            );
         }
 
         if let Some(names) = self.other_boards(self.old_clusters()) {

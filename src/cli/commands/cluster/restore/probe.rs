@@ -61,7 +61,7 @@ impl Prober {
             _ => {
                 let mut urls = parse_urls(&peers.advertise_peer_urls);
                 urls.extend_from_slice(&peers.listen_peer);
-                (peers.peer_tls.clone().map(Tls::Files), urls)
+                (peers.peer_tls.clone(), urls)
             }
         };
         // A server that listens on all addresses (`0.0.0.0` or `[::]`) is reachable by loopback.

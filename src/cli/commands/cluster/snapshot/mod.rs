@@ -1,5 +1,5 @@
 //! `snapshot save|status|restore`: saves a snapshot to a file, verifies it, or builds a data
-//! directory from it.
+//! directory from it. `status` and `restore` also read the snapshots of etcd.
 //!
 //! With `--with-authority`, the cluster's CA and its key are saved in, or restored from,
 //! `FILE.authority` (`ca_copy`).
@@ -16,14 +16,16 @@ use solder_base::input::{SizeStyle, format_size};
 use solder_base::system::{create_private, rename_durably, with_suffix};
 use solder_base::types::{Bytes, ClusterId};
 use solder_client::rpc::SnapshotResponse;
-use solder_core::snapshot::{self, SnapshotScope};
+use solder_core::snapshot::{self, SnapshotError, SnapshotScope};
 use solder_node::startup;
 use solder_node::startup::InheritedTokens;
-use solder_server::config;
+use solder_server::config::{self, ConfigError, ConflictError, Settings};
 use solder_server::run::member_options;
 
-use super::restore::access::Backup;
+use super::restore::backup::Backup;
 use super::restore::next_steps::RestoreOutcome;
+use crate::support::data_dir;
+use crate::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
 use crate::{CliError, CliResult, Progress, Response, Session, Status, go, progress};
 
 /// A snapshot ends with the SHA-256 of all preceding bytes.
@@ -35,14 +37,14 @@ pub(crate) enum SnapshotCommand {
     Save(SnapshotSaveArgs),
     /// Verify a snapshot and print a summary.
     Status {
-        /// The snapshot file.
+        /// A snapshot file of Solder or etcd.
         file: PathBuf,
     },
     /// Create a data directory from a snapshot
     ///
     /// The directory is for a member of a new cluster. If Solder runs as a systemd service on this
     /// board, use 'sudo solder restore' instead.
-    Restore(SnapshotRestoreArgs),
+    Restore(Box<SnapshotRestoreArgs>),
 }
 
 #[derive(Args)]
@@ -64,7 +66,7 @@ pub(crate) struct SnapshotSaveArgs {
 
 #[derive(Args)]
 pub(crate) struct SnapshotRestoreArgs {
-    /// The snapshot file.
+    /// A snapshot file of Solder or etcd.
     file: PathBuf,
     /// The data directory to create. If it exists, it must be empty [default: NAME.solder].
     #[arg(long, value_name = "DIR")]
@@ -86,6 +88,15 @@ pub(crate) struct SnapshotRestoreArgs {
     /// The profile of the board that will use the directory, as in `solder serve`.
     #[arg(long)]
     board: Option<String>,
+    /// The quota of the server that will use the directory. Data from etcd must fit into it.
+    #[arg(long, value_name = "BYTES", allow_negative_numbers = true)]
+    quota_backend_bytes: Option<String>,
+    /// A flag of etcdutl, which is checked as in `solder serve`.
+    #[arg(long, hide = true)]
+    wal_dir: Option<String>,
+    /// A flag of etcdutl. It has no effect, because Solder's memory map grows as needed.
+    #[arg(long = "initial-memory-map-size", hide = true)]
+    _initial_memory_map_size: Option<u64>,
     /// Increase the revision by N. Use this if clients have seen revisions newer than the snapshot.
     #[arg(long, default_value_t = 0, value_name = "N")]
     bump_revision: u64,
@@ -105,14 +116,8 @@ pub(crate) struct SnapshotRestoreArgs {
 pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResult {
     match command {
         SnapshotCommand::Save(args) => save(args, session).await,
-        SnapshotCommand::Status { file } => {
-            let skip_hash_check = false;
-            let summary = snapshot::verify(&file, skip_hash_check)?;
-            session.print(&Response::Snapshot(&summary))?;
-            ca_copy::print_status(&file, summary.cluster);
-            Ok(())
-        }
-        SnapshotCommand::Restore(args) => restore(args),
+        SnapshotCommand::Status { file } => status(&file, session),
+        SnapshotCommand::Restore(args) => restore(&args),
     }
 }
 
@@ -146,17 +151,50 @@ async fn save(args: SnapshotSaveArgs, session: &Session) -> CliResult {
     ca_copy::save(local_ca, &file)
 }
 
-fn restore(args: SnapshotRestoreArgs) -> CliResult {
-    let flags = config::Flags::from_pairs([
-        ("data-dir", args.data_dir),
-        ("name", args.name),
-        ("initial-cluster", args.initial_cluster),
-        ("initial-cluster-token", args.initial_cluster_token),
-        ("initial-advertise-peer-urls", args.initial_advertise_peer_urls),
-        ("board", args.board),
-    ]);
-    // The settings that `serve` would use, including variables and a configuration file.
-    let settings = config::load(&flags)?;
+fn status(file: &Path, session: &Session) -> CliResult {
+    let skip_hash_check = false;
+    match snapshot::verify(file, skip_hash_check) {
+        Ok(summary) => {
+            session.print(&Response::Snapshot(&summary))?;
+            ca_copy::print_status(file, summary.cluster);
+            Ok(())
+        }
+        Err(SnapshotError::Etcd { .. }) => {
+            let summary = EtcdSnapshot::open(file, HashCheck::Optional)?.summary();
+            session.print(&Response::Snapshot(&summary))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Loads the settings that `serve` would use, including variables and a configuration file.
+fn restore_settings(args: &SnapshotRestoreArgs) -> Result<Settings, ConfigError> {
+    let load = |peer_auto_tls: Option<String>| {
+        config::load(&config::Flags::from_pairs([
+            ("data-dir", args.data_dir.clone()),
+            ("name", args.name.clone()),
+            ("initial-cluster", args.initial_cluster.clone()),
+            ("initial-cluster-token", args.initial_cluster_token.clone()),
+            ("initial-advertise-peer-urls", args.initial_advertise_peer_urls.clone()),
+            ("board", args.board.clone()),
+            ("quota-backend-bytes", args.quota_backend_bytes.clone()),
+            ("wal-dir", args.wal_dir.clone()),
+            ("peer-auto-tls", peer_auto_tls),
+        ]))
+    };
+
+    match load(None) {
+        // HTTPS peer URLs need a certificate only when the server starts. This setting stands in
+        // for it, and leaves no trace in the data directory.
+        Err(ConfigError::Conflict(ConflictError::PeerTlsRequired { .. })) => {
+            load(Some("true".to_owned()))
+        }
+        loaded => loaded,
+    }
+}
+
+fn restore(args: &SnapshotRestoreArgs) -> CliResult {
+    let settings = restore_settings(args)?;
     let options = member_options(&settings);
 
     let backup = Backup::read(&args.file, args.skip_hash_check)?;
@@ -183,11 +221,10 @@ fn restore(args: SnapshotRestoreArgs) -> CliResult {
         undecided_tokens: &undecided_tokens,
         bump_revision: args.bump_revision,
         mark_compacted: args.mark_compacted,
-        skip_hash_check: args.skip_hash_check,
         ..startup::RestoreConfig::default()
     };
-    let restored = progress::during("restoring", || {
-        startup::restore(&args.file, &backup.cluster, &options, restore_config)
+    let restored = data_dir::create(&options.data_dir, || {
+        Ok(progress::during("restoring", || backup.restore(&options, restore_config))?)
     })?;
     let directory = options.data_dir.display();
     outln!("restored the snapshot to {directory}, at revision {}", restored.revision.0);

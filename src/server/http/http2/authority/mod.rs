@@ -44,10 +44,16 @@ const PRIORITY: u8 = 0x20;
 const PRIORITY_BYTES: usize = 5;
 
 /// Scans the incoming frames of one connection, and rewrites invalid `:authority` values in place.
-pub(super) struct AuthorityRewriter {
+pub struct AuthorityRewriter {
     /// The number of bytes to pass through before the next frame header.
     skip: usize,
     blocks: BlockRewriter,
+}
+
+impl Default for AuthorityRewriter {
+    fn default() -> AuthorityRewriter {
+        AuthorityRewriter::new()
+    }
 }
 
 impl AuthorityRewriter {
@@ -57,7 +63,7 @@ impl AuthorityRewriter {
 
     /// Repairs `input` in place, and returns how many bytes are done. The next call must start with
     /// the remaining bytes.
-    pub(super) fn scan(&mut self, input: &mut [u8]) -> usize {
+    pub fn scan(&mut self, input: &mut [u8]) -> usize {
         let mut at = 0;
         loop {
             let skipped = self.skip.min(input.len() - at);

@@ -1,0 +1,79 @@
+//! The snapshot file that a restore reads, in Solder's format or in etcd's.
+
+use std::path::{Path, PathBuf};
+
+use solder_base::types::is_private;
+use solder_core::snapshot::{self, BlockReader, RestoreReport, SnapshotError, SnapshotExtract};
+use solder_edge::services::SERVICES_PREFIX;
+use solder_node::board::Options;
+use solder_node::startup::{self, ClusterSummary, InheritedTokens, RestoreConfig, SnapshotOrigin};
+
+use crate::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
+use crate::{CliResult, progress};
+
+/// A verified snapshot, with the parts that a restore decides on or reports.
+pub(crate) struct Backup {
+    pub(super) file: BackupFile,
+    pub(crate) contents: SnapshotExtract,
+    pub(crate) cluster: ClusterSummary,
+    /// Empty unless the snapshot was saved together with the cluster's CA (`--with-authority`).
+    pub(crate) tokens: InheritedTokens,
+}
+
+pub(super) enum BackupFile {
+    Solder { path: PathBuf, skip_hash_check: bool },
+    Etcd(Box<EtcdSnapshot>),
+}
+
+impl Backup {
+    /// Reads and verifies the whole file.
+    pub(crate) fn read(path: &Path, skip_hash_check: bool) -> CliResult<Backup> {
+        // Tokens and invitations are under `/_solder/`, which `is_private` matches. The services
+        // are for the final report.
+        let is_needed = |key: &[u8]| is_private(key) || key.starts_with(SERVICES_PREFIX.as_bytes());
+        let extract = || snapshot::extract_with(path, skip_hash_check, is_needed);
+
+        match progress::during("verifying the snapshot", extract) {
+            Ok(contents) => {
+                let file = BackupFile::Solder { path: path.to_owned(), skip_hash_check };
+                Ok(Backup::new(contents, file))
+            }
+            Err(SnapshotError::Etcd { .. }) => {
+                let check = if skip_hash_check { HashCheck::Skipped } else { HashCheck::Required };
+                let etcd = EtcdSnapshot::open(path, check)?;
+                Ok(Backup::new(etcd.extract(), BackupFile::Etcd(Box::new(etcd))))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn new(contents: SnapshotExtract, file: BackupFile) -> Backup {
+        let cluster = ClusterSummary::from_snapshot(&contents);
+        let tokens = InheritedTokens::from_snapshot(&contents);
+        Backup { file, contents, cluster, tokens }
+    }
+
+    /// The names of all access tokens at the time of the backup. A snapshot without the CA omits
+    /// the tokens themselves, but still lists their names.
+    pub(crate) fn token_names(&self) -> Vec<String> {
+        [self.tokens.token_names(), snapshot::omitted_tokens(&self.contents.members)].concat()
+    }
+
+    /// Creates the data directory in `options`.
+    pub(crate) fn restore(
+        &self,
+        options: &Options,
+        config: RestoreConfig<'_>,
+    ) -> Result<RestoreReport, SnapshotError> {
+        match &self.file {
+            BackupFile::Solder { path, skip_hash_check } => {
+                let mut blocks = BlockReader::open(path, *skip_hash_check)?;
+                startup::restore(&mut blocks, &self.cluster, options, config)
+            }
+            BackupFile::Etcd(etcd) => {
+                let config = RestoreConfig { origin: SnapshotOrigin::Etcd, ..config };
+                startup::restore(&mut etcd.blocks(), &self.cluster, options, config)
+            }
+        }
+    }
+}
