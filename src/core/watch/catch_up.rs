@@ -4,10 +4,10 @@
 //! ```text
 //!   cursors:     a     b  b b        c                 revision
 //!   history:  ---|=====|==|=|========|=================|
-//!                 slice for all ----->     then the next, from the lowest cursor
+//!                 slice for all ----->
 //! ```
 //!
-//! History is read in slices. A slice starts at the lowest cursor of the waiting watchers, and
+//! History is read in slices. A slice starts at the cursor that `turns` chooses, and
 //! serves every watcher whose cursor is inside it. The next slice is read once all of them have
 //! taken their events. A watcher that is too slow loses its share of the slice and waits for
 //! another scan.
@@ -29,6 +29,7 @@ use solder_base::types::{KeyRange, KeyRev, Revision};
 use super::hub::start_of;
 use super::index::WatcherSlot;
 use super::slice::ActiveSlice;
+use super::turns::ScanTurn;
 use super::{Hub, HubEvent, KeyInterest, StreamId};
 
 /// A request to the store: read one slice of the changes that `read` covers, starting at `from`.
@@ -72,6 +73,9 @@ pub(super) struct CatchUp<E> {
     pub(super) slice: Option<ActiveSlice<E>>,
     /// The interest that the store has confirmed by answering a scan.
     interest: KeyInterest,
+    pub(super) turn: ScanTurn,
+    /// The number of scans so far. It wraps around.
+    pub(super) scans: u32,
 }
 
 impl<E> Default for CatchUp<E> {
@@ -81,6 +85,8 @@ impl<E> Default for CatchUp<E> {
             in_flight: None,
             slice: None,
             interest: KeyInterest::default(),
+            turn: ScanTurn::FurthestBehind,
+            scans: 0,
         }
     }
 }
@@ -107,7 +113,7 @@ impl<E: HubEvent> Hub<E> {
     /// Updates the cursor with which a stream waits for a scan.
     pub(super) fn update_scan_cursor(&mut self, stream_id: StreamId) {
         let stream = &mut self.streams[stream_id];
-        let lowest = stream.lagging_watchers().next().map(|(cursor, _)| cursor);
+        let lowest = stream.lagging_watchers(&self.watchers).next().map(|&(cursor, _)| cursor);
         if lowest == stream.scan_cursor {
             return;
         }
@@ -137,14 +143,14 @@ impl<E: HubEvent> Hub<E> {
             return None;
         }
 
-        let from = match self.catch_up.waiting_streams.first() {
-            Some(&(lowest_cursor, _)) => lowest_cursor,
-            // This scan reads nothing. It only updates the store's interest and pinned history.
-            None => start_of(self.revision.next()),
-        };
+        // Without lagging watchers, the scan reads nothing. It only updates the store's interest
+        // and pinned history.
+        let lagging = self.lagging_watchers();
+        let from = self.next_scan_start(&lagging).unwrap_or(start_of(self.revision.next()));
+        self.catch_up.scans = self.catch_up.scans.wrapping_add(1);
 
         let mut read = KeyInterest::default();
-        for (_, slot) in self.lagging_watchers() {
+        for &(_, slot) in lagging.iter().filter(|&&(cursor, _)| cursor >= from) {
             let watcher = &self.watchers[slot];
             read.add(self.index.range(watcher.group), watcher.filter.prev_kv);
         }
@@ -166,8 +172,8 @@ impl<E: HubEvent> Hub<E> {
 
     /// The watchers that are behind and wait, with their cursors.
     pub(super) fn lagging_watchers(&self) -> Vec<(KeyRev, WatcherSlot)> {
-        let streams = self.catch_up.waiting_streams.iter();
-        streams.flat_map(|&(_, stream_id)| self.streams[stream_id].lagging_watchers()).collect()
+        let streams = self.catch_up.waiting_streams.iter().map(|&(_, id)| &self.streams[id]);
+        streams.flat_map(|stream| stream.lagging_watchers(&self.watchers)).copied().collect()
     }
 
     /// Takes the result of the scan. The error is the compacted revision: history below it could

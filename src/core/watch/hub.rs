@@ -1,6 +1,6 @@
 //! The hub tracks all watches, and what each stream has yet to send. This file adds and removes
 //! watchers, and moves them between states. The hub's other methods are in `publish`, `catch_up`,
-//! `slice`, `messages`, `progress` and `pinned`.
+//! `turns`, `slice`, `messages`, `progress` and `pinned`.
 //!
 //! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the
 //! watches of one connection. A watcher is in one of these states:
@@ -197,6 +197,7 @@ impl<E: HubEvent> Hub<E> {
             filter: Filter { prev_kv, no_put, no_delete, sees_private: is_all_private(&range) },
             pending_events: 0,
             first_pending: 0,
+            behind_since: 0,
             queued: false,
             progress_due: false,
             is_pinned: false,
@@ -329,6 +330,7 @@ impl<E: HubEvent> Hub<E> {
     fn set_behind(&mut self, slot: WatcherSlot) {
         let watcher = &mut self.watchers[slot];
         watcher.state = WatcherState::Behind;
+        watcher.behind_since = self.catch_up.scans;
 
         let Watcher { cursor, stream, .. } = *watcher;
         self.streams[stream].behind.insert((cursor, slot));

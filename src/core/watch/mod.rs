@@ -16,9 +16,9 @@
 //! - The window holds pending events once for all watchers, and its size is bounded. Watchers that
 //!   are too slow for it fall behind. So ten thousand clients that do not read cost no more than
 //!   ten thousand cursors.
-//! - All watchers that are behind share one scan of history. It reads one slice at a time, from the
-//!   lowest cursor on a waiting stream. A stream whose client does not read is left out of the scan
-//!   and delays no other stream.
+//! - All watchers that are behind share one scan of history. It reads one slice at a time, and
+//!   watchers at different positions take turns. A stream whose client does not read is left out of
+//!   the scan and delays no other stream.
 //! - A revision may have any number of events, so a full slice may end inside a revision. The
 //!   message is then sent in parts. Until the revision is complete, the stream sends and reads
 //!   history only for that one watcher.
@@ -43,6 +43,7 @@ mod range_tree;
 mod slab;
 mod slice;
 mod stream;
+mod turns;
 mod watcher;
 mod window;
 

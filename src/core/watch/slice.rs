@@ -64,6 +64,11 @@ impl<E: HubEvent> Hub<E> {
                 continue;
             }
 
+            // A watcher that needs later history keeps waiting for its turn.
+            if cursor >= next && cursor.main <= self.revision {
+                continue;
+            }
+
             // A watcher with an incomplete message must end it, with or without another event,
             // before its stream sends anything else.
             let continues_message = self.streams[watcher.stream].partial_sender == Some(slot);
@@ -174,11 +179,12 @@ impl<E: HubEvent> Hub<E> {
         if is_fragment {
             self.reserve_stream(slot);
         } else if continues_message {
+            self.choose_next_in_line(stream_id);
             self.release_stream(stream_id);
         }
 
         // `update_state` takes the watcher out of the slice, and sets its state from its cursor.
-        if resume_at.is_some() {
+        if resume_at.is_some() && self.streams[stream_id].next_in_line.is_none() {
             self.enqueue(slot);
         } else {
             self.update_state(slot);

@@ -4,7 +4,7 @@
 //! *behind* (or *lagging*) waits for a *scan*, in which the store reads a *slice* of history. A
 //! stream only takes part in scans while its client waits for a message.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque, btree_set};
 use std::ops::{Index, IndexMut};
 
 use solder_base::types::KeyRev;
@@ -12,6 +12,7 @@ use solder_base::types::KeyRev;
 use super::WatchId;
 use super::index::WatcherSlot;
 use super::slab::Slab;
+use super::watcher::Watcher;
 
 /// Identifies an open stream. Numbers are small, and used again once their stream is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,6 +29,8 @@ pub(super) struct Stream {
     pub(super) behind: BTreeSet<(KeyRev, WatcherSlot)>,
     /// The watcher that has sent only part of a revision. No other may send until it has finished.
     pub(super) partial_sender: Option<WatcherSlot>,
+    /// The watcher in `behind` that gets a slice before the others do (see `turns`).
+    pub(super) next_in_line: Option<WatcherSlot>,
     /// A progress message is to be sent under this id once all watches are up to date.
     pub(super) progress: Option<WatchId>,
     /// The client waits for the stream's next message.
@@ -57,6 +60,12 @@ impl Stream {
 
     pub(super) fn remove(&mut self, id: WatchId) {
         self.watches.retain(|&(other, _)| other != id);
+
+        // The limit on watches does not cover the memory of cancelled watches.
+        if self.watches.len() < self.watches.capacity() / 4 {
+            self.watches.shrink_to_fit();
+            self.ready.shrink_to_fit();
+        }
     }
 
     pub(super) fn watcher_slots(&self) -> Vec<WatcherSlot> {
@@ -65,6 +74,10 @@ impl Stream {
 
     /// Removes a watcher that has caught up or was cancelled.
     pub(super) fn remove_lagging(&mut self, cursor: KeyRev, watcher: WatcherSlot) {
+        if self.next_in_line == Some(watcher) {
+            self.next_in_line = None;
+        }
+
         self.behind.remove(&(cursor, watcher));
         if self.behind.is_empty() {
             // An empty set would keep its memory.
@@ -72,10 +85,23 @@ impl Stream {
         }
     }
 
-    /// The watchers that are behind and may send, by cursor. Empty if the client does not wait for
-    /// a message.
-    pub(super) fn lagging_watchers(&self) -> impl Iterator<Item = (KeyRev, WatcherSlot)> + '_ {
-        self.behind.iter().copied().filter(|&(_, watcher)| self.waiting && self.may_send(watcher))
+    /// The watchers that take part in the next scan, by cursor. Empty if the client does not wait
+    /// for a message.
+    pub(super) fn lagging_watchers(
+        &self,
+        watchers: &Slab<Watcher>,
+    ) -> btree_set::Range<'_, (KeyRev, WatcherSlot)> {
+        if !self.waiting {
+            return btree_set::Range::default();
+        }
+
+        match self.partial_sender.or(self.next_in_line) {
+            Some(slot) => {
+                let only = (watchers[slot].cursor, slot);
+                self.behind.range(only..=only)
+            }
+            None => self.behind.range(..),
+        }
     }
 
     /// A watcher may send unless another watcher's message is incomplete.

@@ -41,6 +41,8 @@ pub(super) struct Watcher {
     /// first.
     pub(super) pending_events: u32,
     pub(super) first_pending: u64,
+    /// The value of `CatchUp::scans` when the watcher last began to wait for a scan.
+    pub(super) behind_since: u32,
     /// The watcher is in its stream's queue `ready`, where it waits for its turn to send.
     pub(super) queued: bool,
     /// The watcher's next message is a progress notification, unless it has events by then.
