@@ -3,6 +3,7 @@
 mod auto_compaction;
 mod faults;
 mod idle;
+mod large_requests;
 pub(crate) mod members;
 mod peer;
 mod real_time;

@@ -22,6 +22,14 @@
 //! | version | postcard(Command) | postcard(u64) |     version = 2
 //! ```
 //!
+//! A transaction with more than 128 operations needs level 5. Older versions would reject it and
+//! continue with different data, so it has a format that makes them stop.
+//!
+//! ```text
+//! | 0       | 1 ..              | .. end                |
+//! | version | postcard(Command) | postcard(Option<u64>) |     version = 3
+//! ```
+//!
 //! A *level*, or *feature level*, is a protocol version. Each kind of command belongs to a level,
 //! and is only proposed once all members support that level.
 
@@ -29,7 +37,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AuthChange, AutopilotChange, Bytes, ClusterChange, DeleteRangeRequest, LeaseId, NodeId,
-    PutRequest, Revision, Term, TxnRequest, codec,
+    PutRequest, Revision, Term, TxnRequest, codec, limits,
 };
 
 /// The format that `Command::encode` writes.
@@ -38,9 +46,12 @@ const VERSION: u8 = 1;
 /// The format that `Command::encode_authorized` writes.
 const WITH_REVISION: u8 = 2;
 
+/// The format of a transaction with more than `limits::TXN_OPS_MAX` operations.
+const MANY_OPS: u8 = 3;
+
 /// The highest level that this version supports. Level 3 added no commands. It means that a member
 /// stores no invitation secrets.
-const LEVEL: u32 = 4;
+const LEVEL: u32 = 5;
 
 /// The number of `Command` variants. The variant index that follows the version byte must be lower.
 const VARIANT_COUNT: u32 = if cfg!(feature = "testing") { 16 } else { 15 };
@@ -140,6 +151,15 @@ impl Command {
     /// The level that introduced users, and the auth revision in clients' writes.
     pub const AUTH_LEVEL: u32 = 4;
 
+    /// The level that allows commands beyond `limits::COMMAND_BYTES_MAX` and `limits::TXN_OPS_MAX`.
+    pub const LARGE_LEVEL: u32 = 5;
+
+    /// The level that a cluster adopts when all its members support the level `supported`.
+    /// `LARGE_LEVEL` waits until a command needs it, because it rules out a downgrade to 0.2.
+    pub fn automatic_level(supported: u32) -> u32 {
+        if supported == Command::LARGE_LEVEL { Command::AUTH_LEVEL } else { supported }
+    }
+
     /// The highest level that this version supports. It is raised for each new kind of command.
     /// Commands above the cluster's level (`ClusterRow::level`) are not proposed.
     #[cfg(not(feature = "testing"))]
@@ -173,6 +193,7 @@ impl Command {
         match self {
             #[cfg(feature = "testing")]
             Command::Probe => LEVEL + 1,
+            Command::Txn(txn) if txn.op_count() > limits::TXN_OPS_MAX => Command::LARGE_LEVEL,
             Command::Auth(_) => Command::AUTH_LEVEL,
             Command::Identify { .. } | Command::Autopilot(_) | Command::Amend { .. } => 2,
             _ => 1,
@@ -191,13 +212,23 @@ impl Command {
     }
 
     pub fn encode(&self) -> Bytes {
-        self.encode_as(VERSION).into()
+        self.encode_with(None)
     }
 
     /// Encodes a client's write together with the auth revision at which it was authorized.
     pub fn encode_authorized(&self, auth_revision: u64) -> Bytes {
-        let bytes = self.encode_as(WITH_REVISION);
-        postcard::to_io(&auth_revision, bytes).expect("writing to a Vec cannot fail").into()
+        self.encode_with(Some(auth_revision))
+    }
+
+    fn encode_with(&self, auth_revision: Option<u64>) -> Bytes {
+        let encoded = if self.level() == Command::LARGE_LEVEL {
+            postcard::to_io(&auth_revision, self.encode_as(MANY_OPS))
+        } else if let Some(revision) = auth_revision {
+            postcard::to_io(&revision, self.encode_as(WITH_REVISION))
+        } else {
+            Ok(self.encode_as(VERSION))
+        };
+        encoded.expect("writing to a Vec cannot fail").into()
     }
 
     fn encode_as(&self, version: u8) -> Vec<u8> {
@@ -217,7 +248,7 @@ impl Command {
     /// revision is `None` if the cluster itself wrote the command, or if the cluster was below
     /// level 4 when it was proposed.
     pub fn decode_authorized(bytes: &[u8]) -> Result<(Command, Option<u64>), DecodeError> {
-        let (version, body) = codec::split_version(bytes, WITH_REVISION)?;
+        let (version, body) = codec::split_version(bytes, MANY_OPS)?;
         let (command, rest) = match postcard::take_from_bytes::<Command>(body) {
             Ok(decoded) => decoded,
             Err(_) if variant_index(body) >= VARIANT_COUNT => {
@@ -227,6 +258,7 @@ impl Command {
         };
 
         let auth_revision = match version {
+            MANY_OPS => codec::decode(rest)?,
             WITH_REVISION => Some(codec::decode(rest)?),
             _ if rest.is_empty() => None,
             _ => return Err(DecodeError::Trailing),
@@ -244,9 +276,7 @@ impl Command {
 pub enum DecodeError {
     #[error("an empty command")]
     Empty,
-    #[error(
-        "a command in format {0}, but this version supports up to {WITH_REVISION}. Upgrade Solder"
-    )]
+    #[error("a command in format {0}, but this version supports up to {MANY_OPS}. Upgrade Solder")]
     Version(u8),
     /// A command from a higher level, identified by its variant index.
     #[error(
@@ -269,7 +299,7 @@ fn variant_index(body: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{TxnOp, limits};
+    use crate::types::TxnOp;
 
     fn sample_put() -> Command {
         Command::Put(PutRequest { key: b"a".into(), value: b"1".into(), ..PutRequest::default() })
@@ -303,6 +333,24 @@ mod tests {
 
         assert!(matches!(Command::decode(&bytes[..10]), Err(DecodeError::Malformed(_))));
         assert_eq!(Command::decode(&[&bytes[..], &[0]].concat()), Err(DecodeError::Trailing));
+    }
+
+    #[test]
+    fn only_a_transaction_with_many_operations_has_format_3() {
+        let txn = |ops| {
+            let success = vec![TxnOp::Put(PutRequest::default()); ops];
+            TxnRequest { success, ..TxnRequest::default() }
+        };
+        assert_eq!(Command::Txn(txn(128)).encode()[0], 1);
+
+        let nested = TxnRequest { failure: vec![TxnOp::Txn(Box::new(txn(128)))], ..txn(0) };
+        for command in [Command::Txn(txn(129)), Command::Txn(nested)] {
+            assert_eq!(command.encode()[0], 3);
+            assert_eq!(Command::decode_authorized(&command.encode()), Ok((command.clone(), None)));
+
+            let authorized = command.encode_authorized(7);
+            assert_eq!(Command::decode_authorized(&authorized), Ok((command, Some(7))));
+        }
     }
 
     #[test]

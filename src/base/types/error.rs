@@ -1,6 +1,6 @@
 //! Request errors, with etcd's messages. The server maps them to gRPC codes and HTTP statuses.
 
-use std::fmt;
+use std::{fmt, io};
 
 use super::{AuthError, NodeId, Revision, limits};
 
@@ -52,6 +52,18 @@ pub enum Error {
     TooManyRequests,
     #[error("etcdserver: request is too large")]
     RequestTooLarge,
+    /// The request is within this member's limits, but not all members are known to support it.
+    #[error(
+        "etcdserver: not capable: a request above 1.5 MiB or 128 operations needs Solder 0.3 on \
+         every member. Upgrade and start all members first"
+    )]
+    LargeRequestUnsupported,
+    /// A range is too large to sort in memory, and its temporary file has failed.
+    #[error(
+        "etcdserver: cannot use a temporary file to sort this range ({0}). Free some disk space, \
+         or request at most 1000 keys"
+    )]
+    CannotSort(io::ErrorKind),
     /// This member cannot serve the request yet, usually because it is still receiving a copy of
     /// the leader's store. Another member may respond (gRPC: unavailable).
     #[error("etcdserver: not capable: this member is catching up: ask another one")]

@@ -91,6 +91,17 @@ pub struct TxnRequest {
 }
 
 impl TxnRequest {
+    /// The lowest `--max-txn-ops` that allows this transaction: the length of its longest list,
+    /// plus the highest count of a nested transaction.
+    pub fn op_count(&self) -> usize {
+        let own = self.compare.len().max(self.success.len()).max(self.failure.len());
+        let nested = self.ops().map(|op| match op {
+            TxnOp::Txn(inner) => inner.op_count(),
+            _ => 0,
+        });
+        own + nested.max().unwrap_or(0)
+    }
+
     /// Returns whether either branch directly contains a put. Nested puts are ignored: members that
     /// run version 0.1 apply them despite a `NoSpace` alarm, so all members must. They are rejected
     /// before they are proposed instead, using `has_put`.

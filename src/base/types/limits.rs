@@ -11,9 +11,13 @@
 /// cluster's limit must not. Longer keys are rejected with `Error::KeyTooLong`.
 pub const KEY_BYTES_MAX: usize = 1024;
 
-/// The maximum size of an encoded command: the default of etcd's `--max-request-bytes`. A larger
-/// command is rejected with `Error::RequestTooLarge` before it is proposed.
+/// The maximum size of an encoded command that all versions accept: the default of etcd's
+/// `--max-request-bytes`.
 pub const COMMAND_BYTES_MAX: usize = 1_572_864;
+
+/// The maximum size of an encoded command from `Command::LARGE_LEVEL` on. etcd advises against
+/// more. A larger command is rejected with `Error::RequestTooLarge` before it is proposed.
+pub const LARGE_COMMAND_BYTES_MAX: usize = 10 << 20;
 
 /// The memory overhead of a log entry: the struct, its queue slot and its record header. It counts
 /// against all byte limits, so that empty entries are not free.
@@ -27,9 +31,13 @@ pub const ENTRY_OVERHEAD_BYTES: u64 = 96;
 /// for each entry.
 pub const APPEND_ENTRIES_MAX: usize = 65_536;
 
-/// The maximum number of operations in one branch of a transaction: the default of etcd's
-/// `--max-txn-ops`.
+/// The maximum number of operations in one branch of a transaction that all versions accept: the
+/// default of etcd's `--max-txn-ops`.
 pub const TXN_OPS_MAX: usize = 128;
+
+/// The same limit from `Command::LARGE_LEVEL` on. Every member holds a whole transaction and its
+/// results in memory, at a few hundred bytes per operation.
+pub const LARGE_TXN_OPS_MAX: usize = 65_536;
 
 /// The maximum nesting depth of transactions. etcd only limits the operations, but recursion needs
 /// a bound. Each level uses at least one of its parent's 128 operations, and no real etcd client

@@ -49,6 +49,12 @@ impl Node {
         self.submit(id, LeaderRequest::Read);
     }
 
+    /// Raises the limits for entries that are uncommitted, or that a slower peer still needs.
+    pub fn raise_memory_limits(&mut self, extra_bytes: u64) {
+        self.options.uncommitted_bytes_max += extra_bytes;
+        self.options.lag_bytes_max += extra_bytes;
+    }
+
     /// Tells whether a proposal would reach a leader, as far as this node knows.
     pub fn accepts_proposals(&self) -> bool {
         match &self.state {

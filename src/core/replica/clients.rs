@@ -12,7 +12,7 @@
 //! deadline, `pending_proposals` has the proposals that may still have to be submitted, and `reads`
 //! lets a follower's reads share one read index.
 
-use solder_base::types::limits::COMMAND_BYTES_MAX;
+use solder_base::types::limits::{COMMAND_BYTES_MAX, LARGE_COMMAND_BYTES_MAX};
 use solder_base::types::{Bytes, Error, Index, NodeId, Outcome, ProposalId};
 
 use super::pending_proposals::Proposal;
@@ -23,7 +23,7 @@ use crate::raft::{ReadReady, Role};
 // Proposals.
 impl Replica {
     pub(super) fn propose(&mut self, request: RequestId, data: Bytes, effects: &mut Vec<Effect>) {
-        if data.len() > COMMAND_BYTES_MAX {
+        if data.len() > LARGE_COMMAND_BYTES_MAX {
             let answer = RequestResult::Refused(Error::RequestTooLarge);
             effects.push(Effect::Respond { request, answer });
             return;
@@ -53,8 +53,10 @@ impl Replica {
     }
 
     fn submit(&mut self, id: ProposalId, proposal: Proposal) {
-        if self.node.role() != Role::Leader {
-            // Keep a copy, to retry if the leader rejects the proposal.
+        // Keep a copy, to retry if the leader rejects the proposal. The leader does so too for a
+        // large proposal, because just one other such proposal can use up its memory limit.
+        let is_large = proposal.bytes() > COMMAND_BYTES_MAX as u64;
+        if self.node.role() != Role::Leader || is_large {
             self.pending_proposals.forwarded(id, &proposal);
         }
 

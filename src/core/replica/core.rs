@@ -143,6 +143,12 @@ impl Replica {
         self.limits.mark_idle_ticks = options.mark_idle_ticks;
     }
 
+    /// Raises the memory limits for proposals, and for entries that are being replicated.
+    pub fn raise_memory_limits(&mut self, extra_bytes: u64) {
+        self.node.raise_memory_limits(extra_bytes);
+        self.pending_proposals.raise_limit(extra_bytes);
+    }
+
     /// Must be called before any event: returns the entries to apply that were committed before the
     /// start.
     pub fn start(&mut self) -> Vec<Effect> {

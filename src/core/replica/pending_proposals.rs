@@ -22,7 +22,7 @@ impl Proposal {
         matches!(self, Proposal::Change(AddVoter(_) | AddLearner(_), _))
     }
 
-    fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         match self {
             Proposal::Command(data) => data.len() as u64,
             Proposal::Change(_, info) => info.len() as u64,
@@ -50,6 +50,10 @@ impl PendingProposals {
             bytes: 0,
             bytes_max,
         }
+    }
+
+    pub(super) fn raise_limit(&mut self, extra_bytes: u64) {
+        self.bytes_max += extra_bytes;
     }
 
     /// Queues a proposal until there is a leader. Returns false if that would exceed the byte

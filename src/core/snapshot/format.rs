@@ -26,11 +26,12 @@ pub const VERSION: u32 = 1;
 const BLOCK_BYTES: usize = 32 << 10;
 
 /// The largest size of a block. A larger one is refused without reading it.
-pub(super) const BLOCK_BYTES_MAX: u32 = 4 << 20;
+pub(super) const BLOCK_BYTES_MAX: u32 = 11 << 20;
 
 // A block that is almost full, and one more item: a record with the longest value that a command
 // can have.
-const _: () = assert!(BLOCK_BYTES + limits::COMMAND_BYTES_MAX + 4096 < BLOCK_BYTES_MAX as usize);
+const _: () =
+    assert!(BLOCK_BYTES + limits::LARGE_COMMAND_BYTES_MAX + 4096 < BLOCK_BYTES_MAX as usize);
 
 /// The size of the header before a block's items.
 pub(super) const BLOCK_HEADER_BYTES: usize = 9;

@@ -93,7 +93,9 @@ impl Applier<'_> {
         auth_revision: Option<u64>,
         term: Term,
     ) -> Result<Outcome, ApplyError> {
-        validate::check(command)?;
+        if !self.execution.is_resuming() {
+            validate::check(command)?;
+        }
         self.check_alarms(command)?;
         if let Some(auth_revision) = auth_revision {
             self.check_auth_revision(auth_revision)?;

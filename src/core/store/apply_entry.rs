@@ -9,7 +9,7 @@ use crc32fast::Hasher;
 use solder_base::types::{Command, Entry, EntryId, Outcome, Payload};
 
 use super::apply::{Applier, Executed};
-use super::partial_apply::{ApplyLimits, Execution};
+use super::partial_apply::{ApplyLimits, CHANGES_PER_PART, Execution};
 use super::state::AppliedState;
 use super::{Store, StoreError, orphans};
 
@@ -119,6 +119,7 @@ impl Store {
             pending_bytes_max: self.options.pending_bytes_max,
             flush_pages_max: self.options.flush_pages_max,
             page_bytes: self.usage.page_bytes,
+            changes_per_part: CHANGES_PER_PART,
             pending_before: self.pending.bytes(),
         }
     }

@@ -4,6 +4,9 @@
 //! There are two implementations: LMDB (`lmdb`), and an in-memory database for tests
 //! (`tests/support/sim_backend.rs`). A backend does not interpret the bytes that it stores.
 
+use std::fs::File;
+use std::io;
+
 use solder_base::types::{KeyRev, Revision};
 
 use super::StoreError;
@@ -110,6 +113,11 @@ pub trait Backend: Send + Sync {
     /// Tries to reserve disk space for the next transactions. Returns `Full` if it cannot, although
     /// the transactions may still find enough space.
     fn reserve_space(&self) -> Result<(), StoreError>;
+
+    /// Creates an empty file on the database's disk, which is deleted when it is closed.
+    fn temporary_file(&self) -> io::Result<File> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// The size of the database. Costs about as much as one read.
     fn usage(&self) -> Result<Usage, StoreError>;

@@ -112,6 +112,7 @@ use self::gc::{GcProgress, Pins};
 use self::layer::PendingLayers;
 use self::orphans::OrphanRows;
 use self::partial_apply::PartialApply;
+use self::sorted::SortSpace;
 use self::state::{AppliedState, Meta, NEVER_COMPACTED, StoreState};
 use self::view::View;
 
@@ -158,6 +159,7 @@ pub struct Store {
     partial_apply: Option<PartialApply>,
     /// Caches of the current rows. They match `state` unless an entry is partly applied.
     caches: RefCell<Caches>,
+    sort_space: SortSpace,
     /// The state of the database after the last flush.
     flushed: Option<AppliedState>,
     /// Rows left by an interrupted flush. Reads ignore them, and the next flush deletes them.
@@ -185,6 +187,7 @@ impl Store {
     pub fn open(backend: Arc<dyn Backend>, options: Options) -> Result<Store, StoreError> {
         let usage = backend.usage()?;
         let mut store = Store {
+            sort_space: SortSpace::new(backend.clone()),
             backend,
             options,
             pending: PendingLayers::default(),

@@ -37,7 +37,11 @@ use solder_base::types::{Bytes, EntryId};
 use super::layer::PendingLayers;
 
 /// A command yields to other requests after this many changes, which take a few milliseconds.
-const CHANGES_PER_PART: u32 = 1024;
+pub(super) const CHANGES_PER_PART: u32 = 1024;
+
+/// Each part decodes its whole transaction again. To keep that from taking quadratic time, the
+/// operations of a transaction are split into at most this many parts, if memory allows.
+const TXN_PARTS_MAX: usize = 4;
 
 /// A part adds at least `1 / PART_SHARE` of the pending limit before it pauses for that limit. This
 /// keeps small commands from being split when the limit is nearly reached.
@@ -174,11 +178,17 @@ pub(super) struct ApplyLimits {
     pub(super) pending_bytes_max: u64,
     pub(super) flush_pages_max: u32,
     pub(super) page_bytes: u32,
+    pub(super) changes_per_part: u32,
     /// The pending bytes when this part began.
     pub(super) pending_before: u64,
 }
 
 impl ApplyLimits {
+    /// Makes the parts longer for a transaction with thousands of operations.
+    pub(super) fn fit_transaction(&mut self, op_count: usize) {
+        self.changes_per_part = CHANGES_PER_PART.max(op_count.div_ceil(TXN_PARTS_MAX) as u32);
+    }
+
     /// Returns whether to seal the active layer, which closes it for flushing and starts a new one.
     /// A flush writes a layer's changes to the small tables (leases, their keys, and members) in a
     /// single transaction, so they must stay within that transaction's page limit.
@@ -188,10 +198,10 @@ impl ApplyLimits {
 
     /// Returns whether to pause, given the number of changes that this part has made.
     ///
-    /// A command pauses after `CHANGES_PER_PART` changes. It also pauses at the pending limit, but
+    /// A command pauses after `changes_per_part` changes. It also pauses at the pending limit, but
     /// only once this part has added its minimum share of that limit.
     pub(super) fn should_pause(&self, pending: &PendingLayers, changes: u32) -> bool {
-        if changes >= CHANGES_PER_PART {
+        if changes >= self.changes_per_part {
             return true;
         }
         if pending.bytes() < self.pending_bytes_max {

@@ -26,7 +26,7 @@ use super::{ReadError, RecordBuffer, RevRecord, Store, check_range};
 pub struct SliceLimits {
     /// The maximum number of keys or records to examine.
     pub rows: u32,
-    /// The maximum bytes to return, or to buffer for a later slice.
+    /// The maximum bytes to return.
     pub bytes: u64,
 }
 
@@ -58,7 +58,7 @@ pub(super) enum ScanMode {
         bounds: Bounds,
         returned: u64,
     },
-    Sorted(Box<SortState>),
+    Sorted(SortState),
 }
 
 /// The rows that one call of `Store::range` has read.
@@ -115,9 +115,9 @@ impl RangeCursor {
         let mode = if request.count_only {
             ScanMode::Count { bounds: bounds() }
         } else if request.sort_target != SortTarget::Key {
-            // Each sorting pass covers both parts of the range, so the cursor keeps no second part.
+            // The sort covers both parts of the range, so the cursor keeps no second part.
             let second = second.take();
-            ScanMode::Sorted(Box::new(SortState::new(request, second)))
+            ScanMode::Sorted(SortState::new(request, second))
         } else if request.range.end() == RangeEnd::Single {
             ScanMode::Single
         } else if request.sort_order == SortOrder::Descend {
@@ -162,7 +162,7 @@ impl Store {
         Ok(RangeAt { request: request.clone(), at: KeyRev::end_of(revision) })
     }
 
-    /// The next slice of a range.
+    /// The next slice of a range. It may have no rows, even if more rows follow.
     ///
     /// Errors: `Compacted` if the revision was not pinned and has since been removed; `NotReady`,
     /// like all reads, while the store receives a copy from another member.
@@ -179,10 +179,10 @@ impl Store {
             if self.caches_match(range.at) { Some(self.caches.borrow_mut()) } else { None };
         let mut reader = SliceReader::new(self.view(&*snapshot), range, limits, totals, caches);
 
-        let mut is_finished = reader.advance(mode)?;
+        let mut is_finished = reader.advance(mode, &self.sort_space)?;
         if is_finished && let Some(second) = second.take() {
             mode.restart(&second);
-            is_finished = reader.advance(mode)?;
+            is_finished = reader.advance(mode, &self.sort_space)?;
         }
 
         let end = is_finished.then_some(*reader.totals);

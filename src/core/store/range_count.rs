@@ -17,7 +17,7 @@ use super::StoreError;
 use super::caches::Caches;
 use super::count_cache::CountCache;
 use super::slice_reader::SliceReader;
-use super::walk::{Bounds, KeyWalk};
+use super::walk::{Bounds, KeyWalk, WalkStep};
 
 impl SliceReader<'_> {
     /// Counts the remaining keys without returning them. Returns false if the slice is full.
@@ -60,16 +60,23 @@ impl SliceReader<'_> {
     /// Counts keys up to the next boundary, or sets a new boundary. Returns false if the slice is
     /// full.
     fn count_segment(&mut self, bounds: &mut Bounds) -> Result<bool, StoreError> {
-        let segment = self.caches.as_deref().map(|caches| CountSegment::at(&caches.counts, bounds));
+        let mut segment =
+            self.caches.as_deref().map(|caches| CountSegment::at(&caches.counts, bounds));
         let mut walk = KeyWalk::new(self.view, bounds, self.at)?;
 
         let mut count = 0;
         while self.has_budget() {
             // The walk stops at the end of the range or of the segment. A key at `stop` belongs to
             // the next segment, so it is not counted here.
-            let stop = match walk.next()? {
-                None => Some(bounds.until().to_vec()),
-                Some(_) => segment.as_ref().and_then(|segment| segment.stop(walk.prefix(), count)),
+            let stop = match walk.step(&mut self.skips_left)? {
+                WalkStep::Found(_) => {
+                    segment.as_ref().and_then(|segment| segment.stop(walk.prefix(), count))
+                }
+                WalkStep::Paused(prefix) => match &mut segment {
+                    Some(segment) => Some(segment.stop_early(prefix, count)),
+                    None => Some(prefix.to_vec()),
+                },
+                WalkStep::End => Some(bounds.until().to_vec()),
             };
             if let Some(stop) = stop {
                 if let (Some(segment), Some(caches)) = (&segment, &mut self.caches) {
@@ -120,6 +127,16 @@ impl CountSegment {
         } else {
             None
         }
+    }
+
+    /// Returns where to stop if the walk has paused at `prefix` among deleted keys. An uncounted
+    /// segment is split there, so that later counts need not skip those keys again.
+    fn stop_early(&mut self, prefix: &[u8], count: u32) -> Vec<u8> {
+        let is_counted = self.keys_max == u32::MAX;
+        if !is_counted {
+            self.keys_max = count;
+        }
+        prefix.min(&self.end[..]).to_vec()
     }
 
     /// Records that the walk counted `count` keys before `stop`.

@@ -25,9 +25,12 @@ use solder_base::types::{KeyRev, RangeAt, RangeEnd, RangeRequest, Revision};
 use super::caches::Caches;
 use super::range::ScanMode;
 use super::row_cache::{BlockBuilder, CacheBlock};
+use super::sorted::SortSpace;
 use super::view::{KeyVersion, View};
-use super::walk::{Bounds, KeyWalk};
-use super::{RangeTotals, RecordBuffer, RecordRef, SliceLimits, StoreError, format, walk};
+use super::walk::{Bounds, KeyWalk, WalkStep};
+use super::{
+    RangeTotals, ReadError, RecordBuffer, RecordRef, SliceLimits, StoreError, format, walk,
+};
 
 /// The state for reading one slice of a range.
 pub(super) struct SliceReader<'a> {
@@ -44,7 +47,12 @@ pub(super) struct SliceReader<'a> {
     pub(super) bytes: u64,
     /// The number of keys examined so far.
     pub(super) examined: u32,
+    /// How many more keys the slice may skip because they do not exist at `at`.
+    pub(super) skips_left: u64,
 }
+
+/// Skipping this many keys costs about as much as returning one row.
+const SKIPS_PER_ROW: u64 = 4;
 
 /// Space is reserved for this many rows of a range without a limit.
 const EXPECTED_ROWS: u64 = 16;
@@ -67,18 +75,23 @@ impl<'a> SliceReader<'a> {
             rows: RecordBuffer::default(),
             bytes: 0,
             examined: 0,
+            skips_left: SKIPS_PER_ROW * u64::from(limits.rows.max(1)),
         }
     }
 
     /// Reads until the range is finished (true) or the slice is full (false).
-    pub(super) fn advance(&mut self, mode: &mut ScanMode) -> Result<bool, StoreError> {
-        match mode {
-            ScanMode::Single => self.single(),
-            ScanMode::Count { bounds } => self.count(bounds),
-            ScanMode::Ascending { bounds, returned } => self.ascending(bounds, returned),
-            ScanMode::Descending { bounds, returned } => self.descending(bounds, returned),
-            ScanMode::Sorted(sorted) => self.sorted(sorted),
-        }
+    pub(super) fn advance(
+        &mut self,
+        mode: &mut ScanMode,
+        sort_space: &SortSpace,
+    ) -> Result<bool, ReadError> {
+        Ok(match mode {
+            ScanMode::Single => self.single()?,
+            ScanMode::Count { bounds } => self.count(bounds)?,
+            ScanMode::Ascending { bounds, returned } => self.ascending(bounds, returned)?,
+            ScanMode::Descending { bounds, returned } => self.descending(bounds, returned)?,
+            ScanMode::Sorted(sorted) => self.sorted(sorted, sort_space)?,
+        })
     }
 
     /// Reads a single key. Like the other methods that `advance` calls, it returns true when the
@@ -130,7 +143,11 @@ impl<'a> SliceReader<'a> {
                 return self.count(bounds);
             }
 
-            let Some(found) = walk::last_key(&self.view, bounds, self.at)? else { return Ok(true) };
+            let found = match walk::last_key(&self.view, bounds, self.at, &mut self.skips_left)? {
+                WalkStep::Found(found) => found,
+                WalkStep::Paused(_) => return Ok(false),
+                WalkStep::End => return Ok(true),
+            };
             self.examined += 1;
             // `last_key` has moved `until` to the prefix of the key that it found.
             self.visit(bounds.until(), &found, returned)?;
@@ -181,10 +198,18 @@ impl<'a> SliceReader<'a> {
         // `end` is where the new cache block ends: the builder has every row before it.
         let mut end = start;
         while !self.totals.more && self.has_budget() {
-            let Some(found) = walk.next()? else {
-                bounds.start_at(&until);
-                end = until;
-                break;
+            let found = match walk.step(&mut self.skips_left)? {
+                WalkStep::Found(found) => found,
+                WalkStep::Paused(prefix) => {
+                    bounds.start_at(prefix);
+                    end = prefix.to_vec();
+                    break;
+                }
+                WalkStep::End => {
+                    bounds.start_at(&until);
+                    end = until;
+                    break;
+                }
             };
             self.examined += 1;
             bounds.start_after(walk.prefix());
@@ -232,7 +257,9 @@ impl<'a> SliceReader<'a> {
 
     /// Returns whether the slice may examine another key.
     pub(super) fn has_budget(&self) -> bool {
-        self.examined < self.limits.rows.max(1) && self.bytes < self.limits.bytes.max(1)
+        self.examined < self.limits.rows.max(1)
+            && self.bytes < self.limits.bytes.max(1)
+            && self.skips_left > 0
     }
 
     /// Counts a key, and adds its row to the slice if it belongs in the response.
@@ -269,7 +296,7 @@ impl<'a> SliceReader<'a> {
     }
 
     /// Adds a key's row to the slice. Its value is only read if the request needs it.
-    pub(super) fn emit(&mut self, prefix: &[u8], found: &KeyVersion) -> Result<(), StoreError> {
+    fn emit(&mut self, prefix: &[u8], found: &KeyVersion) -> Result<(), StoreError> {
         if self.request.keys_only {
             let key = format::decode_prefix(prefix)?;
             self.push(&found.without_value(&key));
@@ -281,7 +308,7 @@ impl<'a> SliceReader<'a> {
     }
 
     /// Adds a row to the slice, and reserves memory for the rows that are likely to follow.
-    fn push(&mut self, row: &RecordRef<'_>) {
+    pub(super) fn push(&mut self, row: &RecordRef<'_>) {
         let weight_bytes = row.weight_bytes();
         self.bytes += weight_bytes;
 

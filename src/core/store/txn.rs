@@ -48,6 +48,7 @@ impl<'r> Branch<'r> {
 
 impl Applier<'_> {
     pub(super) fn txn(&mut self, txn: &TxnRequest) -> Result<TxnOutcome, ApplyError> {
+        self.limits.fit_transaction(txn.op_count());
         let branch = self.choose_branch(txn)?;
 
         if !self.execution.is_resuming() {

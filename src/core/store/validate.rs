@@ -37,7 +37,7 @@ pub fn check_range(range: &RangeRequest) -> Result<(), Error> {
 }
 
 pub fn check_txn(txn: &TxnRequest) -> Result<(), Error> {
-    check_ops(txn, limits::TXN_OPS_MAX, 0)?;
+    check_ops(txn, limits::LARGE_TXN_OPS_MAX, 0)?;
     check_duplicates(&txn.success)?;
     check_duplicates(&txn.failure)?;
     Ok(())
@@ -382,19 +382,22 @@ mod tests {
         let wide: Vec<TxnOp> = (0..32).map(|_| nested(branch(64), branch(64))).collect();
         let command = Command::Txn(TxnRequest { success: wide, ..TxnRequest::default() });
 
-        assert!(command.encode().len() > limits::COMMAND_BYTES_MAX, "exceeds any real command");
+        assert!(command.encode().len() > limits::COMMAND_BYTES_MAX, "exceeds the default limit");
         assert_eq!(check(&command), Ok(()));
     }
 
     #[test]
     fn nested_operations_are_counted() {
         let ranges = |count: usize| vec![range("a"); count];
-        assert_eq!(check_branch(ranges(limits::TXN_OPS_MAX)), Ok(()));
-        assert_eq!(check_branch(ranges(limits::TXN_OPS_MAX + 1)), Err(Error::TooManyOps));
+        assert_eq!(check_branch(ranges(limits::LARGE_TXN_OPS_MAX)), Ok(()));
+        assert_eq!(check_branch(ranges(limits::LARGE_TXN_OPS_MAX + 1)), Err(Error::TooManyOps));
 
-        assert_eq!(check_branch(vec![nested(ranges(limits::TXN_OPS_MAX - 1), vec![])]), Ok(()));
         assert_eq!(
-            check_branch(vec![nested(vec![], ranges(limits::TXN_OPS_MAX))]),
+            check_branch(vec![nested(ranges(limits::LARGE_TXN_OPS_MAX - 1), vec![])]),
+            Ok(())
+        );
+        assert_eq!(
+            check_branch(vec![nested(vec![], ranges(limits::LARGE_TXN_OPS_MAX))]),
             Err(Error::TooManyOps)
         );
 

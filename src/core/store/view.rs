@@ -189,7 +189,11 @@ impl<'a> View<'a> {
 
     /// The record that belongs to a row of `keys`.
     pub(super) fn record_of(&self, found: &KeyVersion) -> Result<RecordRef<'a>, StoreError> {
-        let rev = found.rev;
+        self.indexed_record(found.rev)
+    }
+
+    /// The record at a position that was read from `keys`, so it must exist.
+    pub(super) fn indexed_record(&self, rev: KeyRev) -> Result<RecordRef<'a>, StoreError> {
         self.record(rev)?.ok_or_else(|| StoreError::Corrupt {
             what: format!("table keys names revision {rev}, but table revs has no such record"),
         })

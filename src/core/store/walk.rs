@@ -92,6 +92,14 @@ pub(super) struct KeyWalk<'a> {
     gap_bytes: u64,
 }
 
+/// The result of looking for the next key with a limit on the keys to skip.
+pub(super) enum WalkStep<'a> {
+    Found(KeyVersion),
+    /// The limit is reached. A new walk can continue at this prefix.
+    Paused(&'a [u8]),
+    End,
+}
+
 /// How a walk reaches its next row.
 enum WalkMode<'a> {
     /// Takes the next row of this open scan.
@@ -142,6 +150,19 @@ impl<'a> KeyWalk<'a> {
 
     /// The version of the next existing key. Its prefix is `self.prefix()`.
     pub(super) fn next(&mut self) -> Result<Option<KeyVersion>, StoreError> {
+        // No store has this many keys, so the walk does not pause.
+        let mut skips_left = u64::MAX;
+        match self.step(&mut skips_left)? {
+            WalkStep::Found(found) => Ok(Some(found)),
+            WalkStep::Paused(_) | WalkStep::End => Ok(None),
+        }
+    }
+
+    /// Like `next`, but counts `skips_left` down for each key that is deleted or not created yet,
+    /// and pauses at 0. The walk must not be used after a pause.
+    pub(super) fn step(&mut self, skips_left: &mut u64) -> Result<WalkStep<'a>, StoreError> {
+        let mut current_prefix = None;
+
         // The first key has no known predecessor, so it counts as far apart.
         self.gap_bytes = if self.last_prefix.is_empty() { PAGE_GAP_BYTES } else { 0 };
 
@@ -156,6 +177,13 @@ impl<'a> KeyWalk<'a> {
                 continue;
             }
             let (prefix, row_rev) = format::split_version_key(row)?;
+            if current_prefix.replace(prefix).is_some_and(|skipped| skipped != prefix) {
+                *skips_left = skips_left.saturating_sub(1);
+                if *skips_left == 0 {
+                    return Ok(WalkStep::Paused(prefix));
+                }
+            }
+
             if row_rev > self.at {
                 self.skip_row(prefix, Skip::TooNew);
                 continue;
@@ -168,10 +196,10 @@ impl<'a> KeyWalk<'a> {
             if let Some(found) = self.view.newest_in(row_rev, value, self.at)?
                 && !found.version.tombstone
             {
-                return Ok(Some(found));
+                return Ok(WalkStep::Found(found));
             }
         }
-        Ok(None)
+        Ok(WalkStep::End)
     }
 
     /// The prefix of the last found key.
@@ -255,12 +283,13 @@ pub(super) fn gap_bytes(view: &View<'_>, earlier: &[u8], prefix: &[u8]) -> Resul
 }
 
 /// The last existing key in the bounds. Its prefix becomes the new `until`. Needs two seeks for
-/// each key that it looks at.
-pub(super) fn last_key(
-    view: &View<'_>,
+/// each key that it looks at. Like `KeyWalk::step`, it pauses when `skips_left` reaches 0.
+pub(super) fn last_key<'a>(
+    view: &View<'a>,
     bounds: &mut Bounds,
     at: KeyRev,
-) -> Result<Option<KeyVersion>, StoreError> {
+    skips_left: &mut u64,
+) -> Result<WalkStep<'a>, StoreError> {
     while let Some((row, _)) = view.seek_before(Table::Keys, &bounds.until)? {
         if row < &bounds.from[..] {
             break;
@@ -273,8 +302,13 @@ pub(super) fn last_key(
         if let Some(found) = view.newest_from(&from, prefix.len(), at)?
             && !found.version.tombstone
         {
-            return Ok(Some(found));
+            return Ok(WalkStep::Found(found));
+        }
+
+        *skips_left = skips_left.saturating_sub(1);
+        if *skips_left == 0 {
+            return Ok(WalkStep::Paused(prefix));
         }
     }
-    Ok(None)
+    Ok(WalkStep::End)
 }

@@ -20,7 +20,6 @@
 
 use std::mem;
 
-use solder_base::types::limits::COMMAND_BYTES_MAX;
 use solder_base::types::{Bug, Bugs, ClusterId, EntryId, HardState, Index, Membership, NodeId};
 
 use super::PendingSegment;
@@ -45,8 +44,8 @@ const TYPICAL_RECORD_BYTES: usize = 256;
 /// The settings of a WAL.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The size of new segments, a multiple of the block size. Only tests may go below
-    /// `SEGMENT_BYTES_MIN`, because large entries would not fit.
+    /// The size of new segments, a multiple of the block size. The WAL raises it when a record
+    /// does not fit.
     pub segment_bytes: u32,
     pub cluster: ClusterId,
     pub member: NodeId,
@@ -57,18 +56,9 @@ impl Options {
     /// The default segment size: large enough that segment switches are rare, and small enough for
     /// a small SD card.
     pub const SEGMENT_BYTES: u32 = 4 << 20;
-    /// Holds any entry that a cluster accepts (`limits::COMMAND_BYTES_MAX`).
+    /// Holds any entry within the default limit (`limits::COMMAND_BYTES_MAX`).
     pub const SEGMENT_BYTES_MIN: u32 = 2 << 20;
 }
-
-/// A generous bound on the ids, lengths and batch header that are written with a command.
-const ENTRY_OVERHEAD_BYTES_MAX: usize = 4096;
-
-// An entry with the largest command fits into the smallest segment that a board may have.
-const _: () = assert!(
-    COMMAND_BYTES_MAX + ENTRY_OVERHEAD_BYTES_MAX
-        < Options::SEGMENT_BYTES_MIN as usize - BATCHES_START as usize
-);
 
 /// An open write-ahead log on the disk `D`.
 pub struct Wal<D> {
@@ -280,7 +270,7 @@ impl<D: Disk> Wal<D> {
     /// Reports whether another thread has created the slot from `prepare_spare`. If it failed,
     /// `ensure_spare` returns the reason.
     pub fn on_spare_created(&mut self, exists: bool) {
-        self.ring.on_spare_created(exists, self.options.segment_bytes);
+        self.ring.on_spare_created(exists);
     }
 
     /// The numbers of segments in use, and of spare ones.
@@ -326,8 +316,7 @@ impl<D: Disk> Wal<D> {
 
     /// Encodes the records, in order, into batches of up to `BATCH_BYTES_MAX` that each fit into
     /// one segment.
-    fn pack(&self, records: &[Record], format: WriteFormat) -> Vec<PackedBatch> {
-        let capacity = self.segment_capacity() - BATCH_HEADER_BYTES as u64;
+    fn pack(&mut self, records: &[Record], format: WriteFormat) -> Vec<PackedBatch> {
         let mut batches: Vec<PackedBatch> = Vec::new();
         let mut last = self.last;
         let mut hard_state = self.hard_state;
@@ -343,7 +332,8 @@ impl<D: Disk> Wal<D> {
             encoded.reserve(TYPICAL_RECORD_BYTES);
             record.encode(&mut encoded);
             let record_bytes = encoded.len() as u64;
-            assert!(record_bytes <= capacity, "{record_bytes} bytes of a record in {capacity}");
+            self.grow_segments_for(record_bytes);
+            let capacity = self.segment_capacity() - BATCH_HEADER_BYTES as u64;
 
             apply_record(record, &mut last, &mut hard_state);
 
@@ -360,6 +350,16 @@ impl<D: Disk> Wal<D> {
         }
 
         batches
+    }
+
+    /// Raises the size of new segments if a record would not fit. The size stays until the WAL is
+    /// opened again, so that further large records can reuse the files.
+    fn grow_segments_for(&mut self, record_bytes: u64) {
+        let needed_bytes = BATCHES_START + BATCH_HEADER_BYTES as u64 + record_bytes;
+        if needed_bytes > self.options.segment_bytes.into() {
+            self.options.segment_bytes = u32::try_from(needed_bytes.next_power_of_two())
+                .expect("a record is far below 2 GiB");
+        }
     }
 
     /// Allocates enough spare segments for these batches, given that `remaining` bytes are free in

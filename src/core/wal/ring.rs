@@ -48,7 +48,8 @@ pub(super) struct LiveSegment {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SpareSlot {
     pub slot: Slot,
-    /// The slot's size, which can differ from that of new segments after a settings change.
+    /// The slot's size, which can differ from that of new segments after a settings change or a
+    /// large record.
     pub bytes: u64,
 }
 
@@ -66,7 +67,7 @@ pub(super) struct SegmentRing {
     /// How many spare segments are kept.
     spares_target: usize,
     /// A slot that another thread is creating.
-    creating: Option<Slot>,
+    creating: Option<SpareSlot>,
 }
 
 impl SegmentRing {
@@ -166,7 +167,7 @@ impl SegmentRing {
         if let Some(slot) = self.free_slot()
             && let Some(pending) = disk.allocate_later(slot, segment_bytes.into())
         {
-            self.creating = Some(slot);
+            self.creating = Some(SpareSlot { slot, bytes: segment_bytes.into() });
             return Ok(Some(pending));
         }
 
@@ -175,10 +176,10 @@ impl SegmentRing {
     }
 
     /// Records whether the other thread has created the slot.
-    pub(super) fn on_spare_created(&mut self, exists: bool, segment_bytes: u32) {
-        let Some(slot) = self.creating.take() else { return };
+    pub(super) fn on_spare_created(&mut self, exists: bool) {
+        let Some(spare) = self.creating.take() else { return };
         if exists {
-            self.spares.push_front(SpareSlot { slot, bytes: segment_bytes.into() });
+            self.spares.push_front(spare);
         }
     }
 
@@ -228,6 +229,6 @@ impl SegmentRing {
     fn contains(&self, slot: Slot) -> bool {
         self.live.iter().any(|live| live.slot == slot)
             || self.spares.iter().any(|spare| spare.slot == slot)
-            || self.creating == Some(slot)
+            || self.creating.is_some_and(|spare| spare.slot == slot)
     }
 }

@@ -38,6 +38,8 @@ pub(crate) struct Identity {
     /// A `force-new-cluster` setting in the config file or the environment has already taken
     /// effect. Starting without the setting resets this.
     pub(crate) is_forced: bool,
+    /// The cluster has `Command::LARGE_LEVEL`. The package's `prerm` script reads this field.
+    pub(crate) has_large_requests: bool,
     /// When this member founded its cluster, alone or with others, in Unix seconds by its own
     /// clock. 0: it did not, or the time is unknown.
     pub(crate) founded_s: u64,
@@ -64,6 +66,7 @@ struct IdentityFile {
     /// `Identity::converting_to`.
     becomes: Option<String>,
     is_forced: Option<bool>,
+    has_large_requests: Option<bool>,
     /// Absent where `Identity` has 0.
     founded_s: Option<u64>,
     /// Each start as `number-mark`, a counter and a random value in hexadecimal. Absent in
@@ -106,6 +109,7 @@ impl Identity {
             incarnation: Some(format!("{:x}", self.incarnation)),
             has_always_stamped: self.has_always_stamped.then_some(true),
             becomes: self.converting_to.map(|cluster| cluster.to_string()),
+            has_large_requests: self.has_large_requests.then_some(true),
             is_forced: self.is_forced.then_some(true),
             founded_s: has_founding_time.then_some(self.founded_s),
             starts: starts.collect(),
@@ -151,6 +155,7 @@ impl Identity {
             incarnation,
             has_always_stamped: file.has_always_stamped.unwrap_or(false),
             converting_to,
+            has_large_requests: file.has_large_requests.unwrap_or(false),
             is_forced: file.is_forced.unwrap_or(false),
             founded_s: file.founded_s.unwrap_or(0),
             starts: parse_starts(&file.starts).ok_or(IdentityDamage::InvalidStarts)?,

@@ -187,6 +187,8 @@ pub struct LimitOptions {
     pub unapplied_bytes_max: u64,
     /// The limit on entries that are kept for peers that are slightly behind.
     pub tail_bytes_max: u64,
+    /// The operator has raised `max-request-bytes` or `max-txn-ops` above its default.
+    pub allows_large_commands: bool,
     /// Its `ttl_min_s` is ignored, because the election timeout determines the shortest TTL.
     pub lease: lease::Options,
 }
@@ -199,6 +201,7 @@ impl Default for LimitOptions {
             uncommitted_bytes_max: 8 << 20,
             unapplied_bytes_max: 8 << 20,
             tail_bytes_max: 1 << 20,
+            allows_large_commands: false,
             lease: lease::Options::default(),
         }
     }

@@ -56,6 +56,9 @@ impl Engine {
     /// Passes the pending events to `on_event`, which may call the engine.
     pub(crate) fn deliver_events(&self, on_event: impl Fn(&EngineEvent)) {
         while let Some(event) = self.with_core(|core| core.outbox.events.pop_front()) {
+            if matches!(event, EngineEvent::MembersChanged) {
+                self.record_large_level();
+            }
             on_event(&event);
         }
     }

@@ -145,7 +145,7 @@ pub(super) fn restored_membership(
 fn autopilot_row(options: &Options) -> ClusterRow {
     let AutopilotOptions { voters_max, replace_after_s, learners_max } =
         options.membership.join_autopilot;
-    let level = Command::supported_level();
+    let level = Command::automatic_level(Command::supported_level());
     ClusterRow { level, voters_max, replace_after_s, learners_max, ..ClusterRow::default() }
 }
 

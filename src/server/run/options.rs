@@ -1,6 +1,7 @@
 //! Converts the settings into the options of the member, the peer transport, the HTTP server and
 //! the API.
 
+use solder_base::types::limits;
 use solder_core::store;
 use solder_edge::DeviceKeyLayout;
 use solder_node::board::{self, AutoCompaction};
@@ -55,6 +56,11 @@ pub fn member_options(settings: &Settings) -> board::Options {
         membership: membership_options(settings),
         timing: timing_options(settings),
         storage: storage_options(settings),
+        limits: board::LimitOptions {
+            allows_large_commands: settings.api.request_bytes_max > limits::COMMAND_BYTES_MAX
+                || settings.api.txn_ops_max > limits::TXN_OPS_MAX,
+            ..board::LimitOptions::default()
+        },
         ..board::Options::new(&settings.data_dir)
     }
 }
@@ -176,6 +182,7 @@ pub(super) fn api_options(settings: &Settings) -> api::Options {
     api::Options {
         request_bytes_max: settings.api.request_bytes_max,
         txn_ops_max: settings.api.txn_ops_max,
+        watches_max: api::watches_max(settings.resources.connections_max),
         watch_progress_interval: settings.api.watch_progress_interval,
         discovery: api::DiscoveryOptions {
             public: settings.api.discovery_public,

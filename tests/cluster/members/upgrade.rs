@@ -120,7 +120,7 @@ fn a_rolling_upgrade_under_load_and_back_before_it_is_complete() {
     cluster.start(2);
     cluster.server_mut(2).wait_for_exit();
     let words = cluster.log_tail(2);
-    let facts = ["feature level 5", "levels up to 4", "Install the version"];
+    let facts = ["feature level 6", "levels up to 5", "Install the version"];
     assert!(facts.iter().all(|fact| words.contains(fact)), "{words}");
     cluster.client(0).put(b"x", b"2").expect("the others go on");
     cluster.set_environment(2, "SOLDER_TEST_LEVEL", "3");

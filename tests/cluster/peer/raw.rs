@@ -11,7 +11,7 @@ use solder_node::peer::{CloseReason, Frame, GREETING_BYTES, Greeting, PeerUrl, P
 
 use super::fixture::CLUSTER;
 
-pub(crate) const FRAME_BYTES_MAX: u32 = 4 << 20;
+pub(crate) const FRAME_BYTES_MAX: u32 = 14 << 20;
 
 pub(crate) struct Raw {
     pub(crate) socket: Async<TcpStream>,

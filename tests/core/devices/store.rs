@@ -45,6 +45,7 @@ impl Store {
     /// Returns whether the conditions held.
     pub(super) fn txn(&mut self, request: &TxnRequest) -> Result<bool, Error> {
         check_txn(request).expect("a valid transaction");
+        assert!(request.op_count() <= solder_base::types::limits::TXN_OPS_MAX);
         let mut ops = Vec::new();
         let succeeded = self.choose(request, &mut ops);
         if ops.iter().any(|op| matches!(op, TxnOp::Put(put) if !put.lease.is_none() && !self.leases.contains_key(&put.lease))) {

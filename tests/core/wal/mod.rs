@@ -4,6 +4,7 @@
 mod crash;
 mod damage;
 mod fixture;
+mod large_records;
 mod scripts;
 mod space;
 

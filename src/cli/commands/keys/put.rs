@@ -129,8 +129,8 @@ fn explain_too_large(error: CliError, bytes: usize) -> CliError {
 
     if (is_broken || is_rejected) && bytes > COMMAND_BYTES_MAX {
         CliError::other(format!(
-            "the value is too large ({}). The limit for a request is {}. \
-             Store the data in a file, and put the file's path in the key",
+            "the value is too large ({}). The limit for a request is {}, unless the server \
+             sets max-request-bytes. Store the data in a file, and put the file's path in the key",
             format_size(bytes as u64, SizeStyle::Etcdctl),
             format_size(COMMAND_BYTES_MAX as u64, SizeStyle::Etcdctl)
         ))

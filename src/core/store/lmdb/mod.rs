@@ -3,6 +3,7 @@
 //! ```text
 //!   DIR/data.mdb        LMDB's pages
 //!   DIR/data.mdb.copy   the copy while defragmenting (`copy`); removed if found
+//!   DIR/temporary       a temporary file, until it is unlinked right after its creation
 //!   DIR/LOCK            held (flock) while the store is open
 //! ```
 //!
@@ -30,9 +31,10 @@ mod error;
 mod txn;
 mod txn_gate;
 
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File};
+use std::io;
 use std::ops::Deref;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -349,6 +351,17 @@ impl Backend for Lmdb {
         let Usage { used_bytes, capacity_bytes, .. } = self.usage()?;
         let has_space = used_bytes + self.options.headroom_bytes <= capacity_bytes;
         if has_space { Ok(()) } else { Err(map_full(&self.dir)) }
+    }
+
+    fn temporary_file(&self) -> io::Result<File> {
+        // Not all file systems support `O_TMPFILE`.
+        let path = self.dir.join("temporary");
+        let mut options = File::options();
+        options.read(true).write(true).create(true).truncate(true).mode(0o600);
+
+        let file = options.open(&path)?;
+        fs::remove_file(&path)?;
+        Ok(file)
     }
 
     fn usage(&self) -> Result<Usage, StoreError> {

@@ -75,6 +75,7 @@ impl Cluster {
     /// Applies a transaction. Returns false if one of its conditions fails.
     fn commit(&mut self, request: &TxnRequest) -> bool {
         assert_eq!(check(&Command::Txn(request.clone())), Ok(()));
+        assert!(request.op_count() <= solder_base::types::limits::TXN_OPS_MAX);
         if !request.compare.iter().all(|compare| self.holds(compare)) {
             return false;
         }

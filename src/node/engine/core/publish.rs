@@ -13,12 +13,13 @@
 //!
 //! A *feature level* numbers the kinds of log entries that a version understands. The leader raises
 //! the cluster's level to the lowest level in the members' rows. During an upgrade, new kinds of
-//! entries are therefore used only once all members can apply them.
+//! entries are therefore used only once all members can apply them. Only the level for large
+//! commands waits until it is needed (see `large_commands`).
 
 use std::time::{Duration, Instant};
 
 use solder_base::logging;
-use solder_base::types::{ClusterChange, Command, MemberRow};
+use solder_base::types::{ClusterChange, Command, MemberRow, limits};
 
 use super::{Core, is_due};
 use crate::board::open_error::check_level;
@@ -33,8 +34,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 pub(super) struct PublishState {
     /// When this member last proposed a change of its row or of the cluster's settings.
     proposed_at: Option<Instant>,
-    /// The level that was last logged.
-    level_logged: u32,
+    /// The level that this process has adopted.
+    level: u32,
     #[cfg(feature = "testing")]
     probed: bool,
 }
@@ -130,7 +131,7 @@ impl Core {
         }
 
         let timeouts = self.timeouts_to_store();
-        let common_level = self.member_table.level(self.membership());
+        let common_level = Command::automatic_level(self.common_level());
         let can_raise_level = common_level > self.member_table.cluster.level;
         let level = if can_raise_level { Some(common_level) } else { None };
 
@@ -155,6 +156,11 @@ impl Core {
         Some(Command::Probe)
     }
 
+    /// The highest feature level that all members have published.
+    pub(crate) fn common_level(&self) -> u32 {
+        self.member_table.level(self.membership())
+    }
+
     /// Returns whether all members support this command. A cluster without a feature level is
     /// treated as level 1.
     pub(crate) fn is_supported_by_all(&self, command: &Command) -> bool {
@@ -172,10 +178,7 @@ impl Core {
 
         let level = self.member_table.cluster.level;
         check_level(level).map_err(|error| FatalError::permanent(error.to_string()))?;
-        if level > self.peers.published.level_logged {
-            self.peers.published.level_logged = level;
-            log::info!("the cluster now uses feature level {level}, which all members support");
-        }
+        self.adopt_level(level);
 
         // The previous update may have been applied, so the next one need not wait.
         self.peers.published.proposed_at = None;
@@ -184,5 +187,19 @@ impl Core {
             self.adopt_timeouts(heartbeat_ms, election_ms);
         }
         Ok(())
+    }
+
+    fn adopt_level(&mut self, level: u32) {
+        let previous = self.peers.published.level;
+        if level <= previous {
+            return;
+        }
+        self.peers.published.level = level;
+        log::info!("the cluster now uses feature level {level}, which all members support");
+
+        if previous < Command::LARGE_LEVEL && level >= Command::LARGE_LEVEL {
+            // Otherwise all other writes would be rejected while one large command is replicated.
+            self.replica.raise_memory_limits(limits::LARGE_COMMAND_BYTES_MAX as u64);
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod internal_keys;
 mod key_checksum;
+mod large_commands;
 mod leader_requests;
 mod lessor;
 mod proposals;

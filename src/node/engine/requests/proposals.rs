@@ -11,7 +11,7 @@ use std::time::Duration;
 use solder_base::signal::within;
 use solder_base::types::{
     AlarmKind, Bytes, Command, Error, MembershipChange, NodeId, OpOutcome, Outcome, ReservePurpose,
-    TxnOp, TxnRequest,
+    TxnOp, TxnRequest, limits,
 };
 use solder_core::store;
 
@@ -115,7 +115,10 @@ impl Engine {
 
     async fn propose_encoded(&self, command: &Command, data: Bytes) -> Result<Applied, Error> {
         store::check(command)?;
-        if !self.is_supported_by_all(command) {
+        if data.len() > limits::COMMAND_BYTES_MAX || command.level() == Command::LARGE_LEVEL {
+            // Boxed, because few commands are large.
+            Box::pin(self.prepare_large(command, data.len() as u64)).await?;
+        } else if !self.is_supported_by_all(command) {
             return Err(Error::NotCapable);
         }
 

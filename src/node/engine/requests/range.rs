@@ -166,13 +166,23 @@ impl RangeReader {
         self.share.take()
     }
 
-    /// Returns the next slice. The last slice has an `end`. Drop the previous slice and its share
-    /// before calling this.
+    /// Returns the next slice. The last slice has an `end`, and every other slice has rows. Drop
+    /// the previous slice and its share before calling this.
     ///
     /// Fails with `Timeout` if the reader was idle for so long that its pin expired. Fails with
     /// `TooManyRequests` if other large responses hold the memory for too long. The reader is
     /// unusable after an error, after the last slice, or after a call whose future was dropped.
     pub async fn next(&mut self) -> Result<RangeSlice, Error> {
+        loop {
+            let slice = self.read_slice().await?;
+            if !slice.rows.is_empty() || slice.end.is_some() {
+                return Ok(slice);
+            }
+        }
+    }
+
+    /// A slice has no rows if the store has spent it on counting, sorting or skipping keys.
+    async fn read_slice(&mut self) -> Result<RangeSlice, Error> {
         if let Some(slice) = self.first.take() {
             return Ok(slice);
         }

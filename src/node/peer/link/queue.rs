@@ -38,6 +38,10 @@ use crate::peer::protocol::wire_bytes;
 /// The most queued control messages. They are small, so this is about 32 KB.
 const CONTROL_MAX: usize = 256;
 
+/// Forwarded proposals may exceed the limit on data by this much. Raft does not send them again, so
+/// dropping one makes its client time out. This covers a member's memory for request bodies.
+const PROPOSALS_EXTRA_BYTES: u64 = 16 << 20;
+
 /// A bounded send queue in which control messages have priority over data.
 #[derive(Debug, Default)]
 pub(crate) struct SendQueue {
@@ -99,8 +103,15 @@ impl SendQueue {
             return;
         }
 
+        let bytes_max = match &message {
+            PeerMessage::Raft(Envelope { message: Message::Propose { .. }, .. }) => {
+                self.data_bytes_max + PROPOSALS_EXTRA_BYTES
+            }
+            _ => self.data_bytes_max,
+        };
+
         // A single message is accepted, however large it is.
-        if self.data_bytes > 0 && self.data_bytes + bytes > self.data_bytes_max {
+        if self.data_bytes > 0 && self.data_bytes + bytes > bytes_max {
             self.dropped += 1;
             return;
         }

@@ -11,8 +11,8 @@ use solder_base::signal::within;
 /// The configurable limits of the peer transport.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The longest frame payload. A command or a board's lease table takes at most 1.5 MiB, and a
-    /// transfer chunk 256 KiB.
+    /// The longest frame payload. The last chunk of a transfer may hold a value of 10 MiB, together
+    /// with the leases, members and users.
     pub frame_bytes_max: u32,
     /// The most data queued in one lane of one peer. A single message may be larger. This must
     /// exceed Raft's window plus one Append, or a leader that stays within its window still loses
@@ -47,7 +47,7 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Limits {
         Limits {
-            frame_bytes_max: 4 << 20,
+            frame_bytes_max: 14 << 20,
             queue_bytes_max: 2 << 20,
             inbox_bytes_max: 2 << 20,
             pending_max: 32,

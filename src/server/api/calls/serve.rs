@@ -2,6 +2,7 @@
 //! the handler, count the result, and send the response or error.
 
 use futures_lite::future;
+use solder_base::signal::finished;
 use solder_base::types::Error;
 use solder_client::rpc::service;
 
@@ -13,7 +14,7 @@ use super::{
 #[cfg(feature = "grpc")]
 use crate::api::codec::GrpcCall;
 use crate::api::codec::{Deadline, send_error};
-use crate::http::{BodyError, Exchange};
+use crate::http::{BodyError, Exchange, WebSocket};
 
 /// Decodes and authorizes a unary request, and runs its handler.
 pub(super) async fn handle_unary<C: RawUnaryHandler>(
@@ -22,7 +23,7 @@ pub(super) async fn handle_unary<C: RawUnaryHandler>(
     body: Vec<u8>,
     responder: &mut Responder<'_, '_>,
 ) -> HandlerResult {
-    let request: C = responder.decode_request(&body)?;
+    let request: C = responder.decode_request(&body, api.options.txn_ops_max)?;
     // Free the body now, because the call may wait for a long time.
     drop(body);
 
@@ -142,9 +143,6 @@ impl PendingCall<'_> {
                 self.run_unary(serve, body, Responder::http(exchange)).await
             }
             (HandlerFn::Stream(serve), Ok(body)) => {
-                // Release the memory reserved for the body: the requests are decoded soon, but the
-                // stream may last forever.
-                exchange.hold_memory(None);
                 self.run_stream(serve, StreamingCall::http(exchange, body)).await
             }
             (handler, Err(error)) => {
@@ -162,12 +160,16 @@ impl PendingCall<'_> {
     /// The first message of the WebSocket takes the place of the body.
     async fn serve_websocket(self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         let mut socket = exchange.websocket(self.api.options.body_bytes_max()).await?;
-        if let Err(error) = self.check_leader() {
-            self.guard.finish(error.code);
-            return StreamingCall::socket(socket, Vec::new()).fail(&error).await;
-        }
+        let body = match Box::pin(self.first_message(&mut socket)).await {
+            Ok(Some(body)) => body,
+            Ok(None) => return socket.close().await,
+            Err(HandlerError::Closed) => return Err(Closed),
+            Err(HandlerError::Api(error)) => {
+                self.guard.finish(error.code);
+                return StreamingCall::socket(socket, Vec::new()).fail(&error).await;
+            }
+        };
 
-        let Some(body) = socket.receive().await? else { return socket.close().await };
         match self.endpoint.handler {
             HandlerFn::Unary(serve) => {
                 self.run_unary(serve, body, Responder::socket(&mut socket)).await
@@ -176,6 +178,18 @@ impl PendingCall<'_> {
                 self.run_stream(serve, StreamingCall::socket(socket, body)).await
             }
         }
+    }
+
+    /// Waits for the first message of a WebSocket. Returns `None` if the client closes the socket.
+    async fn first_message(&self, socket: &mut WebSocket<'_>) -> HandlerResult<Option<Vec<u8>>> {
+        self.check_leader()?;
+        future::or(async { Ok(socket.receive().await?) }, self.expired()).await
+    }
+
+    /// Fails when the client's timeout expires, or the client requires a leader and there is none.
+    async fn expired<T>(&self) -> HandlerResult<T> {
+        let error = finished(&mut self.deadline.expiry(self.api)).await;
+        Err(self.api.explain(error).into())
     }
 
     #[cfg(feature = "grpc")]
@@ -250,8 +264,8 @@ impl PendingCall<'_> {
         responder.finish(result).await
     }
 
-    /// Runs a stream handler. If the handler fails, ends the stream with its error. The metrics
-    /// count the call as `Ok` even then, unless the connection was closed.
+    /// Runs a stream handler. If the handler fails or the call expires, ends the stream with the
+    /// error. The metrics count the call as `Ok` even then, unless the connection was closed.
     async fn run_stream(
         self,
         serve: StreamFn,
@@ -260,7 +274,7 @@ impl PendingCall<'_> {
         call.deadline = self.deadline;
         let result = match self.check_learner() {
             Err(error) => Err(error.into()),
-            Ok(()) => serve(self.api, self.caller, &mut call).await,
+            Ok(()) => future::or(serve(self.api, self.caller, &mut call), self.expired()).await,
         };
 
         let result = match result {

@@ -290,6 +290,7 @@ fn error_code(error: &Error) -> Code {
         Error::NoSpace | Error::TooManyLeases | Error::TooManyAlarms | Error::TooManyRequests => {
             Code::ResourceExhausted
         }
+        Error::CannotSort(_) => Code::ResourceExhausted,
         Error::Corrupt => Code::DataLoss,
         Error::LeaseNotFound | Error::MemberNotFound => Code::NotFound,
         Error::LeaseExists
@@ -303,6 +304,7 @@ fn error_code(error: &Error) -> Code {
         | Error::NotLearner
         | Error::LearnerNotReady
         | Error::NotCapable
+        | Error::LargeRequestUnsupported
         | Error::AlreadyFormed
         | Error::BadLeaderTransferee => Code::FailedPrecondition,
         Error::NoLeader

@@ -22,8 +22,8 @@ use crate::http::{Closed, Exchange, PartPosition, ResponseHead, WebSocket};
 /// The number of bytes to buffer before sending. The store's slices have the same size.
 const SLICE_BYTES: usize = 64 << 10;
 
-/// The limit on the total number of list items in a request. A full transaction has 384. Only
-/// nested ones have more.
+/// The limit on the total number of list items in a request. By default, a full transaction has
+/// 384. Only nested ones have more.
 const ITEMS_MAX: usize = 16_384;
 
 /// Enough for the response to a get of a short value.
@@ -93,13 +93,20 @@ impl<'w, 'x> Responder<'w, 'x> {
     }
 
     /// Decodes the request as JSON or protobuf, depending on the transport.
-    pub(crate) fn decode_request<M: Message + Value>(&self, body: &[u8]) -> ApiResult<M> {
+    pub(crate) fn decode_request<M: Message + Value>(
+        &self,
+        body: &[u8],
+        txn_ops_max: usize,
+    ) -> ApiResult<M> {
+        // A transaction has three lists.
+        let items_max = ITEMS_MAX.max(3 * txn_ops_max);
+
         match &self.transport {
             UnaryTransport::Http(_) | UnaryTransport::Socket(_) => {
-                decode_bounded(|| rpc::decode(body))
+                decode_within(items_max, || rpc::decode(body))
             }
             #[cfg(feature = "grpc")]
-            UnaryTransport::Grpc(_) => decode_bounded(|| rpc::proto::decode(body)),
+            UnaryTransport::Grpc(_) => decode_within(items_max, || rpc::proto::decode(body)),
         }
     }
 
@@ -246,7 +253,14 @@ impl<'w, 'x> Responder<'w, 'x> {
 pub(super) fn decode_bounded<M, E: Into<ApiError>>(
     decode: impl FnOnce() -> Result<M, E>,
 ) -> ApiResult<M> {
-    match rpc::with_item_limit(ITEMS_MAX, decode) {
+    decode_within(ITEMS_MAX, decode)
+}
+
+fn decode_within<M, E: Into<ApiError>>(
+    items_max: usize,
+    decode: impl FnOnce() -> Result<M, E>,
+) -> ApiResult<M> {
+    match rpc::with_item_limit(items_max, decode) {
         Some(decoded) => decoded.map_err(Into::into),
         None => Err(Error::TooManyOps.into()),
     }

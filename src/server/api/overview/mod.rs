@@ -136,9 +136,9 @@ pub(super) async fn task_failures(api: &Api) -> Result<Value, Error> {
     let range = KeyRange::prefix(TASK_ERRORS_PREFIX.as_bytes());
     let request = RangeRequest { range, limit: TASK_FAILURES_MAX, ..RangeRequest::default() };
     let serializable = true;
-    let slice = api.member.range(request, serializable).await?.next().await?;
+    let reader = api.member.range(request, serializable).await?;
 
-    Ok(slice.rows.iter().map(|row| task_failure_json(&row)).collect())
+    reader.filter_map(|row| Some(task_failure_json(&row))).await.map(Value::Array)
 }
 
 /// Encodes a failure. Its key ends in `HOST/TASK`, and its value is the reason.

@@ -1,0 +1,71 @@
+//! Prepares the cluster for a *large* command: one that exceeds the default of `max-request-bytes`
+//! or `max-txn-ops`.
+//!
+//! Versions before 0.3 cannot store or apply such a command, so it needs the feature level
+//! `Command::LARGE_LEVEL`. Those versions cannot run in a cluster at that level. To keep a
+//! downgrade possible for all other clusters, the level is raised only by the first large command.
+
+use std::time::Duration;
+
+use solder_base::types::{ClusterChange, Command, Error, limits};
+
+use crate::engine::Engine;
+
+/// How long to wait until members that have just started have published their feature levels.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The disk space that is set aside for writes only covers commands of the default size. A large
+/// command needs this multiple of its size: for two WAL segments of up to twice its size, and for
+/// the database.
+const FREE_SPACE_FACTOR: u64 = 6;
+
+impl Engine {
+    /// Returns once the large `command`, whose encoded size is `bytes`, may be proposed.
+    pub(super) async fn prepare_large(&self, command: &Command, bytes: u64) -> Result<(), Error> {
+        // Rewriting a request to skip the hidden keys can take it beyond the default limits. That
+        // must not raise the level unless the operator has asked for higher limits.
+        if !self.options.limits.allows_large_commands {
+            let has_many_ops = command.level() == Command::LARGE_LEVEL;
+            return Err(if has_many_ops { Error::TooManyOps } else { Error::RequestTooLarge });
+        }
+
+        if bytes > limits::COMMAND_BYTES_MAX as u64
+            && let Ok(disk) = rustix::fs::statvfs(&self.options.data_dir)
+            && disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_SPACE_FACTOR * bytes
+        {
+            return Err(Error::NoSpace);
+        }
+
+        if self.cluster_settings().level < Command::LARGE_LEVEL {
+            self.raise_to_large_level().await?;
+        }
+        Ok(())
+    }
+
+    async fn raise_to_large_level(&self) -> Result<(), Error> {
+        // This board may not know yet that a member has joined or was downgraded.
+        self.read_barrier().await?;
+
+        let is_supported = || self.core().common_level() >= Command::LARGE_LEVEL;
+        if !self.wait_with_timeout(LEVEL_TIMEOUT, is_supported).await {
+            return Err(Error::LargeRequestUnsupported);
+        }
+
+        let change = ClusterChange { timeouts: None, level: Some(Command::LARGE_LEVEL) };
+        self.propose(&Command::UpdateCluster(change)).await?;
+        Ok(())
+    }
+
+    /// Notes in `member.toml` that the cluster has the level, so that the package can refuse a
+    /// downgrade without opening the store.
+    pub(in crate::engine) fn record_large_level(&self) {
+        let has_level = self.cluster_settings().level >= Command::LARGE_LEVEL;
+        if self.saved_identity.borrow().has_large_requests == has_level {
+            return;
+        }
+
+        if let Err(error) = self.update_identity(|saved| saved.has_large_requests = has_level) {
+            log::warn!("cannot record that this board must not be downgraded: {error}");
+        }
+    }
+}

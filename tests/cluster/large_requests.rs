@@ -1,0 +1,126 @@
+//! Requests beyond the defaults of `--max-request-bytes` and `--max-txn-ops`.
+
+use std::fs;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::support::client::{Trouble, b64, revision};
+use crate::support::cluster::Cluster;
+use crate::support::runner;
+use crate::support::server::{Server, skip_on_etcd};
+use crate::support::wait::{until, until_ok};
+
+const HIGH_LIMITS: [&str; 2] = ["--max-request-bytes=10485760", "--max-txn-ops=20000"];
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// More than a WAL segment, and more than version 0.2 allows in a peer message or a snapshot block.
+const LARGE_BYTES: usize = 4_300_000;
+
+fn puts(count: usize) -> Vec<Value> {
+    let put = |number| json!({"request_put": {"key": b64(format!("k{number}").as_bytes())}});
+    (0..count).map(put).collect()
+}
+
+fn txn(server: &Server, ops: &[Value]) -> Result<Value, Trouble> {
+    server.client().patient_for(TIMEOUT).call("/v3/kv/txn", &json!({"success": ops}))
+}
+
+fn is_refused<T>(result: &Result<T, Trouble>, text: &str) -> bool {
+    matches!(result, Err(Trouble::Refused { message, .. }) if message.contains(text))
+}
+
+fn forbids_downgrade(server: &Server) -> bool {
+    let identity = fs::read_to_string(server.data_dir().join("member.toml")).expect("member.toml");
+    identity.contains("has_large_requests = true")
+}
+
+/// Gives the next start of a member the feature level of version 0.2, or the current level.
+fn set_old_version(cluster: &mut Cluster, member: usize, is_old: bool) {
+    cluster.set_environment(member, "SOLDER_TEST_LEVEL", if is_old { "1" } else { "2" });
+}
+
+fn run_solder(args: &[&str]) {
+    let output = runner::command(env!("CARGO_BIN_EXE_solder")).args(args).output().expect("solder");
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn large_requests_wait_until_all_members_are_upgraded() {
+    if skip_on_etcd() {
+        return;
+    }
+    let mut cluster = Cluster::named(&["new", "old"]);
+    cluster.configure(0, &[0, 1], &HIGH_LIMITS);
+    cluster.configure(1, &[0, 1], &[]);
+    set_old_version(&mut cluster, 1, true);
+    cluster.launch_all();
+
+    until("the large transaction is refused", || {
+        let result = txn(cluster.server(0), &puts(129));
+        assert!(result.is_err());
+        is_refused(&result, "needs Solder 0.3 on every member")
+    });
+
+    cluster.terminate(1);
+    set_old_version(&mut cluster, 1, false);
+    cluster.launch_all();
+    until_ok(TIMEOUT, || txn(cluster.server(0), &puts(128)));
+    assert!(!forbids_downgrade(cluster.server(0)), "the settings alone change nothing");
+
+    let response = until_ok(TIMEOUT, || txn(cluster.server(0), &puts(1500)));
+    cluster.assert_equal_at(revision(&response).expect("a revision"));
+    until("the other member records the level", || forbids_downgrade(cluster.server(1)));
+    assert!(is_refused(&txn(cluster.server(1), &puts(129)), "too many operations"));
+
+    cluster.terminate(1);
+    set_old_version(&mut cluster, 1, true);
+    cluster.start(1);
+    let message = cluster.exit_message(1);
+    assert!(message.contains("Install the version"), "{message}");
+}
+
+#[test]
+fn a_large_value_survives_a_crash_a_transfer_and_a_restore() {
+    if skip_on_etcd() {
+        return;
+    }
+    let mut cluster = Cluster::of_one(&HIGH_LIMITS);
+    let value = vec![b'x'; LARGE_BYTES];
+    until_ok(TIMEOUT, || cluster.client(0).patient_for(TIMEOUT).put(b"large", &value));
+    cluster.kill(0);
+    cluster.launch_all();
+
+    let (learner, _) = cluster.join_learner();
+    let request = json!({"key": b64(b"large"), "serializable": true, "keys_only": true});
+    until("the learner has the key", || {
+        cluster.client(learner).range(&request).is_ok_and(|found| found.rows.len() == 1)
+    });
+
+    let home = tempfile::tempdir().expect("a directory");
+    let snapshot = home.path().join("snapshot").display().to_string();
+    let mut restored = Server::stopped(home.path(), &[]);
+    run_solder(&["snapshot", "save", &snapshot, &format!("--endpoints={}", cluster.address(0))]);
+    let data_dir = format!("--data-dir={}", restored.data_dir().display());
+    run_solder(&["snapshot", "restore", &snapshot, &data_dir]);
+    restored.start();
+
+    let found = until_ok(TIMEOUT, || restored.client().patient_for(TIMEOUT).get(b"large"));
+    assert!(found.rows[0].value == value);
+    until("the restored member records the level", || forbids_downgrade(&restored));
+}
+
+#[test]
+fn default_limits_never_rule_out_a_downgrade() {
+    if skip_on_etcd() {
+        return;
+    }
+    let server = Server::fresh();
+
+    // Skipping the hidden keys adds two operations to this transaction.
+    let mut ops = puts(127);
+    ops.push(json!({"request_delete_range": {"key": b64(b"!"), "range_end": b64(b"a")}}));
+
+    assert!(is_refused(&txn(&server, &ops), "too many operations"));
+    assert!(!forbids_downgrade(&server));
+}
