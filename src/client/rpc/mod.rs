@@ -53,6 +53,7 @@ mod scalar;
 pub mod schema;
 #[cfg(test)]
 mod tests;
+pub mod v3_6;
 mod visitor;
 mod watch;
 mod write;

@@ -48,6 +48,9 @@ const CONDITIONS_MAX: usize = 500;
 /// etcd's `minNoLeaderPeriods`.
 const LEADERLESS_ELECTIONS: u32 = 3;
 
+/// How often a waiting lease renewal looks for a leader during one election timeout.
+const RENEWAL_CHECKS: u32 = 10;
+
 /// Metrics, and the conditions (problems) of this member and its cluster.
 pub struct Health {
     engine: Rc<Engine>,
@@ -304,9 +307,20 @@ impl Health {
     /// Waits until this member has not been current for three election timeouts, as etcd does for
     /// streams that require a leader. It polls, because thousands of streams may wait.
     pub async fn wait_leader_lost(&self) {
+        self.wait_stale(LEADERLESS_ELECTIONS, 1).await;
+    }
+
+    /// Waits until this member has not been current for one election timeout. As in etcd, a lease
+    /// renewal gives up then, because its client needs the rest of the TTL to try another member.
+    pub async fn wait_election_overdue(&self) {
+        self.wait_stale(1, RENEWAL_CHECKS).await;
+    }
+
+    /// Waits until every check during this many election timeouts has found this member stale.
+    async fn wait_stale(&self, elections: u32, checks_per_election: u32) {
         let mut stale_periods = 0;
-        while stale_periods < LEADERLESS_ELECTIONS {
-            Timer::after(self.engine.election_timeout()).await;
+        while stale_periods < elections * checks_per_election {
+            Timer::after(self.engine.election_timeout() / checks_per_election).await;
             if self.is_current() {
                 stale_periods = 0;
             } else {

@@ -81,13 +81,27 @@ impl LeaseHandle<'_> {
         Ok(Some(TimeToLive { ttl_s, granted_ttl_s, keys }))
     }
 
-    /// The keys of a lease, in sorted order. If `serializable` is set, this is a local read that
-    /// needs no quorum.
-    pub async fn keys(self, id: LeaseId, serializable: bool) -> Result<Vec<Bytes>, Error> {
-        if self.member.is_hidden_lease(id).await? {
-            return Ok(Vec::new());
+    /// The first key of a lease that matches. Only one page of keys is in memory at a time. If
+    /// `serializable` is set, this is a local read that needs no quorum.
+    pub async fn find_key(
+        self,
+        id: LeaseId,
+        serializable: bool,
+        matches: &dyn Fn(&Bytes) -> bool,
+    ) -> Result<Option<Bytes>, Error> {
+        if !serializable {
+            self.member.read_barrier().await?;
         }
-        self.read_keys(id, serializable).await
+
+        let mut after = None;
+        loop {
+            let mut page = self.read_key_page(id, after).await?;
+            let found = page.iter().find(|key| !is_private(key) && matches(key));
+            if found.is_some() || page.len() < KEYS_PER_QUERY {
+                return Ok(found.cloned());
+            }
+            after = page.pop();
+        }
     }
 
     /// All leases that this member knows. As in etcd, this needs no quorum.

@@ -2,7 +2,7 @@
 //! the same port.
 
 use solder_base::types::AuthError;
-use solder_client::rpc::StatusRequest;
+use solder_client::rpc::v3_6::StatusRequest;
 use solder_node::auth::Need;
 
 use super::Api;

@@ -135,6 +135,11 @@ pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> A
     Ok(())
 }
 
+/// Returns whether `need` writes a reserved key, which `check_reserved` rejects.
+pub(super) fn writes_reserved(need: &Need) -> bool {
+    matches!(need, Need::Write(range) if protected_from_write(range).is_some())
+}
+
 /// Returns the reserved keys that `need` would change.
 async fn reserved_keys(api: &Api, need: &Need) -> ApiResult<Option<KeyRange>> {
     match need {
@@ -167,6 +172,15 @@ pub(super) fn companion_op(api: &Api, caller: &Caller, put: &PutRequest) -> Opti
 
     let client = client_name(api, caller, "");
     Some(txn::put(device.key(&KeyPart::Asked), client.as_str(), put.lease))
+}
+
+/// Returns the key that a client must be allowed to write in order to use a lease that holds `key`.
+/// `companion_op` attaches a device's `asked` key to the lease of the client's own command.
+pub(super) fn governing_key(key: Bytes) -> Bytes {
+    match DeviceName::from_key(&key) {
+        Some((device, KeyPart::Asked)) => device.key(&KeyPart::Set),
+        _ => key,
+    }
 }
 
 /// Returns the client's display name. `anonymous` is the name for a client without a credential.

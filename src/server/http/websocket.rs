@@ -258,7 +258,7 @@ impl WebSocketIo<'_> {
     /// A complete message has arrived, and its bytes now belong to the handler.
     fn begin_message(&mut self) {
         self.received = 0;
-        self.connection.release_body();
+        self.connection.socket.hold_memory(None);
         self.connection.set_phase(self.idle_phase);
     }
 
@@ -288,7 +288,8 @@ impl AsyncRead for WebSocketIo<'_> {
                 Ok(bytes) => {
                     self.received += bytes;
                     self.connection.shared.count_received(bytes);
-                    self.connection.reserve_message(bytes).map_err(io::Error::other)?;
+                    let received = self.received;
+                    self.connection.reserve_message(received).map_err(io::Error::other)?;
                     return Poll::Ready(Ok(bytes));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {

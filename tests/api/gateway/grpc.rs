@@ -16,6 +16,7 @@ use solder_server::http::Limits;
 
 use super::server::{PATIENCE, Server};
 
+mod etcd_clients;
 mod load;
 
 /// A socket with the traits that h2 asks for.

@@ -497,9 +497,8 @@ fn only_boards_write_what_boards_say() {
         answer["token"].as_str().expect("a token").to_owned()
     };
     let users = [('F', token("root", "r")), ('K', token("kate", "k"))];
-    // As in etcd, each user may keep each lease alive.
-    let rows = rows.iter().filter(|(_, path, ..)| path != "/v3/lease/keepalive");
-    let rows = rows.map(|(method, path, body, may)| (*method, path.as_str(), body.clone(), *may));
+    let rows =
+        rows.iter().map(|(method, path, body, may)| (*method, path.as_str(), body.clone(), *may));
     check_each(&server, &users, rows);
     let server = with_devices();
     // Without devices, a user or access for all keys may delete all, as in etcd.

@@ -16,6 +16,7 @@ mod learners;
 mod lonely;
 mod old_storage;
 mod power;
+mod require_leader;
 mod service_costs;
 mod timeouts;
 mod upgrade;

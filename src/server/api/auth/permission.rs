@@ -24,7 +24,7 @@
 use std::cell::RefCell;
 use std::future;
 
-use solder_base::types::{KeyRange, LeaseId, RangeEnd};
+use solder_base::types::{Bytes, KeyRange, LeaseId, RangeEnd};
 use solder_node::access::Login;
 use solder_node::auth::{Credential, Need, Rights};
 
@@ -48,6 +48,22 @@ pub(crate) enum Caller {
     User(Box<UserSession>),
     /// A client that needs a credential and has not sent a valid one. Holds the error to return.
     Unauthenticated(Box<ApiError>),
+}
+
+impl Caller {
+    /// Records that the request no longer reads a range for which it was authorized. Otherwise a
+    /// stream would collect the ranges of all watches that it has ever had.
+    pub(crate) fn end_read(&self, range: &KeyRange) {
+        let Caller::User(user) = self else { return };
+
+        let mut reads = user.reads.borrow_mut();
+        if let Some(index) = reads.iter().rposition(|read| read == range) {
+            reads.swap_remove(index);
+        }
+        if reads.len() < reads.capacity() / 4 {
+            reads.shrink_to_fit();
+        }
+    }
 }
 
 /// A valid access token and its rights.
@@ -135,29 +151,37 @@ impl Api {
         }
     }
 
-    /// Returns one need for each key that is attached to the leases.
-    pub(super) async fn lease_needs(
+    /// Searches the keys of the leases for a key that a limited client may not use, and returns the
+    /// need for that key. `allows` gives the client's permissions.
+    pub(super) async fn unmet_lease_need(
         &self,
         leases: &[(LeaseId, LeaseAccess)],
-    ) -> ApiResult<Vec<Need>> {
-        let mut needs = Vec::new();
-        for (lease, access) in leases {
+        allows: &dyn Fn(&Need) -> bool,
+    ) -> ApiResult<Option<Need>> {
+        for &(lease, access) in leases {
+            let is_denied = |key: &Bytes| {
+                let need = lease_key_need(key.clone(), access);
+                !allows(&need) || key_rules::writes_reserved(&need)
+            };
+
             // The check for a read may use this board's local data. The check for a write needs the
             // current keys.
-            let serializable = *access == LeaseAccess::Read;
+            let serializable = access == LeaseAccess::Read;
             // Boxed, because this future is part of every watch's future, although a watch never
             // gets here.
-            let keys = Box::pin(self.member.leases().keys(*lease, serializable)).await?;
-
-            for key in keys {
-                let range = KeyRange::single(key);
-                needs.push(match access {
-                    LeaseAccess::Read => Need::Read(range),
-                    LeaseAccess::Write => Need::Write(range),
-                });
+            let search = Box::pin(self.member.leases().find_key(lease, serializable, &is_denied));
+            if let Some(key) = search.await? {
+                return Ok(Some(lease_key_need(key, access)));
             }
         }
-        Ok(needs)
+        Ok(None)
+    }
+}
+
+fn lease_key_need(key: Bytes, access: LeaseAccess) -> Need {
+    match access {
+        LeaseAccess::Read => Need::Read(KeyRange::single(key)),
+        LeaseAccess::Write => Need::Write(KeyRange::single(key_rules::governing_key(key))),
     }
 }
 

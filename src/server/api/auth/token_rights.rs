@@ -25,7 +25,7 @@ impl Api {
         self.check_token_limits(grant, &needs)?;
 
         let Needs { mut needs, leases, .. } = needs;
-        needs.extend(self.lease_needs(&leases).await?);
+        needs.extend(self.unmet_lease_need(&leases, &|need| grant.rights.allows(need)).await?);
 
         let name = grant.credential.token_name();
         let unmet_need = needs.iter().find(|need| !grant.rights.allows(need));

@@ -18,8 +18,8 @@ use crate::api::{Api, key_rules};
 impl Api {
     /// Authorizes a user's request against the users and roles that this board currently knows:
     ///
-    /// 1. Converts leases into needs for their keys. The root role skips this, because it may use
-    ///    all keys.
+    /// 1. Looks for a key of the leases that the user may not use. The root role skips this,
+    ///    because it may use all keys.
     /// 2. Checks that the login is still valid, and that the user's roles cover the needs.
     /// 3. Unless the user has the root role, rejects writes to the reserved device keys.
     /// 4. Records the ranges that the request reads, for `wait_for_revocation`.
@@ -27,7 +27,7 @@ impl Api {
     pub(super) async fn authorize_user(&self, user: &UserSession, mut needs: Needs) -> ApiResult {
         let is_root = self.member.auth().users().is_root(&user.login.user);
         let direct_count =
-            if is_root { needs.needs.len() } else { self.expand_leases(&mut needs).await? };
+            if is_root { needs.needs.len() } else { self.check_leases(user, &mut needs).await? };
 
         let users = self.member.auth().users();
         if !users.is_login_valid(&user.login.user, user.login.auth_revision) {
@@ -55,26 +55,32 @@ impl Api {
         Ok(())
     }
 
-    /// Replaces the leases in a user's `needs` with needs for their keys, which it appends to the
+    /// If the user may not use a key of the leases in `needs`, appends the need for that key to the
     /// list. Returns how many needs at the start of the list come from the request itself.
-    async fn expand_leases(&self, needs: &mut Needs) -> ApiResult<usize> {
-        let direct_count = needs.needs.len();
-
-        match needs.user_rule {
-            UserRule::SameAsTokens => {
-                let leases = mem::take(&mut needs.leases);
-                needs.needs.extend(self.lease_needs(&leases).await?);
-                Ok(direct_count)
-            }
+    async fn check_leases(&self, user: &UserSession, needs: &mut Needs) -> ApiResult<usize> {
+        let leases = match needs.user_rule {
+            UserRule::SameAsTokens => mem::take(&mut needs.leases),
             UserRule::EveryLease => {
                 // Listing leases needs read permission for the keys of every lease, and nothing
                 // else. The new `needs` has the default rule, `SameAsTokens`.
+                *needs = Needs::default();
                 let ids = self.member.leases().list().await?;
-                let leases: Vec<_> = ids.into_iter().map(|id| (id, LeaseAccess::Read)).collect();
-                *needs = Needs { needs: self.lease_needs(&leases).await?, ..Needs::default() };
-                Ok(0)
+                ids.into_iter().map(|id| (id, LeaseAccess::Read)).collect()
             }
-            _ => Ok(direct_count),
+            _ => Vec::new(),
+        };
+
+        let direct_count = needs.needs.len();
+        loop {
+            let users = self.member.auth().users();
+            let allows = |need: &Need| permits(&users, &user.login.user, need);
+            let unmet = self.unmet_lease_need(&leases, &allows).await?;
+
+            // Search again if the roles have changed in the meantime.
+            if self.member.auth().users().revision == users.revision {
+                needs.needs.extend(unmet);
+                return Ok(direct_count);
+            }
         }
     }
 }
@@ -85,7 +91,7 @@ impl UserSession {
     ///
     /// The root role covers everything. For other users, `needs.user_rule` decides, and only
     /// `SameAsTokens` checks the list of needs. The caller has already verified the login and
-    /// replaced `EveryLease` with a list of reads.
+    /// resolved `EveryLease`.
     fn check_roles<'a>(
         &'a self,
         users: &AuthState,

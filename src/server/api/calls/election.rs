@@ -7,8 +7,7 @@
 use std::collections::VecDeque;
 
 use futures_lite::future;
-use solder_base::signal::finished;
-use solder_base::types::{Bytes, Command, Error, KeyRange, LeaseId, PutRequest, Revision};
+use solder_base::types::{Bytes, Command, Error, KeyRange, LeaseId, PutRequest, Revision, limits};
 use solder_client::rpc::{self, LeaderKey};
 use solder_core::store::RevRecord;
 use solder_node::member::{WatchId, WatchMessage, WatchRequest, WatchStream, into_events};
@@ -187,7 +186,6 @@ impl StreamHandler for rpc::LeaderRequest {
         let mut observer = observer.map_err(|error| api.explain(error.for_lock_service()))?;
 
         let backpressure = call.backpressure();
-        let mut deadline = call.deadline.expiry(api);
         loop {
             let next_leader = async {
                 match observer.next(&backpressure).await {
@@ -195,14 +193,13 @@ impl StreamHandler for rpc::LeaderRequest {
                     Err(error) => Wakeup::Failed(error.into()),
                 }
             };
-            let expired = async { Wakeup::Failed(finished(&mut deadline).await) };
             let disconnected = async {
                 // Further requests are ignored.
                 while let Ok(true) = call.receive().await {}
                 Wakeup::Disconnected
             };
 
-            match future::or(disconnected, future::or(next_leader, expired)).await {
+            match future::or(disconnected, next_leader).await {
                 Wakeup::Leader(LeaderUpdate { record, revision }) => {
                     call.respond(leader_response(api, record, revision)).await?;
                 }
@@ -240,6 +237,10 @@ impl Observer<'_> {
         request: rpc::LeaderRequest,
     ) -> ApiResult<Observer<'a>> {
         api.authorize_with(caller, || UnaryHandler::needs(&request)).await?;
+        // The stream keeps the name in memory, and no candidate can have a longer key.
+        if request.name.len() > limits::KEY_BYTES_MAX {
+            return Err(Error::KeyTooLong { bytes: request.name.len() }.into());
+        }
         api.member.wait_replayed().await;
 
         let mut observer = Observer {

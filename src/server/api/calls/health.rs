@@ -35,8 +35,8 @@ impl StreamHandler for HealthCheckRequest {
 
     /// Sends the status once, because it never changes while the server responds.
     async fn serve(_: &Api, _: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
-        let request = call.single_request().await?;
-        call.respond(HealthCheckResponse { status: status(&request) }).await?;
+        let status = status(&call.single_request().await?);
+        call.respond(HealthCheckResponse { status }).await?;
 
         // Keep the stream open until the client disconnects or the server stops.
         while call.receive().await? {}

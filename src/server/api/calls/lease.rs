@@ -8,14 +8,14 @@
 //! it differs.
 
 use futures_lite::future;
-use solder_base::signal::returning;
 use solder_base::types::{Error, KeyRange, LeaseId, limits};
 use solder_client::rpc;
 
 use super::{
-    Api, ApiError, ApiResult, Caller, Closed, HandlerResult, LeaseAccess, Need, Needs,
-    StreamHandler, StreamingCall, UnaryHandler, UserRule,
+    Api, ApiError, ApiResult, Caller, HandlerResult, LeaseAccess, Need, Needs, StreamHandler,
+    StreamingCall, UnaryHandler, UserRule,
 };
+use crate::api::codec::Deadline;
 
 impl UnaryHandler for rpc::LeaseGrantRequest {
     fn needs(&self) -> Needs {
@@ -91,45 +91,44 @@ impl UnaryHandler for rpc::LeaseLeasesRequest {
 
 impl StreamHandler for rpc::LeaseKeepAliveRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Mutate).with_lease(self.id, LeaseAccess::Write).for_users(UserRule::Login)
+        Needs::of(Need::Mutate).with_lease(self.id, LeaseAccess::Write)
     }
 
-    /// Renews leases until the client has finished sending. The client's timeout aborts the stream.
+    /// Sends one response for each request, in order, and ends the stream after the last request.
     async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
-        let timeout = returning(call.deadline.timeout(), Err(Closed));
-        future::or(keep_alive(api, caller, call), timeout).await?;
-        Ok(())
+        let mut is_first = true;
+        loop {
+            while let Some(request) = call.next_request() {
+                let request = match request {
+                    Ok(request) => request,
+                    Err(error) if is_first => return Err(error.into()),
+                    // As in etcd, an invalid request after a valid one ends the stream.
+                    Err(_) => return Ok(call.finish().await?),
+                };
+                is_first = false;
+
+                let renewal = renew(api, caller, request);
+                let response = future::or(renewal, no_leader(api, call.deadline)).await;
+                call.respond(response.map_err(|error| api.explain(error))?).await?;
+            }
+
+            let has_more = call.receive_more().await?;
+            if !has_more {
+                return Ok(call.finish().await?);
+            }
+        }
     }
 }
 
-/// Sends one response for each request, in order, and ends the stream after the last request.
-async fn keep_alive(
-    api: &Api,
-    caller: &Caller,
-    call: &mut StreamingCall<'_, '_>,
-) -> Result<(), Closed> {
-    let mut is_first = true;
-    loop {
-        while let Some(request) = call.next_request() {
-            let response = match request {
-                Ok(request) => renew(api, caller, request).await,
-                // As in etcd, an invalid request after a valid one ends the stream.
-                Err(_) if !is_first => return call.finish().await,
-                Err(error) => Err(error),
-            };
-
-            match response {
-                Ok(response) => call.respond(response).await?,
-                Err(error) => return call.fail(&api.explain(error)).await,
-            }
-            is_first = false;
-        }
-
-        let has_more = call.receive_more().await?;
-        if !has_more {
-            return call.finish().await;
-        }
+/// Fails a waiting renewal if its client requires a leader and none is elected in time. This
+/// happens sooner than for an idle stream, because the lease is running out.
+async fn no_leader(api: &Api, deadline: Deadline) -> ApiResult<rpc::LeaseKeepAliveResponse> {
+    if !deadline.requires_leader {
+        return future::pending().await;
     }
+
+    api.member.health().wait_election_overdue().await;
+    Err(Error::NoLeader.into())
 }
 
 async fn renew(

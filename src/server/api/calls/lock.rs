@@ -23,11 +23,11 @@ impl RawUnaryHandler for rpc::LockRequest {
         _: &Caller,
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult {
-        // Release the request's reservation in the memory budget, because the wait may be long.
-        responder.hold_share(None);
-
         // Boxed, so that this future's memory is freed before the wait.
         let entry = Box::pin(api.enqueue(&self.name, self.lease, Bytes::new())).await?;
+
+        // Release the request's reservation in the memory budget, because the wait may be long.
+        responder.hold_share(None);
         let revision = entry.wait(ApiError::session_expired(), responder).await?;
 
         responder.write_message(&rpc::LockResponse {

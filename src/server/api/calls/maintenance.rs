@@ -16,7 +16,7 @@ use solder_base::types::{
     AlarmAction, AlarmKind, AlarmRequest, Bytes, Error, KeyRange, NodeId, Revision,
 };
 use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE};
-use solder_client::rpc::{self, DowngradeAction};
+use solder_client::rpc::{self, DowngradeAction, v3_6};
 use solder_core::store::RevisionHash;
 use solder_node::member::{SnapshotScope, Status};
 
@@ -27,16 +27,16 @@ use super::{
 use crate::api::codec::text::bad_request;
 use crate::api::{CLUSTER_VERSION, SERVER_VERSION};
 
-impl UnaryHandler for rpc::StatusRequest {
+impl UnaryHandler for v3_6::StatusRequest {
     fn needs(&self) -> Needs {
         Needs::of(Need::Authenticated).for_users(UserRule::Login)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::StatusResponse> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<v3_6::StatusResponse> {
         let status = api.member.maintenance().status();
         let notes = status_notes(api);
 
-        Ok(rpc::StatusResponse {
+        Ok(v3_6::StatusResponse {
             header: Some(api.header()),
             version: SERVER_VERSION.to_owned(),
             db_size: status.db_size_bytes as i64,
@@ -47,6 +47,9 @@ impl UnaryHandler for rpc::StatusRequest {
             errors: status_errors(&status),
             db_size_in_use: status.db_in_use_bytes as i64,
             is_learner: status.is_learner,
+            storage_version: CLUSTER_VERSION.to_owned(),
+            db_size_quota: i64::try_from(status.quota_bytes).unwrap_or(i64::MAX),
+            downgrade_info: Some(v3_6::DowngradeInfo::default()),
             notes,
             wear: api.wear.measure().and_then(|wear| wear.to_rpc()),
         })
@@ -55,7 +58,7 @@ impl UnaryHandler for rpc::StatusRequest {
 
 impl UnaryHandler for rpc::ConditionsRequest {
     fn needs(&self) -> Needs {
-        rpc::StatusRequest {}.needs()
+        v3_6::StatusRequest {}.needs()
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ConditionsResponse> {

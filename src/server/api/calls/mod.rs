@@ -38,7 +38,7 @@ pub(crate) use self::counters::CallCounters;
 pub(crate) use self::maintenance::HashCache;
 pub(crate) use self::queue::WaiterLimit;
 pub(crate) use self::size::check as check_size;
-pub(crate) use self::watch::{next_message, next_while_connected};
+pub(crate) use self::watch::{WatchLimit, next_message, next_while_connected, watches_max};
 use crate::api::Api;
 use crate::api::auth::{Caller, LeaseAccess, Needs, UserRule};
 use crate::api::codec::{
@@ -91,7 +91,8 @@ impl<C: UnaryHandler> RawUnaryHandler for C {
 trait StreamHandler: StreamCall + 'static {
     fn needs(&self) -> Needs;
 
-    /// If this returns an `ApiError`, the caller sends it to the client and ends the stream.
+    /// If this returns an `ApiError`, the caller sends it to the client and ends the stream. The
+    /// caller also enforces the client's timeout and leader requirement, by dropping this future.
     async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult;
 }
 
@@ -232,7 +233,7 @@ static CALLS: &[Endpoint] = &[
     unary::<rpc::AccessEndRequest>(),
     unary::<rpc::AccessOwnRequest>(),
     unary::<rpc::AlarmRequest>(),
-    unary::<rpc::StatusRequest>().on_learners(),
+    unary::<rpc::v3_6::StatusRequest>().on_learners(),
     unary::<rpc::ConditionsRequest>().on_learners(),
     unary::<rpc::DefragmentRequest>(),
     unary::<rpc::HashRequest>(),

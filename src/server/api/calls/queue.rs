@@ -6,7 +6,7 @@
 use futures_lite::future::or;
 use smol::lock::{Semaphore, SemaphoreGuard};
 use solder_base::signal::finished;
-use solder_base::types::{Bytes, LeaseId, Revision};
+use solder_base::types::{Bytes, Error, LeaseId, Revision};
 use solder_node::recipes::{self, AcquireError, Contender};
 
 use super::{
@@ -112,7 +112,13 @@ impl QueueEntry<'_> {
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult<Revision> {
         let result = self.wait_until_first(deleted_error, responder).await;
-        if result.is_err() && self.is_implicit_lease {
+
+        // Without a leader, trying to revoke the lease would only delay the client's failover.
+        let lacks_leader = matches!(
+            &result,
+            Err(HandlerError::Api(error)) if error.cause == Some(Error::NoLeader)
+        );
+        if result.is_err() && self.is_implicit_lease && !lacks_leader {
             Box::pin(self.api.revoke_implicit_lease(self.lease)).await;
         }
         result

@@ -39,6 +39,9 @@ const CHUNK_BYTES: usize = 16 << 10;
 pub(crate) struct StreamingCall<'w, 'x> {
     /// When the client's headers require the stream to end.
     pub(crate) deadline: Deadline,
+    /// A response is partly sent, so no error can follow it. A handler that sends a message
+    /// without `respond` must set this until the message is complete.
+    pub(crate) is_mid_message: bool,
     transport: StreamTransport<'w, 'x>,
     /// The JSON of the received requests.
     received: Vec<u8>,
@@ -69,7 +72,13 @@ enum StreamTransport<'w, 'x> {
 
 impl<'w, 'x> StreamingCall<'w, 'x> {
     fn new(transport: StreamTransport<'w, 'x>, received: Vec<u8>) -> Self {
-        Self { deadline: Deadline::default(), transport, received, decoded_bytes: 0 }
+        Self {
+            deadline: Deadline::default(),
+            is_mid_message: false,
+            transport,
+            received,
+            decoded_bytes: 0,
+        }
     }
 
     /// `received` is the request body.
@@ -121,10 +130,14 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
         request
     }
 
-    /// Frees the request buffer, because the stream may stay open for a long time.
+    /// Frees the request buffer and its reservation, because the stream may stay open for a long
+    /// time.
     fn clear_received(&mut self) {
         self.received = Vec::new();
         self.decoded_bytes = 0;
+        if let StreamTransport::Http(exchange) = &self.transport {
+            exchange.hold_memory(None);
+        }
     }
 
     /// Returns whether received data is waiting for `next_request`.
@@ -154,6 +167,13 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
 
     /// Sends one complete response message.
     pub(crate) async fn respond<M: Message + Value>(&mut self, response: M) -> Result<(), Closed> {
+        self.is_mid_message = true;
+        self.send_message(response).await?;
+        self.is_mid_message = false;
+        Ok(())
+    }
+
+    async fn send_message<M: Message + Value>(&mut self, response: M) -> Result<(), Closed> {
         #[cfg(feature = "grpc")]
         if let StreamTransport::Grpc { grpc, .. } = &mut self.transport {
             return grpc.send(GrpcCall::message(&response)).await;
@@ -260,6 +280,9 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
 
     /// Ends the stream normally.
     pub(crate) async fn finish(&mut self) -> Result<(), Closed> {
+        // The call may expire while this waits for the client.
+        self.is_mid_message = true;
+
         match &mut self.transport {
             StreamTransport::Http(exchange) => {
                 exchange.ensure_started(STREAM_HEAD).await?;
@@ -277,8 +300,13 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
     }
 
     /// Ends the stream with an error. It is the whole response if nothing was sent yet, or else the
-    /// last message.
+    /// last message. After a partly sent message the stream is aborted instead, so that the message
+    /// does not look complete.
     pub(crate) async fn fail(&mut self, error: &ApiError) -> Result<(), Closed> {
+        if self.is_mid_message {
+            return Err(Closed);
+        }
+
         // Boxed, so that a running stream does not reserve memory for this future.
         Box::pin(self.send_final_error(error)).await
     }

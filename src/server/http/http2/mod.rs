@@ -33,11 +33,12 @@ use smol::LocalExecutor;
 use solder_base::budget::{Budget, BudgetPermit};
 use solder_base::signal::within;
 
+pub use self::authority::AuthorityRewriter;
 use self::stall::ConnectionProgress;
 pub use self::stall::MessageProgress;
 pub use self::stream::{LimitError, Stream};
 use self::transport::Http2Transport;
-use self::windows::{CONNECTION_WINDOW, STREAM_WINDOW, StreamWindow};
+use self::windows::{STREAM_WINDOW, StreamWindow};
 use super::connection::Connection;
 use super::shared::ServerState;
 use super::socket::{ClientSocket, Phase};
@@ -46,16 +47,21 @@ use super::{Handler, Limits};
 /// The streams that a client may have open on one connection. Clients queue further calls.
 const STREAMS_MAX: u32 = 1024;
 
-/// At most one connection in this many may use HTTP/2. Each takes about 20 KB, compared with 1 KB
-/// for HTTP/1.1.
-const CONNECTIONS_DIVISOR: usize = 4;
+/// One connection in this many is reserved for HTTP/1.1, so that gRPC clients cannot lock out
+/// health checks and the `solder` command.
+const RESERVED_CONNECTIONS_DIVISOR: usize = 64;
+
+/// One connection in this many gets large buffers. An idle connection takes about 20 KB, but a
+/// board does not have the memory to fill large buffers on all connections.
+const LARGE_BUFFERS_DIVISOR: usize = 4;
 
 /// The memory cost of an idle stream. The server allows `STREAMS_PER_CONNECTION * connections_max`
 /// streams in total, but at least twice `STREAMS_MAX`.
 const STREAM_BYTES: usize = 4 << 10;
 const STREAMS_PER_CONNECTION: usize = 16;
 
-/// The bytes that h2 may buffer for one connection, and the payload of one frame.
+/// The bytes that h2 may queue for a connection with large buffers, and the payload of one frame.
+/// Other connections queue one frame.
 const QUEUED_BYTES_MAX: usize = 128 << 10;
 const FRAME_BYTES: usize = 16 << 10;
 
@@ -68,6 +74,8 @@ const READ_QUOTA_BYTES: usize = 64 << 10;
 /// What all HTTP/2 connections of a server share.
 pub(super) struct Http2Budgets {
     connections: Rc<Budget>,
+    /// The connections that have large buffers.
+    large_buffers: Rc<Budget>,
     /// Open streams, with their headers.
     streams: Rc<Budget>,
     /// The bytes that requests have received while they wait for memory.
@@ -76,10 +84,13 @@ pub(super) struct Http2Budgets {
 
 impl Http2Budgets {
     pub(super) fn new(limits: &Limits) -> Http2Budgets {
-        let streams =
-            (limits.connections_max * STREAMS_PER_CONNECTION).max(2 * STREAMS_MAX as usize);
+        let connections = limits.connections_max;
+        let reserved = connections.div_ceil(RESERVED_CONNECTIONS_DIVISOR);
+        let streams = (connections * STREAMS_PER_CONNECTION).max(2 * STREAMS_MAX as usize);
+
         Http2Budgets {
-            connections: Budget::new((limits.connections_max / CONNECTIONS_DIVISOR).max(1)),
+            connections: Budget::new((connections - reserved).max(1)),
+            large_buffers: Budget::new(connections.div_ceil(LARGE_BUFFERS_DIVISOR)),
             streams: Budget::new(streams.saturating_mul(STREAM_BYTES)),
             held: Cell::new(0),
         }
@@ -94,6 +105,8 @@ struct Http2Session {
     /// This connection's place in `Http2Budgets::connections`. `None`: there are too many
     /// connections, so every call is rejected.
     slot: Option<BudgetPermit>,
+    /// `None`: this connection has a small `queue` and a small flow-control window.
+    large_buffers: Option<BudgetPermit>,
     /// This connection's part of `Http2Budgets::held`.
     held: Cell<usize>,
     /// Wakes the connection's task when `held` changes.
@@ -111,15 +124,19 @@ struct Http2Session {
 
 impl Http2Session {
     fn new(connection: &Connection) -> Http2Session {
+        let large_buffers = connection.shared.http2.large_buffers.try_acquire(1);
+        let queue_bytes = if large_buffers.is_some() { QUEUED_BYTES_MAX } else { FRAME_BYTES };
+
         Http2Session {
             shared: connection.shared.clone(),
             socket: connection.socket.clone(),
             from: connection.addresses.peer,
             slot: connection.shared.http2.connections.try_acquire(1),
+            large_buffers,
             held: Cell::new(0),
             waker: Cell::new(None),
             read_quota: Cell::new(READ_QUOTA_BYTES),
-            queue: Budget::new(QUEUED_BYTES_MAX),
+            queue: Budget::new(queue_bytes),
             queued: RefCell::default(),
             sending: ConnectionProgress::new(),
             receiving: ConnectionProgress::new(),
@@ -182,7 +199,7 @@ async fn accept_streams(
     let is_admitted = session.slot.is_some();
 
     // Boxed, so that the handshake's memory is not held for the life of the connection.
-    let mut h2 = Box::pin(builder().handshake(transport)).await?;
+    let mut h2 = Box::pin(builder(session.connection_window()).handshake(transport)).await?;
     shared.set_phase(&session.socket, Phase::Streams);
 
     let mut closing = pin!(or(shared.stopped(), async {
@@ -247,12 +264,12 @@ async fn serve_stream<H: Handler>(mut stream: Stream, handler: Rc<H>) {
 }
 
 /// Sets every limit of h2, because its defaults end connections that etcd's clients use normally.
-fn builder() -> Builder {
+fn builder(connection_window: u32) -> Builder {
     let mut builder = Builder::new();
     builder
         .max_concurrent_streams(STREAMS_MAX)
         .initial_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_connection_window_size(connection_window)
         .max_frame_size(FRAME_BYTES as u32)
         .max_send_buffer_size(STREAM_WINDOW as usize)
         .max_header_list_size(HEAD_BYTES_MAX)
@@ -262,7 +279,7 @@ fn builder() -> Builder {
         .max_pending_accept_reset_streams(2 * READ_QUOTA_BYTES / 25)
         // h2 charges up to 256 bytes for each unread frame. The whole window may be filled with
         // keep-alives of 8 bytes.
-        .data_frame_budget(CONNECTION_WINDOW as usize / 8 * 256)
+        .data_frame_budget(connection_window as usize / 8 * 256)
         // This counts over the life of a connection. It includes calls that were sent before the
         // client knew `STREAMS_MAX`.
         .max_local_error_reset_streams(Some(64 * STREAMS_MAX as usize))

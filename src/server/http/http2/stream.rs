@@ -38,7 +38,7 @@ const USUAL_HEAD_BYTES: usize = 1 << 10;
 /// Why the server is too busy for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LimitError {
-    #[error("too many gRPC connections: the limit is a quarter of the server's --max-connections")]
+    #[error("too many gRPC connections: close some, or raise the server's --max-connections")]
     TooManyConnections,
     #[error(
         "too many open gRPC calls: close some watches, or raise the server's --max-connections"

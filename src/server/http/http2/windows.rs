@@ -15,9 +15,12 @@ use super::Http2Session;
 use super::transport::Http2Transport;
 
 /// Flow-control windows in bytes: per connection, per stream, and per stream while memory is short.
-pub(super) const CONNECTION_WINDOW: u32 = 256 << 10;
+const CONNECTION_WINDOW: u32 = 256 << 10;
 pub(super) const STREAM_WINDOW: u32 = 64 << 10;
 const NARROW_WINDOW: u32 = 8 << 10;
+
+/// The window of a connection without large buffers. One unread stream must not fill it.
+const SMALL_CONNECTION_WINDOW: u32 = STREAM_WINDOW + NARROW_WINDOW;
 
 /// Windows become narrow once the waiting requests of all connections hold this much.
 const NARROW_THRESHOLD_BYTES: usize = 1 << 20;
@@ -42,6 +45,11 @@ impl StreamWindow {
 }
 
 impl Http2Session {
+    /// The connection's window while no data is held.
+    pub(super) fn connection_window(&self) -> u32 {
+        if self.large_buffers.is_some() { CONNECTION_WINDOW } else { SMALL_CONNECTION_WINDOW }
+    }
+
     /// Records that a waiting request now holds `now` bytes instead of `before`, and wakes the
     /// connection's task to adjust the windows.
     pub(super) fn update_held(&self, before: usize, now: usize) {
@@ -69,7 +77,7 @@ impl Http2Session {
         // limit that data: before the narrowing is applied, or if the client ignores it.
         let is_narrowing_pending = wanted == StreamWindow::Narrow && *announced != wanted;
         if !is_narrowing_pending && !self.is_held_data_excessive() {
-            h2.set_target_window_size(CONNECTION_WINDOW + self.held.get() as u32);
+            h2.set_target_window_size(self.connection_window() + self.held.get() as u32);
         }
     }
 

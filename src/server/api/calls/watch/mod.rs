@@ -15,18 +15,22 @@ mod event;
 #[cfg(feature = "grpc")]
 mod grpc;
 mod json;
+mod limit;
 mod sender;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_lite::future;
-use solder_base::signal::{finished, returning};
-use solder_base::types::{Bytes, Error, KeyRange, Revision, limits};
+use solder_base::budget::BudgetPermit;
+use solder_base::signal::returning;
+use solder_base::types::{Error, KeyRange, Revision, limits};
 use solder_client::rpc::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse};
 use solder_node::member::{self, WatchId, WatchMessage, WatchStream, WatchUpdate};
 
 use self::event::{Envelope, WatchFlags};
+use self::limit::WatchLimitError;
+pub(crate) use self::limit::{WatchLimit, watches_max};
 use self::sender::EventSender;
 use super::{
     Api, ApiError, Caller, Closed, HandlerError, HandlerResult, Need, Needs, StreamHandler,
@@ -47,6 +51,8 @@ enum CreateWatchError {
     EmptyRange,
     #[error("etcdserver: too many watches on one stream (limit {STREAM_WATCHES_MAX})")]
     TooManyWatches,
+    #[error(transparent)]
+    MemberLimit(#[from] WatchLimitError),
     #[error("mvcc: duplicate watch ID provided on the WatchStream")]
     DuplicateId,
     #[error(transparent)]
@@ -56,8 +62,9 @@ enum CreateWatchError {
 /// The state of one `Watch` stream.
 struct WatchSession {
     stream: WatchStream,
-    /// The active watches, by ID.
-    watches: BTreeMap<i64, ActiveWatch>,
+    /// The active watches, by ID. Boxed, because the map allocates space for several entries, and
+    /// most streams have one watch.
+    watches: BTreeMap<i64, Box<ActiveWatch>>,
     /// Where the search for an unused ID starts.
     next_id: i64,
     progress_interval: Duration,
@@ -68,7 +75,9 @@ struct ActiveWatch {
     flags: WatchFlags,
     /// Kept for gRPC, where a message starts with its length. `sender` uses the request to measure
     /// the events that are still in the store.
-    request: Box<member::WatchRequest>,
+    request: member::WatchRequest,
+    /// Counts this watch towards the member's `WatchLimit`.
+    _permit: BudgetPermit,
 }
 
 /// The reason why the stream's loop woke up.
@@ -76,16 +85,12 @@ enum Wakeup {
     /// The client sent a request (true), or will send no more (false).
     Request(Result<bool, Closed>),
     Message(Result<WatchMessage, Error>),
-    /// The client's timeout expired, or the client requires a leader and there is none.
-    Expired(ApiError),
 }
 
 impl StreamHandler for WatchRequest {
     fn needs(&self) -> Needs {
         let need = match self {
-            WatchRequest::Create(create) => {
-                Need::Read(watch_range(create.key.clone(), create.range_end.clone()))
-            }
+            WatchRequest::Create(create) => Need::Read(watch_range(create)),
             WatchRequest::None | WatchRequest::Cancel(_) | WatchRequest::Progress(_) => {
                 Need::Authenticated
             }
@@ -104,8 +109,6 @@ impl StreamHandler for WatchRequest {
 
         let backpressure = call.backpressure();
         let mut session = WatchSession::new(api);
-        // Created once for the whole stream, so that its timer does not restart with each message.
-        let mut deadline = call.deadline.expiry(api);
 
         loop {
             // A request that arrives in the middle of a message waits for its end. No other request
@@ -127,19 +130,19 @@ impl StreamHandler for WatchRequest {
             };
             let message =
                 async { Wakeup::Message(next_message(&mut session.stream, &backpressure).await) };
-            let expired = async { Wakeup::Expired(finished(&mut deadline).await) };
-            let wakeup = future::or(request, future::or(message, expired)).await;
+            let wakeup = future::or(request, message).await;
 
             match wakeup {
                 Wakeup::Request(Ok(true)) => {}
                 Wakeup::Message(Ok(message)) => {
-                    Box::pin(session.send_message(api, message, call)).await?;
+                    call.is_mid_message = true;
+                    Box::pin(session.send_message(api, caller, message, call)).await?;
+                    call.is_mid_message = session.sender.is_mid_message();
                 }
                 // Everything else ends the stream. An incomplete message must not look complete.
                 _ if message_open => return Err(HandlerError::Closed),
                 Wakeup::Request(Ok(false)) => return Ok(call.finish().await?),
                 Wakeup::Request(Err(Closed)) => return Err(HandlerError::Closed),
-                Wakeup::Expired(error) => return Err(api.explain(error).into()),
                 Wakeup::Message(Err(error)) => return Err(error.into()),
             }
         }
@@ -212,11 +215,7 @@ impl WatchSession {
             };
             is_first = false;
 
-            let response = match api.authorize_with(caller, || request.needs()).await {
-                Ok(()) => self.handle_request(api, request),
-                Err(error) => Some(unauthorized(api, caller, &error)),
-            };
-            if let Some(response) = response {
+            if let Some(response) = self.handle_request(api, caller, request).await {
                 call.respond(response).await?;
             }
         }
@@ -224,21 +223,33 @@ impl WatchSession {
     }
 
     /// Handles one request and returns its response, if it has one.
-    fn handle_request(&mut self, api: &Api, request: WatchRequest) -> Option<WatchResponse> {
-        let header = Some(api.header());
+    async fn handle_request(
+        &mut self,
+        api: &Api,
+        caller: &Caller,
+        request: WatchRequest,
+    ) -> Option<WatchResponse> {
+        if let Err(error) = api.authorize_with(caller, || request.needs()).await {
+            return Some(unauthorized(api, caller, &error));
+        }
 
+        let header = Some(api.header());
         match request {
             WatchRequest::None => None,
-            WatchRequest::Create(create) => match self.create(create) {
+            WatchRequest::Create(create) => match self.create(api, &create) {
                 Ok(watch_id) => {
                     Some(WatchResponse { header, watch_id, created: true, ..Default::default() })
                 }
-                Err(error) => Some(rejection(api, error.to_string())),
+                Err(error) => {
+                    caller.end_read(&watch_range(&create));
+                    Some(rejection(api, error.to_string()))
+                }
             },
             WatchRequest::Cancel(cancel) => {
                 let watch_id = cancel.watch_id;
                 // Canceling an unknown watch has no response.
-                self.watches.remove(&watch_id)?;
+                let watch = self.watches.remove(&watch_id)?;
+                caller.end_read(&watch.request.range);
                 self.stream.cancel(WatchId(watch_id));
                 Some(WatchResponse { header, watch_id, canceled: true, ..Default::default() })
             }
@@ -250,8 +261,8 @@ impl WatchSession {
     }
 
     /// Creates a watch and returns its ID.
-    fn create(&mut self, create: WatchCreateRequest) -> Result<i64, CreateWatchError> {
-        let range = watch_range(create.key, create.range_end);
+    fn create(&mut self, api: &Api, create: &WatchCreateRequest) -> Result<i64, CreateWatchError> {
+        let range = watch_range(create);
         if range.is_empty() {
             return Err(CreateWatchError::EmptyRange);
         }
@@ -267,6 +278,7 @@ impl WatchSession {
             return Err(Error::Compacted(Revision(0)).into());
         }
 
+        let permit = api.watch_limit.admit(&range)?;
         let id = self.pick_id(create.watch_id)?;
         let request = member::WatchRequest {
             range,
@@ -279,7 +291,7 @@ impl WatchSession {
         self.stream.create(WatchId(id), request.clone())?;
 
         let flags = WatchFlags { prev_kv: create.prev_kv, fragment: create.fragment };
-        self.watches.insert(id, ActiveWatch { flags, request: Box::new(request) });
+        self.watches.insert(id, Box::new(ActiveWatch { flags, request, _permit: permit }));
         Ok(id)
     }
 
@@ -304,6 +316,7 @@ impl WatchSession {
     async fn send_message(
         &mut self,
         api: &Api,
+        caller: &Caller,
         message: WatchMessage,
         call: &mut StreamingCall<'_, '_>,
     ) -> Result<(), Closed> {
@@ -323,7 +336,9 @@ impl WatchSession {
                 Err(Closed)
             }
             WatchUpdate::Compacted(compacted) => {
-                self.watches.remove(&watch_id);
+                if let Some(watch) = self.watches.remove(&watch_id) {
+                    caller.end_read(&watch.request.range);
+                }
                 let response = WatchResponse {
                     header: Some(api.header_at(Revision(0))),
                     watch_id,
@@ -386,7 +401,7 @@ fn rejection(api: &Api, cancel_reason: String) -> WatchResponse {
 }
 
 /// An empty key stands for the key of one zero byte.
-fn watch_range(key: Bytes, range_end: Bytes) -> KeyRange {
-    let key = if key.is_empty() { b"\0".into() } else { key };
-    KeyRange { key, range_end }
+fn watch_range(create: &WatchCreateRequest) -> KeyRange {
+    let key = if create.key.is_empty() { b"\0".into() } else { create.key.clone() };
+    KeyRange { key, range_end: create.range_end.clone() }
 }
