@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use solder_base::logging;
-use solder_server::run::notify;
+use solder_daemon::notify;
 use tempfile::TempDir;
 
 use super::{file, runner, settings};
@@ -139,9 +139,9 @@ fn speaks_to_the_service_manager() {
     notify::ready("serving");
     let interval = notify::watchdog_interval().expect("there is a watchdog");
     notify::ping_watchdog();
-    log::info!(target: "solder_server::run", "ping every {interval:?}");
+    log::info!(target: "solder_daemon", "ping every {interval:?}");
     log::warn!(target: "another_crate", "two\nlines");
     log::info!(target: "another_crate", "nobody asked");
-    log::debug!(target: "solder_server::run", "more than was asked");
+    log::debug!(target: "solder_daemon", "more than was asked");
     notify::stopping();
 }

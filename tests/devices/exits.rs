@@ -156,7 +156,7 @@ fn a_crash_report_leads_to_the_interrupted_function() {
             .expect("addr2line comes with the C compiler");
 
         let functions = String::from_utf8_lossy(&functions.stdout);
-        assert!(functions.contains("solder_server::run"), "{log}\n{functions}");
+        assert!(functions.contains("solder_daemon"), "{log}\n{functions}");
     });
 }
 

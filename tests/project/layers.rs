@@ -38,7 +38,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ("node/peer", &[&["protocol"], &["tls"], &["link"], &["exchange"]]),
     ("edge", &[&["programs"], &["devices", "services"], &["mqtt", "pigpio", "dns", "consul"]]),
     // `server/web` has only the files of the web UI, and no Rust code.
-    ("server", &[&["http"], &["api"], &["config"], &["run"]]),
+    ("server", &[&["http"], &["api"]]),
     (
         "server/api",
         &[

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::FutureExt as _;
+use futures_lite::future::BoxedLocal;
 use solder_base::signal::PollOnWake;
 use solder_base::types::NodeId;
 use solder_core::replica::{PeerRequest, PeerResponse};
@@ -23,10 +24,7 @@ impl OpenedMember {
     /// Starts the threads. The returned future runs the member and must be polled first whenever
     /// the main thread wakes. It completes when the member is stopped or hits a fatal error.
     /// Without `peers`, the member has no connections to other members.
-    pub fn start(
-        mut self,
-        peers: Option<Peers>,
-    ) -> (Member, impl Future<Output = Result<(), FatalError>>) {
+    pub fn start(mut self, peers: Option<Peers>) -> (Member, BoxedLocal<Result<(), FatalError>>) {
         let has_zero_retention = matches!(
             self.options.storage.auto_compaction,
             Some(AutoCompaction::Revisions(0) | AutoCompaction::Periodic(Duration::ZERO))
@@ -44,7 +42,7 @@ impl OpenedMember {
         member.engine.deliver_events(|event| member.modules.handle_event(event));
         client_urls::initialize(&member);
 
-        (member.clone(), member.run())
+        (member.clone(), Box::pin(member.run()))
     }
 }
 

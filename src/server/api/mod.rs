@@ -54,6 +54,7 @@ mod overview;
 mod peers;
 mod rest;
 mod routes;
+mod servers;
 mod trace;
 #[cfg(feature = "page")]
 mod web_ui;
@@ -82,7 +83,7 @@ pub use self::calls::{CallInfo, calls};
 use self::codec::{ApiError, ApiResult, Code, query, send_error, text};
 pub use self::discovery::Options as DiscoveryOptions;
 use self::discovery::TokenRateLimiter;
-pub use self::monitoring::{MetricsHandler, WaitingHandler, WearOptions, WriteSample, watch_wear};
+pub use self::monitoring::{WaitingHandler, WearOptions, WriteSample, watch_wear};
 #[cfg(not(feature = "gpio"))]
 use self::no_devices as devices;
 #[cfg(not(feature = "page"))]

@@ -48,7 +48,7 @@ pub use http2::{AuthorityRewriter, LimitError, MessageProgress, Stream};
 pub use limits::{Limits, Options, Traffic};
 pub use listener::{BindError, Listener};
 pub use requester::Requester;
-pub use server::{HttpServer, serve};
+pub use server::HttpServer;
 pub use shared::Backpressure;
 pub use solder_base::input::chunked::{BadChunk, ChunkedDecoder};
 pub use solder_base::input::percent::{decode_path, decode_query};

@@ -32,30 +32,32 @@ const ACCEPT_BATCH: usize = 16;
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A running server, whose listeners may change.
-pub struct HttpServer<H> {
+pub struct HttpServer {
     shared: Rc<ServerState>,
-    handler: Rc<H>,
-    executor: Rc<LocalExecutor<'static>>,
+    /// Starts the task that accepts a listener's connections and passes them to the handler.
+    spawn_accepting: Box<dyn Fn(Listener, Rc<ServerState>) -> Task<()>>,
     /// One accept task per address. Dropping a task closes its listener, but not its connections.
     accepting: RefCell<BTreeMap<ListenAddress, Task<()>>>,
 }
 
-impl<H: Handler> HttpServer<H> {
-    pub fn new(
+impl HttpServer {
+    pub fn new<H: Handler>(
         options: Options,
         handler: Rc<H>,
         executor: Rc<LocalExecutor<'static>>,
-    ) -> HttpServer<H> {
+    ) -> HttpServer {
         let shared = Rc::new(ServerState::new(options));
-        HttpServer { shared, handler, executor, accepting: RefCell::default() }
+        let spawn_accepting = Box::new(move |listener, shared| {
+            executor.spawn(accept(listener, shared, handler.clone(), executor.clone()))
+        });
+        HttpServer { shared, spawn_accepting, accepting: RefCell::default() }
     }
 
     /// Accepts connections on one more address.
     pub fn open(&self, listener: Listener) {
         let address = listener.address().clone();
-        let accepting =
-            accept(listener, self.shared.clone(), self.handler.clone(), self.executor.clone());
-        self.accepting.borrow_mut().insert(address, self.executor.spawn(accepting));
+        let accepting = (self.spawn_accepting)(listener, self.shared.clone());
+        self.accepting.borrow_mut().insert(address, accepting);
     }
 
     /// Stops accepting connections on this address. Existing connections stay open.
@@ -78,21 +80,14 @@ impl<H: Handler> HttpServer<H> {
             socket.abort();
         }
     }
-}
 
-/// Serves on these addresses until `stop` is ready. See [`HttpServer::run`].
-pub async fn serve<H: Handler>(
-    listeners: Vec<Listener>,
-    options: Options,
-    handler: Rc<H>,
-    executor: Rc<LocalExecutor<'static>>,
-    stop: impl Future<Output = ()>,
-) {
-    let server = HttpServer::new(options, handler, executor);
-    for listener in listeners {
-        server.open(listener);
+    /// Serves on these addresses until `stop` completes. See [`HttpServer::run`].
+    pub async fn serve(self, listeners: Vec<Listener>, stop: impl Future<Output = ()>) {
+        for listener in listeners {
+            self.open(listener);
+        }
+        self.run(stop).await;
     }
-    server.run(stop).await;
 }
 
 async fn all_closed(shared: &ServerState) {

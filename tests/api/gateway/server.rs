@@ -131,7 +131,7 @@ impl Server {
                     let _ = stopped.recv().await;
                 };
                 let options = http::Options { certificate, limits, ..http::Options::default() };
-                http::serve(vec![listener], options, api, inner, until).await;
+                http::HttpServer::new(options, api, inner).serve(vec![listener], until).await;
                 member.stop().await;
             });
             smol::block_on(executor.run(engine)).unwrap();

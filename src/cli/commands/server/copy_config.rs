@@ -142,7 +142,7 @@ fn without_shared_devices(
 /// Drives the outputs that `new` removes or redefines to their safe level, if they may still be on.
 #[cfg(feature = "gpio")]
 fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
-    use solder_server::run::abandoned_outputs;
+    use solder_daemon::abandoned_outputs;
 
     // The socket leads to the systemd unit that runs device programs. Without it, they would be
     // children of this process, and run as root.

@@ -1,9 +1,8 @@
 //! `solder serve`: runs the server on this board until it is stopped.
 
 use solder_base::logging::hide_secrets;
+use solder_daemon::reload::Hooks;
 use solder_server::config::{self, HostInfo, Settings, Sources};
-use solder_server::run;
-use solder_server::run::reload::Hooks;
 
 use super::crash;
 use crate::support::systemd::config_copy::{self, ConfigCopy};
@@ -14,7 +13,7 @@ use crate::{CliError, CliResult};
 pub(crate) const PARENT_PID_VAR: &str = "SOLDER_DEMO_PROCESS";
 
 pub(crate) fn run(flags: &config::Flags) -> CliResult {
-    run::signals::remember_hangups();
+    solder_daemon::signals::remember_hangups();
 
     if let Ok(parent) = std::env::var(PARENT_PID_VAR) {
         crate::child::exit_with_parent(parent.parse().unwrap_or(-1)).map_err(|error| {
@@ -22,11 +21,12 @@ pub(crate) fn run(flags: &config::Flags) -> CliResult {
         })?;
     }
 
-    let served = prepare(flags)
-        .and_then(|(settings, sources)| Ok(run::serve(settings, sources, reload_hooks())?));
+    let served = prepare(flags).and_then(|(settings, sources)| {
+        Ok(solder_daemon::serve(settings, sources, reload_hooks())?)
+    });
     if let Err(error) = &served {
         // Report the error to systemd, so that `systemctl status` and `solder join` can show it.
-        run::notify::status(&hide_secrets(&error.to_string()));
+        solder_daemon::notify::status(&hide_secrets(&error.to_string()));
     }
     served
 }

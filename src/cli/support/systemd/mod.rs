@@ -19,7 +19,7 @@ use solder_base::system::is_own_address;
 use solder_client::client::Endpoint;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::SERVER_DOWN;
-use solder_server::run::notify;
+use solder_daemon::notify;
 
 #[cfg(feature = "gpio")]
 pub(crate) use self::reload::reload_service;

@@ -7,7 +7,7 @@ mod process;
 mod waiting;
 mod wear;
 
-pub use self::monitor::MetricsHandler;
+pub(super) use self::monitor::MetricsHandler;
 pub use self::waiting::WaitingHandler;
 pub use self::wear::{Options as WearOptions, WriteSample, watch_wear};
 pub(super) use self::wear::{Wear, WearMeter};

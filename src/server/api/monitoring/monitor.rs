@@ -8,7 +8,7 @@ use crate::api::codec::text;
 use crate::api::routes::{self, Route};
 use crate::http::{Closed, Exchange, Handler};
 
-pub struct MetricsHandler(pub Rc<Api>);
+pub(crate) struct MetricsHandler(pub(crate) Rc<Api>);
 
 impl Handler for MetricsHandler {
     async fn handle(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {

@@ -28,12 +28,12 @@ use clap::Args;
 use solder_base::types::AuthState;
 use solder_client::client::Client;
 use solder_core::snapshot;
+use solder_daemon::member_options;
 use solder_edge::services::SERVICES_FILE;
 use solder_node::board;
 use solder_node::member::CaBackup;
 use solder_node::startup::{Predecessor, RestoreConfig};
 use solder_server::config::Settings;
-use solder_server::run::member_options;
 
 use self::access::{ChosenTokens, CurrentData, choose_auth, choose_tokens};
 use self::backup::Backup;

@@ -16,10 +16,10 @@ use async_io::block_on;
 use clap::Args;
 use solder_client::client::ClientError;
 use solder_client::rpc::conditions::CLUSTER_REPLACED;
+use solder_daemon::member_options;
 use solder_node::startup::Predecessor;
 use solder_node::{board, startup};
 use solder_server::config::Settings;
-use solder_server::run::member_options;
 
 use super::probe::{ClusterProbe, ProbedBoard, Prober};
 use super::service::{poll_serving, require_root, roll_back};

@@ -17,10 +17,10 @@ use solder_base::system::{create_private, rename_durably, with_suffix};
 use solder_base::types::{Bytes, ClusterId};
 use solder_client::rpc::SnapshotResponse;
 use solder_core::snapshot::{self, SnapshotError, SnapshotScope};
+use solder_daemon::member_options;
 use solder_node::startup;
 use solder_node::startup::InheritedTokens;
 use solder_server::config::{self, ConfigError, ConflictError, Settings};
-use solder_server::run::member_options;
 
 use super::restore::backup::Backup;
 use super::restore::next_steps::RestoreOutcome;

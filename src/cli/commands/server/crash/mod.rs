@@ -13,7 +13,7 @@ pub(crate) mod fail_safe;
 use std::ffi::c_int;
 use std::{mem, panic, process, ptr};
 
-use solder_server::run::signals;
+use solder_daemon::signals;
 
 const CRASH_SIGNALS: [c_int; 7] = [
     libc::SIGABRT,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use rustix::net::sockopt::socket_peercred;
-use solder_server::run::reload::{Request, Response, SOCKET};
+use solder_daemon::reload::{Request, Response, SOCKET};
 
 /// A server that has just started may not listen yet.
 const CONNECT_TIME_LIMIT: Duration = Duration::from_secs(10);

@@ -22,9 +22,9 @@ use std::{env, io};
 
 use rustix::process::geteuid;
 use solder_base::logging::hide_secrets;
+use solder_daemon::reload::{Request, Response};
+use solder_daemon::signals;
 use solder_server::config::{ConfigError, HostInfo, Sources};
-use solder_server::run::reload::{Request, Response};
-use solder_server::run::signals;
 
 use self::connection::{Connection, ConnectionError};
 use crate::support::systemd::Unit;

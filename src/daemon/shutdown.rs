@@ -10,11 +10,11 @@
 
 use futures_lite::future;
 use solder_base::signal::returning;
+use solder_config::Settings;
 use solder_node::member::FatalError;
 
 use super::devices::{self, DeviceTasks};
 use super::signals::{self, StopSignal};
-use crate::config::Settings;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cause {

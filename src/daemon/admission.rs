@@ -6,12 +6,12 @@
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use solder_config::Settings;
 use solder_node::member::Member;
 
 use super::devices;
 use super::error::ServeError;
 use super::waiting::WaitingServer;
-use crate::config::Settings;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 

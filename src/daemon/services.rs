@@ -4,16 +4,16 @@
 use std::rc::Rc;
 
 use smol::Task;
+use solder_config::Settings;
 use solder_edge::dns::{self, DnsSockets};
 use solder_edge::services::{self, Catalog, HealthyNames, ServicesHandle};
 use solder_node::mdns::Announcer;
 use solder_node::member::{Cluster, Member};
+use solder_server::api::Api;
 
 use super::Executor;
 use super::error::ServeError;
 use super::resources::return_free_pages_after;
-use crate::api::Api;
-use crate::config::Settings;
 
 /// Binds the DNS addresses. Failing to bind the default is not an error: another member on this
 /// machine may have it.

@@ -7,6 +7,7 @@
 
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::DISCOVERY_IGNORED;
+use solder_config::Settings;
 use solder_edge::DeviceKeyLayout;
 use solder_node::board::DataDir;
 use solder_node::join::{JoinUrl, KeyOrigin};
@@ -14,7 +15,6 @@ use solder_node::peer::TlsIdentity;
 use solder_node::startup::{StoreUse, find_store_use};
 
 use super::error::ServeError;
-use crate::config::Settings;
 
 /// What a board with existing data does about the join URL.
 pub(super) enum DataDecision {

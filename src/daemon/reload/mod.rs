@@ -24,6 +24,7 @@ use async_io::Timer;
 use futures_lite::future::or;
 use solder_base::signal::{returning, within};
 use solder_client::rpc::conditions::{CONFIG_INVALID, RELOAD_FAILED, RESTART_NEEDED};
+use solder_config::{Settings, Sources};
 
 pub(super) use self::components::{Components, CurrentSettings};
 pub(super) use self::error::ReloadError;
@@ -32,7 +33,6 @@ use self::protocol::{RootConnection, RootListener};
 use super::service_status::ServiceStatus;
 use super::signals::Hangups;
 use super::{devices, resources};
-use crate::config::{Settings, Sources};
 
 /// How long systemd may take to start `solder reload` after a SIGHUP.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(10);

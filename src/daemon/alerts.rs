@@ -4,11 +4,11 @@ use std::rc::Rc;
 
 use smol::Task;
 use smol::channel::{Sender, bounded};
+use solder_config::Settings;
 use solder_edge::programs::{Program, ProgramRunner};
+use solder_server::api::{Api, send_alerts};
 
 use super::Executor;
-use crate::api::{Api, send_alerts};
-use crate::config::Settings;
 
 /// Dropping this cancels the task.
 pub(super) struct AlertTask {

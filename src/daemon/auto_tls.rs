@@ -15,10 +15,10 @@ use rustls::sign::CertifiedKey;
 use solder_base::input::Url;
 use solder_base::system::{host_name, sync_directory, write_atomic};
 use solder_base::tls::{self, Clock, Validity};
+use solder_config::{CertificateSource, ClientSettings, ClientTls};
 use solder_node::board::addresses;
 
 use super::error::ServeError;
-use crate::config::{CertificateSource, ClientSettings, ClientTls};
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 

@@ -3,21 +3,22 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use crate::config::Settings;
-use crate::run::alerts::AlertTask;
-use crate::run::devices::DeviceTasks;
-use crate::run::services::ServiceTasks;
+use solder_config::Settings;
+
+use crate::alerts::AlertTask;
+use crate::devices::DeviceTasks;
+use crate::services::ServiceTasks;
 
 /// The settings in effect. All clones see the result of a reload.
 #[derive(Clone)]
-pub(in crate::run) struct CurrentSettings(Rc<RefCell<Rc<Settings>>>);
+pub(crate) struct CurrentSettings(Rc<RefCell<Rc<Settings>>>);
 
 impl CurrentSettings {
-    pub(in crate::run) fn new(settings: Settings) -> CurrentSettings {
+    pub(crate) fn new(settings: Settings) -> CurrentSettings {
         CurrentSettings(Rc::new(RefCell::new(Rc::new(settings))))
     }
 
-    pub(in crate::run) fn get(&self) -> Rc<Settings> {
+    pub(crate) fn get(&self) -> Rc<Settings> {
         self.0.borrow().clone()
     }
 
@@ -35,11 +36,11 @@ impl CurrentSettings {
     }
 }
 
-pub(in crate::run) struct Components {
-    pub(in crate::run) settings: CurrentSettings,
-    pub(in crate::run) devices: DeviceTasks,
-    pub(in crate::run) services: ServiceTasks,
-    pub(in crate::run) alerts: AlertTask,
+pub(crate) struct Components {
+    pub(crate) settings: CurrentSettings,
+    pub(crate) devices: DeviceTasks,
+    pub(crate) services: ServiceTasks,
+    pub(crate) alerts: AlertTask,
 }
 
 impl Components {

@@ -9,12 +9,12 @@ use async_io::Timer;
 use futures_lite::future;
 use smol::{LocalExecutor, Task};
 use solder_base::signal::within;
+use solder_config::Settings;
+use solder_server::api;
+use solder_server::http::{self, Listener};
 
 use super::signals::StopSignal;
 use super::{Executor, Listeners, START_TIMEOUT, devices, notify, options, watchdog};
-use crate::api;
-use crate::config::Settings;
-use crate::http::{self, Listener};
 
 /// How long a wait may delay the boot. Most joins are faster, so `systemctl start` still waits for
 /// them. This is also the interval between status updates.
@@ -103,7 +103,8 @@ impl<'a> WaitingServer<'a> {
 
         let handler = self.handler.clone();
         let stopped = stop.clone().triggered();
-        let serving = http::serve(listeners, options, handler, executor.clone(), stopped);
+        let serving =
+            http::HttpServer::new(options, handler, executor.clone()).serve(listeners, stopped);
         executor.spawn(Box::pin(serving))
     }
 

@@ -5,12 +5,11 @@ use std::rc::Rc;
 
 use futures_lite::future;
 use solder_client::rpc::conditions;
+use solder_config::Settings;
 use solder_node::board::{PeerNetwork, mdns_source_addresses, source_address_for};
 use solder_node::join::Discovery;
 use solder_node::mdns::{self, Announcer};
 use solder_node::member::Member;
-
-use crate::config::Settings;
 
 /// Runs the board's mDNS responder, which also publishes the services, and announces the member.
 pub(super) async fn advertise_mdns(

@@ -1,11 +1,11 @@
 //! Collects the warnings about this board's setup that `solder status` shows.
 
 use solder_client::rpc::{Condition, conditions};
+use solder_config::Settings;
 use solder_node::board::Bootstrap;
 use solder_node::member::Member;
 
 use super::{abandoned_outputs, profile, storage, stray_data_dir};
-use crate::config::Settings;
 
 /// Returns warnings about the data directory and the settings, followed by `ignored_url`.
 pub(super) fn startup_warnings(

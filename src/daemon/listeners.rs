@@ -8,9 +8,12 @@ use std::time::Instant;
 use futures_lite::future;
 use smol::Task;
 use solder_base::system::{is_own_address, local_server};
+use solder_config::{ListenUrl, Settings};
 use solder_edge::dns::DnsSockets;
 use solder_node::mdns::Announcer;
 use solder_node::member::{Cluster, Member};
+use solder_server::api::{Api, watch_wear};
+use solder_server::http::{self, HttpServer, Listener};
 
 use super::alerts::AlertTask;
 use super::devices::{DeviceTasks, PigpioSockets};
@@ -23,9 +26,6 @@ use super::services::{self, ServiceTasks};
 use super::shutdown::{Cause, Shutdown};
 use super::signals::StopSignal;
 use super::{Executor, ServerConfig, notify, options, voltage, watchdog};
-use crate::api::{Api, MetricsHandler, watch_wear};
-use crate::config::{ListenUrl, Settings};
-use crate::http::{self, HttpServer, Listener};
 
 /// The listening sockets for clients, metrics, DNS and pigpio.
 pub(super) struct Listeners {
@@ -177,14 +177,12 @@ impl HttpTasks {
         let client_options = options::http_options(settings, Some(slot.clone()));
         let metrics_options = client_options.clone();
 
-        let server = Rc::new(HttpServer::new(client_options, api.clone(), executor.clone()));
+        let server = Rc::new(api.client_server(client_options, executor.clone()));
         let https = https::serve(member.clone(), server.clone(), slot, cert, settings.clone());
         let https = executor.spawn(Box::pin(https));
 
-        let handler = Rc::new(MetricsHandler(api.clone()));
-        let stopped = stop.clone().triggered();
-        let metrics =
-            http::serve(metrics_listeners, metrics_options, handler, executor.clone(), stopped);
+        let metrics_server = api.metrics_server(metrics_options, executor.clone());
+        let metrics = metrics_server.serve(metrics_listeners, stop.clone().triggered());
         let clients = serve_clients(member.clone(), server, client_listeners, stop.clone());
 
         HttpTasks {
@@ -225,7 +223,7 @@ fn client_urls(listeners: &[Listener]) -> Vec<String> {
 /// reads. Until then, clients wait on the port, which is already bound.
 async fn serve_clients(
     member: Member,
-    server: Rc<HttpServer<Api>>,
+    server: Rc<HttpServer>,
     listeners: Vec<Listener>,
     stop: StopSignal,
 ) {

@@ -1,13 +1,13 @@
 //! Replaces `devices.rs` in a build without the `gpio` feature. It has the same interface, and does
 //! nothing.
 
+use solder_config::Settings;
 use solder_node::member::Member;
+use solder_server::api::Api;
 
 use super::Executor;
 use super::error::ServeError;
 use super::reload::ReloadError;
-use crate::api::Api;
-use crate::config::Settings;
 
 pub(super) fn has_devices(_: &Settings) -> bool {
     false

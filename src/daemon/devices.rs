@@ -11,18 +11,18 @@ use std::net::TcpListener;
 use std::path::Path;
 
 use smol::Task;
+use solder_config::Settings;
 use solder_edge::devices::{
     self, AgentHandle, DeviceChanges, DeviceSettings, HistoryRecorder, Marker, View,
 };
 use solder_edge::pigpio::{self, PinBackend, RemoteBoard};
 use solder_node::member::{Cluster, Member};
+use solder_server::api::Api;
 
 use super::Executor;
 use super::error::ServeError;
 use super::mqtt::MqttTask;
 use super::reload::ReloadError;
-use crate::api::Api;
-use crate::config::Settings;
 
 /// Returns true if the settings name a device or allow all lines. A board that only lists its GPIO
 /// lines has no commands or wires to lose, so it does not count.

@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use solder_client::rpc::Condition;
+use solder_config::Settings;
 use solder_node::board::{self, Bootstrap, DataDir, PeerNetwork, primary_address};
 use solder_node::join::{self, Discovery, FounderState, JoinOptions, JoinUrl, KeyOrigin};
 use solder_node::peer::{PeerUrl, Tls, TlsIdentity};
@@ -18,7 +19,6 @@ use super::error::ServeError;
 use super::foreign_data::{self, DataDecision};
 use super::waiting::WaitingServer;
 use super::{bootstrap, etcd_guard, options};
-use crate::config::Settings;
 
 /// Everything that the member needs to run.
 pub(super) struct StartupPlan {

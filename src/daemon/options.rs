@@ -2,16 +2,16 @@
 //! the API.
 
 use solder_base::types::limits;
+use solder_config::Settings;
 use solder_core::store;
 use solder_edge::DeviceKeyLayout;
 use solder_node::board::{self, AutoCompaction};
 use solder_node::join::KeyOrigin;
 use solder_node::startup::MemberIds;
 use solder_node::{member, peer};
+use solder_server::{api, http};
 
 use super::{devices, storage};
-use crate::config::Settings;
-use crate::{api, http};
 
 /// The minimum disk space that the database preallocates beyond its used pages.
 const HEADROOM_BYTES_MIN: u64 = 8 << 20;

@@ -6,16 +6,15 @@ use std::path::PathBuf;
 use solder_base::logging::hide_secrets;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{CONFIG_INVALID, RELOAD_FAILED};
+use solder_config::ConfigError;
 #[cfg(feature = "gpio")]
 use solder_edge::devices::RetireError;
-
-use crate::config::ConfigError;
 
 /// A config error may quote a value of any length, and conditions are sent to other boards.
 const REASON_CHARS_MAX: usize = 1000;
 
 #[derive(Debug, thiserror::Error)]
-pub(in crate::run) enum ReloadError {
+pub(crate) enum ReloadError {
     #[error(transparent)]
     Invalid(ConfigError),
     #[error("{}: the server has no permission to read it", .0.display())]

@@ -4,11 +4,11 @@ use std::fs;
 
 use smol::Task;
 use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
+use solder_config::Settings;
 use solder_edge::devices::View;
 use solder_edge::mqtt::{self, Broker, Tls};
 
 use super::Executor;
-use crate::config::Settings;
 
 /// Dropping this disconnects from the broker.
 pub(super) struct MqttTask {

@@ -6,9 +6,9 @@ use std::fs;
 
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::NO_PROFILE;
+use solder_config::Settings;
 
 use super::notify;
-use crate::config::Settings;
 
 /// `packaging/import` writes the reason to this file.
 const REASON_FILE: &str = "/etc/solder/no-profile";

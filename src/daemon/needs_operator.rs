@@ -19,11 +19,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use solder_base::signal::within;
+use solder_config::Settings;
 
 use super::error::ServeError;
 use super::waiting::WaitingServer;
 use super::{Listeners, notify, signals};
-use crate::config::Settings;
 
 /// The environment variable that survives the re-exec. It holds the pause in seconds, a space, and
 /// the reason.

@@ -13,13 +13,13 @@ use async_io::Timer;
 use solder_base::input::UrlError;
 use solder_base::logging::RateLimit;
 use solder_base::signal::join_all;
+use solder_config::Settings;
 use solder_node::board::{self, Bootstrap, Options};
 use solder_node::peer::{ExchangeError, MemberList, MemberListClient, PeerUrl};
 use solder_node::startup::{check_founding, find_own_member};
 
 use super::error::{MemberListError, ServeError};
 use super::waiting::WaitingServer;
-use crate::config::Settings;
 
 /// The timeout per request. A TLS handshake takes a small board half a second, and the peer may
 /// still be starting.

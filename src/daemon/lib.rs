@@ -10,7 +10,7 @@
 //!            --> shutdown  (after a stop signal or a fatal error)
 //! ```
 //!
-//! This module only connects the parts. The decisions are made in `config`, `member` and `api`.
+//! This crate only connects the parts. The decisions are made in `config`, `member` and `api`.
 //!
 //! It also starts the background tasks (services, devices, HTTPS, alerts, mDNS, the watchdog), and
 //! reports startup warnings and readiness.
@@ -62,6 +62,7 @@ use std::time::{Duration, Instant};
 use futures_lite::future;
 use smol::{LocalExecutor, Task};
 use solder_base::logging;
+use solder_config::{Dialect, Settings, Sources};
 use solder_node::board;
 use solder_node::join::FounderState;
 use solder_node::member::{FatalError, Member};
@@ -77,7 +78,6 @@ use self::shutdown::Shutdown;
 use self::startup::StartupPlan;
 use self::waiting::WaitingServer;
 use self::warnings::{plain_http_warning, startup_warnings, warn_while_auth_disabled};
-use crate::config::{Dialect, Settings, Sources};
 
 /// The executor of the main thread, which runs the member's engine and all server tasks.
 type Executor = Rc<LocalExecutor<'static>>;
@@ -172,8 +172,7 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     let executor = Rc::new(LocalExecutor::new());
     let peer_options = options::peer_options(tls, &opened);
     let peers = Peers::start(peer_options, peer_listeners, executor.clone(), fastrand::Rng::new())?;
-    let (member, engine) = opened.start(Some(peers));
-    let mut engine = Box::pin(engine);
+    let (member, mut engine) = opened.start(Some(peers));
 
     for warning in warnings {
         member.health().warn(warning);

@@ -23,14 +23,13 @@ use solder_base::tls::{
     self, CertificateFilter, ClientPolicy, Clock, Expiry, Reloadable, ServerTlsSettings,
 };
 use solder_client::rpc::conditions::HTTPS_NOT_LISTENING;
+use solder_config::{CertificateSource, ClientTls, Settings};
 use solder_node::board::addresses;
 use solder_node::member::Member;
+use solder_server::http::{CertificateSlot, HttpServer, Listener};
 
 use super::error::ServeError;
 use super::readiness::until_ready;
-use crate::api::Api;
-use crate::config::{CertificateSource, ClientTls, Settings};
-use crate::http::{CertificateSlot, HttpServer, Listener};
 
 /// How often to check this board's addresses, because a router may assign a new one.
 const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -135,7 +134,7 @@ fn install(slot: &CertificateSlot, config: Option<Arc<ServerConfig>>) {
 /// Maintains the certificate and the HTTPS listeners for as long as the member runs.
 pub(super) async fn serve(
     member: Member,
-    server: Rc<HttpServer<Api>>,
+    server: Rc<HttpServer>,
     slot: CertificateSlot,
     provided: Option<ProvidedCert>,
     settings: Settings,
@@ -172,7 +171,7 @@ async fn keep_cluster_cert(member: &Member, slot: &CertificateSlot, is_always_ne
 }
 
 /// Keeps HTTPS listeners open on all of this board's addresses while access tokens exist.
-async fn manage_listeners(member: &Member, server: &HttpServer<Api>, settings: &Settings) {
+async fn manage_listeners(member: &Member, server: &HttpServer, settings: &Settings) {
     loop {
         until_token_exists(member).await;
 
@@ -207,7 +206,7 @@ async fn until_unused(member: &Member) {
 /// The listeners on the addresses that `--listen-client-urls` does not cover.
 struct HttpsListeners<'a> {
     member: &'a Member,
-    server: &'a HttpServer<Api>,
+    server: &'a HttpServer,
     settings: &'a Settings,
     /// The address of the listener for each IP address.
     open: BTreeMap<IpAddr, ListenAddress>,

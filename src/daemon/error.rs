@@ -14,9 +14,9 @@ use solder_node::join::{JoinFailure, JoinFileError};
 use solder_node::member::FatalError;
 use solder_node::peer::{ExchangeError, IdentityError, ListenError, PeerTlsError};
 use solder_node::startup::BootstrapError;
+use solder_server::http::BindError;
 
 use super::etcd_guard::EtcdGuardError;
-use crate::http::BindError;
 
 /// The pause after a problem that needs a manual fix on this board.
 const OPERATOR_RETRY_DELAY: Duration = Duration::from_secs(1800);

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use solder_base::signal::within;
 use solder_base::types::Revision;
+use solder_config::{Dialect, Settings};
 use solder_node::member::{Cluster, Member};
 
 use super::service_status::ServiceStatus;
 use super::{notify, resources};
-use crate::config::{Dialect, Settings};
 
 /// The delay between checks of whether the member is ready to serve.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -25,8 +25,7 @@ use futures_lite::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 use rustix::net::sockopt::socket_peercred;
 use serde::{Deserialize, Serialize};
 use solder_base::system::if_exists;
-
-use crate::config::Sources;
+use solder_config::Sources;
 
 pub const SOCKET: &str = "/run/solder/reload";
 
