@@ -40,6 +40,15 @@ fn set_old_version(cluster: &mut Cluster, member: usize, is_old: bool) {
     cluster.set_environment(member, "SOLDER_TEST_LEVEL", if is_old { "1" } else { "2" });
 }
 
+/// The entries of a member's WAL in which members have published their rows.
+fn published_rows(server: &Server) -> Vec<String> {
+    let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+    let output = command.args(["wal", "dump"]).arg(server.data_dir()).output().expect("solder");
+
+    let dump = String::from_utf8_lossy(&output.stdout);
+    dump.lines().filter(|line| line.contains("publish ")).map(str::to_owned).collect()
+}
+
 fn run_solder(args: &[&str]) {
     let output = runner::command(env!("CARGO_BIN_EXE_solder")).args(args).output().expect("solder");
     assert!(output.status.success(), "{output:?}");
@@ -108,6 +117,25 @@ fn a_large_value_survives_a_crash_a_transfer_and_a_restore() {
     let found = until_ok(TIMEOUT, || restored.client().patient_for(TIMEOUT).get(b"large"));
     assert!(found.rows[0].value == value);
     until("the restored member records the level", || forbids_downgrade(&restored));
+}
+
+/// A leader of version 0.2 that removes itself adopts the lowest level that the others published.
+#[test]
+fn members_with_default_limits_publish_a_level_that_older_versions_support() {
+    if skip_on_etcd() {
+        return;
+    }
+    let names = ["first", "second"];
+    let mut cluster = Cluster::named(&names);
+    cluster.configure(0, &[0, 1], &[]);
+    cluster.configure(1, &[0, 1], &[]);
+    cluster.launch_all();
+
+    until("both members have published their rows", || {
+        let rows = published_rows(cluster.server(0));
+        assert!(rows.iter().all(|row| row.contains(" level=4 ")), "{rows:#?}");
+        names.iter().all(|name| rows.iter().any(|row| row.contains(name)))
+    });
 }
 
 #[test]
