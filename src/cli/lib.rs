@@ -168,9 +168,9 @@ fn parse_and_run() -> CliResult {
     let name = std::env::args_os().next().unwrap_or_default();
     let name = Path::new(&name).file_name().unwrap_or_default();
     let as_etcdctl = name == "etcdctl";
-    let dialect = if name == "etcd" { Dialect::Etcd } else { Dialect::Solder };
 
     let mut args = argument_file::expand(std::env::args_os().collect())?;
+    let dialect = as_etcd::dialect(name, &args);
     if dialect == Dialect::Etcd {
         if as_etcd::asks_for_version(&args) {
             as_etcd::print_version(COMMIT.get().copied().flatten());

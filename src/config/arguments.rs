@@ -12,13 +12,15 @@ use solder_node::join::JoinUrl;
 
 use crate::{Handling, KEYS, Key};
 
-/// Whose conventions the server follows. The name of the executable decides.
+/// Whose conventions the server follows. They are etcd's if the executable is named `etcd`, and is
+/// started without `serve`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Dialect {
     #[default]
     Solder,
     /// `ETCD_` variables apply, the config file overrides flags, an empty value selects the
-    /// default, and the default name and data directory are etcd's.
+    /// default, and the default name, the default data directory and the rules for HTTPS clients
+    /// are etcd's.
     Etcd,
 }
 

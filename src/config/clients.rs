@@ -32,14 +32,16 @@ pub(crate) fn settings(
         return Err(reader.error(METRICS_KEY, ValueError::MetricsWithoutCertificate));
     }
 
-    Ok(ClientSettings {
+    let clients = ClientSettings {
         listen_client: urls.iter().filter_map(|url| url.address.tcp()).collect(),
         listen_urls: urls,
         client_tls,
         tls_policy,
         listen_metrics,
         advertise_client_urls: advertise_client_urls(reader)?,
-    })
+    };
+    tls::check_plain_urls(reader, &clients)?;
+    Ok(clients)
 }
 
 /// etcd has no upper limit, and operators set huge values to mean that. Such a value is lowered.
@@ -95,6 +97,12 @@ fn advertise_client_urls(reader: &mut SettingsReader<'_>) -> Result<Vec<String>,
     let mut listen = client_urls(reader, "listen-client-urls")?;
     if listen.iter().any(|url| !url.is_local()) {
         listen.retain(|url| !url.is_local());
+    }
+
+    // Older versions of `solder endpoint --cluster` fail if a member advertises a unix socket.
+    let is_tcp = |url: &ClientUrl| matches!(url, ClientUrl::Tcp(_));
+    if listen.iter().any(is_tcp) {
+        listen.retain(is_tcp);
     }
 
     let urls: Vec<String> = listen.into_iter().map(ClientUrl::into_advertised).collect();

@@ -35,6 +35,8 @@ pub enum ConfigError {
     Table { path: PathBuf, line: usize, table: TableName, source: Box<TableError> },
     #[error(transparent)]
     Conflict(#[from] ConflictError),
+    #[error("{}", join_errors(.0))]
+    Several(Vec<ConfigError>),
     #[error("{}: {source}", path.display())]
     File { path: PathBuf, source: FileError },
     #[error("{}: cannot read the config file: {source}{}", path.display(), read_advice(path, source))]
@@ -93,6 +95,7 @@ impl ConfigError {
             }
             Self::VariableNotUtf8 { name } => Some(Origin::Variable { name: name.clone() }),
             Self::Conflict(_)
+            | Self::Several(_)
             | Self::ReadFile { .. }
             | Self::NotRegularFile { .. }
             | Self::FileNameNotUtf8 { .. }
@@ -101,6 +104,11 @@ impl ConfigError {
             | Self::CurrentDir(_) => None,
         }
     }
+}
+
+fn join_errors(errors: &[ConfigError]) -> String {
+    let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    messages.join("; ")
 }
 
 fn read_advice(path: &Path, error: &io::Error) -> String {
@@ -140,6 +148,8 @@ pub enum ConflictError {
     PeerTlsIncomplete { missing: &'static str },
     #[error("--{key} cannot be enforced at {url}. Use https:// in --listen-peer-urls")]
     PeerRuleWithoutTls { key: &'static str, url: Url },
+    #[error("--{key} cannot be enforced over plain HTTP. Use https:// in --listen-client-urls")]
+    ClientRuleWithoutTls { key: &'static str },
     #[error("--{key} and --{other} are mutually exclusive. Remove one of them")]
     Exclusive { key: &'static str, other: &'static str },
     #[error("--{key} is missing. --{required_by} requires it")]
@@ -168,7 +178,7 @@ pub enum ValueError {
     // Values of any key.
     #[error("empty")]
     Empty,
-    #[error("{because}")]
+    #[error("{because}. Remove this setting")]
     Unsupported { because: &'static str },
     #[error("{text:?} is neither true nor false")]
     NotBool { text: String },

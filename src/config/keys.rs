@@ -13,16 +13,14 @@
 use crate::Key;
 
 // Reasons for ignoring or rejecting a key, which several keys share.
-const NO_GATEWAY_CLIENT: &str =
-    "Solder's JSON API needs no client certificate of its own. Remove this setting";
+const NO_GATEWAY_CLIENT: &str = "Solder's JSON API needs no client certificate of its own";
 const NO_BBOLT: &str = "Solder does not use bbolt";
 const NO_GRPC: &str = "Solder's gRPC server has no such setting";
 const NO_V2: &str = "Solder has no v2 store";
 const NO_PROXY: &str = "Solder has no v2 proxy";
 const NO_LOG_FILES: &str = "Solder logs to standard error, one line per event";
-const NO_OTHER_DISCOVERY: &str =
-    "Solder finds members with --discovery or --initial-cluster. Remove this setting";
-const NO_MLOCK: &str = "Solder lets the kernel manage the page cache. Remove this setting";
+const NO_OTHER_DISCOVERY: &str = "Solder finds members with --discovery or --initial-cluster";
+const NO_MLOCK: &str = "Solder lets the kernel manage the page cache";
 const NO_DISCOVERY_TUNING: &str = "--discovery needs no other settings";
 const NO_TRACING: &str = "Solder does not support tracing";
 const ALWAYS_HASHED: &str = "Solder compares hashes at every compaction";
@@ -331,7 +329,7 @@ pub const KEYS: &[Key] = &[
     Key::rejected(
         "unsafe-no-fsync",
         &["false"],
-        "Solder always syncs a write to disk before acknowledging it. Remove this setting",
+        "Solder always syncs a write to disk before acknowledging it",
     )
     .switch(),
     Key::rejected(

@@ -115,8 +115,9 @@ fn on_alert(reader: &mut SettingsReader<'_>) -> Result<Option<Program>, ConfigEr
     reader.optional("on-alert", |text| Program::parse(text, alert::TIME_LIMIT))
 }
 
-/// Refuses settings that Solder does not support, and warns about each that it does not need.
+/// Refuses all settings that Solder does not support, and warns about each that it does not need.
 fn reject_unsupported(reader: &mut SettingsReader<'_>) -> Result<(), ConfigError> {
+    let mut errors = Vec::new();
     for (key, value) in reader.raw.explicit_values() {
         match &key.handling {
             Handling::Supported(_) => {}
@@ -134,12 +135,17 @@ fn reject_unsupported(reader: &mut SettingsReader<'_>) -> Result<(), ConfigError
 
                 let is_harmless = unless.iter().any(|word| word.eq_ignore_ascii_case(&text));
                 if !is_harmless {
-                    return Err(reader.error(key.name, ValueError::Unsupported { because }));
+                    errors.push(reader.error(key.name, ValueError::Unsupported { because }));
                 }
             }
         }
     }
-    Ok(())
+
+    match errors.len() {
+        0 => Ok(()),
+        1 => Err(errors.remove(0)),
+        _ => Err(ConfigError::Several(errors)),
+    }
 }
 
 fn log_options(reader: &mut SettingsReader<'_>) -> Result<logging::Options, ConfigError> {

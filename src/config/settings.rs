@@ -71,10 +71,11 @@ impl ClientSettings {
     }
 
     /// Whether HTTPS at `listen_urls` is as open as plain HTTP. As in etcd, `--auto-tls` alone only
-    /// encrypts.
-    pub fn is_https_open(&self) -> bool {
+    /// encrypts. So does `--cert-file` alone when Solder runs as etcd.
+    pub fn is_https_open(&self, dialect: Dialect) -> bool {
         let Some(tls) = &self.client_tls else { return false };
-        tls.source != CertificateSource::Provided && tls.trusted_ca.is_none()
+        let follows_etcd = dialect == Dialect::Etcd || tls.source != CertificateSource::Provided;
+        follows_etcd && tls.trusted_ca.is_none()
     }
 
     /// Whether every client that completes a handshake at `listen_metrics` is served. If the

@@ -27,7 +27,7 @@ pub enum EtcdGuardError {
     NotImported { dir: PathBuf, command: String },
     #[error(
         "refusing to create a new cluster, because `solder serve` would ignore {}. Rename each \
-         variable from ETCD_ to SOLDER_, unset it, or run Solder through a link named `etcd`",
+         variable from ETCD_ to SOLDER_, unset it, or run a link named `etcd` without `serve`",
         .0.join(", ")
     )]
     DroppedVariables(Vec<String>),

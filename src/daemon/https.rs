@@ -58,7 +58,12 @@ impl ProvidedCert {
 
         let policy = settings.clients.tls_policy;
         let clock = Clock(SystemTime::now);
-        let load = move || load_config(&files, policy, clock);
+        let load = move || {
+            if let Some(path) = &files.trusted_ca {
+                tls::warn_about_non_signers(path, &tls::read_certificates(path)?);
+            }
+            load_config(&files, policy, clock)
+        };
         let config = Reloadable::load("certificates for clients", paths, clock, load)?;
         Ok(Some(ProvidedCert { config }))
     }
@@ -92,6 +97,19 @@ pub(super) fn check_provided_files(settings: &Settings) -> Result<(), ServeError
         load_config(files, settings.clients.tls_policy, Clock(SystemTime::now))?;
     }
     Ok(())
+}
+
+/// Returns the certificate for a board that cannot serve yet. The slot stays empty if there is no
+/// certificate, as before the first start with `--auto-tls`.
+pub(super) fn slot_while_waiting(settings: &Settings) -> CertificateSlot {
+    let slot = CertificateSlot::default();
+    if let Some(files) = &settings.clients.client_tls {
+        match load_config(files, settings.clients.tls_policy, Clock(SystemTime::now)) {
+            Ok((config, _)) => install(&slot, Some(config)),
+            Err(error) => log::debug!("cannot serve HTTPS while this board waits: {error}"),
+        }
+    }
+    slot
 }
 
 fn load_config(

@@ -41,7 +41,7 @@ impl Listeners {
     pub(super) fn bind(settings: &Settings) -> Result<Listeners, ServeError> {
         let clients = &settings.clients;
         Ok(Listeners {
-            clients: bind_http(&clients.listen_urls, clients.is_https_open())?,
+            clients: bind_http(&clients.listen_urls, clients.is_https_open(settings.dialect))?,
             metrics: bind_http(&clients.listen_metrics, clients.is_metrics_https_open())?,
             dns: services::bind_dns(settings)?,
             pigpio: PigpioSockets::bind(settings)?,

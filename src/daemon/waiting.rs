@@ -14,7 +14,7 @@ use solder_server::api;
 use solder_server::http::{self, Listener};
 
 use super::signals::StopSignal;
-use super::{Executor, Listeners, START_TIMEOUT, devices, notify, options, watchdog};
+use super::{Executor, Listeners, START_TIMEOUT, devices, https, notify, options, watchdog};
 
 /// How long a wait may delay the boot. Most joins are faster, so `systemctl start` still waits for
 /// them. This is also the interval between status updates.
@@ -98,7 +98,9 @@ impl<'a> WaitingServer<'a> {
             }
         };
 
-        let mut options = options::http_options(self.settings, None);
+        // Even an empty slot makes the HTTPS listeners reject plain HTTP.
+        let certificate = https::slot_while_waiting(self.settings);
+        let mut options = options::http_options(self.settings, Some(certificate));
         options.limits.stop_timeout = STOP_TIMEOUT;
 
         let handler = self.handler.clone();

@@ -37,8 +37,8 @@ fn force_new_cluster_warning(settings: &Settings) -> Option<Condition> {
     Some(conditions::FORCE_NEW_CLUSTER_SET.with(details, fix))
 }
 
-/// Returns a warning if other machines can reach this board over plain HTTP, or over the equally
-/// open HTTPS of `--auto-tls`.
+/// Returns a warning if other machines can reach this board over plain HTTP, or over HTTPS that is
+/// equally open.
 pub(super) fn plain_http_warning(settings: &Settings) -> Option<Condition> {
     if settings.api.discovery_only {
         return None;
@@ -47,7 +47,7 @@ pub(super) fn plain_http_warning(settings: &Settings) -> Option<Condition> {
     let clients = &settings.clients;
     let url = clients.listen_urls.iter().find(|url| {
         let is_public = url.address.tcp().is_some_and(|address| !address.ip().is_loopback());
-        is_public && (!url.is_tls || clients.is_https_open())
+        is_public && (!url.is_tls || clients.is_https_open(settings.dialect))
     })?;
 
     let scheme = if url.is_tls { "https" } else { "http" };

@@ -162,3 +162,23 @@ fn refuses_etcds_data_directory_and_prints_the_import_command() {
     assert!(error.contains("--name hall"), "{error}");
     assert_eq!(fs::read_dir(data_dir).unwrap().count(), 1);
 }
+
+#[test]
+fn reports_all_rejected_settings_together() {
+    let host = machine("ETCD_WAL_DIR=w ETCD_ENABLE_V2=true");
+    let error = config::resolve(&flags("").with_dialect(Dialect::Etcd), &host).unwrap_err();
+
+    let message = error.to_string();
+    assert!(message.contains("ETCD_WAL_DIR") && message.contains("ETCD_ENABLE_V2"), "{message}");
+    assert_eq!(message.matches("Remove this setting").count(), 2, "{message}");
+}
+
+#[test]
+fn advertises_a_unix_socket_only_if_there_is_no_other_url() {
+    for (listen, advertised) in
+        [("unix://a,http://127.0.0.1:1", "http://127.0.0.1:1"), ("unix://a", "unix://a")]
+    {
+        let settings = as_etcd(&format!("--listen-client-urls={listen}"), "");
+        assert_eq!(settings.clients.advertise_client_urls, [advertised]);
+    }
+}

@@ -585,7 +585,7 @@ fn invalid_settings_and_their_messages() {
         ),
         (
             "--wal-dir=/x",
-            "--wal-dir: the WAL is always in the data directory. To use another disk, mount or link it at wal/ in that directory",
+            "--wal-dir: the WAL is always in the data directory. To use another disk, mount or link it at wal/ in that directory. Remove this setting",
         ),
         (
             "--auth-token=jwt",

@@ -8,8 +8,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::NoServerSessionStorage;
 use rustls::{Error, ServerConfig};
 
-use super::x509::may_sign_certificates;
-use super::{CertificateFilter, CipherSuites, ClientVerifier, Clock, roots};
+use super::{CertificateFilter, CipherSuites, ClientVerifier, Clock, signing_roots};
 
 /// The TLS settings of a listener for clients.
 pub struct ServerTlsSettings {
@@ -46,13 +45,9 @@ impl ServerTlsSettings {
         let verifier = if self.client_authorities.is_empty() {
             None
         } else {
-            // A client whose own certificate is listed must not be able to sign another one, with
-            // the name of any user.
-            let mut cas = self.client_authorities.clone();
-            cas.retain(|der| may_sign_certificates(der));
-
+            let roots = signing_roots(&self.client_authorities)?;
             let is_optional = !requires_certificate;
-            let verifier = ClientVerifier::new(roots(cas)?, is_optional)?;
+            let verifier = ClientVerifier::new(roots, is_optional)?;
             Some(verifier.with_listed(self.client_authorities)?.with_filter(filter))
         };
 

@@ -13,7 +13,9 @@ use rustls::client::{Resumption, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
 
 use super::rule::{CaSet, Presented, TrustRule};
 use super::x509::{Role, check_usable};
@@ -23,7 +25,8 @@ use super::{CertificateFilter, ClientCertificate, Clock, Versions};
 #[derive(Debug)]
 pub struct ServerVerifier {
     provider: Arc<CryptoProvider>,
-    rule: TrustRule,
+    /// `None`: only the certificates in `listed` are trusted.
+    rule: Option<TrustRule>,
     listed: Vec<CertificateDer<'static>>,
     filter: CertificateFilter,
 }
@@ -31,13 +34,20 @@ pub struct ServerVerifier {
 impl ServerVerifier {
     /// Servers whose certificate was signed by one of these roots.
     pub fn new(roots: Arc<RootCertStore>) -> Result<ServerVerifier, Error> {
+        if roots.is_empty() {
+            return Ok(ServerVerifier::without_rule());
+        }
         Ok(ServerVerifier::with_rule(TrustRule::Authorities(CaSet::new(roots)?)))
     }
 
     pub(super) fn with_rule(rule: TrustRule) -> ServerVerifier {
+        ServerVerifier { rule: Some(rule), ..ServerVerifier::without_rule() }
+    }
+
+    fn without_rule() -> ServerVerifier {
         ServerVerifier {
             provider: Arc::new(ring::default_provider()),
-            rule,
+            rule: None,
             listed: Vec::new(),
             filter: CertificateFilter::default(),
         }
@@ -87,7 +97,8 @@ impl ServerCertVerifier for ServerVerifier {
             check_usable(leaf, Role::Server, now)?;
             verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
         } else {
-            self.rule.verify(&Presented { leaf, chain, ocsp, now }, name)?;
+            let rule = self.rule.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+            rule.verify(&Presented { leaf, chain, ocsp, now }, name)?;
         }
 
         self.filter.check(leaf, chain)?;

@@ -11,7 +11,7 @@ use x509_parser::prelude::FromDer as _;
 use x509_parser::public_key::RSAPublicKey;
 use x509_parser::revocation_list::CertificateRevocationList;
 use x509_parser::time::ASN1Time;
-use x509_parser::x509::{SubjectPublicKeyInfo, X509Version};
+use x509_parser::x509::SubjectPublicKeyInfo;
 
 use super::sha256;
 
@@ -116,10 +116,21 @@ pub(super) fn check_usable(der: &[u8], role: Role, now: UnixTime) -> Result<(), 
     if suits_role { Ok(()) } else { Err(CertificateError::InvalidPurpose) }
 }
 
-/// Returns false if the certificate is known not to be a CA's. X.509 v1 has no such mark.
+/// Returns false if the certificate is known not to be a CA's. X.509 v1 and some home-made CAs have
+/// no basic constraints, so the other extensions decide for them.
 pub(super) fn may_sign_certificates(der: &[u8]) -> bool {
     let Some(certificate) = parse_certificate(der) else { return true };
-    certificate.version() == X509Version::V1 || certificate.is_ca()
+
+    if let Ok(Some(constraints)) = certificate.basic_constraints() {
+        return constraints.value.ca;
+    }
+    if let Ok(Some(usage)) = certificate.key_usage() {
+        return usage.value.key_cert_sign();
+    }
+
+    // Host names and purposes are typical of a client's or a server's certificate.
+    matches!(certificate.subject_alternative_name(), Ok(None))
+        && matches!(certificate.extended_key_usage(), Ok(None))
 }
 
 /// A certificate's serial number: big-endian, without leading zeros.

@@ -7,9 +7,9 @@ use solder_node::board;
 
 use super::certificates::{allowed_hosts, cert_and_key, first_set, missing};
 use super::ciphers::cipher_suites;
-use crate::error::ConfigError;
+use crate::error::{ConfigError, ConflictError};
 use crate::reader::SettingsReader;
-use crate::{CertificateSource, ClientTls, Dialect};
+use crate::{CertificateSource, ClientSettings, ClientTls, Dialect};
 
 const CRL_KEY: &str = "client-crl-file";
 const HOSTS_KEY: &str = "client-cert-allowed-hostname";
@@ -45,6 +45,33 @@ pub(crate) fn client_tls(
     let requires_certificate =
         required_by.is_some() || (has_ca && reader.raw.dialect == Dialect::Etcd);
     Ok((files, ClientPolicy { requires_certificate, cipher_suites: cipher_suites(reader)? }))
+}
+
+/// Warns about each URL at which clients can avoid a required certificate. Rejects a rule for
+/// certificates if no URL enforces it. `--client-cert-auth` alone is no error, because etcd and
+/// older versions accept it.
+pub(crate) fn check_plain_urls(
+    reader: &mut SettingsReader<'_>,
+    clients: &ClientSettings,
+) -> Result<(), ConfigError> {
+    if !clients.tls_policy.requires_certificate {
+        return Ok(());
+    }
+
+    let has_tls = clients.listen_urls.iter().chain(&clients.listen_metrics).any(|url| url.is_tls);
+    if !has_tls && let Some(key) = first_set(reader, &[CRL_KEY, HOSTS_KEY]) {
+        return Err(ConflictError::ClientRuleWithoutTls { key }.into());
+    }
+
+    for url in clients.listen_urls.iter().filter(|url| !url.is_tls) {
+        let scheme = if url.address.tcp().is_some() { "http" } else { "unix" };
+        reader.warnings.push(format!(
+            "clients at {scheme}://{} need no certificate, because that URL does not require TLS. \
+             To require a certificate, use {scheme}s://",
+            url.address
+        ));
+    }
+    Ok(())
 }
 
 fn certificate_files(

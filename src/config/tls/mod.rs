@@ -9,5 +9,5 @@ mod clients;
 mod peers;
 
 pub(crate) use self::ciphers::warn_if_peers_exceed;
-pub(crate) use self::clients::client_tls;
+pub(crate) use self::clients::{check_plain_urls, client_tls};
 pub(crate) use self::peers::peer_tls;

@@ -34,6 +34,13 @@ pub(crate) fn peer_tls(
         return Err(ConflictError::PeerRuleWithoutTls { key, url: url.clone() }.into());
     }
 
+    for url in listen_urls.iter().filter(|url| !url.is_tls) {
+        reader.warnings.push(format!(
+            "peers at {url} need no certificate, because that URL has no TLS. Use https:// in \
+             --listen-peer-urls"
+        ));
+    }
+
     if is_auto {
         reader.warnings.push("--peer-cert-file takes precedence over --peer-auto-tls".to_owned());
     }

@@ -3,14 +3,16 @@
 use std::fs;
 use std::net::TcpStream;
 
-use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
+use rcgen::{ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose, date_time_ymd};
 use rustls::version::{TLS12, TLS13};
 use rustls::{CipherSuite, SupportedProtocolVersion};
 use solder_base::tls::{Trust, read_certificates};
 
 use super::pki::{Pki, ca_params, params};
 use super::requests::{get, https_status, tls};
+use super::wait_for_log;
 use crate::support::server::{Server, free_address};
+use crate::support::wait::{TIMEOUT, until_ok};
 
 const CERT: &str = "--cert-file=DIR/server.crt --key-file=DIR/server.key";
 const CA: &str = "--trusted-ca-file=DIR/ca.crt";
@@ -41,12 +43,16 @@ fn revocations_apply_to_the_next_connection_on_every_listener() {
 #[test]
 fn only_certificates_for_allowed_hosts_connect() {
     let pki = Pki::new(&["server", "alice", "bob", "10.0.0.5"]);
-    let server = pki.serve(&format!("{CERT} {CA} --client-cert-allowed-hostname=alice,10.0.0.5"));
+    let address = free_address();
+    let _server = pki.serve(&format!(
+        "{CERT} {CA} --client-cert-allowed-hostname=alice,10.0.0.5 \
+         --listen-client-http-urls=https://{address}"
+    ));
 
     for (name, status) in [("alice", Some(200)), ("10.0.0.5", Some(200)), ("bob", None)] {
-        assert_eq!(https_status(server.address(), Some(pki.identity(name))), status, "{name}");
+        assert_eq!(https_status(address, Some(pki.identity(name))), status, "{name}");
     }
-    assert_eq!(https_status(server.address(), None), None);
+    assert_eq!(https_status(address, None), None);
 }
 
 #[test]
@@ -76,6 +82,55 @@ fn a_self_signed_certificate_in_the_ca_file_connects() {
     for name in ["unlisted", "signed-by-leaf", "expired", "server-only"] {
         assert_eq!(https_status(server.address(), Some(pki.identity(name))), None, "{name}");
     }
+}
+
+#[test]
+fn a_ca_needs_no_basic_constraints_but_must_not_deny_being_a_ca() {
+    let mut with_usage = params("usage");
+    with_usage.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    let mut bare = params("bare");
+    bare.subject_alt_names.clear();
+    let mut denied = params("denied");
+    denied.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    denied.is_ca = IsCa::ExplicitNoCa;
+
+    let pki = Pki::new(&["server"]);
+    let mut listed = Vec::new();
+    for (client, signer) in [("alice", with_usage), ("bob", bare), ("carol", denied)] {
+        let signer = pki.create("signer", signer, None);
+        pki.create(client, params(client), Some(&signer));
+        listed.extend(fs::read(pki.path("signer.crt")).unwrap());
+    }
+    pki.write("ca.crt", listed);
+    let server = pki.serve(&format!("{CERT} {CA}"));
+
+    for (name, status) in [("alice", Some(200)), ("bob", Some(200)), ("carol", None)] {
+        assert_eq!(https_status(server.address(), Some(pki.identity(name))), status, "{name}");
+    }
+    wait_for_log(&server, r#"certificate 3 (CN="denied") is not a CA"#);
+}
+
+#[test]
+fn a_waiting_board_enforces_https() {
+    let pki = Pki::new(&["server", "alice"]);
+    let address = free_address();
+    let own = free_address();
+    let offline = free_address();
+    let flags = pki.flags(&format!(
+        "{CERT} {CA} --client-cert-auth --listen-client-http-urls=https://{address} --name=a \
+         --listen-peer-urls=http://{own} --initial-advertise-peer-urls=http://{own} \
+         --initial-cluster=a=http://{own},b=http://{offline} --initial-cluster-state=existing"
+    ));
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let mut server = Server::stopped(&pki.path(""), &flags);
+    server.launch();
+
+    let plain = until_ok(TIMEOUT, || TcpStream::connect(address));
+    assert_eq!(get(plain, "/health", ""), Some(400));
+    assert_eq!(https_status(address, None), None);
+
+    let config = Trust::Any.config(Some(pki.identity("alice"))).unwrap();
+    assert_eq!(get(tls(TcpStream::connect(address).unwrap(), config), "/health", ""), Some(503));
 }
 
 #[test]

@@ -2,9 +2,21 @@
 //! Tokens.
 
 mod clients;
+mod etcd_name;
 mod jwt;
 mod peers;
 mod pki;
+mod process;
 mod requests;
 mod settings;
 mod unix_sockets;
+
+use crate::support::server::Server;
+use crate::support::wait::{TIMEOUT, until_ok};
+
+fn wait_for_log(server: &Server, message: &str) {
+    until_ok(TIMEOUT, || {
+        let log = server.log_text();
+        if log.contains(message) { Ok(()) } else { Err(log) }
+    });
+}

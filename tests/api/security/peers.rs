@@ -1,6 +1,6 @@
 //! Which certificates members accept from each other.
 
-use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, SanType};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, SanType};
 
 use super::pki::{Pki, ca_params, params};
 use crate::support::cluster::Cluster;
@@ -106,4 +106,39 @@ fn a_member_with_another_common_name_is_excluded() {
 #[test]
 fn a_member_with_another_host_name_is_excluded() {
     assert_excludes_third_member("--peer-cert-allowed-hostname=a,b", "bad certificate");
+}
+
+/// The CA file holds only a member's certificate, which has signed the certificate `signed`.
+fn pki_without_ca(cluster: &Cluster) -> Pki {
+    let mut listed = with_addresses(params("listed"), cluster);
+    listed.is_ca = IsCa::ExplicitNoCa;
+
+    let pki = Pki::new(&[]);
+    let signer = pki.create("ca", listed, None);
+    pki.create("signed", with_addresses(params("signed"), cluster), Some(&signer));
+    pki
+}
+
+#[test]
+fn a_listed_member_cannot_sign_for_an_allowed_name() {
+    let mut cluster = https_cluster(&["a", "b", "c"]);
+    let pki = pki_without_ca(&cluster);
+    for member in [0, 1] {
+        launch(&mut cluster, member, &pki, "ca", "--peer-cert-allowed-cn=listed,signed");
+    }
+    assert_replicates(&cluster);
+
+    launch(&mut cluster, 2, &pki, "signed", "");
+    cluster.wait_for_log(2, "UnknownCA");
+    assert!(!cluster.member_ids(0).contains_key("c"), "c has published its name");
+}
+
+#[test]
+fn without_rules_any_listed_certificate_signs_for_members() {
+    let mut cluster = https_cluster(&["a", "b"]);
+    let pki = pki_without_ca(&cluster);
+    for member in cluster.all() {
+        launch(&mut cluster, member, &pki, "signed", "");
+    }
+    assert_replicates(&cluster);
 }

@@ -6,7 +6,11 @@ use std::os::unix::net::UnixStream;
 use solder_base::tls::Trust;
 
 use super::pki::Pki;
+use super::process::Process;
 use super::requests::{get, tls};
+use crate::support::runner;
+use crate::support::server::{binary, free_address};
+use crate::support::wait::{TIMEOUT, until_ok};
 
 #[test]
 fn serves_unix_sockets_after_a_crash_and_removes_them_at_exit() {
@@ -38,4 +42,19 @@ fn never_replaces_a_live_socket_or_another_file() {
 
     assert_eq!(get(UnixStream::connect(pki.path("live")).unwrap(), "/version", ""), Some(200));
     assert_eq!(fs::read_to_string(pki.path("notes")).unwrap(), "important");
+}
+
+#[test]
+fn cluster_commands_skip_an_advertised_socket() {
+    let pki = Pki::new(&[]);
+    let url = format!("http://{}", free_address());
+    let urls = format!("unix://socket,{url}");
+    let line = format!("solder serve --listen-client-urls={urls} --advertise-client-urls={urls}");
+    let _server = Process::start(&pki, &line, &[]);
+
+    until_ok(TIMEOUT, || {
+        let args = ["--endpoints", &url, "endpoint", "health", "--cluster"];
+        let output = runner::command(binary()).args(args).output().unwrap();
+        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+    });
 }

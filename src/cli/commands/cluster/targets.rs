@@ -51,10 +51,14 @@ pub(crate) async fn find(cluster: bool, session: &Session) -> CliResult<Vec<Targ
     let mut endpoints = Vec::new();
     let mut members = Vec::new();
     for member in &list.members {
-        for url in &member.client_urls {
+        for url in tcp_urls(member) {
             endpoints.push(url.parse::<Endpoint>().map_err(|error| failed(&error))?);
             members.push(member.clone());
         }
+    }
+
+    if endpoints.is_empty() {
+        return Err(failed(&"no member advertises an http:// or https:// URL"));
     }
 
     // Add this client's TLS settings, or else the local board's access token.
@@ -80,6 +84,18 @@ pub(crate) async fn find(cluster: bool, session: &Session) -> CliResult<Vec<Targ
         }
     }
     Ok(targets)
+}
+
+/// Returns a member's client URLs, except for unix sockets, which this client cannot use. Prints a
+/// warning if that excludes the member.
+fn tcp_urls(member: &Member) -> Vec<&String> {
+    let is_unix = |url: &str| url.starts_with("unix:") || url.starts_with("unixs:");
+    let urls: Vec<&String> = member.client_urls.iter().filter(|url| !is_unix(url)).collect();
+
+    if urls.is_empty() && !member.client_urls.is_empty() {
+        errln!("{} was skipped, because it advertises only unix sockets", name_and_id(member));
+    }
+    urls
 }
 
 impl Target {

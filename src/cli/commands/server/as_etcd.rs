@@ -1,9 +1,17 @@
 //! The command line under the name `etcd`, which lets etcd's service units and scripts run Solder.
 
 use std::env::consts::{ARCH, OS};
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use solder_server::api::SERVER_VERSION;
+use solder_server::config::Dialect;
+
+/// etcd has no command `serve`, so `etcd serve` was written for an older Solder. It means the same
+/// as `solder serve`, so that an upgrade neither moves the data directory nor admits more clients.
+pub(crate) fn dialect(name: &OsStr, args: &[OsString]) -> Dialect {
+    let has_serve = args.get(1).is_some_and(|word| word == "serve");
+    if name == "etcd" && !has_serve { Dialect::Etcd } else { Dialect::Solder }
+}
 
 /// Inserts `serve` unless there is a command. `args` begins with the program's name.
 pub(crate) fn imply_serve(args: &mut Vec<OsString>) {

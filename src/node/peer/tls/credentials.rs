@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, ServerConfig};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use solder_base::tls::{
     self, CertificateFilter, CertificateRules, ClientVerifier, Clock, Expiry, FIXED_CLOCK,
     ONLY_TLS13, Reloadable, ServerVerifier,
@@ -101,13 +101,32 @@ fn load_files(files: &TlsFiles, clock: Clock) -> Result<(TlsConfigs, Expiry), Pe
         .chain(tls::expiries(&dialling.cert_path, &dialling.chain))
         .min();
 
-    let (callers, servers) = verifier::for_files(authorities, filter)
+    let roots = signers(files, &authorities)?;
+    let (callers, servers) = verifier::for_files(authorities, roots, filter)
         .map_err(|error| no_ca(&files.trusted_ca, error))?;
     let configs = TlsConfigs {
         server: accepting.server_config(callers, clock)?,
         client: dialling.client_config(servers, clock)?,
     };
     Ok((configs, expiry))
+}
+
+/// Returns the entries of the CA file that may sign members' certificates.
+///
+/// A listed member could evade `files.rules` by signing another certificate. Without rules it gains
+/// nothing, so every entry may sign, as in older versions. Otherwise an upgrade could split a
+/// cluster.
+fn signers(
+    files: &TlsFiles,
+    listed: &[CertificateDer<'static>],
+) -> Result<Arc<RootCertStore>, PeerTlsError> {
+    let roots = if files.rules == CertificateRules::default() {
+        tls::roots(listed.to_vec())
+    } else {
+        tls::warn_about_non_signers(&files.trusted_ca, listed);
+        tls::signing_roots(listed)
+    };
+    roots.map_err(|error| no_ca(&files.trusted_ca, error))
 }
 
 fn load_board(dir: &Path) -> Result<TlsConfigs, PeerTlsError> {

@@ -13,11 +13,14 @@
 //! boards have issued themselves. They do not read the board's clock.
 
 use std::io;
+use std::sync::Arc;
 
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::{AlertDescription, CertificateError, ClientConfig, Error, ServerConfig};
+use rustls::{
+    AlertDescription, CertificateError, ClientConfig, Error, RootCertStore, ServerConfig,
+};
 use solder_base::tls::{
     CertificateFilter, CipherSuites, ClientVerifier, Clock, FIXED_CLOCK, ONLY_TLS13,
     ServerVerifier, Trust, roots, server_config,
@@ -42,13 +45,12 @@ pub(super) fn for_board(
 }
 
 /// Like `for_board`, for an administrator's CA file. The file may also list members' self-signed
-/// certificates.
+/// certificates. Only `roots` may sign other certificates.
 pub(super) fn for_files(
     authorities: Vec<CertificateDer<'static>>,
+    roots: Arc<RootCertStore>,
     filter: CertificateFilter,
 ) -> Result<(ClientVerifier, ServerVerifier), Error> {
-    let roots = roots(authorities.clone())?;
-
     let allow_anonymous = false;
     let callers = ClientVerifier::new(roots.clone(), allow_anonymous)?
         .with_listed(authorities.clone())?

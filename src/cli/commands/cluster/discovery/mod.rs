@@ -4,7 +4,7 @@
 mod new;
 
 use clap::{Args, Subcommand};
-use solder_server::{config, run};
+use solder_server::config;
 
 use crate::{CliError, CliResult, GlobalArgs, Session};
 
@@ -76,5 +76,5 @@ fn serve(args: DiscoveryServeArgs) -> CliResult {
         ("log-format", args.log_format),
     ]);
     let settings = config::load(&flags)?;
-    Ok(run::serve_discovery(settings)?)
+    Ok(solder_daemon::serve_discovery(settings)?)
 }
