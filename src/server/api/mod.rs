@@ -77,7 +77,7 @@ use solder_edge::services::{Catalog, ServicesHandle};
 use solder_node::member::{self, Applied, Member};
 
 use self::auth::{Caller, PasswordChecker, send_unauthorized};
-pub(crate) use self::calls::watches_max;
+pub use self::calls::watches_max;
 use self::calls::{CallCounters, HashCache, WaiterLimit, WatchLimit};
 pub use self::calls::{CallInfo, calls};
 use self::codec::{ApiError, ApiResult, Code, query, send_error, text};
@@ -186,7 +186,7 @@ pub struct ApiState {
     catalog: Rc<Catalog>,
     consul: solder_edge::consul::Cache,
     /// Raised after each request to Consul's API.
-    pub(crate) consul_served: Rc<Signal>,
+    pub consul_served: Rc<Signal>,
     devices: Option<devices::View>,
     overview: overview::OverviewState,
     #[cfg(feature = "page")]

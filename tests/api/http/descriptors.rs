@@ -52,8 +52,8 @@ fn a_server_without_descriptors_waits_without_using_the_processor() {
     let server = std::thread::spawn(move || {
         let executor = Rc::new(LocalExecutor::new());
         let stop = async move { _ = stopped.recv().await };
-        let serving =
-            serve(vec![listener], Options::default(), Rc::new(Hello), executor.clone(), stop);
+        let serving = HttpServer::new(Options::default(), Rc::new(Hello), executor.clone())
+            .serve(vec![listener], stop);
         async_io::block_on(executor.run(serving));
     });
     let answer = ask(address);

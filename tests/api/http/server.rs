@@ -44,7 +44,8 @@ impl Server {
             let executor = Rc::new(LocalExecutor::new());
             let stop = async move { _ = stopped.recv().await };
             let handler = Rc::new(Little { told, slow_sender });
-            let serving = serve(vec![listener], options, handler, executor.clone(), stop);
+            let serving =
+                HttpServer::new(options, handler, executor.clone()).serve(vec![listener], stop);
             async_io::block_on(executor.run(serving));
         });
         Server { address, stop, thread: Some(thread), gone, slow_started }

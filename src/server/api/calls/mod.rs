@@ -38,7 +38,8 @@ pub(crate) use self::counters::CallCounters;
 pub(crate) use self::maintenance::HashCache;
 pub(crate) use self::queue::WaiterLimit;
 pub(crate) use self::size::check as check_size;
-pub(crate) use self::watch::{WatchLimit, next_message, next_while_connected, watches_max};
+pub use self::watch::watches_max;
+pub(crate) use self::watch::{WatchLimit, next_message, next_while_connected};
 use crate::api::Api;
 use crate::api::auth::{Caller, LeaseAccess, Needs, UserRule};
 use crate::api::codec::{

@@ -22,7 +22,7 @@ const LIMIT_MIN: usize = 16_384;
 const KEY_BYTES_PER_WATCH: usize = 256;
 
 /// Returns the limit on watches for a server with this limit on connections.
-pub(crate) fn watches_max(connections_max: usize) -> usize {
+pub fn watches_max(connections_max: usize) -> usize {
     connections_max.saturating_mul(WATCHES_PER_CONNECTION).max(LIMIT_MIN)
 }
 

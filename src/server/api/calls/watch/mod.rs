@@ -29,8 +29,9 @@ use solder_client::rpc::{FilterType, WatchCreateRequest, WatchRequest, WatchResp
 use solder_node::member::{self, WatchId, WatchMessage, WatchStream, WatchUpdate};
 
 use self::event::{Envelope, WatchFlags};
+pub(crate) use self::limit::WatchLimit;
 use self::limit::WatchLimitError;
-pub(crate) use self::limit::{WatchLimit, watches_max};
+pub use self::limit::watches_max;
 use self::sender::EventSender;
 use super::{
     Api, ApiError, Caller, Closed, HandlerError, HandlerResult, Need, Needs, StreamHandler,
