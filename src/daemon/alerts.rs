@@ -35,7 +35,7 @@ impl AlertTask {
             let (updates, receiver) = bounded(1);
             let runner = ProgramRunner(settings.services.command_socket.clone());
             let sending = send_alerts(self.api.clone(), program, runner, receiver);
-            self.running = Some((self.executor.spawn(Box::pin(sending)), updates));
+            self.running = Some((self.executor.spawn(sending), updates));
         }
     }
 }

@@ -12,7 +12,7 @@ use solder_config::{ListenUrl, Settings};
 use solder_edge::dns::DnsSockets;
 use solder_node::mdns::Announcer;
 use solder_node::member::{Cluster, Member};
-use solder_server::api::{Api, watch_wear};
+use solder_server::api::{Api, Frontend, watch_wear};
 use solder_server::http::{self, HttpServer, Listener};
 
 use super::alerts::AlertTask;
@@ -177,11 +177,13 @@ impl HttpTasks {
         let client_options = options::http_options(settings, Some(slot.clone()));
         let metrics_options = client_options.clone();
 
-        let server = Rc::new(api.client_server(client_options, executor.clone()));
+        let server =
+            Rc::new(Frontend::Clients(api.clone()).into_server(client_options, executor.clone()));
         let https = https::serve(member.clone(), server.clone(), slot, cert, settings.clone());
         let https = executor.spawn(Box::pin(https));
 
-        let metrics_server = api.metrics_server(metrics_options, executor.clone());
+        let metrics_server =
+            Frontend::Metrics(api.clone()).into_server(metrics_options, executor.clone());
         let metrics = metrics_server.serve(metrics_listeners, stop.clone().triggered());
         let clients = serve_clients(member.clone(), server, client_listeners, stop.clone());
 

@@ -11,7 +11,7 @@ use smol::{LocalExecutor, Task};
 use solder_base::signal::within;
 use solder_config::Settings;
 use solder_server::api;
-use solder_server::http::{self, Listener};
+use solder_server::http::Listener;
 
 use super::signals::StopSignal;
 use super::{Executor, Listeners, START_TIMEOUT, devices, https, notify, options, watchdog};
@@ -103,10 +103,9 @@ impl<'a> WaitingServer<'a> {
         let mut options = options::http_options(self.settings, Some(certificate));
         options.limits.stop_timeout = STOP_TIMEOUT;
 
-        let handler = self.handler.clone();
+        let frontend = api::Frontend::Waiting(self.handler.clone());
         let stopped = stop.clone().triggered();
-        let serving =
-            http::HttpServer::new(options, handler, executor.clone()).serve(listeners, stopped);
+        let serving = frontend.into_server(options, executor.clone()).serve(listeners, stopped);
         executor.spawn(Box::pin(serving))
     }
 

@@ -41,6 +41,7 @@ mod consul;
 #[cfg(feature = "gpio")]
 mod devices;
 pub mod discovery;
+mod frontend;
 #[cfg(feature = "grpc")]
 mod grpc;
 mod key_rules;
@@ -54,7 +55,6 @@ mod overview;
 mod peers;
 mod rest;
 mod routes;
-mod servers;
 mod trace;
 #[cfg(feature = "page")]
 mod web_ui;
@@ -83,6 +83,7 @@ pub use self::calls::{CallInfo, calls};
 use self::codec::{ApiError, ApiResult, Code, query, send_error, text};
 pub use self::discovery::Options as DiscoveryOptions;
 use self::discovery::TokenRateLimiter;
+pub use self::frontend::Frontend;
 pub use self::monitoring::{WaitingHandler, WearOptions, WriteSample, watch_wear};
 #[cfg(not(feature = "gpio"))]
 use self::no_devices as devices;

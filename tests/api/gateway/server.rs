@@ -131,7 +131,10 @@ impl Server {
                     let _ = stopped.recv().await;
                 };
                 let options = http::Options { certificate, limits, ..http::Options::default() };
-                http::HttpServer::new(options, api, inner).serve(vec![listener], until).await;
+                api::Frontend::Clients(api)
+                    .into_server(options, inner)
+                    .serve(vec![listener], until)
+                    .await;
                 member.stop().await;
             });
             smol::block_on(executor.run(engine)).unwrap();

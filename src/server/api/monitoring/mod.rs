@@ -2,12 +2,10 @@
 
 pub(super) mod health;
 pub(super) mod metrics;
-mod monitor;
 mod process;
 mod waiting;
 mod wear;
 
-pub(super) use self::monitor::MetricsHandler;
 pub use self::waiting::WaitingHandler;
 pub use self::wear::{Options as WearOptions, WriteSample, watch_wear};
 pub(super) use self::wear::{Wear, WearMeter};

@@ -23,6 +23,7 @@ mod tracker;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use futures_lite::future::BoxedLocal;
 use smol::channel::Receiver;
 use solder_base::signal::within;
 use solder_base::types::{
@@ -87,13 +88,13 @@ struct AlertSender {
 
 /// Checks the conditions regularly and sends their alerts. `updates` delivers each new value of
 /// `on-alert`. Runs until that channel is closed.
-pub async fn send_alerts(
+pub fn send_alerts(
     api: Rc<Api>,
     program: Program,
     runner: ProgramRunner,
     updates: Receiver<Option<Program>>,
-) {
-    let mut sender = AlertSender {
+) -> BoxedLocal<()> {
+    let sender = AlertSender {
         cluster: Cluster::new(&api.member),
         program: AlertProgram::new(Cluster::new(&api.member), program, runner),
         api,
@@ -106,24 +107,28 @@ pub async fn send_alerts(
         backoff: RETRY,
     };
 
-    loop {
-        sender.program.check_file().await;
-
-        // One alert at a time, so that the lease is renewed in between.
-        let has_sent = sender.check().await;
-        let pause = if has_sent { Duration::ZERO } else { scaled_timeout(CHECK_INTERVAL) };
-        let Some(mut update) = within(pause, updates.recv()).await else { continue };
-
-        while let Ok(None) = update {
-            sender.disable().await;
-            update = updates.recv().await;
-        }
-        let Ok(Some(program)) = update else { return };
-        sender.set_program(program);
-    }
+    Box::pin(sender.run(updates))
 }
 
 impl AlertSender {
+    async fn run(mut self, updates: Receiver<Option<Program>>) {
+        loop {
+            self.program.check_file().await;
+
+            // One alert at a time, so that the lease is renewed in between.
+            let has_sent = self.check().await;
+            let pause = if has_sent { Duration::ZERO } else { scaled_timeout(CHECK_INTERVAL) };
+            let Some(mut update) = within(pause, updates.recv()).await else { continue };
+
+            while let Ok(None) = update {
+                self.disable().await;
+                update = updates.recv().await;
+            }
+            let Ok(Some(program)) = update else { return };
+            self.set_program(program);
+        }
+    }
+
     /// Switches to another program, which need not wait after the failures of the old program.
     fn set_program(&mut self, program: Program) {
         self.program.replace(program);
