@@ -419,7 +419,7 @@ mod tests {
     fn an_invalid_command_is_shown_with_the_reason() {
         assert_eq!(
             line(b"\x63hi".into()),
-            "(3 bytes: a command in format 99, but this version supports up to 2. Upgrade Solder) \
+            "(3 bytes: a command in format 99, but this version supports up to 3. Upgrade Solder) \
              \"chi\""
         );
     }
