@@ -57,7 +57,8 @@ pub(crate) async fn find(cluster: bool, session: &Session) -> CliResult<Vec<Targ
         }
     }
 
-    if endpoints.is_empty() {
+    let has_urls = list.members.iter().any(|member| !member.client_urls.is_empty());
+    if has_urls && endpoints.is_empty() {
         return Err(failed(&"no member advertises an http:// or https:// URL"));
     }
 
