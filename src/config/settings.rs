@@ -207,7 +207,7 @@ pub struct ClientTls {
     pub rules: CertificateRules,
 }
 
-/// Who writes the certificate and key files of a [`ClientTls`].
+/// The source of the certificate and key files of a [`ClientTls`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CertificateSource {
     /// `--cert-file`: the administrator.
