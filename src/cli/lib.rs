@@ -43,11 +43,13 @@ use self::commands::tools::demo;
 // The other modules import the most common of these items from here, as in
 // `use crate::{Output, Session, go}`.
 use self::output::print::{Format, Response};
+use self::output::printer::{Printer, Report};
 use self::output::progress::Progress;
 use self::output::{Output, go, help, print_line, progress};
 use self::support::error::{CliError, CliResult, Status};
 pub use self::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
-use self::support::session::{GlobalArgs, Session, os_bytes};
+use self::support::globals::GlobalArgs;
+use self::support::session::{Session, os_bytes};
 use self::support::{argument_file, child, flags, store, values, verbs};
 
 /// The commit that the executable was built from, if it is known.

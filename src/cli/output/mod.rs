@@ -17,6 +17,7 @@ macro_rules! errln {
 pub(crate) mod go;
 pub(crate) mod help;
 pub(crate) mod print;
+pub(crate) mod printer;
 pub(crate) mod progress;
 pub(crate) mod qr;
 

@@ -8,6 +8,7 @@ pub(crate) mod data_dir;
 pub(crate) mod error;
 pub(crate) mod etcd_snapshot;
 pub(crate) mod flags;
+pub(crate) mod globals;
 pub(crate) mod login;
 pub(crate) mod problem;
 pub(crate) mod prompt;

@@ -13,8 +13,8 @@ use solder_client::client::{Client, Endpoint, ErrorKind, Options, Security};
 use solder_client::rpc::AuthenticateRequest;
 
 use super::{MirrorResult, OnSide as _, Side};
+use crate::support::globals::Endpoints;
 use crate::support::prompt;
-use crate::support::session::Endpoints;
 use crate::{CliError, CliResult, GlobalArgs};
 
 #[derive(Args)]
