@@ -12,9 +12,10 @@
 //!                                 +--> local commands (serve, join, wal, ..)
 //! ```
 //!
-//! Results go to standard output, and an error is one line on standard error. Exit statuses follow
-//! etcdctl (see `Status`). A command line that cannot be parsed exits with 2, or with 1 in etcdctl
-//! mode, which is when the binary is invoked as `etcdctl`. Invoked as `etcd`, it runs the server.
+//! Results go to standard output, and an error goes to standard error. With `-w json`, both are
+//! JSON (see `Printer` and `ErrorCode`). Exit statuses follow etcdctl (see `Status`). A command
+//! line that cannot be parsed exits with 2, or with 1 in etcdctl mode, which is when the binary is
+//! invoked as `etcdctl`. Invoked as `etcd`, it runs the server.
 
 #[macro_use]
 mod output;
@@ -27,7 +28,8 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
-use clap::error::ContextKind;
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
+use clap::error::{ContextKind, ErrorKind};
 use clap::{CommandFactory as _, Parser, Subcommand};
 use solder_base::logging::hide_secrets;
 use solder_server::config::{self, Dialect};
@@ -45,11 +47,14 @@ use self::commands::tools::demo;
 use self::output::print::{Format, Response};
 use self::output::printer::{Printer, Report};
 use self::output::progress::Progress;
-use self::output::{Output, go, help, print_line, progress};
+use self::output::{Output, error_format, go, help, print_line, progress};
 use self::support::error::{CliError, CliResult, Status};
+use self::support::error_code::ErrorCode;
+pub use self::support::error_code::error_codes;
 pub use self::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
 use self::support::globals::GlobalArgs;
 use self::support::session::{Session, os_bytes};
+use self::support::systemd::config_copy;
 use self::support::{argument_file, child, flags, store, values, verbs};
 
 /// The commit that the executable was built from, if it is known.
@@ -142,6 +147,21 @@ enum Command {
     Man(help::ManArgs),
 }
 
+impl Command {
+    /// Whether the command's output is part of a server's log, which `SOLDER_WRITE_OUT` does not
+    /// affect.
+    fn writes_server_log(&self) -> bool {
+        let is_in_service = || config_copy::own_invocation().is_some();
+        match self {
+            Command::Serve(_) | Command::Discovery(discovery::DiscoveryCommand::Serve(_)) => true,
+            Command::Reload | Command::CopyConfig(_) => is_in_service(),
+            #[cfg(feature = "gpio")]
+            Command::FailSafe(_) => is_in_service(),
+            _ => false,
+        }
+    }
+}
+
 /// The commands of etcdctl, for when the binary is called by that name.
 #[derive(Parser)]
 #[command(name = "etcdctl", version, about = "Run etcdctl's commands with Solder")]
@@ -157,12 +177,7 @@ pub fn main(commit: Option<&'static str>) -> ExitCode {
 
     match parse_and_run() {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            if !error.is_silent() {
-                errln!("{}", hide_secrets(&error.line()));
-            }
-            ExitCode::from(error.status as u8)
-        }
+        Err(error) => ExitCode::from(error.print().status as u8),
     }
 }
 
@@ -171,7 +186,18 @@ fn parse_and_run() -> CliResult {
     let name = Path::new(&name).file_name().unwrap_or_default();
     let as_etcdctl = name == "etcdctl";
 
-    let mut args = argument_file::expand(std::env::args_os().collect())?;
+    // Until the command line is parsed, the format of errors comes from a search for the flag.
+    // etcdctl's errors are text in every format.
+    let variable = std::env::var_os("SOLDER_WRITE_OUT");
+    let set_error_format = |args: &[OsString]| {
+        if !as_etcdctl {
+            error_format::set(error_format::requested(args, variable.as_deref()));
+        }
+    };
+
+    let args: Vec<OsString> = std::env::args_os().collect();
+    set_error_format(&args);
+    let mut args = argument_file::expand(args)?;
     let dialect = as_etcd::dialect(name, &args);
     if dialect == Dialect::Etcd {
         if as_etcd::asks_for_version(&args) {
@@ -187,14 +213,23 @@ fn parse_and_run() -> CliResult {
     let args = config::normalize_args(args).into_iter().skip(1);
     let args = flags::normalize_switches(args, &command);
     let command = values::allow_dashes(command, &args);
+    set_error_format(&args);
 
     if as_etcdctl {
-        let parsed: EtcdctlCli = parse(command, args, Status::Error)?;
-        client::run(parsed.command, parsed.globals, as_etcdctl)
-    } else {
-        // `BadConnection` is used only for its value, exit status 2.
-        run(parse(command, args, Status::BadConnection)?, dialect)
+        let parsed: EtcdctlCli = parse(command, &args, Status::Error)?;
+        return client::run(parsed.command, parsed.globals, as_etcdctl);
     }
+
+    // `BadConnection` is used only for its value, exit status 2.
+    let parsed: Cli = parse(command, &args, Status::BadConnection)?;
+    let format = if parsed.command.writes_server_log() {
+        error_format::requested(&args, None)
+    } else {
+        // Only client commands reject an unknown format.
+        parsed.globals.style().map_or(Format::Simple, |style| style.format)
+    };
+    error_format::set(format);
+    run(parsed, dialect)
 }
 
 fn command(as_etcdctl: bool) -> clap::Command {
@@ -202,13 +237,24 @@ fn command(as_etcdctl: bool) -> clap::Command {
         return help::grouped(flags::etcdctl_environment(EtcdctlCli::command()), "");
     }
 
-    let command = hide_global_flags(Cli::command()).mut_subcommands(verbs::add_aliases);
+    let command = Cli::command().mut_args(accept_any_format);
+    let command = hide_global_flags(command).mut_subcommands(verbs::add_aliases);
     #[cfg(feature = "gpio")]
     let command = command.mut_subcommand("gpio", |gpio| gpio.visible_alias("device"));
 
     let examples: Vec<&str> = help::EXAMPLES.lines().collect();
     let command = help::with_examples("solder", command, &examples);
     help::grouped(command, help::GET_STARTED)
+}
+
+/// Lets `--write-out` parse even if it is not UTF-8, so that no value of its variable can keep the
+/// server from starting. Commands that need the format validate it later.
+fn accept_any_format(argument: clap::Arg) -> clap::Arg {
+    if argument.get_long() != Some("write-out") {
+        return argument;
+    }
+    let lossy = OsStringValueParser::new().map(|name| name.to_string_lossy().into_owned());
+    argument.value_parser(lossy)
 }
 
 /// The commands that ignore the client options, such as `--endpoints`.
@@ -245,7 +291,7 @@ fn hide_global_flags(mut command: clap::Command) -> clap::Command {
     command.mut_subcommand("discovery", |discovery| discovery.mut_subcommand("serve", hide))
 }
 
-/// Runs a command outside etcdctl mode. `CliError::daemon` gives an error the prefix `solder:`.
+/// Runs a command outside etcdctl mode.
 fn run(args: Cli, dialect: Dialect) -> CliResult {
     match args.command {
         Command::Serve(flags) => serve::run(&flags.with_dialect(dialect)).map_err(CliError::daemon),
@@ -280,15 +326,17 @@ fn run(args: Cli, dialect: Dialect) -> CliResult {
 /// invalid arguments, reports the error and fails with `status`.
 fn parse<T: clap::FromArgMatches>(
     command: clap::Command,
-    args: Vec<OsString>,
+    args: &[OsString],
     status: Status,
 ) -> CliResult<T> {
     let name = OsString::from(command.get_name());
-    let matches = command.try_get_matches_from(std::iter::once(name).chain(args));
+    let matches = command.try_get_matches_from(std::iter::once(&name).chain(args));
 
     match matches.and_then(|matches| T::from_arg_matches(&matches)) {
         Ok(parsed) => Ok(parsed),
-        Err(error) if error.use_stderr() => Err(report_usage_error(error, status)),
+        Err(error) if error.use_stderr() => {
+            Err(usage_error(error, status).with_code(ErrorCode::Usage))
+        }
         Err(help) => {
             // If standard output is closed, there is nothing to do.
             let _ = help.print();
@@ -297,8 +345,8 @@ fn parse<T: clap::FromArgMatches>(
     }
 }
 
-/// Explains a command or flag that only etcdctl has. Prints clap's message for any other mistake.
-fn report_usage_error(error: clap::Error, status: Status) -> CliError {
+/// Explains a command or flag that only etcdctl has. Uses clap's message for any other mistake.
+fn usage_error(error: clap::Error, status: Status) -> CliError {
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
 
     let command = context(ContextKind::InvalidSubcommand);
@@ -311,7 +359,16 @@ fn report_usage_error(error: clap::Error, status: Status) -> CliError {
         return CliError::new(status, format_args!("unknown flag {flag}. {advice}"));
     }
 
-    let message = verbs::with_tip(error).render().to_string();
-    eprint!("{}", hide_secrets(&message));
-    CliError::silent(status)
+    // For a group of commands, clap's message is the group's help.
+    let lacks_command = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
+    let text = verbs::with_tip(error).render().to_string();
+    if lacks_command {
+        if !error_format::is_json() {
+            errln!("{}", hide_secrets(text.trim_end()));
+        }
+        let message = "a command or an argument is missing. For help, add --help";
+        return CliError::new(status, message).json_only();
+    }
+
+    CliError::new(status, text.strip_prefix("error: ").unwrap_or(&text).trim_end())
 }

@@ -213,7 +213,7 @@ fn check_config_reads_the_settings_of_the_service() {
     };
     let told = check(&[]);
     assert!(
-        told.starts_with(&format!("solder: {place}/solder.toml: line 3: device lamp: ")),
+        told.starts_with(&format!("Error: {place}/solder.toml: line 3: device lamp: ")),
         "{told}"
     );
     fs::write(service.dir.path().join("solder.toml"), "name = \"kitchen\"\n").expect("room");

@@ -72,7 +72,7 @@ fn a_url_for_joining_needs_no_flag() {
     for arguments in [&["serve", url][..], &["--discovery", url], &["serve", "--name", "x", url]] {
         let (status, _, errors) = board.run(arguments);
         let expected =
-            "solder: --discovery: the URL's secret (after #) is not 32 hexadecimal digits";
+            "Error: --discovery: the URL's secret (after #) is not 32 hexadecimal digits";
         assert!(status == 1 && errors.starts_with(expected), "{arguments:?}: {errors}");
     }
     let (status, _, errors) = board.run(&["join", &format!("<{url}>")]);

@@ -790,7 +790,7 @@ fn check_config_as_a_command() {
         "nothing is made by looking"
     );
     let (code, out, err) = run("--client-cert-file=x");
-    let expected = "solder: --client-cert-file: Solder's JSON API needs no client certificate of its own. Remove this setting\n";
+    let expected = "Error: --client-cert-file: Solder's JSON API needs no client certificate of its own. Remove this setting\n";
     assert_eq!((code, out.as_str(), err.as_str()), (Some(1), "", expected));
     let (code, _, err) = run("--data-dri x");
     assert!(code == Some(2) && err.contains("a similar argument exists: '--data-dir'"), "{err}");

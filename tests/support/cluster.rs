@@ -316,7 +316,7 @@ impl Cluster {
         let status = self.server_mut(member).wait_for_exit();
         let last = self.log(member).lines().last().unwrap_or_default().to_owned();
         assert_eq!(status.code(), Some(1), "{last}");
-        assert!(last.starts_with("solder: "), "{last}");
+        assert!(last.starts_with("Error: "), "{last}");
         last
     }
 

@@ -14,6 +14,7 @@ macro_rules! errln {
     ($($line:tt)*) => { $crate::output::write_stderr(format_args!($($line)*)) };
 }
 
+pub(crate) mod error_format;
 pub(crate) mod go;
 pub(crate) mod help;
 pub(crate) mod print;
@@ -25,7 +26,7 @@ use std::borrow::Cow;
 use std::fmt::{self, Display, Write as _};
 use std::io::{self, BufWriter, IsTerminal as _, Write};
 
-use crate::{CliResult, Format};
+use crate::{CliError, CliResult, ErrorCode, Format};
 
 /// Buffered standard output. A write error exits the process with status 1, silently if the reader
 /// closed the pipe.
@@ -149,7 +150,8 @@ fn is_bidi_control(char: char) -> bool {
 
 fn exit_on_write_error(error: &io::Error) -> ! {
     if error.kind() != io::ErrorKind::BrokenPipe {
-        eprintln!("Error: cannot write the result: {error}");
+        let message = format!("cannot write the result: {error}");
+        CliError::other(message).with_code(ErrorCode::of_io(error)).print();
     }
     std::process::exit(1)
 }

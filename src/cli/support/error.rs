@@ -1,15 +1,18 @@
-//! The error type of the CLI: a message and an etcdctl-compatible exit status.
+//! The error type of the CLI: a message, a code and an etcdctl-compatible exit status.
 
 use std::any::Any;
 use std::path::Path;
 use std::{fmt, io};
 
-use solder_base::logging::with_member_names;
+use serde_json::json;
+use solder_base::logging::{hide_secrets, with_member_names};
 use solder_base::types::{AuthError, append_reason};
 use solder_client::client::{ClientError, ErrorKind};
 
 use super::store::DEADLINE_EXCEEDED;
 use super::systemd::server_down;
+use crate::ErrorCode;
+use crate::output::error_format;
 
 /// etcdctl's exit statuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +25,29 @@ pub(crate) enum Status {
     BadArguments = 128,
 }
 
+impl Status {
+    /// The code of an error about which nothing else is known.
+    fn default_code(self) -> ErrorCode {
+        match self {
+            // Commands also exit with 2 for reasons other than the connection.
+            Status::Error | Status::BadConnection => ErrorCode::Failed,
+            Status::InvalidInput => ErrorCode::InvalidInput,
+            Status::BadFeature | Status::BadArguments => ErrorCode::Usage,
+            Status::Interrupted => ErrorCode::Interrupted,
+        }
+    }
+}
+
+/// The formats in which an error is printed.
+#[derive(Clone, Copy, Debug)]
+enum Visibility {
+    Always,
+    /// The command's output already tells people what is wrong. A script still needs the code.
+    JsonOnly,
+    /// The error was already printed.
+    Never,
+}
+
 /// A failed command: a message for standard error and an exit status.
 ///
 /// `?` converts any error to this type, which is why it cannot implement `std::error::Error`
@@ -30,8 +56,9 @@ pub(crate) enum Status {
 #[display("{message}")]
 pub(crate) struct CliError {
     pub(crate) status: Status,
-    /// `None` if the error was already printed.
-    prefix: Option<&'static str>,
+    /// Overrides the code that follows from `cause` or `status`.
+    code: Option<ErrorCode>,
+    visibility: Visibility,
     message: String,
     /// The failed request that led to this error. Advice is chosen by this cause.
     cause: Option<ClientError>,
@@ -46,22 +73,25 @@ impl CliError {
     pub(crate) fn new(status: Status, message: impl fmt::Display) -> CliError {
         CliError {
             status,
-            prefix: Some("Error: "),
+            code: None,
+            visibility: Visibility::Always,
             message: message.to_string(),
             cause: None,
             needs_diagnosis: false,
         }
     }
 
-    /// Exits with `status` without printing anything.
+    /// Exits with `status` after the command has described the problem itself. Only JSON has an
+    /// error message.
     pub(crate) fn silent(status: Status) -> CliError {
-        CliError { prefix: None, ..CliError::new(status, "") }
+        CliError::new(status, "the command has failed. See its output").json_only()
     }
 
-    /// An error from a non-client command. It has the same `solder:` prefix as the server's errors.
-    pub(crate) fn daemon(error: impl fmt::Display) -> CliError {
-        let message = with_member_names(error.to_string());
-        CliError { prefix: Some("solder: "), ..CliError::other(message) }
+    /// An error from the server's code. It names members as the server's log does, and always has
+    /// exit status 1.
+    pub(crate) fn daemon(error: impl Into<CliError>) -> CliError {
+        let error: CliError = error.into();
+        CliError::other(with_member_names(error.to_string())).with_code(error.code())
     }
 
     pub(crate) fn other(message: impl fmt::Display) -> CliError {
@@ -77,7 +107,7 @@ impl CliError {
     }
 
     pub(crate) fn file(path: &Path, error: &io::Error) -> CliError {
-        CliError::other(format!("{}: {error}", path.display()))
+        CliError::other(format!("{}: {error}", path.display())).with_code(ErrorCode::of_io(error))
     }
 
     /// Converts a failed request. `describe` formats the error in etcdctl's wording. If the
@@ -95,6 +125,27 @@ impl CliError {
     /// Records the failed request that the message describes.
     pub(crate) fn caused_by(self, error: ClientError) -> CliError {
         CliError { cause: Some(error), ..self }
+    }
+
+    /// Sets the code that scripts see. The exit status stays.
+    pub(crate) fn with_code(self, code: ErrorCode) -> CliError {
+        CliError { code: Some(code), ..self }
+    }
+
+    /// Corrects the code for a command that writes nothing, and so has no unknown outcome.
+    pub(crate) fn of_read(self) -> CliError {
+        match (self.code(), self.cause()) {
+            (ErrorCode::OutcomeUnknown, Some(ClientError::Broken { .. })) => {
+                self.with_code(ErrorCode::ConnectionLost)
+            }
+            (ErrorCode::OutcomeUnknown, _) => self.with_code(ErrorCode::Timeout),
+            _ => self,
+        }
+    }
+
+    /// Leaves the error out of text output, which already shows the problem.
+    pub(crate) fn json_only(self) -> CliError {
+        CliError { visibility: Visibility::JsonOnly, ..self }
     }
 
     pub(crate) fn diagnose_if(self, needs_diagnosis: bool) -> CliError {
@@ -119,13 +170,44 @@ impl CliError {
         self.cause().map_or(ErrorKind::Other, ClientError::kind)
     }
 
-    pub(crate) fn is_silent(&self) -> bool {
-        self.prefix.is_none()
+    pub(crate) fn code(&self) -> ErrorCode {
+        let code = self.code.or_else(|| self.cause().map(ErrorCode::of_request));
+        code.unwrap_or(self.status.default_code())
     }
 
-    /// The message with its prefix, as it is printed.
+    /// The error as it is printed: the message with its prefix, or a JSON object.
     pub(crate) fn line(&self) -> String {
-        format!("{}{}", self.prefix.unwrap_or_default(), self.message)
+        self.line_with_status(self.status as i32)
+    }
+
+    fn line_with_status(&self, status: i32) -> String {
+        let message = hide_secrets(&self.message);
+        if !error_format::is_json() {
+            return format!("Error: {message}");
+        }
+
+        json!({ "error": { "code": self.code(), "message": message, "status": status } })
+            .to_string()
+    }
+
+    /// Prints the error to standard error. Returning the result from a command sets the exit
+    /// status, and does not print the error again.
+    pub(crate) fn print(self) -> CliError {
+        let is_visible = match self.visibility {
+            Visibility::Always => true,
+            Visibility::JsonOnly => error_format::is_json(),
+            Visibility::Never => false,
+        };
+        if is_visible {
+            errln!("{}", self.line());
+        }
+        CliError { visibility: Visibility::Never, ..self }
+    }
+
+    /// Prints the error, and exits with a status that is not Solder's own, such as a child's.
+    pub(crate) fn exit_with(self, status: i32) -> ! {
+        errln!("{}", self.line_with_status(status));
+        std::process::exit(status)
     }
 }
 
@@ -134,7 +216,7 @@ impl<E: std::error::Error + 'static> From<E> for CliError {
         // A failed request also gets advice and a diagnosis.
         match (&error as &dyn Any).downcast_ref::<ClientError>() {
             Some(error) => CliError::request(Status::Error, error, ToString::to_string),
-            None => CliError::other(error),
+            None => CliError { code: ErrorCode::of_local(&error), ..CliError::other(&error) },
         }
     }
 }
@@ -222,6 +304,20 @@ mod tests {
     fn a_wrapped_error_has_one_prefix() {
         let error = CliError::from(io::Error::other("disk full"));
         assert_eq!(error.line(), "Error: disk full");
-        assert_eq!(CliError::daemon(error).line(), "solder: disk full");
+        assert_eq!(CliError::daemon(error).line(), "Error: disk full");
+    }
+
+    #[test]
+    fn only_a_write_has_an_unknown_outcome() {
+        let broken =
+            ClientError::Broken { endpoint: "a:1".into(), what: "closed".into(), unknown: true };
+        for (error, code_of_read) in [
+            (ClientError::DeadlineExceeded.into(), ErrorCode::Timeout),
+            (unavailable(Error::Timeout), ErrorCode::Timeout),
+            (broken.into(), ErrorCode::ConnectionLost),
+        ] {
+            assert_eq!(error.code(), ErrorCode::OutcomeUnknown, "{error}");
+            assert_eq!(error.of_read().code(), code_of_read);
+        }
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod backoff;
 pub(crate) mod child;
 pub(crate) mod data_dir;
 pub(crate) mod error;
+pub(crate) mod error_code;
 pub(crate) mod etcd_snapshot;
 pub(crate) mod flags;
 pub(crate) mod globals;

@@ -16,7 +16,7 @@ use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{LeaseRevokeRequest, PutRequest};
 use solder_edge::services::TASK_ERRORS_PREFIX;
 
-use crate::store;
+use crate::{CliError, store};
 
 const TTL_S: i64 = 20;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -38,7 +38,7 @@ impl ProblemReporter {
     /// Reports a problem. Does nothing if `reason` is already the current problem.
     pub(crate) fn set(&self, reason: String) {
         if self.reason.borrow().as_ref() != Some(&reason) {
-            errln!("Error: {reason}");
+            CliError::other(&reason).print();
             self.reason.replace(Some(reason));
             self.changed.notify();
         }

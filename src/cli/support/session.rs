@@ -6,16 +6,19 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_lite::future::zip;
+use solder_base::signal::within;
 use solder_base::system::{is_own_address, local_server};
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::{Client, ClientError, Endpoint, ErrorKind, Options};
-use solder_client::rpc::{MemberListResponse, RangeRequest, RangeResponse};
+use solder_client::rpc::{Condition, MemberListResponse, RangeRequest, RangeResponse};
 use solder_node::access::AccessUrl;
 
 use super::error::needs_diagnosis;
 use super::login::{self, Login};
+use crate::output::error_format;
 use crate::output::print::Style;
-use crate::{CliError, CliResult, Format, GlobalArgs, Output, Printer, Response, store};
+use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Response, store};
 
 /// What a client command needs to send requests and print responses.
 pub(crate) struct Session {
@@ -157,9 +160,25 @@ impl Session {
             done => return done,
         };
 
-        match self.diagnose(error.kind()).await {
+        let (diagnosis, lacks_quorum) = zip(self.diagnose(error.kind()), self.lacks_quorum()).await;
+        let error = if lacks_quorum { error.with_code(ErrorCode::NoQuorum) } else { error };
+        match diagnosis {
             Some(diagnosis) => Err(error.with_explanation(&diagnosis)),
             None => Err(error),
+        }
+    }
+
+    /// Whether the board reports that it cannot commit writes. Only an error's code depends on
+    /// this, so the board is not asked if errors are text.
+    async fn lacks_quorum(&self) -> bool {
+        const TIMEOUT: Duration = Duration::from_secs(2);
+
+        if !error_format::is_json() {
+            return false;
+        }
+        match within(TIMEOUT, self.client.conditions()).await {
+            Some(Ok(conditions)) => conditions.iter().any(Condition::blocks_writes),
+            _ => false,
         }
     }
 

@@ -266,7 +266,7 @@ fn dump_and_verify() {
 
     let none = solder(&["verify"], &directory.path().join("elsewhere"));
     assert_eq!(none.status.code(), Some(1));
-    assert!(stderr(&none).starts_with("solder: cannot read "), "{}", stderr(&none));
+    assert!(stderr(&none).starts_with("Error: cannot read "), "{}", stderr(&none));
     let empty = tempfile::tempdir().expect("a directory");
     assert!(stderr(&solder(&["verify"], empty.path())).contains("no WAL in"));
 }

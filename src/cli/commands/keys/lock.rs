@@ -22,7 +22,7 @@ use solder_client::client::{ClientError, Turn};
 use solder_client::rpc::{KeyValue, RangeResponse};
 
 use crate::{
-    CliError, CliResult, Format, Output, Response, Session, Status, child, go, os_bytes, values,
+    CliError, CliResult, ErrorCode, Format, Output, Response, Session, child, go, os_bytes, values,
 };
 
 #[derive(Args)]
@@ -159,14 +159,15 @@ async fn timed_out<T>(name: &OsString, max_wait: Option<Duration>) -> CliResult<
 
     let name = go::quote(&os_bytes(name));
     let time = go::duration(max_wait.unwrap_or_default());
-    Err(CliError::other(format!("did not get the lock {name} within {time}")))
+    Err(CliError::other(format!("did not get the lock {name} within {time}"))
+        .with_code(ErrorCode::Timeout))
 }
 
 /// Waits for a stop signal, then fails with the message that etcdctl prints when it is interrupted
 /// while waiting.
 async fn canceled<T>(signals: &mut Signals) -> CliResult<T> {
     child::wait_for_stop(signals).await?;
-    Err(CliError::other("context canceled"))
+    Err(CliError::other("context canceled").with_code(ErrorCode::Interrupted))
 }
 
 /// Waits for a stop signal. Fails if the lock or leadership is lost first.
@@ -177,7 +178,7 @@ pub(crate) async fn hold(lost: LockLost<'_>, signals: &mut Signals) -> CliResult
             "{error}. The lease was lost or could not be renewed, so another client may take over \
              soon"
         );
-        Err(CliError::other(message).caused_by(error))
+        Err(CliError::other(message).caused_by(error).with_code(ErrorCode::LockLost))
     };
     or(child::wait_for_stop(signals), lost).await
 }
@@ -206,13 +207,12 @@ async fn execute(
 ) -> CliResult<ExitStatus> {
     let (id, exit) = child::spawn(&mut command(argv, held), signals)?;
 
-    let is_lost = Cell::new(false);
+    let loss = Cell::new(None);
     let terminate = async {
         let error = lost.await;
-        errln!(
-            "Error: {error}. Stopping the command, because another client may get the lock soon"
-        );
-        is_lost.set(true);
+        let message =
+            format!("{error}. Stopping the command, because another client may get the lock soon");
+        loss.set(Some(CliError::other(message).with_code(ErrorCode::LockLost).print()));
         child::terminate(id);
         pending().await
     };
@@ -221,8 +221,7 @@ async fn execute(
         Err(error) => {
             Err(CliError::other(format!("{}: {}", argv[0].display(), go::reason(&error))))
         }
-        Ok(_) if is_lost.get() => Err(CliError::silent(Status::Error)),
-        Ok(status) => Ok(status),
+        Ok(status) => loss.take().map_or(Ok(status), Err),
     }
 }
 
@@ -247,8 +246,8 @@ fn exit_like_child(status: ExitStatus) -> CliResult {
         return Ok(());
     }
 
-    errln!("Error: {}", go::exit_status(status));
-    std::process::exit(status.code().unwrap_or(KILLED_STATUS))
+    let error = CliError::other(go::exit_status(status)).with_code(ErrorCode::CommandFailed);
+    error.exit_with(status.code().unwrap_or(KILLED_STATUS))
 }
 
 /// etcdctl's exit status when the child command was killed by a signal.

@@ -188,7 +188,7 @@ impl Drop for DemoLayout {
         if !self.keep_dir
             && let Err(error) = fs::remove_dir_all(&self.dir)
         {
-            eprintln!("solder: cannot remove {}: {error}", self.dir.display());
+            errln!("Warning: cannot remove {}: {error}", self.dir.display());
         }
     }
 }

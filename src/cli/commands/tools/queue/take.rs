@@ -28,7 +28,7 @@ use solder_client::client::{ClientError, Turn};
 use super::job::{Job, NextJob};
 use super::keys::{KeyKind, QUEUES, Queue, QueueName, WORKER_LOST};
 use crate::support::backoff::RECONNECT;
-use crate::{CliError, CliResult, Output, Session, child, go, store, values};
+use crate::{CliError, CliResult, ErrorCode, Output, Session, child, go, store, values};
 
 /// Linux limits an environment variable, including its name, to 128 KiB.
 const VARIABLE_BYTES_MAX: usize = 100_000;
@@ -116,7 +116,9 @@ pub(super) async fn run(queue: &Queue<'_>, args: &TakeArgs, session: &Session) -
 
     match worker.process_one().await {
         Ok(()) => Ok(()),
-        Err(WorkerError::Stopped) => Err(CliError::other("stopped before a job was done")),
+        Err(WorkerError::Stopped) => {
+            Err(CliError::other("stopped before a job was done").with_code(ErrorCode::Interrupted))
+        }
         Err(WorkerError::Job(error) | WorkerError::Fatal(error)) => Err(error),
         Err(WorkerError::Cluster(error)) => Err(error.into()),
     }
@@ -146,7 +148,9 @@ impl Worker<'_> {
                 Ok(()) => backoff = None,
                 Err(WorkerError::Stopped) => return Ok(()),
                 Err(WorkerError::Fatal(error)) => return Err(error),
-                Err(WorkerError::Job(reason)) => errln!("Error: {reason}"),
+                Err(WorkerError::Job(error)) => {
+                    error.print();
+                }
                 Err(WorkerError::Cluster(error)) => {
                     // Report each outage once.
                     if backoff.is_none() {
@@ -171,7 +175,7 @@ impl Worker<'_> {
             sleep_until(deadline).await;
             let time = go::duration(self.args.wait.unwrap_or_default());
             let message = format!("got no job from {} within {time}", self.queue.name);
-            Err(WorkerError::Job(CliError::other(message)))
+            Err(WorkerError::Job(CliError::other(message).with_code(ErrorCode::Timeout)))
         };
         or(self.stopped(), timed_out).await
     }
@@ -333,7 +337,7 @@ impl Worker<'_> {
             Ok(true) => self.failure_message(job, reason, delay),
             Ok(false) | Err(_) => format!("job {} failed ({reason})", job.id.escape_ascii()),
         };
-        CliError::other(message)
+        CliError::other(message).with_code(ErrorCode::CommandFailed)
     }
 
     /// The delay until the job's next attempt, or `None` if the current attempt is the last.
