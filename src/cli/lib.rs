@@ -45,7 +45,7 @@ use self::commands::tools::demo;
 // The other modules import the most common of these items from here, as in
 // `use crate::{Output, Session, go}`.
 use self::output::print::{Format, Response};
-use self::output::printer::{Printer, Report};
+use self::output::printer::{Printer, Report, print_aside};
 use self::output::progress::Progress;
 use self::output::{Output, error_format, go, help, print_line, progress};
 use self::support::error::{CliError, CliResult, Status};
@@ -229,7 +229,7 @@ fn parse_and_run() -> CliResult {
         parsed.globals.style().map_or(Format::Simple, |style| style.format)
     };
     error_format::set(format);
-    run(parsed, dialect)
+    run(parsed, dialect, Printer::new(format))
 }
 
 fn command(as_etcdctl: bool) -> clap::Command {
@@ -245,6 +245,20 @@ fn command(as_etcdctl: bool) -> clap::Command {
     let examples: Vec<&str> = help::EXAMPLES.lines().collect();
     let command = help::with_examples("solder", command, &examples);
     help::grouped(command, help::GET_STARTED)
+}
+
+/// The full names of the commands that have no subcommands, such as `member add`. Tests use this
+/// list to cover every command.
+pub fn leaf_commands() -> Vec<String> {
+    fn leaves(command: &clap::Command) -> Vec<String> {
+        let name = command.get_name();
+        if !command.has_subcommands() {
+            return vec![name.to_owned()];
+        }
+        command.get_subcommands().flat_map(leaves).map(|leaf| format!("{name} {leaf}")).collect()
+    }
+
+    command(false).get_subcommands().flat_map(leaves).collect()
 }
 
 /// Lets `--write-out` parse even if it is not UTF-8, so that no value of its variable can keep the
@@ -291,34 +305,36 @@ fn hide_global_flags(mut command: clap::Command) -> clap::Command {
     command.mut_subcommand("discovery", |discovery| discovery.mut_subcommand("serve", hide))
 }
 
-/// Runs a command outside etcdctl mode.
-fn run(args: Cli, dialect: Dialect) -> CliResult {
+/// Runs a command outside etcdctl mode. Client commands get their printer from their session.
+fn run(args: Cli, dialect: Dialect, printer: Printer) -> CliResult {
     match args.command {
         Command::Serve(flags) => serve::run(&flags.with_dialect(dialect)).map_err(CliError::daemon),
-        Command::Join(args) => join::run(args),
+        Command::Join(args) => join::run(args, printer),
         Command::Backup(mut save_args) => {
             save_args.is_backup = true;
             let save = snapshot::SnapshotCommand::Save(save_args);
             client::run(client::ClientCommand::Snapshot(save), args.globals, false)
         }
-        Command::Restore(args) => restore::run(&args),
-        Command::Recover(args) => restore::recover::run(&args),
-        Command::Login(login_args) => login::run(login_args, &args.globals),
-        Command::Logout => login::logout(),
-        Command::Reload => reload::run(),
-        Command::CopyConfig(args) => copy_config::run(&args).map_err(CliError::daemon),
-        Command::CheckConfig(args) => check_config::run(args, dialect).map_err(CliError::daemon),
+        Command::Restore(args) => restore::run(&args, printer),
+        Command::Recover(args) => restore::recover::run(&args, printer),
+        Command::Login(login_args) => login::run(login_args, &args.globals, printer),
+        Command::Logout => login::logout(printer),
+        Command::Reload => reload::run(printer),
+        Command::CopyConfig(args) => copy_config::run(&args, printer).map_err(CliError::daemon),
+        Command::CheckConfig(args) => {
+            check_config::run(args, dialect, printer).map_err(CliError::daemon)
+        }
         #[cfg(feature = "gpio")]
         Command::RunDevice(args) => run_device::run(&args),
         #[cfg(feature = "gpio")]
         Command::FailSafe(args) => fail_safe::run(&args),
         Command::Singleton(args) => singleton::run(&args),
-        Command::Demo(args) => demo::run(args).map_err(CliError::daemon),
+        Command::Demo(args) => demo::run(args, printer).map_err(CliError::daemon),
         Command::Discovery(command) => discovery::run(command, args.globals),
-        Command::Wal(command) => wal::run(command).map_err(CliError::daemon),
+        Command::Wal(command) => wal::run(command, printer).map_err(CliError::daemon),
         Command::Client(command) => client::run(command, args.globals, false),
         Command::Completion(args) => help::completion(&args, command(false)),
-        Command::Man(args) => help::man(&args, command(false)),
+        Command::Man(args) => help::man(&args, command(false), printer),
     }
 }
 

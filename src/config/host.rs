@@ -92,7 +92,8 @@ fn environment() -> Result<BTreeMap<String, String>, ConfigError> {
 }
 
 fn affects_settings(variable: &str) -> bool {
-    variable.to_ascii_uppercase().starts_with("SOLDER_")
+    // The output format concerns only commands, whatever its value is.
+    (variable.to_ascii_uppercase().starts_with("SOLDER_") && variable != "SOLDER_WRITE_OUT")
         || matches!(variable, "STATE_DIRECTORY" | "CONFIGURATION_DIRECTORY")
 }
 

@@ -99,13 +99,17 @@ impl Service {
         assert!(command.arg(word).status().expect("it runs").success());
     }
 
-    pub(super) fn run(&self, arguments: &[&str]) -> Ended {
+    pub(super) fn command(&self, arguments: &[&str]) -> std::process::Command {
         let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
         self.set(&mut command);
         // The first command also waits for the server to start.
         command.env("SOLDER_COMMAND_TIMEOUT", "60s");
         command.env("SOLDER_ENDPOINTS", &self.address).args(arguments).stdin(Stdio::null());
-        let ended = command.output().expect("it runs");
+        command
+    }
+
+    pub(super) fn run(&self, arguments: &[&str]) -> Ended {
+        let ended = self.command(arguments).output().expect("it runs");
         let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
         (ended.status.code().expect("a status"), text(ended.stdout), text(ended.stderr))
     }

@@ -315,6 +315,11 @@ impl CommandPage {
     }
 }
 
+fn error_code_table() -> String {
+    let codes = solder_cli::error_codes().into_iter();
+    table(["Code", "Meaning"], codes.map(|(name, meaning)| [code(&name), sentence(&meaning)]))
+}
+
 #[test]
 fn the_command_reference_is_current() {
     let help = Help::of("");
@@ -336,6 +341,10 @@ fn the_command_reference_is_current() {
         "## Client options".to_owned(),
         "Every command that connects to a server accepts these flags.".to_owned(),
         flag_table("Flag", &page.client_flags),
+        "## Error codes".to_owned(),
+        "With `-w json`, a command that fails prints one of these codes to standard error."
+            .to_owned(),
+        error_code_table(),
     ]);
     page.add_all("", &groups.iter().flat_map(|group| group.entries()).collect::<Vec<_>>());
 

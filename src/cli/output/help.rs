@@ -1,12 +1,14 @@
 //! Generates grouped help, shell completions and man pages from the command definitions.
 
+use std::io;
 use std::path::PathBuf;
 
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, Args, Command, ValueHint};
+use serde::Serialize;
 use solder_server::config::Profile;
 
-use crate::{CliError, CliResult, Output};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
 
 /// The first lines of `solder --help`.
 pub(crate) const GET_STARTED: &str = "Get started:
@@ -166,14 +168,25 @@ fn add_candidates(arg: Arg) -> Arg {
     }
 }
 
-pub(crate) fn man(args: &ManArgs, command: Command) -> CliResult {
+#[derive(Serialize)]
+struct ManReport {
+    directory: String,
+}
+
+impl Report for ManReport {
+    fn write_text(&self, _: &mut Output, _: Format) {}
+}
+
+pub(crate) fn man(args: &ManArgs, command: Command, printer: Printer) -> CliResult {
     let dir = &args.directory;
-    let write_error = |error| {
+    let write_error = |error: io::Error| {
         CliError::other(format!("cannot write the man pages to {}: {error}", dir.display()))
+            .with_code(ErrorCode::of_io(&error))
     };
 
     std::fs::create_dir_all(dir).map_err(write_error)?;
-    clap_mangen::generate_to(command, dir).map_err(write_error)
+    clap_mangen::generate_to(command, dir).map_err(write_error)?;
+    printer.print(&ManReport { directory: dir.display().to_string() })
 }
 
 #[cfg(all(test, feature = "gpio"))]

@@ -3,8 +3,11 @@
 //! A command describes its result as a `Report`, and does not look at the output format. Hints,
 //! warnings and progress go to standard error, so that standard output holds only the result.
 
+use std::fmt::Display;
+
 use serde::Serialize;
 
+use super::error_format;
 use crate::{CliResult, Format, Output};
 
 /// The result of a command. Its serialized form is the output of `-w json`, so a released field
@@ -29,11 +32,34 @@ impl Printer {
     /// Prints a report and flushes standard output. JSON takes exactly one line, so a command that
     /// keeps running can print one report for each event.
     pub(crate) fn print(self, report: &impl Report) -> CliResult {
-        let mut output = Output::new();
+        self.write(report, &mut Output::new())
+    }
+
+    /// Like `print`, but does not flush. This is for a long series of reports.
+    pub(crate) fn write(self, report: &impl Report, output: &mut Output) -> CliResult {
         match self.format {
             Format::Json => output.line(serde_json::to_string(report)?),
-            format => report.write_text(&mut output, format),
+            format => report.write_text(output, format),
         }
         Ok(())
+    }
+
+    /// Returns `data` as a line of JSON, or else `text`. This is for a command that cannot use
+    /// `Output`, because it must clean up after a write error.
+    pub(crate) fn render(self, data: &impl Serialize, text: String) -> serde_json::Result<String> {
+        match self.format {
+            Format::Json => Ok(serde_json::to_string(data)? + "\n"),
+            _ => Ok(text),
+        }
+    }
+}
+
+/// Prints a line that is not a result, such as a prompt. It goes to standard output, unless that
+/// holds JSON.
+pub(crate) fn print_aside(line: impl Display) {
+    if error_format::is_json() {
+        errln!("{line}");
+    } else {
+        outln!("{line}");
     }
 }

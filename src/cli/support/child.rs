@@ -10,7 +10,7 @@ use futures_lite::StreamExt as _;
 use futures_lite::future::or;
 use rustix::process::{Pid, getppid, kill_process, set_parent_process_death_signal};
 
-use crate::{CliError, CliResult, go};
+use crate::{CliError, CliResult, ErrorCode, go};
 
 /// Spawns `command`. Returns its PID and a future that waits for it to exit. While waiting, the
 /// future sends the child SIGTERM whenever this process receives SIGTERM or SIGHUP.
@@ -20,6 +20,7 @@ pub(crate) fn spawn<'a>(
 ) -> CliResult<(Pid, impl Future<Output = io::Result<ExitStatus>> + use<'a>)> {
     let mut child = command.spawn().map_err(|error| {
         CliError::other(format!("{}: {}", command.get_program().display(), go::reason(&error)))
+            .with_code(ErrorCode::CommandFailed)
     })?;
     let pid = Pid::from_child(&child);
 

@@ -13,6 +13,8 @@ use solder_client::client::{ClientError, ErrorKind};
 use solder_core::wal::WalError;
 use solder_server::config::ConfigError;
 
+use super::systemd::config_edit::EditError;
+
 // The gRPC codes for which `ClientError` has no constant.
 const INVALID_ARGUMENT: u32 = 3;
 const ALREADY_EXISTS: u32 = 6;
@@ -96,6 +98,9 @@ impl ErrorCode {
         }
         if let Some(WalError::Damaged { .. }) = error.downcast_ref() {
             return Some(ErrorCode::Corrupt);
+        }
+        if let Some(EditError::NeedsRoot { .. }) = error.downcast_ref() {
+            return Some(ErrorCode::PermissionDenied);
         }
         error.downcast_ref().map(ErrorCode::of_io)
     }

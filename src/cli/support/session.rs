@@ -213,13 +213,33 @@ impl Session {
         Printer::new(self.style.format)
     }
 
-    /// Prints a response and flushes standard output.
+    /// The printer for a result that etcdctl prints as text in every format.
+    pub(crate) fn etcdctl_text_printer(&self) -> Printer {
+        if self.as_etcdctl { Printer::new(Format::Simple) } else { self.printer() }
+    }
+
+    /// Whether a result that has no table appears in the `simple` format.
+    pub(crate) fn prints_plain_text(&self) -> bool {
+        let format = self.style.format;
+        format == Format::Simple || (format == Format::Table && !self.as_etcdctl)
+    }
+
+    /// Prints a response in one of etcdctl's formats, and flushes standard output.
+    ///
+    /// etcdctl makes a change and then fails if it cannot print the response in the format. Solder
+    /// uses the `simple` format instead.
     pub(crate) fn print(&self, response: &Response<'_>) -> CliResult {
         if self.as_etcdctl && self.style.format == Format::Table && response.lacks_etcdctl_table() {
             return Err(Format::Table.unsupported());
         }
 
-        Output::new().bytes(&self.style.render(response)?);
+        let text = match self.style.render(response) {
+            Err(_) if response.reports_change() && !self.as_etcdctl => {
+                Style { format: Format::Simple, ..self.style }.render(response)?
+            }
+            rendered => rendered?,
+        };
+        Output::new().bytes(&text);
         Ok(())
     }
 

@@ -40,7 +40,9 @@ fn a_url_that_others_can_use() {
     let (status, output, errors) =
         run(&["--size", "5", "-w", "json"], &server.address().to_string());
     assert_eq!(status, 0, "{errors}");
-    let (url, _) = parts(&output);
+    let report: serde_json::Value = serde_json::from_str(&output).expect("JSON");
+    let line = format!("{}\n", report["url"].as_str().expect("a URL"));
+    let (url, _) = parts(&line);
     if let Some(outside) = outward(server.address().port()) {
         let path = url
             .strip_prefix(&format!("http://{outside}"))
@@ -62,7 +64,7 @@ fn a_warning_if_no_board_can_reach_the_service() {
     let (status, output, errors) = run(&["--size=1"], &server.address().to_string());
     assert_eq!(status, 0, "{errors}");
     assert!(parts(&output).0.starts_with(&format!("http://{}/", server.address())), "{output}");
-    assert!(errors.starts_with("warning: other boards cannot reach"), "{errors}");
+    assert!(errors.starts_with("Warning: other boards cannot reach"), "{errors}");
     assert!(errors.contains("on 1 board.") && errors.contains("in 7 days"), "{errors}");
 }
 

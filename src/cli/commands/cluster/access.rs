@@ -7,11 +7,12 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::Subcommand;
+use serde::Serialize;
 use solder_base::input;
 use solder_client::rpc::{AccessEndRequest, AccessEndResponse, AccessNewRequest, WireEnds};
 
 use crate::output::qr;
-use crate::{CliError, CliResult, Response, Session, values};
+use crate::{CliError, CliResult, Format, Output, Report, Response, Session, values};
 
 #[derive(Subcommand)]
 pub(crate) enum AccessCommand {
@@ -79,16 +80,46 @@ pub(crate) async fn run(command: AccessCommand, session: &Session) -> CliResult 
         AccessCommand::Revoke { name, wires } => {
             let request = AccessEndRequest { name: name.clone(), wires };
             let revoked = session.client.access_end(&request).await?;
-            outln!("access token {name} revoked");
-            if wires {
-                for WireEnds { input, output } in &revoked.wires {
-                    outln!("{input} no longer switches {output}");
-                }
-            }
+            session.printer().print(&TokenRevoked::new(&name, &revoked, wires))?;
             warn_after_revoke(&revoked, wires);
         }
     }
     Ok(())
+}
+
+#[derive(Serialize)]
+struct TokenRevoked<'a> {
+    name: &'a str,
+    /// The wires that switch outputs that the token could control.
+    wires: Vec<TokenWire<'a>>,
+    wires_removed: bool,
+    /// The boards that accept the token until they catch up.
+    unaware: &'a [String],
+}
+
+#[derive(Serialize)]
+struct TokenWire<'a> {
+    input: &'a str,
+    output: &'a str,
+}
+
+impl<'a> TokenRevoked<'a> {
+    fn new(name: &'a str, response: &'a AccessEndResponse, wires_removed: bool) -> Self {
+        let wires = response.wires.iter();
+        let wires = wires.map(|WireEnds { input, output }| TokenWire { input, output }).collect();
+        TokenRevoked { name, wires, wires_removed, unaware: &response.unaware }
+    }
+}
+
+impl Report for TokenRevoked<'_> {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("access token {} revoked", self.name));
+        if self.wires_removed {
+            for wire in &self.wires {
+                output.line(format_args!("{} no longer switches {}", wire.input, wire.output));
+            }
+        }
+    }
 }
 
 /// Explains how to use a new token. Prints to standard error, so that standard output has only the

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use serde::Serialize;
 use solder_base::input;
 use solder_base::input::{Rounding, format_duration};
 use solder_client::rpc::{InviteRequest, InviteResponse, InviteRevokeRequest};
 
 use super::card::{self, CardArgs};
-use crate::{CliError, CliResult, Response, Session, print_line, values};
+use crate::{CliError, CliResult, Format, Output, Report, Response, Session, values};
 
 const DEFAULT_TTL: Duration = Duration::from_secs(24 * 3600);
 
@@ -94,8 +95,19 @@ pub(crate) async fn run(args: InviteArgs, session: &Session) -> CliResult {
         InviteCommand::Remove { id } => {
             let id = parse_id(&id);
             session.client.invite_revoke(&InviteRevokeRequest { id: id.clone() }).await?;
-            print_line(format!("invitation {id} revoked"))
+            session.printer().print(&InviteRevoked { id })
         }
+    }
+}
+
+#[derive(Serialize)]
+struct InviteRevoked {
+    id: String,
+}
+
+impl Report for InviteRevoked {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("invitation {} revoked", self.id));
     }
 }
 

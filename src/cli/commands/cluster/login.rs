@@ -2,6 +2,7 @@
 //! reach a cluster.
 
 use clap::Args;
+use serde::Serialize;
 use solder_base::tls::sha256;
 use solder_client::client::Client;
 use solder_client::rpc::KnownMembersResponse;
@@ -9,7 +10,7 @@ use solder_node::access::AccessUrl;
 
 use crate::support::login::{Login, endpoints};
 use crate::support::prompt;
-use crate::{CliError, CliResult, GlobalArgs, print_line};
+use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Report};
 
 #[derive(Args)]
 pub(crate) struct LoginArgs {
@@ -24,25 +25,68 @@ pub(crate) struct LoginArgs {
     forget_boards: bool,
 }
 
+#[derive(Serialize)]
+struct LoginReport<'a> {
+    /// The name of the access token.
+    name: &'a str,
+    boards: &'a [String],
+    ca_file: String,
+}
+
+impl Report for LoginReport<'_> {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(format_args!(
+            "logged in to the cluster at {} as {}. Commands on this machine now use this cluster",
+            self.boards.join(", "),
+            self.name
+        ));
+    }
+}
+
+#[derive(Serialize)]
+struct BoardsReport<'a> {
+    boards: &'a [String],
+}
+
+impl Report for BoardsReport<'_> {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("updated the list of boards: {}", self.boards.join(", ")));
+    }
+}
+
+#[derive(Serialize)]
+struct LogoutReport {
+    logged_out: bool,
+}
+
+impl Report for LogoutReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(
+            "logged out. To also revoke the access token, run `solder access revoke` on a board",
+        );
+    }
+}
+
 /// Discards the saved key hashes and fetches them again, trusting only the CA, as a new login
 /// would.
-fn forget_boards(globals: &GlobalArgs) -> CliResult {
-    let login =
-        Login::load()?.ok_or_else(|| CliError::other("not logged in. Run `solder login`"))?;
+fn forget_boards(globals: &GlobalArgs, printer: Printer) -> CliResult {
+    let login = Login::load()?.ok_or_else(|| {
+        CliError::other("not logged in. Run `solder login`").with_code(ErrorCode::LoginRequired)
+    })?;
     let login = login.without_keys();
     let url = login.url()?;
 
     let (list, ca) = async_io::block_on(fetch_cluster(&url, globals))?;
     let login = login.with_members(&list);
     login.save(&ca)?;
-    print_line(format!("updated the list of boards: {}", login.boards.join(", ")))
+    printer.print(&BoardsReport { boards: &login.boards })
 }
 
 /// Reads an access token's URL, checks the cluster's CA against the URL's fingerprint ("pin"), and
 /// saves the login.
-pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs) -> CliResult {
+pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs, printer: Printer) -> CliResult {
     if args.forget_boards {
-        return forget_boards(globals);
+        return forget_boards(globals, printer);
     }
 
     let prompt = "Login URL (run `solder access new` on a board)";
@@ -55,11 +99,8 @@ pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs) -> CliResult {
 
     let board = &login.boards[0];
     let credential = &url.credential;
-    outln!(
-        "logged in to the cluster at {} as {}. Commands on this machine now use this cluster",
-        login.boards.join(", "),
-        credential.name
-    );
+    let ca_file = ca_path.display().to_string();
+    printer.print(&LoginReport { name: &credential.name, boards: &login.boards, ca_file })?;
     errln!(
         "with curl: curl --cacert {} -u {}:{} https://{board}/kv/KEY\nwith other programs: send \
          the token {} in the Authorization header\nto log out, run `solder logout`",
@@ -81,11 +122,12 @@ async fn fetch_cluster(
     let ca = chain.into_iter().find(|der| sha256(der) == url.pin);
     let ca = ca.ok_or_else(|| {
         CliError::other("the board's certificates do not match the fingerprint in the URL")
+            .with_code(ErrorCode::Certificate)
     })?;
     Ok((client.known_members().await?, ca))
 }
 
-pub(crate) fn logout() -> CliResult {
+pub(crate) fn logout(printer: Printer) -> CliResult {
     Login::delete()?;
-    print_line("logged out. To also revoke the access token, run `solder access revoke` on a board")
+    printer.print(&LogoutReport { logged_out: true })
 }

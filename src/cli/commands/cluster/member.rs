@@ -11,7 +11,7 @@ use solder_client::rpc::{
 use super::targets::name_and_id;
 use super::{member_id, peer_url};
 use crate::output::print::MemberListing;
-use crate::{CliError, CliResult, Format, Output, Response, Session, go};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Response, Session, go};
 
 #[derive(Subcommand)]
 pub(crate) enum MemberCommand {
@@ -241,7 +241,7 @@ async fn add(args: MemberAddArgs, session: &Session) -> CliResult {
         members: &response.members,
     })?;
 
-    if session.style.format == Format::Simple {
+    if session.prints_plain_text() {
         // List the members again, because the names of the other members may have changed.
         let listed = session.client.member_list(&MemberListRequest { linearizable: true }).await?;
         // The prefix of the variables that the new board's server reads.
@@ -321,7 +321,8 @@ async fn explain_conflict<T>(
     Err(CliError::other(format!(
         "{error}: {name} is at {urls}. If that board was wiped or replaced, remove it first: \
          `solder member remove {id:x}`"
-    )))
+    ))
+    .with_code(ErrorCode::AlreadyExists))
 }
 
 /// Resolves the member argument. In etcdctl mode, accepts only IDs and does not look them up.
@@ -351,7 +352,9 @@ fn parse_peer_urls(urls: &str, as_etcdctl: bool) -> CliResult<Vec<String>> {
 
     let hint = if as_etcdctl { "" } else { ". Use a URL such as http://192.168.1.20:2380" };
     for url in &urls {
-        peer_url::check(url).map_err(|error| CliError::other(format!("{error}{hint}")))?;
+        peer_url::check(url).map_err(|error| {
+            CliError::other(format!("{error}{hint}")).with_code(ErrorCode::Usage)
+        })?;
     }
     Ok(urls)
 }

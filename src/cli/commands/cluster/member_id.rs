@@ -4,7 +4,7 @@ use solder_base::input;
 use solder_client::rpc::{Member, MemberListRequest};
 
 use super::targets::name_and_id;
-use crate::{CliError, CliResult, Session, go};
+use crate::{CliError, CliResult, ErrorCode, Session, go};
 
 /// A shorter number is more likely a name that happens to be hexadecimal.
 const ID_DIGITS_MIN: usize = 9;
@@ -25,13 +25,22 @@ enum LookupError {
     NameAndId { text: String, with_id: Box<Member>, named: Vec<Member> },
 }
 
+impl LookupError {
+    fn into_cli_error(self) -> CliError {
+        match self {
+            LookupError::NotFound { .. } => CliError::usage(self).with_code(ErrorCode::NotFound),
+            _ => CliError::usage(self),
+        }
+    }
+}
+
 /// The id of the member that `text` names.
 pub(crate) async fn resolve(text: &str, session: &Session) -> CliResult<u64> {
     // Without a leader, an `impatient` client fails immediately instead of waiting.
     let list =
         session.client.impatient().member_list(&MemberListRequest { linearizable: true }).await;
     match (list, parse_id(text)) {
-        (Ok(list), _) => match_member(text, &list.members).map_err(CliError::usage),
+        (Ok(list), _) => match_member(text, &list.members).map_err(LookupError::into_cli_error),
         // The command itself will report the problem.
         (Err(_), Some(id)) if text.len() >= ID_DIGITS_MIN => Ok(id),
         (Err(error), _) => Err(error.into()),

@@ -5,6 +5,8 @@
 use std::fmt::Display;
 
 use clap::{Args, Subcommand};
+use serde::{Serialize, Serializer, ser};
+use serde_json::Value;
 use solder_base::types::{AuthError, KeyRange};
 use solder_client::client::{Client, ClientError, ErrorKind, Options};
 use solder_client::rpc::{
@@ -18,7 +20,7 @@ use solder_node::access::{CONSOLE, prove_console, withdraw_console};
 
 use crate::support::error::needs_login;
 use crate::support::{prompt, systemd};
-use crate::{CliError, CliResult, Response, Session, values};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, values};
 
 #[derive(Subcommand)]
 pub(crate) enum AuthCommand {
@@ -227,12 +229,27 @@ pub(crate) fn with_advice(error: CliError) -> CliError {
     error.with_explanation(advice)
 }
 
+#[derive(Serialize)]
+struct AuthSwitched {
+    enabled: bool,
+}
+
+impl Report for AuthSwitched {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(if self.enabled {
+            "Authentication Enabled"
+        } else {
+            "Authentication Disabled"
+        });
+    }
+}
+
 pub(crate) async fn auth(command: AuthCommand, session: &Session) -> CliResult {
     let client = &session.client;
     match command {
         AuthCommand::Enable => {
             client.auth_enable().await?;
-            outln!("Authentication Enabled");
+            session.etcdctl_text_printer().print(&AuthSwitched { enabled: true })?;
             if !session.as_etcdctl {
                 errln!(
                     "every client now needs credentials, including scripts on the boards. Use \
@@ -243,7 +260,7 @@ pub(crate) async fn auth(command: AuthCommand, session: &Session) -> CliResult {
         }
         AuthCommand::Disable => {
             client.auth_disable().await?;
-            outln!("Authentication Disabled");
+            session.etcdctl_text_printer().print(&AuthSwitched { enabled: false })?;
         }
         AuthCommand::Status => {
             return session.print(&Response::AuthStatus(&client.auth_status().await?));
@@ -285,12 +302,7 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
                 return session.print(&Response::User(&name, &response));
             }
 
-            outln!("User: {name}");
-            for role in response.roles {
-                outln!("");
-                show_role(session, role).await?;
-            }
-            Ok(())
+            show_user_details(name, response.roles, session).await
         }
         UserCommand::List => session.print(&Response::Users(&client.users().await?)),
         UserCommand::Passwd { name, input } => change_password(name, &input, session).await,
@@ -413,7 +425,8 @@ async fn grant_permission(
         let refused = AuthError::InvalidChange;
         return Err(CliError::other(format!(
             "{refused}: the range is empty. END must sort after KEY. For all keys, use '' --prefix"
-        )));
+        ))
+        .with_code(ErrorCode::InvalidInput));
     }
 
     let KeyRange { key, range_end } = range;
@@ -444,6 +457,44 @@ async fn revoke_permission(role: String, keys: &KeyRangeArgs, session: &Session)
     let request = AuthRoleRevokePermissionRequest { role, key, range_end };
     let response = session.client.role_revoke_permission(&request).await?;
     print_change(session, &response, line)
+}
+
+/// A user, and the permissions of each of its roles.
+#[derive(Serialize)]
+struct UserDetails {
+    name: String,
+    roles: Vec<String>,
+    /// The output of `role get` for each role.
+    #[serde(serialize_with = "serialize_json_texts")]
+    details: Vec<Vec<u8>>,
+}
+
+fn serialize_json_texts<S: Serializer>(
+    texts: &[Vec<u8>],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let values: Result<Vec<Value>, _> =
+        texts.iter().map(|text| serde_json::from_slice(text)).collect();
+    values.map_err(ser::Error::custom)?.serialize(serializer)
+}
+
+impl Report for UserDetails {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("User: {}", self.name));
+        for role in &self.details {
+            output.line("");
+            output.bytes(role);
+        }
+    }
+}
+
+async fn show_user_details(name: String, roles: Vec<String>, session: &Session) -> CliResult {
+    let mut details = Vec::new();
+    for role in &roles {
+        let response = session.client.role_get(&AuthRoleGetRequest { role: role.clone() }).await?;
+        details.push(session.style.render(&Response::Role(role, &response))?);
+    }
+    session.etcdctl_text_printer().print(&UserDetails { name, roles, details })
 }
 
 async fn show_role(session: &Session, name: String) -> CliResult {

@@ -11,7 +11,7 @@ use solder_client::rpc::{
 };
 
 use super::lock::{KEY_VAR, REVISION_VAR};
-use crate::{CliError, CliResult, Session, go, os_bytes};
+use crate::{CliError, CliResult, ErrorCode, Session, go, os_bytes};
 
 /// The `--if-*` flags of a write. All that are set must hold.
 pub(crate) struct WriteCondition {
@@ -99,7 +99,8 @@ pub(crate) async fn txn(
         Some(lock) if lock.is_lost(response.responses.get(1)) => Err(CliError::other(format!(
             "nothing was changed: the lock {} was lost. Another client may hold it now",
             go::quote(&lock.key)
-        ))),
+        ))
+        .with_code(ErrorCode::LockLost)),
         _ => Err(condition_error(key, &response)),
     }
 }
@@ -119,6 +120,7 @@ fn condition_error(key: &Bytes, response: &TxnResponse) -> CliError {
             format!("nothing was changed: {key} has {value}, written at revision {revision}")
         }
     })
+    .with_code(ErrorCode::ConditionFailed)
 }
 
 fn describe_value(kv: &KeyValue) -> String {

@@ -13,7 +13,7 @@ use solder_client::rpc::{
 use super::condition::{self, WriteCondition};
 use super::get::{RangeFlags, key_range};
 use crate::support::prompt;
-use crate::{CliError, CliResult, Response, Session};
+use crate::{CliError, CliResult, ErrorCode, Response, Session};
 
 /// The flags of etcdctl's `del`, which `txn` also accepts.
 #[derive(Args)]
@@ -81,7 +81,9 @@ async fn confirm_delete_all(request: &DeleteRangeRequest, session: &Session) -> 
     let count = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
     let count = session.client.range(&count).await?.count;
     match prompt::confirm(&format!("This deletes all {count} keys in the store. Continue?")) {
-        Some(false) => Err(CliError::other("nothing was deleted")),
+        Some(false) => {
+            Err(CliError::other("nothing was deleted").with_code(ErrorCode::Interrupted))
+        }
         _ => Ok(()),
     }
 }

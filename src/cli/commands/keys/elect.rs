@@ -10,7 +10,7 @@ use solder_base::types::Bytes;
 use solder_client::rpc::{LeaderResponse, RangeResponse};
 
 use super::lock::{LockTimes, hold, with_lock};
-use crate::{CliError, CliResult, Format, Output, Response, Session, child, os_bytes, values};
+use crate::{CliError, CliResult, Output, Response, Session, child, os_bytes, values};
 
 #[derive(Args)]
 pub(crate) struct ElectArgs {
@@ -39,15 +39,25 @@ pub(crate) async fn run(args: ElectArgs, session: &Session) -> CliResult {
         (Some(value), false) => {
             let times = LockTimes { ttl, max_wait: None };
             with_lock(session, &name, os_bytes(&value), times, async |held, lost, signals| {
-                session.print(&Response::Get(&held))?;
-                // Print the fencing revision after the two lines that etcdctl prints.
-                if session.style.format == Format::Simple && !session.as_etcdctl {
-                    Output::new().line(held.kvs.first().map_or(0, |kv| kv.create_revision));
-                }
+                print_leadership(&held, session)?;
                 hold(lost, signals).await
             })
             .await
         }
+    }
+}
+
+/// Prints the two lines that etcdctl prints, followed by the fencing revision.
+fn print_leadership(held: &RangeResponse, session: &Session) -> CliResult {
+    match held.kvs.first() {
+        Some(kv) if session.prints_plain_text() && !session.as_etcdctl => {
+            let mut output = Output::new();
+            output.bytes(&session.style.line(&kv.key));
+            output.bytes(&session.style.line(&kv.value));
+            output.line(kv.create_revision);
+            Ok(())
+        }
+        _ => session.print(&Response::Get(held)),
     }
 }
 

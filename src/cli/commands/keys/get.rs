@@ -41,10 +41,10 @@ pub(crate) struct GetArgs {
     /// Get only the keys, without their values.
     #[arg(long)]
     keys_only: bool,
-    /// Get only the number of keys. Requires `--write-out=fields`.
+    /// Get only the number of keys. Requires `--write-out=fields` or `--write-out=json`.
     #[arg(long)]
     count_only: bool,
-    /// Print only the values. Requires `--write-out=simple`.
+    /// Print only the values. Requires `--write-out=simple`, and has no effect on JSON.
     #[arg(long)]
     print_value_only: bool,
     /// Get only keys that were last modified at or after this revision.
@@ -67,6 +67,10 @@ pub(crate) async fn run(args: GetArgs, session: &Session) -> CliResult {
     let value_only = args.print_value_only;
     let response = session.client.range(&args.request()?).await?;
 
+    // JSON has both the count and the values, but etcdctl rejects it for these flags.
+    if format == Format::Json && !session.as_etcdctl {
+        return session.print(&Response::Get(&response));
+    }
     if count_only && format != Format::Fields {
         return Err(CliError::usage("--count-only is only for `--write-out=fields`"));
     }

@@ -2,11 +2,14 @@
 //! exit statuses.
 
 use clap::Subcommand;
+use serde::Serialize;
 use solder_base::input;
 use solder_client::client::ClientError;
 use solder_client::rpc::{LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest};
 
-use crate::{CliError, CliResult, Response, Session, Status, go, print_line};
+use crate::{
+    CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, Status, go,
+};
 
 #[derive(Subcommand)]
 pub(crate) enum LeaseCommand {
@@ -97,7 +100,8 @@ fn lease_error(verb: &str, error: &ClientError) -> CliError {
 async fn keep_alive_once(id: i64, session: &Session) -> CliResult {
     let response = session.client.keep_alive(id).once().await.map_err(bad_connection)?;
     if response.ttl <= 0 {
-        return Err(CliError::new(Status::BadConnection, "etcdserver: requested lease not found"));
+        return Err(CliError::new(Status::BadConnection, "etcdserver: requested lease not found")
+            .with_code(ErrorCode::NotFound));
     }
     session.print(&Response::KeepAlive(&response))
 }
@@ -107,12 +111,27 @@ fn bad_connection(error: ClientError) -> CliError {
     CliError::request(Status::BadConnection, &error, ToString::to_string)
 }
 
+/// The last event of `lease keep-alive`. Its fields are named like those of a renewal.
+#[derive(Serialize)]
+struct LeaseEnded {
+    #[serde(rename = "ID")]
+    id: i64,
+    #[serde(rename = "TTL")]
+    ttl: i64,
+}
+
+impl Report for LeaseEnded {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("lease {:016x} expired or revoked.", self.id));
+    }
+}
+
 async fn keep_alive(id: i64, session: &Session) -> CliResult {
     let mut keep_alive = session.client.keep_alive(id);
     while let Some(response) = keep_alive.next().await.map_err(bad_connection)? {
         session.print(&Response::KeepAlive(&response))?;
     }
-    print_line(format!("lease {id:016x} expired or revoked."))
+    session.etcdctl_text_printer().print(&LeaseEnded { id, ttl: 0 })
 }
 
 fn parse_id(id: Option<String>, missing: &str) -> CliResult<i64> {

@@ -22,7 +22,7 @@ use solder_client::client::{ClientError, Turn};
 use solder_client::rpc::{KeyValue, RangeResponse};
 
 use crate::{
-    CliError, CliResult, ErrorCode, Format, Output, Response, Session, child, go, os_bytes, values,
+    CliError, CliResult, ErrorCode, Output, Response, Session, child, go, os_bytes, values,
 };
 
 #[derive(Args)]
@@ -187,7 +187,7 @@ pub(crate) async fn hold(lost: LockLost<'_>, signals: &mut Signals) -> CliResult
 /// an empty value.
 fn print_lock(held: &RangeResponse, session: &Session) -> CliResult {
     match held.kvs.first() {
-        Some(kv) if session.style.format == Format::Simple && !session.as_etcdctl => {
+        Some(kv) if session.prints_plain_text() && !session.as_etcdctl => {
             let mut output = Output::new();
             output.bytes(&session.style.line(&kv.key));
             output.line(kv.create_revision);
@@ -219,7 +219,8 @@ async fn execute(
 
     match or(exit, terminate).await {
         Err(error) => {
-            Err(CliError::other(format!("{}: {}", argv[0].display(), go::reason(&error))))
+            Err(CliError::other(format!("{}: {}", argv[0].display(), go::reason(&error)))
+                .with_code(ErrorCode::CommandFailed))
         }
         Ok(status) => loss.take().map_or(Ok(status), Err),
     }

@@ -17,7 +17,9 @@ use solder_client::rpc::{
 };
 
 use super::condition::{self, HeldLock, WriteCondition};
-use crate::{CliError, CliResult, Format, Output, Response, Session, go, os_bytes, store, values};
+use crate::{
+    CliError, CliResult, ErrorCode, Output, Response, Session, go, os_bytes, store, values,
+};
 
 /// The flags of etcdctl's `put`, which `txn` also accepts.
 #[derive(Args)]
@@ -134,6 +136,7 @@ fn explain_too_large(error: CliError, bytes: usize) -> CliError {
             format_size(bytes as u64, SizeStyle::Etcdctl),
             format_size(COMMAND_BYTES_MAX as u64, SizeStyle::Etcdctl)
         ))
+        .with_code(ErrorCode::InvalidInput)
     } else {
         error
     }
@@ -181,7 +184,8 @@ pub(crate) fn read_value(input: &mut dyn std::io::Read) -> CliResult<Bytes> {
     })?;
 
     if value.len() as u64 > VALUE_BYTES_MAX {
-        return Err(CliError::other(format!("the value is larger than {VALUE_BYTES_MAX} bytes")));
+        return Err(CliError::other(format!("the value is larger than {VALUE_BYTES_MAX} bytes"))
+            .with_code(ErrorCode::InvalidInput));
     }
     Ok(value.into())
 }
@@ -232,7 +236,8 @@ async fn in_order(request: PutRequest, session: &Session) -> CliResult<Written> 
     Err(CliError::other(format!(
         "other clients kept creating keys under {}. Try again",
         go::quote(&directory)
-    )))
+    ))
+    .with_code(ErrorCode::Unavailable))
 }
 
 /// Creates `key` unless it or a later one exists. Revisions have twenty digits, so they sort as
@@ -256,7 +261,7 @@ fn create_last(directory: &[u8], key: Bytes, request: &PutRequest) -> TxnRequest
 
 /// `simple` prints the key; the other formats print what a `get` of it returns.
 fn print_created(key: &Bytes, response: TxnResponse, session: &Session) -> CliResult {
-    if session.style.format == Format::Simple {
+    if session.prints_plain_text() {
         Output::new().bytes(&session.style.line(key));
         return Ok(());
     }

@@ -1,13 +1,16 @@
 //! `solder check-config`: validates the server's configuration and prints the resulting settings.
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal as _};
 
 use clap::Args;
+use serde::{Serialize, Serializer, ser};
 use solder_base::logging::hide_secrets;
 use solder_server::config::{self, Dialect, Flags, Settings};
+use toml::de::DeTable;
 
 use crate::support::systemd;
-use crate::{CliError, CliResult};
+use crate::{CliResult, Format, Output, Printer, Report};
 
 #[derive(Args)]
 pub(crate) struct CheckConfigArgs {
@@ -19,32 +22,85 @@ pub(crate) struct CheckConfigArgs {
     flags: Flags,
 }
 
-pub(crate) fn run(CheckConfigArgs { file, flags }: CheckConfigArgs, dialect: Dialect) -> CliResult {
+#[derive(Serialize)]
+struct ConfigReport {
+    /// Always true, because invalid settings are an error.
+    valid: bool,
+    #[serde(flatten)]
+    effective: EffectiveConfig,
+    warnings: Vec<String>,
+    /// What the devices need but this machine lacks.
+    hardware_warnings: Vec<String>,
+}
+
+impl Report for ConfigReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.bytes(self.effective.0.as_bytes());
+
+        if !self.hardware_warnings.is_empty() {
+            output.line("\n# This machine");
+        }
+        for warning in &self.hardware_warnings {
+            output.line(format_args!("# warning: {warning}"));
+        }
+    }
+}
+
+/// A config file with all settings, each followed by a comment that gives its origin. JSON is
+/// derived from this text, so both formats hide the same secrets.
+struct EffectiveConfig(String);
+
+impl Serialize for EffectiveConfig {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Parsed<'a> {
+            settings: toml::Table,
+            /// The origins of the settings outside tables.
+            origins: BTreeMap<String, &'a str>,
+        }
+
+        let text = &self.0;
+        let mut origins = BTreeMap::new();
+        for (key, value) in DeTable::parse(text).map_err(ser::Error::custom)?.into_inner() {
+            let rest_of_line = text[value.span().end..].lines().next().unwrap_or_default();
+            if let Some(origin) = rest_of_line.trim_start().strip_prefix("# ") {
+                origins.insert(key.into_inner().into_owned(), origin);
+            }
+        }
+
+        let settings = text.parse().map_err(ser::Error::custom)?;
+        Parsed { settings, origins }.serialize(serializer)
+    }
+}
+
+pub(crate) fn run(
+    CheckConfigArgs { file, flags }: CheckConfigArgs,
+    dialect: Dialect,
+    printer: Printer,
+) -> CliResult {
     let mut flags = flags.with_dialect(dialect);
     if let Some(file) = file {
         flags.set_config_file(file);
     }
 
     let context = systemd::settings::config_context(&flags)?;
-    let (settings, mut text) = config::check_with_settings(&flags, &context)?;
+    let (settings, text) = config::check_with_settings(&flags, &context)?;
 
-    let warnings = hardware_warnings(&settings);
-    if !warnings.is_empty() {
-        text += "\n# This machine\n";
-    }
-    for warning in warnings {
-        let warning = hide_secrets(&warning).replace('\n', " ");
-        text += &format!("# warning: {warning}\n");
+    let printable = |warning: &String| hide_secrets(warning).replace('\n', " ");
+    let report = ConfigReport {
+        valid: true,
+        effective: EffectiveConfig(text),
+        warnings: settings.warnings.iter().map(printable).collect(),
+        hardware_warnings: hardware_warnings(&settings).iter().map(printable).collect(),
+    };
 
-        // Nobody may read the settings if they are redirected.
-        if !io::stdout().is_terminal() {
+    // Nobody may read the settings if they are redirected.
+    if !io::stdout().is_terminal() {
+        for warning in &report.hardware_warnings {
             errln!("Warning: {warning}");
         }
     }
-
-    io::stdout()
-        .write_all(text.as_bytes())
-        .map_err(|error| CliError::other(format!("cannot write the result: {error}")))
+    printer.print(&report)
 }
 
 /// Warns of hardware and programs that the service's config files name, but that do not exist.

@@ -8,11 +8,12 @@
 //! this start (the *invocation*). `persist` writes the copy that survives a power cut.
 
 use clap::Args;
+use serde::Serialize;
 use solder_server::config::{HostInfo, ProgramSettings, Sources};
 
 use crate::support::systemd::config_copy::{self, ConfigCopy, RUNTIME_FILE};
 use crate::support::systemd::{Unit, exec_start, next_start};
-use crate::{CliError, CliResult};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
 
 #[derive(Args)]
 pub(crate) struct CopyConfigArgs {
@@ -24,18 +25,30 @@ pub(crate) struct CopyConfigArgs {
     list_drop_ins: bool,
 }
 
-pub(crate) fn run(args: &CopyConfigArgs) -> CliResult {
+#[derive(Serialize)]
+struct CheckReport {
+    /// Always true, because an outdated copy is an error.
+    up_to_date: bool,
+}
+
+impl Report for CheckReport {
+    fn write_text(&self, _: &mut Output, _: Format) {}
+}
+
+pub(crate) fn run(args: &CopyConfigArgs, printer: Printer) -> CliResult {
     if args.check {
-        return check();
+        check()?;
+        return printer.print(&CheckReport { up_to_date: true });
     }
     if args.list_drop_ins {
-        return list_drop_ins();
+        return list_drop_ins(printer);
     }
 
     let invocation = config_copy::own_invocation().ok_or_else(|| {
         CliError::other(
             "only solder.service can copy its configuration. Run `sudo systemctl restart solder`",
         )
+        .with_code(ErrorCode::Unsupported)
     })?;
     let gid = Unit::find().and_then(|unit| unit.group());
     let activate = |copy: &ConfigCopy| {
@@ -93,26 +106,46 @@ fn check() -> CliResult {
     match ConfigCopy::current() {
         Some(copy) if !copy.sources.is_up_to_date() => Err(CliError::other(
             "the config file has changed. To apply it, run `sudo solder reload`",
-        )),
+        )
+        .with_code(ErrorCode::Unhealthy)),
         Some(_) => Ok(()),
         None => Err(CliError::other(format!(
             "{RUNTIME_FILE} is missing, outdated or unreadable. Restart the service, and use sudo"
-        ))),
+        ))
+        .with_code(ErrorCode::NotFound)),
     }
 }
 
-/// Tells the package's `prerm` script what a version without `conf.d` would ignore. A `setting`
-/// line names a key that needs a restart, such as `data-dir`.
-fn list_drop_ins() -> CliResult {
+/// What a file in `conf.d` defines.
+#[derive(Serialize)]
+struct DropInReport {
+    file: String,
+    devices: Vec<String>,
+    /// The keys that need a restart, such as `data-dir`.
+    settings: Vec<String>,
+}
+
+impl Report for DropInReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        let file = &self.file;
+        output.line(format_args!("file {file}"));
+        for device in &self.devices {
+            output.line(format_args!("device {device}"));
+        }
+        for key in &self.settings {
+            output.line(format_args!("setting {key} in {file}"));
+        }
+    }
+}
+
+/// Tells the package's `prerm` script what a version without `conf.d` would ignore.
+fn list_drop_ins(printer: Printer) -> CliResult {
     for drop_in in next_start::sources()?.drop_ins()? {
-        let path = drop_in.path.display();
-        outln!("file {path}");
-        for device in &drop_in.devices {
-            outln!("device {device}");
-        }
-        for key in &drop_in.restart_keys {
-            outln!("setting {key} in {path}");
-        }
+        printer.print(&DropInReport {
+            file: drop_in.path.display().to_string(),
+            devices: drop_in.devices.iter().map(ToString::to_string).collect(),
+            settings: drop_in.restart_keys.iter().map(ToString::to_string).collect(),
+        })?;
     }
     Ok(())
 }
@@ -163,7 +196,7 @@ fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
         }
 
         match result {
-            Ok(level) => outln!("{name} is {level}"),
+            Ok(level) => crate::print_aside(format_args!("{name} is {level}")),
             Err(error) => {
                 errln!("Warning: {name} was removed or redefined, and may still be on: {error}")
             }

@@ -130,6 +130,26 @@ impl Response<'_> {
         )
     }
 
+    /// Whether the command has changed something, and so must not fail over the output format.
+    pub(crate) fn reports_change(&self) -> bool {
+        matches!(
+            self,
+            Response::Put(_)
+                | Response::Delete(_)
+                | Response::Txn(_)
+                | Response::Grant(_)
+                | Response::Revoke(..)
+                | Response::KeepAlive(_)
+                | Response::MemberChanged { .. }
+                | Response::KeyRenewed(..)
+                | Response::ClusterSettings(_)
+                | Response::Invited(_)
+                | Response::AccessCreated(_)
+                | Response::AuthChanged(..)
+                | Response::LeaderMoved { .. }
+        )
+    }
+
     /// Wraps the response to one operation of a transaction, so that it prints like the standalone
     /// command.
     fn from_operation(response: &rpc::ResponseOp) -> Option<Response<'_>> {

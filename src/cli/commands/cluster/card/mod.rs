@@ -19,13 +19,14 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use serde::Serialize;
 use solder_base::input;
 use solder_base::system::{if_exists, rename_durably};
 use solder_client::rpc::{InviteRequest, InviteRevokeRequest};
 use solder_server::config::{self, Flags, HostInfo, Settings, Sources};
 
 use crate::output::print::time_left;
-use crate::{CliError, CliResult, Session};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 
 const CONFIG: &str = "solder.toml";
 
@@ -45,6 +46,25 @@ pub(super) struct CardArgs {
     /// With --card, the new board's config file [default: the card's solder.toml, if it has one].
     #[arg(long, value_name = "FILE", requires = "card")]
     config: Option<PathBuf>,
+}
+
+#[derive(Serialize)]
+struct CardReport<'a> {
+    name: &'a str,
+    /// The ID of the invitation. Its URL is only on the card.
+    id: &'a str,
+    /// -1 if the invitation never expires.
+    #[serde(rename = "TTL")]
+    ttl_s: i64,
+}
+
+impl Report for CardReport<'_> {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        let CardReport { name, id, ttl_s } = *self;
+        let ttl = time_left(ttl_s, "an unlimited time");
+        output
+            .line(format_args!("The card is ready for {name}. Invitation {id} is valid for {ttl}"));
+    }
 }
 
 /// Prepares the card. Returns false, and does nothing, without `--card`.
@@ -70,7 +90,8 @@ pub(super) async fn prepare(
         return Err(CliError::other(format!(
             "the cluster already has a board named {name}. Choose another name, or first run \
              `solder member remove {name}`"
-        )));
+        ))
+        .with_code(ErrorCode::AlreadyExists));
     }
     let invites = session.client.invites().await?.invites;
 
@@ -97,8 +118,7 @@ pub(super) async fn prepare(
 
     // A new invitation reports an unlimited TTL as 0, but a listed invitation as -1.
     let ttl_s = if invitation.ttl == 0 { -1 } else { invitation.ttl };
-    let ttl = time_left(ttl_s, "an unlimited time");
-    outln!("The card is ready for {name}. Invitation {} is valid for {ttl}", invitation.id);
+    session.printer().print(&CardReport { name, id: &invitation.id, ttl_s })?;
     errln!(
         "Eject the card and boot the board. If it does not join, read solder-status.txt on the card"
     );

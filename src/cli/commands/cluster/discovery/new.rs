@@ -1,11 +1,24 @@
 //! `discovery new`: gets a token from the discovery service and appends a locally generated secret.
 
 use clap::Args;
+use serde::Serialize;
 use solder_base::types::{hex, limits};
 use solder_client::client::{ClientError, Endpoint};
 use solder_node::board;
 
-use crate::{CliError, CliResult, Session, values};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, values};
+
+#[derive(Serialize)]
+struct DiscoveryReport {
+    url: String,
+    size: u8,
+}
+
+impl Report for DiscoveryReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(&self.url);
+    }
+}
 
 #[derive(Args)]
 pub(crate) struct DiscoveryNewArgs {
@@ -27,7 +40,8 @@ pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult
         return Err(CliError::other(
             "the server did not return a discovery URL. It may be an older version of Solder, or \
              a different program",
-        ));
+        )
+        .with_code(ErrorCode::Unsupported));
     };
 
     let mut warning = None;
@@ -40,9 +54,10 @@ pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult
 
     let DiscoveryUrl { host, token } = url;
     let secret = hex(board::random_secret());
-    outln!("http://{host}/{token}#{secret}");
+    let url = format!("http://{host}/{token}#{secret}");
+    session.printer().print(&DiscoveryReport { url, size: args.size })?;
     if let Some(warning) = warning {
-        errln!("warning: {warning}");
+        errln!("Warning: {warning}");
     }
 
     let size = args.size;

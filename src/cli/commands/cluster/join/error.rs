@@ -1,7 +1,7 @@
 //! Why `solder join` failed, and whether the board could join without its data.
 
-use crate::CliError;
 use crate::support::systemd::poll::WaitError;
+use crate::{CliError, ErrorCode};
 
 #[derive(Debug, derive_more::Display)]
 pub(super) enum JoinError {
@@ -20,6 +20,14 @@ pub(super) enum JoinError {
 }
 
 impl JoinError {
+    pub(super) fn code(&self) -> ErrorCode {
+        match self {
+            JoinError::DataConflict { .. } => ErrorCode::Rejected,
+            JoinError::Declined => ErrorCode::Interrupted,
+            JoinError::Failed(error) => error.code(),
+        }
+    }
+
     pub(super) fn foreign_data(details: &str) -> JoinError {
         let reason = format!("this board's data belongs to another cluster, {details}");
         JoinError::DataConflict { reason, reason_mentions_fresh: false }

@@ -15,6 +15,7 @@ mod error;
 mod wait;
 
 use clap::Args;
+use serde::Serialize;
 use solder_node::board;
 use solder_node::join::{Discovery, JoinUrl};
 use solder_server::config::Settings;
@@ -25,7 +26,7 @@ use self::wait::Joined;
 use crate::support::data_dir::{self, Replacement};
 use crate::support::prompt;
 use crate::support::systemd::Unit;
-use crate::{CliError, CliResult, Output, Status};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, Status};
 
 #[derive(Args)]
 pub(crate) struct JoinArgs {
@@ -45,7 +46,22 @@ pub(crate) struct JoinArgs {
     fresh: bool,
 }
 
-pub(crate) fn run(args: JoinArgs) -> CliResult {
+#[derive(Serialize)]
+struct JoinReport {
+    /// False if the board has started a new cluster, which waits for more boards.
+    joined: bool,
+    message: String,
+    /// The directory to which the board's previous data was moved.
+    old_data: Option<String>,
+}
+
+impl Report for JoinReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(&self.message);
+    }
+}
+
+pub(crate) fn run(args: JoinArgs, printer: Printer) -> CliResult {
     let url_arg = args.url.or(args.discovery);
     let replaces = args.replace;
     let Some(unit) = Unit::find() else {
@@ -60,17 +76,20 @@ pub(crate) fn run(args: JoinArgs) -> CliResult {
         return Err(CliError::other(
             "`mdns` does not identify a cluster. Run `solder invite` on a member, and use the URL \
              that it prints",
-        ));
+        )
+        .with_code(ErrorCode::InvalidInput));
     }
 
     let settings = files.write_discovery(&url, &parsed, replaces.as_deref())?;
     let mut backup = None;
     match join(&unit, &settings, args.fresh, &mut backup) {
-        Ok(Joined { message, replace_error }) => {
-            Output::new().line(&message);
+        Ok(Joined { message, is_forming, replace_error }) => {
             // `commit` deletes the backup, and returns `None`, if no client ever used that data.
-            if let Some(old) = backup.and_then(Replacement::commit) {
-                let old = old.display();
+            let old_data =
+                backup.and_then(Replacement::commit).map(|old| old.display().to_string());
+            let report = JoinReport { joined: !is_forming, message, old_data };
+            printer.print(&report)?;
+            if let Some(old) = &report.old_data {
                 errln!("This board's old data is in {old}. Delete it when you no longer need it");
             }
             // If only `--replace` has failed, the board is a member, so nothing is rolled back.
@@ -107,7 +126,7 @@ fn explain_failure(error: &JoinError, had_backup: bool) -> CliError {
         }
         _ => "The settings are unchanged",
     };
-    CliError::other(format!("{error}\n{outcome}"))
+    CliError::other(format!("{error}\n{outcome}")).with_code(error.code())
 }
 
 /// Restarts the service and waits for the join. With `is_fresh`, first moves the data to a backup.
@@ -159,4 +178,5 @@ fn no_service_error(replaces: Option<&str>) -> CliError {
              solder serve --discovery 'URL'{replace}"
         ),
     )
+    .with_code(ErrorCode::Unsupported)
 }

@@ -18,8 +18,16 @@ use crate::support::systemd::poll::{self, PollResult};
 pub(super) struct Joined {
     /// The success message.
     pub(super) message: String,
+    /// The board has started a new cluster, which waits for more boards.
+    pub(super) is_forming: bool,
     /// Set if `--replace` failed: why this board did not replace that member.
     pub(super) replace_error: Option<CliError>,
+}
+
+impl Joined {
+    fn new(message: String) -> Joined {
+        Joined { message, is_forming: false, replace_error: None }
+    }
 }
 
 /// A normal join has no leader for a moment. Advice to discard the board's data must not appear
@@ -72,7 +80,7 @@ async fn poll_status(
         Err(error) if needs_login(&error) => {
             let message = "This board is a member of the cluster. To list the members, run \
                  `solder --user NAME member list`";
-            let joined = Joined { message: message.to_owned(), replace_error: None };
+            let joined = Joined::new(message.to_owned());
             return Ok(PollResult::Done(Ok(joined)));
         }
         status => status?,
@@ -89,7 +97,7 @@ async fn poll_status(
     }
     if let Some(forming) = find(conditions::FORMING) {
         let message = format!("This board has started a new cluster, which is {forming}");
-        return Ok(PollResult::Done(Ok(Joined { message, replace_error: None })));
+        return Ok(PollResult::Done(Ok(Joined { is_forming: true, ..Joined::new(message) })));
     }
 
     // A local view is a member list that no leader has confirmed.
@@ -151,10 +159,10 @@ fn join_result(
         names.join(", ")
     );
 
-    let Some(name) = replaces else { return Joined { message, replace_error: None } };
+    let Some(name) = replaces else { return Joined::new(message) };
     if own_name == Some(name) {
         let note = not_replaced.map(|condition| format!("\n{condition}"));
-        return Joined { message: message + &note.unwrap_or_default(), replace_error: None };
+        return Joined::new(message + &note.unwrap_or_default());
     }
 
     let reason = not_replaced.map(Condition::to_string).unwrap_or_else(|| {
@@ -164,5 +172,5 @@ fn join_result(
              this board"
         )
     });
-    Joined { message, replace_error: Some(CliError::other(reason)) }
+    Joined { replace_error: Some(CliError::other(reason)), ..Joined::new(message) }
 }

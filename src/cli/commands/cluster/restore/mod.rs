@@ -25,6 +25,7 @@ use std::path::{Path, PathBuf};
 
 use async_signal::Signals;
 use clap::Args;
+use serde::Serialize;
 use solder_base::types::AuthState;
 use solder_client::client::Client;
 use solder_core::snapshot;
@@ -42,7 +43,7 @@ use self::service::{Readiness, poll_serving, require_root, roll_back};
 use super::snapshot::ca_copy;
 use crate::support::data_dir::{self, Owner, Replacement};
 use crate::support::systemd::{Unit, poll};
-use crate::{CliError, CliResult, child};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, child};
 
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
@@ -62,14 +63,15 @@ pub(crate) struct RestoreArgs {
     skip_hash_check: bool,
 }
 
-pub(crate) fn run(args: &RestoreArgs) -> CliResult {
+pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
     let file = &args.file;
     let Some(unit) = Unit::find() else {
         return Err(CliError::other(format!(
             "Solder does not run as a service here. To create a data directory from the snapshot, \
              run\n  solder snapshot restore '{}' --data-dir DIR",
             file.display()
-        )));
+        ))
+        .with_code(ErrorCode::Unsupported));
     };
     let settings = unit.settings()?;
     let dir = &settings.data_dir;
@@ -107,8 +109,7 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
     };
 
     let old = attempt.replacement.and_then(Replacement::commit);
-    restored.print(old.as_deref());
-    Ok(())
+    restored.print(old.as_deref(), printer)
 }
 
 struct RestoreAttempt<'a> {
@@ -279,10 +280,30 @@ struct RestoredBoard<'a> {
     has_unchosen_tokens: bool,
 }
 
+#[derive(Serialize)]
+struct RestoreReport {
+    keys: u64,
+    revision: i64,
+    awaits_quorum: bool,
+    /// The directory to which the board's previous data was moved.
+    old_data: Option<String>,
+}
+
+impl Report for RestoreReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        let RestoreReport { keys, revision, .. } = self;
+        output.line(format_args!("restored: {keys} keys, as of revision {revision}"));
+    }
+}
+
 impl RestoredBoard<'_> {
-    fn print(&self, old_data: Option<&Path>) {
-        let revision = self.outcome.backup.contents.head.revision.0;
-        outln!("restored: {} keys, as of revision {revision}", self.keys);
+    fn print(&self, old_data: Option<&Path>, printer: Printer) -> CliResult {
+        printer.print(&RestoreReport {
+            keys: self.keys,
+            revision: self.outcome.backup.contents.head.revision.0,
+            awaits_quorum: self.awaits_quorum,
+            old_data: old_data.map(|path| path.display().to_string()),
+        })?;
         if let Some(old_data) = old_data {
             errln!(
                 "The old data is in {}. Delete it when you no longer need it",
@@ -308,5 +329,6 @@ impl RestoredBoard<'_> {
                  restored"
             );
         }
+        Ok(())
     }
 }

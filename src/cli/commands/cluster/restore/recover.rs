@@ -14,6 +14,7 @@ use std::path::Path;
 
 use async_io::block_on;
 use clap::Args;
+use serde::Serialize;
 use solder_client::client::ClientError;
 use solder_client::rpc::conditions::CLUSTER_REPLACED;
 use solder_daemon::member_options;
@@ -28,7 +29,7 @@ use crate::support::data_dir::{self, Owner, Replacement};
 use crate::support::prompt;
 use crate::support::systemd::poll::{self, PollResult};
 use crate::support::systemd::{Restart, Unit};
-use crate::{CliError, CliResult, child};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, child};
 
 #[derive(Args)]
 pub(crate) struct RecoverArgs {
@@ -41,12 +42,25 @@ pub(crate) struct RecoverArgs {
     accesses: Option<String>,
 }
 
-pub(crate) fn run(args: &RecoverArgs) -> CliResult {
+#[derive(Serialize)]
+struct RecoverReport {
+    /// The backup of the data directory from before the recovery.
+    old_data: Option<String>,
+}
+
+impl Report for RecoverReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line("recovered: this board is now a one-board cluster and accepts writes");
+    }
+}
+
+pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
     let Some(unit) = Unit::find() else {
         return Err(CliError::other(
             "Solder does not run as a service here. Stop the server, and start it once with \
              --force-new-cluster",
-        ));
+        )
+        .with_code(ErrorCode::Unsupported));
     };
     let settings = unit.settings()?;
     let owner = require_root(&unit, &settings.data_dir, "recover")?;
@@ -58,7 +72,7 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
     // should join that cluster instead.
     let conditions = block_on(client.conditions()).unwrap_or_default();
     if let Some(replaced) = conditions.iter().find(|condition| condition.is(CLUSTER_REPLACED)) {
-        return Err(CliError::other(replaced));
+        return Err(CliError::other(replaced).with_code(ErrorCode::Rejected));
     }
 
     check_recoverable(&probe, args.yes)?;
@@ -84,9 +98,11 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
         Err(error) => return Err(roll_back(&unit, backup, error, "recovered")),
     };
 
-    outln!("recovered: this board is now a one-board cluster and accepts writes");
-    if let Some(old) = backup.and_then(Replacement::commit) {
-        errln!("A backup of the old data directory is in {}.", old.display());
+    let old_data = backup.and_then(Replacement::commit).map(|old| old.display().to_string());
+    let report = RecoverReport { old_data };
+    printer.print(&report)?;
+    if let Some(old) = &report.old_data {
+        errln!("A backup of the old data directory is in {old}.");
     }
     print_next_steps(&probe, &tokens, prober.has_ca_key, &settings.data_dir);
     Ok(())

@@ -12,7 +12,7 @@ use crate::support::data_dir::{Owner, Replacement};
 use crate::support::error::needs_login;
 use crate::support::systemd::Unit;
 use crate::support::systemd::poll::PollResult;
-use crate::{CliError, CliResult, store};
+use crate::{CliError, CliResult, ErrorCode, store};
 
 /// Checks that this user can replace the data directory, and returns the user and group of the
 /// service.
@@ -23,7 +23,8 @@ pub(super) fn require_root(unit: &Unit, dir: &Path, command: &str) -> CliResult<
         return Err(CliError::other(format!(
             "only root can replace {}. Run `sudo solder {command}`",
             dir.display()
-        )));
+        ))
+        .with_code(ErrorCode::PermissionDenied));
     }
 
     // The caller reads the current data, which an interrupted command may have left half moved.
@@ -79,5 +80,5 @@ pub(super) fn roll_back(
         Ok(()) => ". The data is unchanged".to_owned(),
         Err(rollback_error) => format!(", and the rollback failed: {rollback_error}"),
     };
-    CliError::other(format!("{error}\nNothing was {verb}{outcome}"))
+    CliError::other(format!("{error}\nNothing was {verb}{outcome}")).with_code(error.code())
 }

@@ -12,7 +12,7 @@ use solder_base::types::Bytes;
 use solder_client::rpc::{Event, WatchResponse};
 
 use crate::support::backoff::{Backoff, RERUN, jitter};
-use crate::{CliError, CliResult, Status, go, os_bytes};
+use crate::{CliError, CliResult, ErrorCode, error_format, go, os_bytes};
 
 /// The user's command, and its scheduled runs.
 pub(super) struct Hook {
@@ -141,9 +141,15 @@ impl Hook {
         let words: Vec<String> =
             self.command.iter().map(|word| go::quote(&os_bytes(word))).collect();
         let next = if on_failure == OnFailure::Retry { self.retry(run) } else { String::new() };
-        errln!("command [{}] error ({problem}){next}", words.join(" "));
+        let message = format!("command [{}] error ({problem}){next}", words.join(" "));
+        if !error_format::is_json() {
+            // As in etcdctl, this line has no prefix.
+            errln!("{message}");
+        }
 
-        if on_failure == OnFailure::Exit { Err(CliError::silent(Status::Error)) } else { Ok(()) }
+        let error =
+            CliError::other(message).with_code(ErrorCode::CommandFailed).json_only().print();
+        if on_failure == OnFailure::Exit { Err(error) } else { Ok(()) }
     }
 
     /// Schedules a retry unless too many are waiting. Returns a suffix for the error message.

@@ -121,7 +121,11 @@ async fn follow(
         // The channel stays open, because `Watches` keeps the sender for as long as this task runs.
         let progress = returning(progress_requests.recv(), Ok(None));
         match message.or(progress).await? {
-            Some(response) if response.canceled => return Ok(()),
+            Some(response) if response.canceled => {
+                // The other watches continue.
+                super::canceled_error(&response).json_only().print();
+                return Ok(());
+            }
             Some(_) => {}
             None => watcher.watch.request_progress(),
         }

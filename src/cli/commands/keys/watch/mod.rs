@@ -15,7 +15,10 @@ use solder_client::client::{ClientError, ErrorKind, Watch};
 use solder_client::rpc::{WatchCreateRequest, WatchResponse};
 
 use self::hook::{Hook, OnFailure};
-use crate::{CliError, CliResult, Response, Session, Status, go, os_bytes, store, values};
+use crate::{
+    CliError, CliResult, ErrorCode, Response, Session, Status, error_format, go, os_bytes,
+    print_aside, store, values,
+};
 
 /// The arguments that an interactive line also accepts.
 #[derive(Args, Clone)]
@@ -108,8 +111,8 @@ pub(crate) async fn run(args: WatchArgs, session: &Session) -> CliResult {
     }
 }
 
-/// Builds the error for a canceled watch. The server's reason is already printed. The advice is
-/// added here, because a watch stream has no field for it.
+/// Builds the error for a canceled watch. In text, the server's reason is already printed. The
+/// advice is added here, because a watch stream has no field for it.
 fn canceled_error(response: &WatchResponse) -> CliError {
     let advice = match ErrorKind::of_cancel_reason(&response.cancel_reason) {
         ErrorKind::Auth(AuthError::UserNameEmpty) => {
@@ -120,7 +123,24 @@ fn canceled_error(response: &WatchResponse) -> CliError {
         }
         _ => "",
     };
-    CliError::new(Status::Interrupted, format!("watch is canceled by the server{advice}"))
+    let reason = if error_format::is_json() {
+        format!(" ({})", cancel_reason(response))
+    } else {
+        String::new()
+    };
+
+    CliError::new(Status::Interrupted, format!("watch is canceled by the server{reason}{advice}"))
+        .with_code(cancel_code(response))
+}
+
+fn cancel_code(response: &WatchResponse) -> ErrorCode {
+    // Without a reason, the revision is compacted or does not exist yet.
+    if response.compact_revision != 0 || response.cancel_reason.is_empty() {
+        return ErrorCode::OutOfRange;
+    }
+
+    let kind = ErrorKind::of_message(&response.cancel_reason);
+    ErrorCode::of_kind(kind).unwrap_or(ErrorCode::Interrupted)
 }
 
 /// The default range to watch, from `SOLDER_WATCH_KEY` and `SOLDER_WATCH_RANGE_END`, or `ETCDCTL_*`
@@ -228,11 +248,14 @@ impl Watcher<'_> {
 
 fn print(response: &WatchResponse, session: &Session) -> CliResult {
     if response.canceled {
-        errln!("watch was canceled ({})", cancel_reason(response));
+        // In JSON, the reason is part of the error.
+        if !error_format::is_json() {
+            errln!("watch was canceled ({})", cancel_reason(response));
+        }
     } else if response.created {
         return Ok(());
     } else if response.events.is_empty() {
-        outln!("progress notify: {}", store::revision_of(&response.header));
+        print_aside(format_args!("progress notify: {}", store::revision_of(&response.header)));
     }
     session.print(&Response::Watch(response))
 }

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use std::{env, io};
 
 use rustix::process::geteuid;
+use serde::Serialize;
 use solder_base::logging::hide_secrets;
 use solder_daemon::reload::{Request, Response};
 use solder_daemon::signals;
@@ -30,7 +31,7 @@ use self::connection::{Connection, ConnectionError};
 use crate::support::systemd::Unit;
 use crate::support::systemd::config_copy::{self, ConfigCopy, PersistError, RUNTIME_FILE};
 use crate::support::systemd::reload::{Outcome, reload_with_summary};
-use crate::{CliError, CliResult};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
 
 /// systemd kills this command after 90 s, without an explanation.
 const TIME_LIMIT: Duration = Duration::from_secs(80);
@@ -57,36 +58,50 @@ enum ReloadError {
     UnexpectedResponse,
 }
 
-pub(crate) fn run() -> CliResult {
-    if config_copy::own_invocation().is_some() {
-        run_in_service().map_err(CliError::daemon)
-    } else {
-        ask_systemd()
+#[derive(Serialize)]
+struct ReloadReport {
+    /// What has changed. `None` if the unit reloads the server with a signal.
+    summary: Option<String>,
+}
+
+impl Report for ReloadReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        if let Some(summary) = &self.summary {
+            output.line(summary);
+        }
     }
 }
 
-fn ask_systemd() -> CliResult {
+pub(crate) fn run(printer: Printer) -> CliResult {
+    if config_copy::own_invocation().is_some() {
+        run_in_service(printer).map_err(CliError::daemon)
+    } else {
+        ask_systemd(printer)
+    }
+}
+
+fn ask_systemd(printer: Printer) -> CliResult {
     // A copy of the unit under another name must not reload `solder.service` in its place.
     let is_in_other_unit = env::var_os("MAINPID").is_some();
     if is_in_other_unit || Unit::find().is_none() {
         return Err(CliError::other(
             "this command reloads only solder.service. To reload another server, send it SIGHUP",
-        ));
+        )
+        .with_code(ErrorCode::Unsupported));
     }
     if !geteuid().is_root() {
-        return Err(CliError::other("only root can reload the service. Run `sudo solder reload`"));
+        return Err(CliError::other("only root can reload the service. Run `sudo solder reload`")
+            .with_code(ErrorCode::PermissionDenied));
     }
 
-    if let Some(summary) = reload_with_summary()? {
-        outln!("{summary}");
-    }
+    printer.print(&ReloadReport { summary: reload_with_summary()? })?;
 
     // The reload has succeeded, even if the files have become invalid since.
     let _ = super::check_config::warn_of_missing_hardware();
     Ok(())
 }
 
-fn run_in_service() -> CliResult {
+fn run_in_service(printer: Printer) -> CliResult {
     // `systemctl kill --signal HUP` signals every process of the unit. Only the server acts on it.
     signals::remember_hangups();
 
@@ -99,7 +114,7 @@ fn run_in_service() -> CliResult {
     }
 
     match outcome {
-        Outcome::Applied(summary) => crate::print_line(summary),
+        Outcome::Applied(summary) => printer.print(&ReloadReport { summary: Some(summary) }),
         Outcome::Failed(message) => Err(CliError::other(message)),
     }
 }

@@ -30,12 +30,13 @@ use async_io::Timer;
 use async_signal::Signals;
 use clap::Args;
 use futures_lite::{StreamExt as _, future};
+use serde::Serialize;
 use smol::channel::{Receiver, Sender, bounded};
 use solder_base::signal::{Job, finished, returning, within};
 
 use self::layout::{DemoLayout, member_name};
 use self::member::{MemberProcess, OutputLine};
-use crate::{CliError, CliResult, child, values};
+use crate::{CliError, CliResult, Printer, child, values};
 
 #[derive(Args)]
 pub(crate) struct DemoArgs {
@@ -63,12 +64,12 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The ANSI codes for the members' names: green, yellow, blue, magenta and cyan. Red is for errors.
 const MEMBER_COLOURS: [u8; 5] = [32, 33, 34, 35, 36];
 
-pub(crate) fn run(args: DemoArgs) -> CliResult {
+pub(crate) fn run(args: DemoArgs, printer: Printer) -> CliResult {
     let layout = DemoLayout::create(args.dir, usize::from(args.size))?;
     // Installed before any process is started.
     let signals = child::stop_signals()?;
 
-    let mut cluster = DemoCluster::new(args.verbose);
+    let mut cluster = DemoCluster::new(args.verbose, printer);
     for index in 0..layout.members() {
         cluster.members.push(MemberProcess::start(&layout, index, &cluster.sender)?);
     }
@@ -84,6 +85,7 @@ struct DemoCluster {
     lines: Receiver<OutputLine>,
     /// Passed to restarted members for their output.
     sender: Sender<OutputLine>,
+    printer: Printer,
     use_colours: bool,
     is_verbose: bool,
     /// How many members have reported that they serve.
@@ -104,14 +106,27 @@ enum DemoEvent {
     Timeout,
 }
 
+/// What the demo prints, as it appears in JSON.
+#[derive(Serialize)]
+#[serde(tag = "event", rename_all = "kebab-case")]
+enum DemoReport<'a> {
+    /// All members serve clients.
+    Ready { endpoints: Vec<String>, web_ui: String, directory: String, pids: &'a [u32] },
+    /// A line of a member's log.
+    Log { member: &'a str, text: &'a str },
+    /// A message from the demo process.
+    Message { text: &'a str },
+}
+
 impl DemoCluster {
-    fn new(is_verbose: bool) -> DemoCluster {
+    fn new(is_verbose: bool, printer: Printer) -> DemoCluster {
         let (sender, lines) = bounded(LINES_MAX);
         let colours_allowed = env::var_os("NO_COLOR").unwrap_or_default().is_empty();
         DemoCluster {
             members: Vec::new(),
             lines,
             sender,
+            printer,
             use_colours: io::stdout().is_terminal() && colours_allowed,
             is_verbose,
             serving: 0,
@@ -237,7 +252,13 @@ impl DemoCluster {
         }
 
         let pids: Vec<u32> = self.members.iter().filter_map(MemberProcess::pid).collect();
-        self.announce(&welcome::text(layout, &pids))
+        let ready = DemoReport::Ready {
+            endpoints: (0..members).map(|index| layout.client_url(index)).collect(),
+            web_ui: layout.web_ui_url(),
+            directory: layout.dir.display().to_string(),
+            pids: &pids,
+        };
+        self.write(&ready, self.with_own_prefix(&welcome::text(layout, &pids)))
     }
 
     /// Reports the members that have exited since the last call.
@@ -270,22 +291,29 @@ impl DemoCluster {
         }
 
         let name = member_name(line.member);
-        let mut out = io::stdout().lock();
-        if self.use_colours {
+        let text = if self.use_colours {
             let colour = MEMBER_COLOURS[line.member % MEMBER_COLOURS.len()];
-            writeln!(out, "\x1b[{colour}m{name}\x1b[0m | {}", line.text)
+            format!("\x1b[{colour}m{name}\x1b[0m | {}\n", line.text)
         } else {
-            writeln!(out, "{name} | {}", line.text)
-        }
+            format!("{name} | {}\n", line.text)
+        };
+        self.write(&DemoReport::Log { member: &name, text: &line.text }, text)
     }
 
     /// Prints a message from the demo process, as opposed to a member.
     fn announce(&self, text: &str) -> io::Result<()> {
-        let mut out = io::stdout().lock();
+        self.write(&DemoReport::Message { text }, self.with_own_prefix(text))
+    }
+
+    /// Sets the lines of the demo process apart from the members' logs, if those are shown.
+    fn with_own_prefix(&self, text: &str) -> String {
         let prefix = if self.is_verbose { "-- | " } else { "" };
-        for line in text.lines() {
-            writeln!(out, "{prefix}{line}")?;
-        }
+        text.lines().flat_map(|line| [prefix, line, "\n"]).collect()
+    }
+
+    fn write(&self, report: &DemoReport<'_>, text: String) -> io::Result<()> {
+        let mut out = io::stdout().lock();
+        out.write_all(self.printer.render(report, text)?.as_bytes())?;
         out.flush()
     }
 

@@ -29,6 +29,7 @@ mod leases;
 mod order;
 mod preflight;
 mod remote;
+mod report;
 mod route;
 mod topology;
 mod writer;
@@ -49,11 +50,12 @@ use self::compare::compare;
 use self::follow::{FollowOutcome, follow, is_unchanged};
 use self::preflight::{ExistingKeys, Start};
 use self::remote::Remote;
+use self::report::{MirrorEvent, MirrorReport};
 use self::route::{MirrorError, MirrorResult, OnSide, Route, Side};
 use self::writer::{BatchWriter, Counts};
 use crate::support::backoff::{Backoff, RECONNECT};
 use crate::support::problem::ProblemReporter;
-use crate::{CliError, CliResult, Session, child, go, os_bytes};
+use crate::{CliError, CliResult, ErrorCode, Printer, Session, child, go, os_bytes};
 
 /// The attempt limit for `--once`. The backoff delays add up to about half a minute.
 const ATTEMPTS_MAX: u32 = 15;
@@ -119,6 +121,7 @@ struct Mirror<'a> {
     has_synced: Cell<bool>,
     counts: Cell<Counts>,
     problem: ProblemReporter,
+    printer: Printer,
 }
 
 pub(crate) async fn run(args: MirrorArgs, session: &Session) -> CliResult {
@@ -127,6 +130,7 @@ pub(crate) async fn run(args: MirrorArgs, session: &Session) -> CliResult {
     let task_name = format!("mirror {} {}", remote.name(), prefix.escape_ascii());
     let mirror = Mirror {
         problem: ProblemReporter::new(&task_name),
+        printer: session.printer(),
         args: &args,
         local: session.client.options(),
         remote,
@@ -183,7 +187,8 @@ impl Mirror<'_> {
                 Ok(())
             }
             MirrorError::Conflict if is_last => {
-                Err(CliError::other("another mirror is writing the same keys. Stop it first"))
+                Err(CliError::other("another mirror is writing the same keys. Stop it first")
+                    .with_code(ErrorCode::Rejected))
             }
             MirrorError::Conflict => Ok(()),
         }
@@ -238,9 +243,8 @@ impl Mirror<'_> {
                 self.counts.set(Counts::default());
                 compare(route, writer).await?;
 
-                let keys = describe_keys(&route.prefix);
-                let revision = writer.checkpoint.revision;
-                errln!("compared {keys} at revision {revision}: {}", self.counts.get());
+                let compared = MirrorEvent::Compared(self.counts.get());
+                self.report(compared, route, writer.checkpoint.revision);
             }
 
             let on_synced = |revision| self.report_synced(route, revision);
@@ -255,10 +259,7 @@ impl Mirror<'_> {
         let had_problem = self.problem.clear();
 
         if had_problem || !self.has_synced.get() {
-            let keys = describe_keys(&route.prefix);
-            let source = &route.source.name;
-            let target = &route.target.name;
-            errln!("mirroring {keys} from {source} to {target}: at revision {revision}");
+            self.report(MirrorEvent::Synced, route, revision);
         }
         self.has_synced.set(true);
     }
@@ -279,7 +280,8 @@ impl Mirror<'_> {
         let is_current = is_unchanged(route, revision, 0).await?;
         let leases = writer.finish_leases().await?;
 
-        self.print_summary(route, revision, leases);
+        let copied = MirrorEvent::Copied { counts: self.counts.get(), leases, current: is_current };
+        self.report(copied, route, revision);
         if !is_current {
             errln!(
                 "Warning: {} has changed since that revision. \
@@ -290,15 +292,9 @@ impl Mirror<'_> {
         Ok(())
     }
 
-    fn print_summary(&self, route: &Route, revision: i64, leases: usize) {
-        let keys = describe_keys(&route.prefix);
-        let source = &route.source.name;
-        let counts = self.counts.get();
-        let leases = match leases {
-            0 => String::new(),
-            1 => ", 1 lease copied".to_owned(),
-            _ => format!(", {leases} leases copied"),
-        };
-        outln!("copied {keys} as of revision {revision} of {source}: {counts}{leases}");
+    fn report(&self, event: MirrorEvent, route: &Route, revision: i64) {
+        if let Err(error) = self.printer.print(&MirrorReport::new(event, route, revision)) {
+            error.print();
+        }
     }
 }

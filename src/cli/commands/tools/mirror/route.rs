@@ -11,7 +11,7 @@ use solder_client::client::{Client, ClientError, ErrorKind, Options};
 use solder_client::rpc::{RangeRequest, ResponseHeader};
 
 use super::remote;
-use crate::{CliError, store};
+use crate::{CliError, ErrorCode, store};
 
 /// The maximum size of a response. A larger page of keys is read again in smaller pages. A watch
 /// message can have 2 MiB, and several times that as JSON.
@@ -30,11 +30,11 @@ pub(super) enum MirrorError {
 
 impl MirrorError {
     pub(super) fn retry(message: String) -> MirrorError {
-        MirrorError::Retry(CliError::other(message))
+        MirrorError::Retry(CliError::other(message).with_code(ErrorCode::Unavailable))
     }
 
     pub(super) fn fatal(message: String) -> MirrorError {
-        MirrorError::Fatal(CliError::other(message))
+        MirrorError::Fatal(CliError::other(message).with_code(ErrorCode::Rejected))
     }
 }
 

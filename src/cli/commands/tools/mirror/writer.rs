@@ -37,7 +37,7 @@ pub(super) fn fits_transaction(changes: usize, bytes: usize) -> bool {
 }
 
 /// How many keys the mirror has changed at the target.
-#[derive(Clone, Copy, Default, derive_more::Display)]
+#[derive(Clone, Copy, Default, derive_more::Display, serde::Serialize)]
 #[display("{written} written, {deleted} deleted")]
 pub(super) struct Counts {
     written: usize,

@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use solder_base::types::{Bytes, KeyRange};
 
 use super::keys::{Attempts, KeyKind, QUEUES, Queue, UNMOVABLE, WORKER_LOST};
-use crate::{CliResult, Format, Output, Session, store};
+use crate::{CliResult, Format, Output, Report, Session, store};
 
 /// The number of characters shown of a job's value. `solder get` shows the whole value.
 const PREVIEW_CHARS: usize = 60;
@@ -33,8 +34,7 @@ pub(super) async fn queues(session: &Session) -> CliResult {
         [json!(name), json!(waiting), json!(taken), json!(failed), json!(workers)]
     });
 
-    print(["queue", "waiting", "taken", "failed", "idle_takers"], rows, session);
-    Ok(())
+    print(["queue", "waiting", "taken", "failed", "idle_takers"], rows, session)
 }
 
 /// Counts the keys of all queues, by the name of the queue.
@@ -99,11 +99,10 @@ pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> CliResult {
 
     jobs.sort_by_key(|job| (job.has_failed_key, job.create_revision));
     let rows = jobs.into_iter().map(ListedJob::into_row);
-    print(["id", "state", "tries", "taker", "value", "error"], rows, session);
-    Ok(())
+    print(["id", "state", "tries", "taker", "value", "error"], rows, session)
 }
 
-#[derive(PartialEq, serde::Serialize)]
+#[derive(PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum JobState {
     Waiting,
@@ -160,27 +159,38 @@ fn preview(value: &[u8]) -> String {
     }
 }
 
-/// Prints the rows as a JSON array of objects with these fields, or as a table.
+/// An array of objects with these fields in JSON, and a table in text.
+struct Listing<const N: usize> {
+    fields: [&'static str; N],
+    rows: Vec<[Value; N]>,
+}
+
+impl<const N: usize> Serialize for Listing<N> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let object = |row: &[Value; N]| self.fields.into_iter().zip(row.clone()).collect::<Value>();
+        serializer.collect_seq(self.rows.iter().map(object))
+    }
+}
+
+impl<const N: usize> Report for Listing<N> {
+    fn write_text(&self, output: &mut Output, format: Format) {
+        let mut table = vec![self.fields.map(column_heading)];
+        for row in &self.rows {
+            table.push(row.each_ref().map(cell_text));
+        }
+        output.list(&table, format);
+    }
+}
+
 fn print<const N: usize>(
-    fields: [&str; N],
+    fields: [&'static str; N],
     rows: impl Iterator<Item = [Value; N]>,
     session: &Session,
-) {
-    let mut output = Output::new();
-    if session.style.format == Format::Json {
-        let objects = rows.map(|row| fields.into_iter().zip(row).collect::<Value>());
-        output.line(Value::Array(objects.collect()));
-        return;
-    }
-
-    let mut table = vec![fields.map(column_heading)];
-    for row in rows {
-        table.push(row.map(cell_text));
-    }
-
-    let is_empty = table.len() == 1;
-    session.hint_if(is_empty, "There are no jobs. To add one, run `solder queue add QUEUE VALUE`");
-    output.list(&table, session.style.format);
+) -> CliResult {
+    let listing = Listing { fields, rows: rows.collect() };
+    let hint = "There are no jobs. To add one, run `solder queue add QUEUE VALUE`";
+    session.hint_if(listing.rows.is_empty(), hint);
+    session.printer().print(&listing)
 }
 
 /// The JSON fields call a worker a `taker`, and scripts depend on those names.
@@ -188,7 +198,7 @@ fn column_heading(field: &str) -> String {
     field.to_uppercase().replace('_', " ").replace("TAKER", "WORKER")
 }
 
-fn cell_text(value: Value) -> String {
+fn cell_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.replace(char::is_control, " "),
         other => other.to_string(),

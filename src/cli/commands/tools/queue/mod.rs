@@ -12,12 +12,15 @@ use std::ffi::OsString;
 use std::io;
 
 use clap::Subcommand;
+use serde::Serialize;
 use solder_base::types::{KeyRange, hex};
 use solder_node::board::random_secret;
 
 use self::keys::{KeyKind, Queue, QueueName};
 use crate::commands::keys::put;
-use crate::{CliError, CliResult, Session, os_bytes, print_line, store};
+use crate::{
+    CliError, CliResult, ErrorCode, Format, Output, Printer, Report, Session, os_bytes, store,
+};
 
 /// Limits the size of a job. The transaction that moves a failed job must fit in one request, with
 /// its other keys.
@@ -57,15 +60,27 @@ pub(crate) enum QueueCommand {
 pub(crate) async fn run(command: QueueCommand, session: &Session) -> CliResult {
     let queue = |name: QueueName| Queue { client: &session.client, name: name.0 };
     match command {
-        QueueCommand::Put { name, value } => add(&queue(name), value).await,
+        QueueCommand::Put { name, value } => add(&queue(name), value, session.printer()).await,
         QueueCommand::Take(args) => take::run(&queue(args.name.clone()), &args, session).await,
         QueueCommand::List { name: Some(name) } => list::jobs(&queue(name), session).await,
         QueueCommand::List { name: None } => list::queues(session).await,
-        QueueCommand::Retry { name, id } => retry(&queue(name), id).await,
+        QueueCommand::Retry { name, id } => retry(&queue(name), id, session.printer()).await,
     }
 }
 
-async fn add(queue: &Queue<'_>, value: Option<OsString>) -> CliResult {
+#[derive(Serialize)]
+struct JobAdded<'a> {
+    queue: &'a str,
+    id: String,
+}
+
+impl Report for JobAdded<'_> {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(&self.id);
+    }
+}
+
+async fn add(queue: &Queue<'_>, value: Option<OsString>, printer: Printer) -> CliResult {
     let value = match value {
         Some(value) => os_bytes(&value),
         None => put::read_value(&mut io::stdin())?,
@@ -73,25 +88,42 @@ async fn add(queue: &Queue<'_>, value: Option<OsString>) -> CliResult {
     if value.len() > JOB_BYTES_MAX {
         return Err(CliError::other(
             "the job is larger than 1 MiB. Store the data elsewhere, and put its name in the queue",
-        ));
+        )
+        .with_code(ErrorCode::InvalidInput));
     }
 
     let id = hex(&random_secret()[..JOB_ID_BYTES]);
     let key = queue.key(KeyKind::Jobs, id.as_bytes());
     queue.client.put(&store::put_request(key, value)).await?;
-    print_line(id)
+    printer.print(&JobAdded { queue: &queue.name, id })
 }
 
-async fn retry(queue: &Queue<'_>, id: Option<String>) -> CliResult {
+#[derive(Serialize)]
+struct JobsRetried<'a> {
+    queue: &'a str,
+    retried: usize,
+}
+
+impl Report for JobsRetried<'_> {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        let queue = self.queue;
+        match self.retried {
+            1 => output.line(format_args!("1 job is back in {queue}")),
+            count => output.line(format_args!("{count} jobs are back in {queue}")),
+        }
+    }
+}
+
+async fn retry(queue: &Queue<'_>, id: Option<String>, printer: Printer) -> CliResult {
     let name = &queue.name;
     let count = requeue_failed(queue, id.as_deref()).await?;
 
     match (count, id) {
         (0, Some(id)) => Err(CliError::other(format!(
             "{id} is not a failed job of {name}. Run `solder queue list {name}` to see the jobs"
-        ))),
-        (1, _) => print_line(format!("1 job is back in {name}")),
-        _ => print_line(format!("{count} jobs are back in {name}")),
+        ))
+        .with_code(ErrorCode::NotFound)),
+        _ => printer.print(&JobsRetried { queue: name, retried: count }),
     }
 }
 

@@ -25,10 +25,11 @@ use solder_base::signal::{Signal, sleep_until};
 use solder_base::types::Bytes;
 use solder_client::client::{ClientError, Turn};
 
+use super::job::JobReport;
 use super::job::{Job, NextJob};
 use super::keys::{KeyKind, QUEUES, Queue, QueueName, WORKER_LOST};
 use crate::support::backoff::RECONNECT;
-use crate::{CliError, CliResult, ErrorCode, Output, Session, child, go, store, values};
+use crate::{CliError, CliResult, ErrorCode, Session, child, go, store, values};
 
 /// Linux limits an environment variable, including its name, to 128 KiB.
 const VARIABLE_BYTES_MAX: usize = 100_000;
@@ -368,8 +369,8 @@ impl Worker<'_> {
     /// Runs the command for the job, or prints the job if there is no command.
     async fn execute(&self, job: &Job, lease: &LeaseState) -> Result<(), WorkerError> {
         if self.args.command.is_empty() {
-            Output::new().bytes(&self.session.style.line(&job.stored.value));
-            return Ok(());
+            let report = JobReport::new(&self.queue.name, job, self.session.style);
+            return self.session.printer().print(&report).map_err(WorkerError::Fatal);
         }
 
         let cannot_run = |error: io::Error| {

@@ -14,7 +14,7 @@ use async_io::Timer;
 
 use super::locked_file::LockedFile;
 use super::{ReloadArgs, quote, shell};
-use crate::{CliError, CliResult, go};
+use crate::{CliError, CliResult, ErrorCode, go};
 
 /// How often to try again to lock a directory that another process has locked.
 const LOCK_POLL: Duration = Duration::from_millis(50);
@@ -92,7 +92,8 @@ impl OutputFile {
         let Some(text) = new_text else {
             if let Err(reason) = self.finish_reload(&locked).await {
                 let path = self.path.display();
-                return Err(CliError::other(format!("{path} was not reloaded: {reason}")));
+                return Err(CliError::other(format!("{path} was not reloaded: {reason}"))
+                    .with_code(ErrorCode::CommandFailed));
             }
             return Ok(false);
         };
@@ -121,7 +122,7 @@ impl OutputFile {
         if self.finish_reload(locked).await.is_err() {
             message.push_str(". The reload also failed with the old file");
         }
-        CliError::other(message)
+        CliError::other(message).with_code(reason.code())
     }
 
     /// Replaces, checks and reloads the file. Sets `needs_reload` just before the reload, from
@@ -196,6 +197,7 @@ impl OutputFile {
 
         let path = self.path.display();
         CliError::other(format!("cannot write {path}: {}{advice}", go::reason(error)))
+            .with_code(ErrorCode::of_io(error))
     }
 }
 

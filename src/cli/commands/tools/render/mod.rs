@@ -31,13 +31,14 @@ use async_io::Timer;
 use clap::Args;
 use futures_lite::future::or;
 use sd_notify::NotifyState;
+use serde::Serialize;
 
 use self::file::OutputFile;
 use self::render_loop::RenderLoop;
 use self::template::Template;
 use crate::support::backoff::jitter;
 use crate::support::problem::ProblemReporter;
-use crate::{CliError, CliResult, Output, Session, child, values};
+use crate::{CliError, CliResult, Format, Output, Printer, Report, Session, child, values};
 
 /// Limits the wait for the boot to finish, so that a unit that never becomes ready cannot block the
 /// file forever.
@@ -87,6 +88,31 @@ struct ReloadArgs {
     time_limit: Duration,
 }
 
+/// The file is up to date.
+#[derive(Serialize)]
+struct RenderReport {
+    file: String,
+    /// False if the file already had the text.
+    written: bool,
+    revision: i64,
+    #[serde(skip)]
+    message: String,
+}
+
+impl RenderReport {
+    fn new(target: &OutputFile, written: bool, revision: i64) -> RenderReport {
+        let message = target.success_message(written, revision);
+        RenderReport { file: target.path.display().to_string(), written, revision, message }
+    }
+}
+
+impl Report for RenderReport {
+    /// For people, this is a log message, so it goes to standard error.
+    fn write_text(&self, _: &mut Output, _: Format) {
+        errln!("{}", self.message);
+    }
+}
+
 /// Prints the text if the file is `-`, writes the file once with `--once`, and otherwise runs
 /// `RenderLoop`.
 pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
@@ -114,7 +140,7 @@ pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
 
     if once {
         Timer::after(jitter(splay)).await;
-        return write_once(&template, &target).await;
+        return write_once(&template, &target, session.printer()).await;
     }
     if checks_after_swap {
         // A program that starts while a bad file is being checked would fail and stay down.
@@ -123,7 +149,7 @@ pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
 
     // `publish` keeps the loop's current error in a key, for `solder status`. It never returns.
     let problem = ProblemReporter::new(&format!("render {}", target.path.display()));
-    let mut render_loop = RenderLoop::new(template, target, splay, &problem);
+    let mut render_loop = RenderLoop::new(template, target, splay, &problem, session.printer());
     or(render_loop.run(), problem.publish(client)).await
 }
 
@@ -141,7 +167,7 @@ async fn print_once(template: &Template<'_>) -> CliResult {
     Ok(())
 }
 
-async fn write_once(template: &Template<'_>, target: &OutputFile) -> CliResult {
+async fn write_once(template: &Template<'_>, target: &OutputFile, printer: Printer) -> CliResult {
     let rendered = template.render().await;
     rendered.reads.print_warnings(&BTreeSet::new());
 
@@ -156,8 +182,7 @@ async fn write_once(template: &Template<'_>, target: &OutputFile) -> CliResult {
     text?;
     let is_written = installed?;
 
-    errln!("{}", target.success_message(is_written, revision));
-    Ok(())
+    printer.print(&RenderReport::new(target, is_written, revision))
 }
 
 /// Waits for the boot to finish, if systemd has started this process.

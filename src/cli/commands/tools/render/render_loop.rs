@@ -16,13 +16,14 @@ use futures_lite::future::or;
 use solder_base::signal::{returning, sleep_until};
 use solder_client::client::{Client, ClientError};
 
+use super::RenderReport;
 use super::file::OutputFile;
 use super::reader::ReadSet;
 use super::template::{Rendered, Template};
 use crate::store::{self, ChangeStream};
 use crate::support::backoff::{Backoff, RECONNECT, RERUN, jitter};
 use crate::support::problem::ProblemReporter;
-use crate::{CliResult, child};
+use crate::{CliResult, Printer, child};
 
 /// Debounce time. Changes that are closer together than this are combined, for at most
 /// `DEBOUNCE_MAX`.
@@ -48,6 +49,7 @@ pub(super) struct RenderLoop<'a> {
     /// The longest random delay after a key has changed.
     splay: Option<Duration>,
     problem: &'a ProblemReporter,
+    printer: Printer,
     read_backoff: Backoff,
     failed: Option<FailedInstall>,
     has_succeeded: bool,
@@ -67,12 +69,14 @@ impl<'a> RenderLoop<'a> {
         target: OutputFile,
         splay: Option<Duration>,
         problem: &'a ProblemReporter,
+        printer: Printer,
     ) -> RenderLoop<'a> {
         RenderLoop {
             template,
             target,
             splay,
             problem,
+            printer,
             read_backoff: RECONNECT,
             failed: None,
             has_succeeded: false,
@@ -170,7 +174,10 @@ impl<'a> RenderLoop<'a> {
     fn report_success(&mut self, is_written: bool, revision: i64) {
         let had_problem = self.problem.clear();
         if had_problem || !self.has_succeeded || is_written {
-            errln!("{}", self.target.success_message(is_written, revision));
+            let report = RenderReport::new(&self.target, is_written, revision);
+            if let Err(error) = self.printer.print(&report) {
+                error.print();
+            }
         }
         self.has_succeeded = true;
     }

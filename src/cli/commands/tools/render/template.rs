@@ -16,7 +16,7 @@ use super::functions::RenderContext;
 use super::lines::Violation;
 use super::reader::{KeyReader, ReadSet};
 use super::{line_filters, missing};
-use crate::{CliError, CliResult, go};
+use crate::{CliError, CliResult, ErrorCode, go};
 
 /// The step limit of the template engine. It allows a hundred thousand lines, and takes seconds on
 /// the smallest board.
@@ -79,14 +79,18 @@ fn render_blocking(path: &Path, is_strict: bool, client: Client) -> Rendered {
         text = Err(CliError::other(error));
     }
 
-    let text = text.map_err(|error| CliError::other(format!("{}: {error}", path.display())));
+    let text = text.map_err(|error| {
+        let code = reads.error.as_ref().map_or(error.code(), ErrorCode::of_request);
+        CliError::other(format!("{}: {error}", path.display())).with_code(code)
+    });
     Rendered { text, reads }
 }
 
 /// Removes the byte order mark and the CRLF line endings of Windows editors, which most programs
 /// would reject.
 fn read_source(path: &Path) -> CliResult<String> {
-    let bytes = fs::read(path).map_err(|error| CliError::other(go::reason(&error)))?;
+    let bytes = fs::read(path)
+        .map_err(|error| CliError::other(go::reason(&error)).with_code(ErrorCode::of_io(&error)))?;
     match str::from_utf8(&bytes) {
         Ok(text) if !text.contains('\0') => {
             Ok(text.trim_start_matches(BYTE_ORDER_MARK).replace("\r\n", "\n"))
@@ -169,6 +173,7 @@ fn explain_violation(violation: Violation, context: &RenderContext) -> CliError 
         "{origin} contains a line break or NUL {problem}. Correct the key, or use a filter such \
          as {filters}"
     ))
+    .with_code(ErrorCode::InvalidInput)
 }
 
 /// Whether an undefined value caused the error. For an operator or a filter, the template engine
@@ -187,7 +192,7 @@ fn explain(error: &Error, template: &str, missing_keys: &[String]) -> CliError {
     let location = error_location(error, template).unwrap_or_default();
     let reason = error_reason(error);
     let advice = error_advice(error, template, missing_keys);
-    CliError::other(format!("{location}{reason}{advice}"))
+    CliError::other(format!("{location}{reason}{advice}")).with_code(ErrorCode::InvalidInput)
 }
 
 fn error_location(error: &Error, template: &str) -> Option<String> {

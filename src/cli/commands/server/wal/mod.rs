@@ -3,6 +3,8 @@
 //! `dump` and `verify` only read, and are safe while the server runs. `salvage` needs exclusive
 //! access.
 
+mod report;
+
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,7 +15,8 @@ use solder_base::system::sync_directory;
 use solder_core::store::FileLock;
 use solder_core::wal::{Inspector, SalvagePlan, Slot, WalDirectory, WalError, WalItem, WalSummary};
 
-use crate::{CliError, CliResult, Output};
+use self::report::{ItemReport, SalvageEvent, SummaryReport};
+use crate::{CliError, CliResult, ErrorCode, Output, Printer};
 
 /// How long to wait for a running server to finish writing a batch.
 const WRITER_WAIT: Duration = Duration::from_millis(50);
@@ -46,11 +49,13 @@ pub(crate) enum WalCommand {
     },
 }
 
-pub(crate) fn run(command: WalCommand) -> CliResult {
+pub(crate) fn run(command: WalCommand, printer: Printer) -> CliResult {
     match command {
-        WalCommand::Dump { directory } => dump(&WalPaths::new(&directory)),
-        WalCommand::Verify { directory } => verify(&WalPaths::new(&directory)),
-        WalCommand::Salvage { directory, give_up } => salvage(&WalPaths::new(&directory), give_up),
+        WalCommand::Dump { directory } => dump(&WalPaths::new(&directory), printer),
+        WalCommand::Verify { directory } => verify(&WalPaths::new(&directory), printer),
+        WalCommand::Salvage { directory, give_up } => {
+            salvage(&WalPaths::new(&directory), give_up, printer)
+        }
     }
 }
 
@@ -73,6 +78,7 @@ impl WalPaths {
     fn read_only(&self) -> CliResult<WalDirectory> {
         WalDirectory::open_read_only(&self.wal).map_err(|error| {
             CliError::other(format!("cannot read {}: {error}", self.wal.display()))
+                .with_code(ErrorCode::of_io(&error))
         })
     }
 
@@ -83,6 +89,7 @@ impl WalPaths {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             lock => lock.map_err(|error| {
                 CliError::other(format!("cannot open {}: {error}", self.lock.display()))
+                    .with_code(ErrorCode::of_io(&error))
             })?,
         };
 
@@ -91,7 +98,8 @@ impl WalPaths {
             Ok(Err(_)) => Err(CliError::other(format!(
                 "{} is in use. Stop the server first",
                 self.wal.display()
-            ))),
+            ))
+            .with_code(ErrorCode::Rejected)),
             Err(error) => {
                 Err(CliError::other(format!("cannot lock {}: {error}", self.lock.display())))
             }
@@ -105,20 +113,26 @@ fn inspect(paths: &WalPaths, item: &mut dyn FnMut(WalItem<'_>)) -> CliResult<Wal
     let summary = inspector.inspect(&mut disk)?;
 
     if summary.segments == 0 {
-        return Err(CliError::other(format!("there is no WAL in {}", paths.wal.display())));
+        return Err(CliError::other(format!("there is no WAL in {}", paths.wal.display()))
+            .with_code(ErrorCode::NotFound));
     }
     Ok(summary)
 }
 
-fn dump(paths: &WalPaths) -> CliResult {
+fn dump(paths: &WalPaths, printer: Printer) -> CliResult {
     let mut output = Output::new();
-    inspect(paths, &mut |item| output.line(item))?;
-    Ok(())
+    let mut printed = Ok(());
+    inspect(paths, &mut |item| {
+        if printed.is_ok() {
+            printed = printer.write(&ItemReport::new(&item), &mut output);
+        }
+    })?;
+    printed
 }
 
 /// Fails on damage. A bad header copy and an incomplete last batch are only warnings, because the
 /// server repairs both when it starts.
-fn verify(paths: &WalPaths) -> CliResult {
+fn verify(paths: &WalPaths, printer: Printer) -> CliResult {
     let mut warnings = Vec::new();
     let summary = inspect(paths, &mut |item| {
         if let WalItem::HeaderCopy { .. } | WalItem::Torn(_) = item {
@@ -126,39 +140,31 @@ fn verify(paths: &WalPaths) -> CliResult {
         }
     })?;
 
-    let mut output = Output::new();
-    for warning in warnings {
-        output.line(warning);
-    }
-    output.line(summary);
-    Ok(())
+    printer.print(&SummaryReport::new(&summary, warnings))
 }
 
 /// Prints what would be discarded, from the damage to the end of the WAL, and what would be kept.
 /// Only with `give_up` does it back up the affected segments and discard those records.
-fn salvage(paths: &WalPaths, give_up: bool) -> CliResult {
+fn salvage(paths: &WalPaths, give_up: bool, printer: Printer) -> CliResult {
     let _lock = paths.lock()?;
-    let mut output = Output::new();
 
-    let mut has_printed = false;
+    let mut discarded = 0;
+    let mut printed = Ok(());
     let plan = SalvagePlan::build(&mut paths.read_only()?, &mut |item| {
-        if !has_printed {
-            has_printed = true;
-            output.line("# records after the damage, to be discarded:");
+        if printed.is_ok() {
+            let item = ItemReport::new(&item);
+            printed = printer.print(&SalvageEvent::Discard { item, is_first: discarded == 0 });
         }
-        output.line(item);
+        discarded += 1;
     });
+    printed?;
     let Some(plan) = plan.map_err(|error| explain_unsalvageable(&error))? else {
         inspect(paths, &mut |_| {})?;
-        output.line("the WAL is not damaged, so there is nothing to discard");
-        return Ok(());
+        return printer.print(&SalvageEvent::Undamaged);
     };
 
-    if !has_printed {
-        output.line("# nothing after the damage is readable");
-    }
-    output.line("# to be kept:");
-    output.line(&plan.kept);
+    let summary = SummaryReport::new(&plan.kept, Vec::new());
+    printer.print(&SalvageEvent::Keep { summary, discarded })?;
 
     require_single_voter(&plan)?;
     if !give_up {
@@ -166,22 +172,21 @@ fn salvage(paths: &WalPaths, give_up: bool) -> CliResult {
             "{}. Nothing was changed. To discard the damaged record and everything after it, pass \
              --give-up",
             plan.damage
-        )));
+        ))
+        .with_code(ErrorCode::Corrupt));
     }
 
-    output.flush();
     for slot in plan.slots() {
         let copy = back_up_segment(paths, slot)?;
-        output.line(format_args!("# saved a copy: {}", copy.display()));
+        printer.print(&SalvageEvent::SavedCopy { file: copy.display().to_string() })?;
     }
 
     let mut disk = WalDirectory::open(&paths.wal).map_err(|error| {
         CliError::other(format!("cannot open {}: {error}", paths.wal.display()))
     })?;
     plan.execute(&mut disk)?;
-    output.line("# the WAL after the repair:");
-    output.line(inspect(paths, &mut |_| {})?);
-    Ok(())
+    let repaired = inspect(paths, &mut |_| {})?;
+    printer.print(&SalvageEvent::Repaired(SummaryReport::new(&repaired, Vec::new())))
 }
 
 /// Explains an error that salvage cannot repair. If the start of the WAL is damaged, nothing can be
@@ -191,7 +196,8 @@ fn explain_unsalvageable(error: &WalError) -> CliError {
         WalError::Damaged { file, offset, what } => CliError::other(format!(
             "no part of the WAL can be salvaged ({file} at offset {offset}: {what}). Restore this \
              board from a snapshot"
-        )),
+        ))
+        .with_code(ErrorCode::Corrupt),
         error => CliError::other(error),
     }
 }
@@ -205,12 +211,14 @@ fn require_single_voter(plan: &SalvagePlan) -> CliResult {
             "{}. The WAL does not show whether this board is the only voter. Restore the board \
              from a snapshot",
             plan.damage
-        ))),
+        ))
+        .with_code(ErrorCode::Corrupt)),
         voters => Err(CliError::other(format!(
             "{}. This board is one of {voters} voters, so it must not lose WAL entries. Remove \
              the board from the cluster, empty its data directory, and join again",
             plan.damage
-        ))),
+        ))
+        .with_code(ErrorCode::Corrupt)),
     }
 }
 
@@ -231,7 +239,8 @@ fn back_up_segment(paths: &WalPaths, slot: Slot) -> CliResult<PathBuf> {
                 "cannot copy {} to {}: {error}",
                 file.display(),
                 copy.display()
-            )))
+            ))
+            .with_code(ErrorCode::of_io(&error)))
         }
     }
 }
