@@ -39,6 +39,7 @@ use self::commands::cluster::{discovery, join, login, restore, snapshot};
 #[cfg(feature = "gpio")]
 use self::commands::edge::gpio::{fail_safe, run_device};
 use self::commands::edge::singleton;
+use self::commands::keys::export::{ExportArgs, import::ImportArgs};
 pub use self::commands::keys::txn::{ParseTxnError, parse as parse_txn};
 use self::commands::server::{as_etcd, check_config, copy_config, reload, serve, wal};
 use self::commands::tools::demo;
@@ -99,6 +100,18 @@ enum Command {
     /// other boards have received are lost. The old data directory is kept as a backup. Solder must
     /// run as a systemd service on this board.
     Recover(restore::recover::RecoverArgs),
+    /// Print keys as a text file for version control
+    ///
+    /// The file has the automations, limits and labels of devices, and your own keys. It leaves out
+    /// live state, commands, queued jobs, Solder's secrets, and all keys with a lease. To apply the
+    /// file, run 'solder import FILE'.
+    Export(ExportArgs),
+    /// Apply a file from 'solder export'
+    ///
+    /// Solder checks the whole file first, and writes only the keys that differ. Up to 128 changes
+    /// and 1.5 MiB are applied atomically. An import never changes a key outside the file's prefix,
+    /// or a key that 'solder export' leaves out.
+    Import(ImportArgs),
     /// Log in to a cluster using a URL from 'solder access new'.
     Login(login::LoginArgs),
     /// Delete the credentials that 'solder login' saved.
@@ -314,6 +327,12 @@ fn run(args: Cli, dialect: Dialect, printer: Printer) -> CliResult {
             save_args.is_backup = true;
             let save = snapshot::SnapshotCommand::Save(save_args);
             client::run(client::ClientCommand::Snapshot(save), args.globals, false)
+        }
+        Command::Export(export) => {
+            client::run(client::ClientCommand::Export(export), args.globals, false)
+        }
+        Command::Import(import) => {
+            client::run(client::ClientCommand::Import(import), args.globals, false)
         }
         Command::Restore(args) => restore::run(&args, printer),
         Command::Recover(args) => restore::recover::run(&args, printer),

@@ -10,6 +10,7 @@ mod data_partition;
 mod demo;
 mod disks;
 mod etcd_import;
+mod export;
 #[cfg(feature = "gpio")]
 mod gpio_add;
 mod hanging;

@@ -5,6 +5,7 @@ use clap::Subcommand;
 
 use super::cluster::{access, admin, check, endpoint, invite, member, snapshot, status, users};
 use super::edge::service;
+use super::keys::export::{self, import};
 use super::keys::trace::Traceable;
 use super::keys::{del, elect, get, lease, lock, ls, put, txn, watch};
 use super::tools::{mirror, queue, render};
@@ -122,6 +123,11 @@ pub(crate) enum ClientCommand {
     Snapshot(snapshot::SnapshotCommand),
     /// Print the version.
     Version,
+    // etcdctl lacks these commands, so `Command` parses them.
+    #[command(skip)]
+    Export(export::ExportArgs),
+    #[command(skip)]
+    Import(import::ImportArgs),
 }
 
 impl ClientCommand {
@@ -133,6 +139,7 @@ impl ClientCommand {
                 matches!(command, snapshot::SnapshotCommand::Save(args) if args.data_dir.is_none())
             }
             ClientCommand::Defrag(args) => args.data_dir.is_none(),
+            ClientCommand::Export(args) => args.backup.is_none(),
             ClientCommand::Version => false,
             _ => true,
         }
@@ -158,6 +165,7 @@ impl ClientCommand {
             ClientCommand::Status
                 | ClientCommand::Get(_)
                 | ClientCommand::Ls(_)
+                | ClientCommand::Export(_)
                 | ClientCommand::Watch(_)
                 | ClientCommand::Render(_)
                 | ClientCommand::Endpoint(_)
@@ -199,6 +207,8 @@ async fn dispatch(command: ClientCommand, session: &Session) -> CliResult {
         ClientCommand::Put(args) => put::run(args.start(session), session).await,
         ClientCommand::Del(args) => del::run(args, session).await,
         ClientCommand::Ls(args) => ls::run(args, session).await,
+        ClientCommand::Export(args) => export::run(args, session).await,
+        ClientCommand::Import(args) => import::run(args, session).await,
         ClientCommand::Txn(args) => txn::run(args.start(session), session).await,
         ClientCommand::Watch(args) => watch::run(args, session).await,
         ClientCommand::Lease(command) => lease::run(command, session).await,

@@ -36,7 +36,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         ],
     ),
     ("Devices and services", &["gpio", "service", "run-device", "fail-safe", "copy-config"]),
-    ("Keys", &["get", "put", "del", "ls", "txn", "watch", "lease"]),
+    ("Keys", &["get", "put", "del", "ls", "txn", "watch", "lease", "export", "import"]),
     ("Built on keys", &["lock", "elect", "render", "queue", "mirror"]),
     ("Cluster", &["invite", "member", "endpoint", "check", "cluster", "alarm", "move-leader"]),
     ("Access control", &["access", "login", "logout", "auth", "user", "role"]),
@@ -208,6 +208,7 @@ mod tests {
     fn every_example_parses() {
         let error = |line: &str| {
             let args = shlex::split(line.trim_start_matches("sudo ")).expect("valid quoting");
+            let args = args.into_iter().take_while(|word| word != ">");
             let result =
                 crate::values::use_config_parsers(crate::command(false)).try_get_matches_from(args);
             result.err().map(|error| format!("{line}: {error}"))

@@ -3,6 +3,7 @@
 pub(crate) mod condition;
 pub(crate) mod del;
 pub(crate) mod elect;
+pub(crate) mod export;
 pub(crate) mod get;
 pub(crate) mod lease;
 pub(crate) mod lock;

@@ -1,0 +1,164 @@
+//! Checks changed rules, limits and `combine` modes against the cluster's devices and boards, as
+//! the `gpio` commands do.
+//!
+//! Each change is checked as if it were the last one of the import. So two new wires that form a
+//! cycle are rejected, and a wire may replace its reverse.
+
+use solder_base::types::{Bytes, KeyRev, LeaseId};
+use solder_client::client::{Client, ErrorKind};
+use solder_control::device::{
+    Automation, AutomationError, DEVICES, DeviceName, DeviceRegistry, DeviceState, Feature,
+    KeyPart, KeyRow, Limit, Overview, Rule, WiringError,
+};
+
+use super::plan::Plan;
+use crate::commands::keys::export::kinds::KeyKind;
+use crate::commands::keys::export::source;
+use crate::{CliResult, store};
+
+/// The gRPC status code of a server whose devices are disabled.
+const UNIMPLEMENTED: u32 = 12;
+
+#[derive(Debug, thiserror::Error)]
+enum CheckError {
+    #[error(
+        "{0} is not a device, or you may not read it. For a device that does not exist yet, pass \
+         --allow-missing-devices"
+    )]
+    MissingDevice(DeviceName),
+    #[error("{0} is momentary, so only presses switch it. Leave out if-unknown")]
+    Momentary(DeviceName),
+    #[error(transparent)]
+    Wiring(WiringError),
+    #[error(transparent)]
+    Syntax(#[from] AutomationError),
+}
+
+impl From<WiringError> for CheckError {
+    fn from(error: WiringError) -> CheckError {
+        match error {
+            WiringError::InputIsFreeLine(device)
+            | WiringError::OutputIsFreeLine(device)
+            | WiringError::GateWithoutDevice(device) => CheckError::MissingDevice(device),
+            error => CheckError::Wiring(error),
+        }
+    }
+}
+
+/// Adds the problems of the changed automations to `plan`.
+pub(super) async fn check(plan: &mut Plan, allows_missing: bool, client: &Client) -> CliResult {
+    if plan.changes.iter().any(|change| matches!(change.kind, KeyKind::Control(..))) {
+        check_changes(plan, allows_missing, read_overview(client).await?);
+    }
+    Ok(())
+}
+
+async fn read_overview(client: &Client) -> CliResult<Overview> {
+    let timeout = client.options().command_timeout;
+    let error = match client.page_of_led("GET", "/devices", timeout).await {
+        Ok(body) => return Ok(serde_json::from_str(&body)?),
+        Err(error) => error,
+    };
+    if error.kind() != ErrorKind::HttpStatus(404) && !store::has_code(&error, UNIMPLEMENTED) {
+        return Err(error.into());
+    }
+
+    // A server without the device API still stores the keys of the other boards.
+    let mut registry = DeviceRegistry::new(None);
+    for (key, stored) in source::read_cluster(client, DEVICES.as_bytes()).await? {
+        let rev = KeyRev::new(stored.mod_revision, 0);
+        let value = stored.value;
+        registry.apply(&KeyRow { rev, key, value, lease: LeaseId::NONE, tombstone: false });
+    }
+    Ok(registry.overview())
+}
+
+fn check_changes(plan: &mut Plan, allows_missing: bool, mut overview: Overview) {
+    for change in &plan.changes {
+        if let KeyKind::Control(output, part) = &change.kind {
+            set_key(&mut overview, output, part, change.new.as_ref());
+        }
+    }
+
+    let mut last_output = None;
+    for change in &plan.changes {
+        let KeyKind::Control(output, part) = &change.kind else { continue };
+        let Some(value) = &change.new else { continue };
+
+        set_key(&mut overview, output, part, change.old.as_ref());
+        match check_key(&overview, output, part, &String::from_utf8_lossy(value)) {
+            Ok(()) => {}
+            Err(CheckError::MissingDevice(device)) if allows_missing => {
+                plan.warnings.push(change.problem(format_args!("{device} is not a device yet")));
+            }
+            Err(error) => plan.errors.push(change.problem(error)),
+        }
+        set_key(&mut overview, output, part, Some(value));
+
+        let is_first = last_output.replace(output) != Some(output);
+        if is_first && state(&overview, output).is_some_and(DeviceState::needs_combine) {
+            plan.warnings.push(change.problem(format_args!(
+                "{output} has a threshold and another rule, so the latest change wins. Choose a \
+                 mode with `solder gpio combine`"
+            )));
+        }
+    }
+}
+
+fn check_key(
+    overview: &Overview,
+    output: &DeviceName,
+    part: &KeyPart,
+    text: &str,
+) -> Result<(), CheckError> {
+    match part {
+        KeyPart::Limit => check_limit(overview, output, &Limit::parse(text)?),
+        KeyPart::Combine => Ok(overview.check_combine(output)?),
+        _ => check_rule(overview, output, part, &Automation::parse(part, text)?),
+    }
+}
+
+fn check_limit(overview: &Overview, output: &DeviceName, limit: &Limit) -> Result<(), CheckError> {
+    // This comes first, so that --allow-missing-devices cannot hide it.
+    let feature = Feature::Limits;
+    if overview.boards.get(&output.board).is_some_and(|board| !board.supports(feature)) {
+        return Err(WiringError::Unsupported { board: output.board.clone(), feature }.into());
+    }
+    Ok(overview.check_limit(output, limit)?)
+}
+
+fn check_rule(
+    overview: &Overview,
+    output: &DeviceName,
+    part: &KeyPart,
+    automation: &Automation,
+) -> Result<(), CheckError> {
+    let has_if_unknown = matches!(automation.rule, Rule::Wire(wire) if wire.if_unknown.is_some());
+    if has_if_unknown && state(overview, output).is_some_and(|state| state.momentary) {
+        return Err(CheckError::Momentary(output.clone()));
+    }
+    Ok(overview.check_automation(output, part, automation)?)
+}
+
+fn state<'a>(overview: &'a Overview, device: &DeviceName) -> Option<&'a DeviceState> {
+    overview.devices.get(&device.to_string())
+}
+
+/// Sets or deletes one key of an output in the overview.
+fn set_key(overview: &mut Overview, output: &DeviceName, part: &KeyPart, value: Option<&Bytes>) {
+    let Some(state) = overview.devices.get_mut(&output.to_string()) else { return };
+
+    let text = value.map(|value| String::from_utf8_lossy(value).into_owned());
+    match (part, text) {
+        (KeyPart::Wire(input), Some(text)) => {
+            state.wires.insert(input.to_string(), text);
+        }
+        (KeyPart::Wire(input), None) => {
+            state.wires.remove(&input.to_string());
+        }
+        (KeyPart::Schedule, text) => state.schedule = text,
+        (KeyPart::Limit, text) => state.limit = text,
+        (KeyPart::Combine, text) => state.combine = text,
+        _ => {}
+    }
+}

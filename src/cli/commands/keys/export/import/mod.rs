@@ -1,0 +1,157 @@
+//! `solder import`: makes the cluster's keys match an export file.
+//!
+//! 1. `plan` validates the entries, and compares them with the stored keys.
+//! 2. `automations` checks the changed rules and limits against the cluster's devices.
+//! 3. `order` sorts the changes, and marks where they may be divided into transactions.
+//! 4. `transactions` has the server check every transaction, and then commits them.
+//!
+//! Nothing is written before the last step has passed its check.
+
+mod automations;
+mod limits;
+mod order;
+mod plan;
+mod report;
+mod transactions;
+
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use solder_client::client::Client;
+
+use self::plan::{Change, Plan, Problem};
+use self::report::ImportReport;
+use super::file::{self, ParsedFile};
+use super::{count, source};
+use crate::{CliError, CliResult, ErrorCode, Session, go};
+
+/// More problems than this usually have a common cause.
+const LISTED_PROBLEMS_MAX: usize = 20;
+
+#[derive(Args)]
+pub(crate) struct ImportArgs {
+    /// A file from 'solder export', or - for standard input.
+    file: PathBuf,
+    /// List and check the changes without making them.
+    #[arg(long)]
+    dry_run: bool,
+    /// Also delete the keys under the file's prefix that the file lacks, except for the kinds of
+    /// keys that 'solder export' leaves out.
+    #[arg(long)]
+    prune: bool,
+    /// Allow the import to remove or weaken the limits of outputs.
+    #[arg(long)]
+    remove_limits: bool,
+    /// Allow rules and limits for devices that do not exist yet.
+    #[arg(long)]
+    allow_missing_devices: bool,
+}
+
+pub(crate) async fn run(args: ImportArgs, session: &Session) -> CliResult {
+    let file = read_file(&args.file)?;
+    let client = source::bulk_client(session);
+    let plan = prepare(&file, &args, &client).await.map_err(CliError::of_read)?;
+    let printer = session.printer();
+
+    // A dry run lists the changes even if the import lacks a flag or a permission.
+    if args.dry_run {
+        printer.print(&ImportReport::dry_run(&plan))?;
+    }
+    if !args.remove_limits {
+        reject_weakened_limits(&plan.changes)?;
+    }
+    let batches = transactions::check(&client, &plan.changes).await?;
+    if args.dry_run {
+        return Ok(());
+    }
+
+    match transactions::commit(&client, &batches).await {
+        Ok(()) => printer.print(&ImportReport::applied(&plan, plan.changes.len(), 0)),
+        Err(failure) => {
+            if failure.applied + failure.uncertain > 0 {
+                printer.print(&ImportReport::applied(&plan, failure.applied, failure.uncertain))?;
+            }
+            Err(failure.into_error(plan.changes.len()))
+        }
+    }
+}
+
+fn read_file(path: &Path) -> CliResult<ParsedFile> {
+    let bytes = if is_stdin(path) {
+        let mut bytes = Vec::new();
+        io::stdin().read_to_end(&mut bytes)?;
+        bytes
+    } else {
+        std::fs::read(path).map_err(|error| CliError::file(path, &error))?
+    };
+
+    file::parse(&bytes).map_err(|error| {
+        CliError::invalid_input(format!("{}: {error}. Nothing was changed", file_name(path)))
+    })
+}
+
+/// Validates the file, and returns its changes in the order in which to apply them.
+async fn prepare(file: &ParsedFile, args: &ImportArgs, client: &Client) -> CliResult<Plan> {
+    // An export of the wrong cluster, or of a new one, must not empty this cluster.
+    if args.prune && file.prefix.is_empty() && file.entries.is_empty() {
+        return Err(CliError::invalid_input(format!(
+            "{} has no keys and no prefix, so --prune would delete everything. Nothing was \
+             changed. To delete keys, use `solder del`",
+            file_name(&args.file)
+        )));
+    }
+
+    let stored = source::read_cluster(client, &file.prefix).await?;
+    let mut plan = Plan::new(file, &stored, args.prune);
+    automations::check(&mut plan, args.allow_missing_devices, client).await?;
+    if !plan.errors.is_empty() {
+        return Err(invalid_file(&args.file, plan.errors));
+    }
+
+    for warning in &plan.warnings {
+        errln!("Warning: {warning}");
+    }
+    plan.changes = order::sort(plan.changes, &file.prefix, &stored);
+    Ok(plan)
+}
+
+fn invalid_file(path: &Path, mut errors: Vec<Problem>) -> CliError {
+    errors.sort_by_key(|error| error.line);
+
+    let problems = count(errors.len(), "problem");
+    let mut message = format!("{} has {problems}. Nothing was changed", file_name(path));
+    for error in errors.iter().take(LISTED_PROBLEMS_MAX) {
+        message += &format!("\n  {error}");
+    }
+    if errors.len() > LISTED_PROBLEMS_MAX {
+        message += &format!("\n  and {} more", errors.len() - LISTED_PROBLEMS_MAX);
+    }
+    CliError::invalid_input(message)
+}
+
+fn reject_weakened_limits(changes: &[Change]) -> CliResult {
+    let mut details = String::new();
+    for change in changes.iter().filter(|change| change.weakens_limit()) {
+        let old = go::quote(change.old.as_deref().unwrap_or_default());
+        let new = change.new.as_deref().map_or("no limit".to_owned(), go::quote);
+        details += &format!("\n  {}: from {old} to {new}", go::quote(&change.key));
+    }
+
+    if details.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::other(format!(
+        "the import would remove or weaken a limit. Nothing was changed. To allow this, pass \
+         --remove-limits{details}"
+    ))
+    .with_code(ErrorCode::Rejected))
+}
+
+fn is_stdin(path: &Path) -> bool {
+    path == Path::new("-")
+}
+
+fn file_name(path: &Path) -> String {
+    if is_stdin(path) { "standard input".to_owned() } else { path.display().to_string() }
+}

@@ -1,0 +1,74 @@
+//! `solder export` and `solder import`: keep a cluster's configuration in a text file.
+//!
+//! ```text
+//!   cluster or backup --export--> file --import--> cluster
+//! ```
+//!
+//! `kinds` decides which keys are configuration, and `file` defines the format. This file is the
+//! export. It prints nothing until it has read all keys, and its output depends only on them.
+
+mod file;
+pub(crate) mod import;
+mod kinds;
+mod source;
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::Args;
+use solder_base::types::{Bytes, is_private};
+
+use self::file::ExportFile;
+use self::kinds::{KeyKind, Omitted};
+use self::source::StoredKeys;
+use crate::{CliError, CliResult, Session, go, os_bytes};
+
+#[derive(Args)]
+pub(crate) struct ExportArgs {
+    /// Export only the keys that start with this prefix [default: all keys].
+    prefix: Option<OsString>,
+    /// Read the keys from a backup file instead of a server.
+    #[arg(long, visible_alias = "from", alias = "snapshot", value_name = "FILE")]
+    pub(crate) backup: Option<PathBuf>,
+}
+
+pub(crate) async fn run(args: ExportArgs, session: &Session) -> CliResult {
+    let prefix = args.prefix.as_ref().map(os_bytes).unwrap_or_default();
+    if is_private(&prefix) {
+        return Err(CliError::usage(format!(
+            "the keys under {} are {}, and cannot be exported",
+            go::quote(&prefix),
+            Omitted::Internal
+        )));
+    }
+
+    let stored = match &args.backup {
+        Some(path) => source::read_backup(path, &prefix)?,
+        None => source::read_cluster(&source::bulk_client(session), &prefix).await?,
+    };
+    let total = stored.len();
+    let keys = configuration(stored);
+
+    for (key, value) in &keys {
+        if let Err(error) = KeyKind::of(key).check_syntax(value) {
+            errln!("Warning: {} is invalid, so an import cannot write it: {error}", go::quote(key));
+        }
+    }
+    if keys.len() < total {
+        let omitted = count(total - keys.len(), "key");
+        errln!("Note: left out {omitted} with a lease, live state or a command.");
+    }
+    session.printer().print(&ExportFile { prefix, keys })
+}
+
+fn configuration(stored: StoredKeys) -> BTreeMap<Bytes, Bytes> {
+    let exported = stored.into_iter().filter(|(key, stored)| stored.is_configuration(key));
+    exported.map(|(key, stored)| (key, stored.value)).collect()
+}
+
+/// Formats a number with its noun: "1 key" or "2 keys".
+fn count(number: usize, noun: &str) -> String {
+    let plural = if number == 1 { "" } else { "s" };
+    format!("{number} {noun}{plural}")
+}
