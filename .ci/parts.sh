@@ -12,7 +12,7 @@ arm_target=arm-unknown-linux-musleabihf
 dependencies_of() {
     case $1 in
         setup | lint) ;;
-        readme | proxies | render | archive | discovery) echo release ;;
+        readme | proxies | prometheus | render | archive | discovery) echo release ;;
         clients | stress) echo release client-install ;;
         test | seeds) echo test-build ;;
         arm-build) echo arm-toolchain ;;
@@ -46,7 +46,7 @@ part_setup() {
         # cargo test
         avahi-daemon btrfs-progs chromium curl dbus e2fsprogs faketime iproute2 mosquitto mount procps strace systemd util-linux
         # tests/system and tests/clients
-        bind9-dnsutils caddy dnsmasq-base haproxy nginx openssl
+        bind9-dnsutils caddy dnsmasq-base haproxy nginx openssl prometheus
         # Packages, and the Debian machine that installs them
         binutils debootstrap dpkg-dev systemd-container xz-utils
         # Linters, and Python packages with C extensions
@@ -167,6 +167,8 @@ part_stress() {
 }
 
 part_proxies() { step tests/system/proxies.sh "$release_binary"; }
+
+part_prometheus() { step tests/system/prometheus.sh "$release_binary"; }
 
 part_render() { step tests/system/render.sh "$release_binary"; }
 

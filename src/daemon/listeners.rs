@@ -12,7 +12,7 @@ use solder_config::{ListenUrl, Settings};
 use solder_edge::dns::DnsSockets;
 use solder_node::mdns::Announcer;
 use solder_node::member::{Cluster, Member};
-use solder_server::api::{Api, Frontend, watch_wear};
+use solder_server::api::{Api, Frontend, poll_after_scrapes, watch_wear};
 use solder_server::http::{self, HttpServer, Listener};
 
 use super::alerts::AlertTask;
@@ -100,6 +100,7 @@ impl Listeners {
         let api = Rc::new(devices.add_routes(services.add_routes(api)));
 
         let wear = executor.spawn(watch_wear(api.clone()));
+        let polls = executor.spawn(poll_after_scrapes(api.clone()));
         let voltage = executor.spawn(voltage::watch(status.clone()));
         let alerts = AlertTask::start(api.clone(), &settings, &executor);
         let http =
@@ -134,7 +135,7 @@ impl Listeners {
         }
 
         // Dropping a task cancels it.
-        drop((watchdog, announcement, http.https, wear, voltage, components.alerts));
+        drop((watchdog, announcement, http.https, wear, polls, voltage, components.alerts));
         shutdown.stop_devices(&mut components.devices, &components.settings.get()).await;
         if cause == Cause::FatalError {
             return;

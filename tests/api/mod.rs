@@ -3,7 +3,7 @@
 mod conformance;
 mod consul;
 mod differential;
-mod gateway;
+pub(crate) mod gateway;
 mod http;
 mod openapi;
 mod overload;

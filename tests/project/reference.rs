@@ -484,11 +484,18 @@ fn the_condition_reference_is_current() {
 
 /// The sections of the page: a prefix of metric names, a title and an introduction. The first match
 /// counts.
-const METRIC_GROUPS: [(&str, &str, &str); 5] = [
+const METRIC_GROUPS: [(&str, &str, &str); 6] = [
     (
         "solder_device_",
         "Devices",
         "A board with [devices](../use/devices.md#states) exports these metrics for its own devices.",
+    ),
+    (
+        "solder_cluster_",
+        "Cluster status",
+        "These metrics show what `solder status` shows. Every voter exports them for the whole cluster, so remove the \
+         duplicates with `max without (instance)`. A client gets only the subjects that it may read. Each metric has at \
+         most 1000 series, problems first, and a label has at most 200 characters. The counts include all subjects.",
     ),
     (
         "solder_",
@@ -500,19 +507,22 @@ const METRIC_GROUPS: [(&str, &str, &str); 5] = [
         "etcd_",
         "etcd",
         "These metrics have etcd's names and meanings, so dashboards for etcd work. A board without peers omits the \
-         metrics about peers. `etcd_server_learner_promote_failures` appears after the first failure.",
+         metrics about peers, and a peer has round-trip times only after the board has contacted it. \
+         `etcd_server_learner_promote_failures` appears after the first failure.",
     ),
     (
         "grpc_server_",
         "Requests",
-        "These metrics count the calls of etcd's API, over both gRPC and HTTP.",
+        "These metrics count the calls of etcd's API, over both gRPC and HTTP. The methods of the KV, Lease and Watch \
+         services have all their series from the start. Until its first call, any other method has no histogram, and no \
+         code but `OK`.",
     ),
     ("process_", "Process", "These are Prometheus's standard process metrics."),
 ];
 
 /// The labels of each metric that has any. The server formats them at run time, so
 /// `labels_match_a_running_cluster` verifies this table.
-const LABELS: [(&str, &[&str]); 21] = [
+const LABELS: [(&str, &[&str]); 32] = [
     ("etcd_cluster_version", &["cluster_version"]),
     ("etcd_network_active_peers", &["Local", "Remote"]),
     ("etcd_network_peer_received_bytes_total", &["From"]),
@@ -524,9 +534,20 @@ const LABELS: [(&str, &[&str]); 21] = [
     ("etcd_server_learner_promote_failures", &["Reason"]),
     ("etcd_server_version", &["server_version"]),
     ("grpc_server_handled_total", &["grpc_code", "grpc_method", "grpc_service", "grpc_type"]),
+    ("grpc_server_handling_seconds", &["grpc_method", "grpc_service", "grpc_type"]),
     ("grpc_server_started_total", &["grpc_method", "grpc_service", "grpc_type"]),
     ("solder_board_info", &["arch", "model"]),
     ("solder_build_info", &["version"]),
+    ("solder_cluster_board_state", &["board", "id", "role", "state"]),
+    ("solder_cluster_boards", &["state"]),
+    ("solder_cluster_condition", &["code", "severity", "subject"]),
+    ("solder_cluster_conditions", &["severity"]),
+    ("solder_cluster_device_state", &["board", "device", "state"]),
+    ("solder_cluster_devices", &["state"]),
+    ("solder_cluster_service_state", &["board", "id", "service", "state"]),
+    ("solder_cluster_services", &["state"]),
+    ("solder_cluster_singleton_state", &["board", "state", "unit"]),
+    ("solder_cluster_singletons", &["state"]),
     ("solder_condition", &["code", "severity", "subject"]),
     ("solder_device_state", &["board", "device", "unit"]),
     ("solder_device_up", &["board", "device", "unit"]),
@@ -648,6 +669,8 @@ fn labels_match_a_running_cluster() {
     };
     let promote = json!({ "ID": cluster.id(0).to_string() }).to_string();
     send(&cluster, 0, &Request::post("/v3/cluster/member/promote", promote.as_bytes()));
+    cluster.put(0, "services/web/hall", "127.0.0.1:80");
+    cluster.put(0, "singleton/.boards/pump.service/hall", "");
 
     let metrics = metrics();
     let mut missing: BTreeSet<String> = LABELS.iter().map(|(name, _)| (*name).to_owned()).collect();

@@ -89,7 +89,7 @@ pub use self::monitoring::{WaitingHandler, WearOptions, WriteSample, watch_wear}
 use self::no_devices as devices;
 #[cfg(not(feature = "page"))]
 use self::no_web_ui as web_ui;
-pub use self::overview::{send_alerts, summarize};
+pub use self::overview::{poll_after_scrapes, send_alerts, summarize};
 use self::routes::Route;
 pub use self::routes::paths;
 use crate::http::{Closed, Exchange, Handler, Limits};
@@ -302,10 +302,19 @@ impl Api {
             Route::WebUi(path) | Route::PublicWebUi(path) => {
                 Box::pin(web_ui::handle(self, caller, &path, exchange)).await
             }
-            Route::Metrics => Box::pin(monitoring::metrics::handle(self, caller, exchange)).await,
+            Route::Metrics => Box::pin(self.serve_metrics(caller, exchange)).await,
             Route::Redirect(to) => text::redirect(exchange, to).await,
             Route::NotFound => text::not_found(exchange).await,
         }
+    }
+
+    async fn serve_metrics(
+        &self,
+        caller: &Caller,
+        exchange: &mut Exchange<'_>,
+    ) -> Result<(), Closed> {
+        let cluster_metrics = overview::cluster_metrics(self, caller);
+        monitoring::metrics::handle(self, caller, cluster_metrics, exchange).await
     }
 
     /// Like [`Api::serve`], but ends the response early if the client loses its permission.

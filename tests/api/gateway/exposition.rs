@@ -53,8 +53,8 @@ impl Family<'_> {
             ("histogram", "_bucket") => self.bucket(&labels, value),
             ("histogram", "_count") => {
                 assert_eq!(
-                    self.bucket.map(|(_, count)| count),
-                    Some(value),
+                    self.bucket.take(),
+                    Some((f64::INFINITY, value)),
                     "{line}: the infinite bucket has all"
                 );
             }
@@ -65,7 +65,7 @@ impl Family<'_> {
     }
 
     fn bucket(&mut self, labels: &[(&str, String)], count: f64) {
-        let [("le", bound)] = labels else { panic!("{labels:?} of a bucket of {}", self.name) };
+        let [.., ("le", bound)] = labels else { panic!("{labels:?} of a bucket of {}", self.name) };
         let bound = if bound == "+Inf" { f64::INFINITY } else { bound.parse().expect(bound) };
         let (below, fewer) = self.bucket.unwrap_or((f64::NEG_INFINITY, 0.0));
         assert!(bound > below && count >= fewer, "{}: {bound} {count}", self.name);
@@ -73,10 +73,7 @@ impl Family<'_> {
     }
 
     fn end(&self) {
-        assert!(
-            self.kind != "histogram"
-                || self.bucket.is_some_and(|(bound, _)| bound == f64::INFINITY)
-        );
+        assert!(self.bucket.is_none(), "{} has buckets without a count", self.name);
     }
 }
 

@@ -3,7 +3,7 @@
 
 mod calls;
 mod discovery;
-mod exposition;
+pub(crate) mod exposition;
 #[cfg(feature = "grpc")]
 mod grpc;
 mod headers;

@@ -50,6 +50,14 @@ fn check(code: &str, subject: &str, inject: fn(&mut Rig) -> Option<()>, fix: Fix
         if status == 1 && is_shown { Ok(()) } else { Err(text) }
     });
 
+    let severity = condition["severity"].as_str().expect("a severity");
+    let series = format!(
+        "solder_cluster_condition{{code=\"{code}\",severity=\"{severity}\",subject=\"{subject}\"}} 1"
+    );
+    if code != "server-down" {
+        until("the condition is a metric", || rig.has_metric(&series));
+    }
+
     match fix {
         Fix::ByHand(repair) => repair(&mut rig),
         Fix::Suggested(start) => {
@@ -67,6 +75,7 @@ fn check(code: &str, subject: &str, inject: fn(&mut Rig) -> Option<()>, fix: Fix
         }
     }
     until_ok(TIMEOUT, || rig.find(code).map_or(Ok(()), Err));
+    until("the metric is gone", || !rig.has_metric(&series));
 }
 
 macro_rules! faults {
@@ -132,6 +141,11 @@ impl Rig {
             .iter()
             .find(|condition| condition["code"] == code && is_injected(condition))
             .cloned()
+    }
+
+    fn has_metric(&self, series: &str) -> bool {
+        let (_, page) = get(self.cluster.address(0), "/metrics");
+        page.as_str().is_some_and(|page| page.contains(series))
     }
 
     fn kill(&mut self, members: &[usize]) -> Option<()> {

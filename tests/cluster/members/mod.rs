@@ -14,6 +14,7 @@ mod frozen;
 mod full_disks;
 mod learners;
 mod lonely;
+mod metrics;
 mod old_storage;
 mod power;
 mod require_leader;

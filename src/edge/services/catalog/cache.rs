@@ -93,6 +93,18 @@ impl Cache {
         }
     }
 
+    /// Like `get`, but reads the store instead of loading the cache, which would keep its memory and
+    /// its watch from then on.
+    pub(super) async fn get_without_loading(&self, prefix: &str) -> Result<SharedState, Error> {
+        if self.loaded().is_some() {
+            return self.get(prefix).await;
+        }
+
+        let _reading = self.reading.lock().await;
+        let (state, _) = self.read_store(prefix).await?;
+        Ok(state)
+    }
+
     /// Waits until the state, if there is one, has all changes that this board has applied.
     pub(super) async fn sync(&self) -> Result<(), Error> {
         let revision = self.store_revision();

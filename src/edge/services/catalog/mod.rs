@@ -86,6 +86,14 @@ impl Catalog {
         Ok(state.borrow().list(query))
     }
 
+    /// Lists all instances without starting a probe or a watch. A board that is cut off uses the
+    /// results of its latest probes.
+    pub async fn list_without_probing(&self) -> Result<Listing, Error> {
+        let state = self.cache.get_without_loading(ALL_SERVICES).await?;
+        self.apply_probes(&state);
+        Ok(state.borrow().list(&Query::default()))
+    }
+
     /// Returns the service with this name, or else the first service with this DNS label.
     pub async fn service_for_label(&self, label: &str) -> Result<Option<String>, Error> {
         // A name equals its label up to the first separator.
@@ -142,7 +150,7 @@ impl Catalog {
 
     /// Returns the drains of all boards and instances.
     pub async fn drains(&self) -> Result<Vec<Drain>, Error> {
-        let state = self.cache.get(NO_SERVICES).await?;
+        let state = self.cache.get_without_loading(NO_SERVICES).await?;
         Ok(state.borrow().sources().drains())
     }
 
@@ -176,7 +184,11 @@ impl Catalog {
             Box::pin(self.probes.refresh(&endpoints)).await;
         }
 
-        // The board may have reconnected during the probes.
+        self.apply_probes(state);
+    }
+
+    fn apply_probes(&self, state: &SharedState) {
+        // The board may have reconnected during or since the probes.
         if self.cluster.is_current() {
             self.probes.clear();
         }

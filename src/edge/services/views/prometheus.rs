@@ -85,10 +85,18 @@ pub fn board_targets(boards: &[Board], scraper: Scraper) -> String {
             "__scheme__": scheme,
             "__meta_solder_board": board.name,
             "__meta_solder_id": board.id.to_string(),
+            "__meta_solder_instance": unique_name(board, boards),
         });
         groups.push(json!({ "targets": [address], "labels": labels }));
     }
     Value::Array(groups).to_string()
+}
+
+/// Returns a value for the label `instance`, which two targets must not share. A board that has
+/// joined again has the same name as the member that it was before.
+fn unique_name(board: &Board, boards: &[Board]) -> String {
+    let is_shared = boards.iter().any(|other| other.name == board.name && other.id != board.id);
+    if is_shared { format!("{}-{}", board.name, board.id) } else { board.name.clone() }
 }
 
 /// Chooses among a board's client URLs. Returns `None` if the board has not published any yet.
@@ -130,6 +138,25 @@ mod tests {
         let groups: Value = serde_json::from_str(&board_targets(&[hall], scraper)).unwrap();
         let scheme = groups[0]["labels"]["__scheme__"].as_str().unwrap();
         format!("{scheme}://{}", groups[0]["targets"][0].as_str().unwrap())
+    }
+
+    #[test]
+    fn boards_with_the_same_name_are_different_instances() {
+        let board = |id, name: &str| Board {
+            id: NodeId(id),
+            name: name.to_owned(),
+            addresses: Vec::new(),
+            client_urls: vec![format!("http://10.0.0.{id}:2379")],
+            drained: None,
+        };
+        let boards = [board(1, "hall"), board(2, "shed"), board(3, "shed")];
+
+        let groups: Vec<Value> =
+            serde_json::from_str(&board_targets(&boards, Scraper::Http)).unwrap();
+
+        let instances: Vec<_> =
+            groups.iter().map(|group| &group["labels"]["__meta_solder_instance"]).collect();
+        assert_eq!(instances, ["hall", "shed-2", "shed-3"]);
     }
 
     #[test]

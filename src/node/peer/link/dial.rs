@@ -46,6 +46,7 @@ async fn reconnect_loop(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
     let mut backoff = Backoff::new(REDIAL_MIN, shared.limits.redial_max);
     let mut last_warning = String::new();
     let mut attempt = 0;
+    let mut failures_in_a_row = 0;
 
     loop {
         wait_until_needed(&peer, lane).await;
@@ -59,6 +60,7 @@ async fn reconnect_loop(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
         match connect(&shared, &peer, purpose, &url, resolved).await {
             Ok((stream, greetings)) => {
                 last_warning.clear();
+                failures_in_a_row = 0;
                 let started = Instant::now();
                 run_session(&shared, &peer, stream, greetings).await;
                 if started.elapsed() >= STABLE_AFTER {
@@ -66,6 +68,11 @@ async fn reconnect_loop(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
                 }
             }
             Err(failure) => {
+                failures_in_a_row += 1;
+                if failures_in_a_row >= peer.urls.borrow().len() && !lane.is_connected() {
+                    peer.counters.borrow_mut().times_unreachable += 1;
+                }
+
                 peer.record_failure(&url, &failure);
                 handle_failure(&shared, &peer, lane, &url, &failure, &mut last_warning);
                 if !matches!(failure, DialError::Io(_) | DialError::TimedOut) {

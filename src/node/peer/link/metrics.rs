@@ -26,6 +26,9 @@ pub struct PeerMetrics {
     pub connections: [u64; 2],
     /// Attempts to connect that failed.
     pub dials_failed: u64,
+    /// The failed attempts that left the peer without a connection, after all its addresses had
+    /// been tried. A peer with one wrong address among several is not unreachable.
+    pub times_unreachable: u64,
     /// Connections that were ended because received bytes could not be read.
     pub malformed: u64,
     /// Round trip of the last ping on the urgent connection.

@@ -34,7 +34,7 @@ use solder_client::rpc::{self, Call, StreamCall, Target, Value};
 use solder_node::auth::Need;
 
 pub(crate) use self::convert::{alarm_type, header};
-pub(crate) use self::counters::CallCounters;
+pub(crate) use self::counters::{CallCounters, MethodLabels, MethodStats};
 pub(crate) use self::maintenance::HashCache;
 pub(crate) use self::queue::WaiterLimit;
 pub(crate) use self::size::check as check_size;

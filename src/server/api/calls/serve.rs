@@ -67,7 +67,7 @@ impl Api {
             Err(error) => return send_error(exchange, &error).await,
         };
 
-        let guard = self.counters.start(endpoint.target);
+        let guard = self.counters.start(endpoint);
         let request = PendingCall { api: self, endpoint, caller, deadline, guard };
 
         // Boxed, so that an idle connection does not reserve memory for these futures.
@@ -91,7 +91,7 @@ impl Api {
             Err(error) => return grpc.finish(Err(&error)),
         };
 
-        let guard = self.counters.start(endpoint.target);
+        let guard = self.counters.start(endpoint);
         let request = PendingCall { api: self, endpoint, caller, deadline, guard };
         if let Err(error) = request.check_leader() {
             return request.reject_grpc(&error, grpc);

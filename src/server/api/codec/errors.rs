@@ -58,6 +58,24 @@ pub(crate) enum Code {
 }
 
 impl Code {
+    pub(crate) const ALL: [Code; 15] = [
+        Code::Ok,
+        Code::Canceled,
+        Code::Unknown,
+        Code::InvalidArgument,
+        Code::DeadlineExceeded,
+        Code::NotFound,
+        Code::PermissionDenied,
+        Code::ResourceExhausted,
+        Code::FailedPrecondition,
+        Code::OutOfRange,
+        Code::Unimplemented,
+        Code::Internal,
+        Code::Unavailable,
+        Code::DataLoss,
+        Code::Unauthenticated,
+    ];
+
     /// Returns the HTTP status, as grpc-gateway's `HTTPStatusFromCode` does.
     pub(crate) fn status(self) -> u16 {
         match self {

@@ -54,28 +54,30 @@ impl MetricsWriter {
         histogram: &Histogram<FIRST_US, BUCKETS>,
     ) {
         self.describe(name, "histogram", help);
-        self.buckets(name, "", histogram);
+        self.buckets(name, "", histogram.buckets(), histogram.count(), histogram.sum());
     }
 
     /// Writes the samples of a histogram. `label` is empty, or ends with a comma: `method="Put",`.
-    pub(crate) fn buckets<const FIRST_US: u64, const BUCKETS: usize>(
+    /// `buckets` has the upper bounds and cumulative counts, without the infinite bucket.
+    pub(crate) fn buckets(
         &mut self,
         name: &str,
         label: &str,
-        histogram: &Histogram<FIRST_US, BUCKETS>,
+        buckets: impl Iterator<Item = (Duration, u64)>,
+        count: u64,
+        sum: Duration,
     ) {
-        for (bound, count) in histogram.buckets() {
+        for (bound, count) in buckets {
             let bound_s = seconds(bound);
             writeln!(self.0, "{name}_bucket{{{label}le=\"{bound_s}\"}} {count}").expect(INFALLIBLE);
         }
-        let count = histogram.count();
         writeln!(self.0, "{name}_bucket{{{label}le=\"+Inf\"}} {count}").expect(INFALLIBLE);
 
         let labels = match label.strip_suffix(',') {
             Some(label) => format!("{{{label}}}"),
             None => String::new(),
         };
-        let sum_s = seconds(histogram.sum());
+        let sum_s = seconds(sum);
         writeln!(self.0, "{name}_sum{labels} {sum_s}").expect(INFALLIBLE);
         writeln!(self.0, "{name}_count{labels} {count}").expect(INFALLIBLE);
     }

@@ -23,7 +23,10 @@ mod status;
 #[cfg(feature = "page")]
 mod web_ui;
 
+use std::time::Duration;
+
 use serde_json::Value;
+use solder_base::signal::within;
 use solder_base::types::{Bytes, KeyRange};
 use solder_control::device::{
     Action, BoardOverview, ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview,
@@ -47,6 +50,9 @@ use super::codec::text::bad_request;
 use super::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
 use super::key_rules::client_name;
 use crate::http::Exchange;
+
+/// How long the overview waits for the devices. Its other parts may explain why they are late.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of notes about dangling references.
 const NOTES_MAX: usize = 20;
@@ -141,9 +147,12 @@ pub(super) async fn list_json(api: &Api, caller: &Caller) -> Value {
     let Ok(readable) = ReadScope::for_caller(api, caller).await else { return Value::Null };
     let Ok(view) = view(api) else { return Value::Null };
 
-    let mut subscription = view.subscribe();
-    let mut all = subscription.loaded().await;
-    let Some(registry) = subscription.registry() else { return Value::Null };
+    // A subscription would start a watch, which each scrape would then count in its own metrics.
+    let Some(Ok(registry)) = within(LIST_TIMEOUT, view.read_stale()).await else {
+        return Value::Null;
+    };
+    let mut all = ChangeSet::default();
+    all.devices.extend(registry.devices().map(|(name, _)| name));
     add_orphans(&mut all, &registry);
 
     let devices = all.devices.iter().filter(|device| readable.contains(api, &device.to_string()));

@@ -4,17 +4,20 @@
 //! Write every metric as a row of `metrics!`, because `docs/reference/metrics.md` is generated from
 //! those rows. The generator reads a row from a single line, so rows are never wrapped.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::time::Duration;
 use std::{env, fs};
 
+use futures_lite::future::zip;
+use solder_base::signal::within;
 use solder_base::types::{KeyRange, NodeId};
 use solder_node::member::{MemberMetrics, PeerMetrics, Status};
 
 use crate::api::auth::Caller;
-use crate::api::calls::CallCounters;
+use crate::api::calls::{CallCounters, MethodLabels, MethodStats};
 use crate::api::codec::prometheus::{MetricsWriter, escape, metrics};
-use crate::api::codec::status;
+use crate::api::codec::{Code, status};
 use crate::api::monitoring::Wear;
 use crate::api::monitoring::process::ProcessStats;
 use crate::api::{Api, SERVER_VERSION, devices};
@@ -24,15 +27,26 @@ use crate::http::{Closed, Exchange, ResponseHead, Traffic};
 const CLUSTER_MINOR: &str = "3.5";
 
 /// The initial capacity of the response, which saves most reallocations.
-const INITIAL_CAPACITY_BYTES: usize = 8 << 10;
+const INITIAL_CAPACITY_BYTES: usize = 64 << 10;
 
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
+/// How long a scrape waits for the store. Prometheus gives up after 10 seconds by default, and the
+/// other metrics matter most when the store is stuck.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Sends this member's metrics, followed by those that `cluster_metrics` returns.
 pub(crate) async fn handle(
     api: &Api,
     caller: &Caller,
+    cluster_metrics: impl Future<Output = MetricsWriter>,
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Closed> {
+    // The first count scans the store slice by slice. Later counts reuse most of the result.
+    let serializable = true;
+    let counting = within(COUNT_TIMEOUT, api.count_keys(KeyRange::all(), serializable));
+    let (keys, cluster_page) = zip(counting, cluster_metrics).await;
+
     let mut page = MetricsWriter(String::with_capacity(INITIAL_CAPACITY_BYTES));
     page.member(&api.member.health().metrics());
     page.peers(api.member.id(), &api.member.health().peer_metrics());
@@ -42,12 +56,9 @@ pub(crate) async fn handle(
     page.cluster(api.member.membership().cluster_level());
 
     page.store(&api.member.maintenance().status());
-    // The first count scans the store slice by slice. Later counts reuse most of the result.
-    let serializable = true;
-    if let Ok(keys) = api.count_keys(KeyRange::all(), serializable).await {
-        metrics! { page,
-            gauge "etcd_debugging_mvcc_keys_total" = keys, "Total number of keys.";
-        }
+    page.disk(api);
+    metrics! { page,
+        optional_gauge "etcd_debugging_mvcc_keys_total" = keys.and_then(Result::ok), "Total number of keys.";
     }
 
     page.calls(&api.counters);
@@ -62,8 +73,16 @@ pub(crate) async fn handle(
 
     let content_type = "text/plain; version=0.0.4; charset=utf-8";
     let head = ResponseHead { status: status::OK, content_type, headers: &[] };
-    let MetricsWriter(body) = page;
+    let body = page.0 + &cluster_page.0;
     exchange.reply(head, body.as_bytes()).await
+}
+
+/// Tells whether a method has a series for every result, and a histogram.
+///
+/// `rate()` misses the first increase of a series that does not exist at zero before. etcd
+/// therefore exports all series of all methods, but that would be most of a board's response.
+fn is_exported_in_full(labels: MethodLabels, stats: &MethodStats) -> bool {
+    labels.is_data_method() || stats.started > 0
 }
 
 /// Returns the only sample of a metric whose information is in a label. Its value is always 1.
@@ -96,14 +115,14 @@ impl MetricsWriter {
         let active = per_peer(peers, &local_and_remote, |peer| peer.is_active.into());
         let sent = per_peer(peers, "To", |peer| peer.bytes_sent);
         let received = per_peer(peers, "From", |peer| peer.bytes_received);
-        let dropped = per_peer(peers, "To", |peer| peer.dropped);
+        let failures = per_peer(peers, "To", |peer| peer.dropped + peer.times_unreachable);
         let malformed = per_peer(peers, "From", |peer| peer.malformed);
 
         metrics! { self,
             gauges "etcd_network_active_peers" = active, "The current number of active peer connections.";
             counters "etcd_network_peer_sent_bytes_total" = sent, "The total number of bytes sent to peers.";
             counters "etcd_network_peer_received_bytes_total" = received, "The total number of bytes received from peers.";
-            counters "etcd_network_peer_sent_failures_total" = dropped, "The total number of send failures from peers.";
+            counters "etcd_network_peer_sent_failures_total" = failures, "The total number of send failures from peers.";
             counters "etcd_network_peer_received_failures_total" = malformed, "The total number of receive failures from peers.";
             round_trip_histograms "etcd_network_peer_round_trip_time_seconds" = peers, "Round-Trip-Time histogram between peers";
         }
@@ -111,8 +130,21 @@ impl MetricsWriter {
 
     fn round_trip_histograms(&mut self, name: &str, help: &str, peers: &[PeerMetrics]) {
         self.describe(name, "histogram", help);
-        for PeerMetrics { id, round_trips, .. } in peers {
-            self.buckets(name, &format!("To=\"{id}\","), round_trips);
+
+        // Most pairs of learners never connect. Their empty histograms would be most of the series
+        // of a large cluster.
+        let contacted = peers
+            .iter()
+            .filter(|peer| peer.bytes_sent > 0 || peer.is_active || peer.dials_failed > 0);
+        for PeerMetrics { id, round_trips, .. } in contacted {
+            let label = format!("To=\"{id}\",");
+            self.buckets(
+                name,
+                &label,
+                round_trips.buckets(),
+                round_trips.count(),
+                round_trips.sum(),
+            );
         }
     }
 
@@ -219,6 +251,14 @@ impl MetricsWriter {
         }
     }
 
+    fn disk(&mut self, api: &Api) {
+        let Some(disk) = api.member.health().disk_usage() else { return };
+        metrics! { self,
+            gauge "solder_disk_free_bytes" = disk.free_bytes, "Free space on the file system of the data directory.";
+            gauge "solder_disk_size_bytes" = disk.size_bytes, "Size of the file system of the data directory.";
+        }
+    }
+
     fn traffic(&mut self, traffic: &Traffic) {
         metrics! { self,
             counter "etcd_network_client_grpc_received_bytes_total" = traffic.received_bytes(), "The total number of bytes received from clients, by gRPC or otherwise.";
@@ -227,16 +267,38 @@ impl MetricsWriter {
     }
 
     fn calls(&mut self, counters: &CallCounters) {
-        let started = counters.started.borrow();
-        let started = started.iter().map(|(labels, &count)| (labels.to_string(), count));
-        let handled = counters.handled.borrow();
-        let handled = handled
-            .iter()
-            .map(|((labels, code), &count)| (format!("grpc_code=\"{code}\",{labels}"), count));
+        let methods = counters.all_methods();
+        let started = methods.iter().map(|(labels, stats)| (labels.to_string(), stats.started));
+
+        let handled = methods.iter().flat_map(|(&labels, stats)| {
+            let codes: &[Code] =
+                if is_exported_in_full(labels, stats) { &Code::ALL } else { &[Code::Ok] };
+            codes.iter().map(move |code| {
+                let count = stats.handled.get(code).copied().unwrap_or(0);
+                (format!("grpc_code=\"{code}\",{labels}"), count)
+            })
+        });
 
         metrics! { self,
             counters "grpc_server_started_total" = started, "Total number of RPCs started on the server.";
             counters "grpc_server_handled_total" = handled, "Total number of RPCs completed on the server, regardless of success or failure.";
+            latency_histograms "grpc_server_handling_seconds" = &methods, "Time that the server took to handle RPCs. Calls that wait for a lock or an election are not measured.";
+        }
+    }
+
+    fn latency_histograms(
+        &mut self,
+        name: &str,
+        help: &str,
+        methods: &BTreeMap<MethodLabels, MethodStats>,
+    ) {
+        self.describe(name, "histogram", help);
+        for (&labels, stats) in methods {
+            if is_exported_in_full(labels, stats) {
+                let latency = &stats.latency;
+                let labels = format!("{labels},");
+                self.buckets(name, &labels, latency.buckets(), latency.count, latency.sum);
+            }
         }
     }
 
@@ -294,12 +356,12 @@ mod tests {
     use solder_client::rpc::{Call, PutRequest};
 
     use super::*;
-    use crate::api::codec::Code;
+    use crate::api::calls;
 
     #[test]
     fn uses_the_names_and_labels_of_etcd() {
         let counters = CallCounters::default();
-        let put = || counters.start(PutRequest::TARGET);
+        let put = || counters.start(calls::find(PutRequest::TARGET.path).unwrap());
         put().finish(Code::Ok);
         put().finish(Code::Ok);
         put().finish(Code::InvalidArgument);

@@ -11,10 +11,12 @@
 //! - `services` reads service instances, drains and singletons.
 //! - `service_conditions` finds the problems among them.
 //! - `summary` adds the headline, and one list of all conditions (problems and notices).
+//! - `metrics` exports the overview to Prometheus.
 //! - `alerts` runs a program when a condition persists.
 
 mod alerts;
 pub(super) mod boards;
+mod metrics;
 pub(super) mod service_conditions;
 pub(super) mod services;
 mod summary;
@@ -23,13 +25,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use solder_base::signal::within;
+use solder_base::signal::{Signal, within};
 use solder_base::types::{Bytes, Error, KeyRange, RangeRequest};
 use solder_core::store::RecordRef;
 use solder_edge::services::TASK_ERRORS_PREFIX;
 use solder_node::auth::Need;
 
 pub use self::alerts::send_alerts;
+pub(super) use self::metrics::cluster_metrics;
+pub use self::metrics::poll_after_scrapes;
 pub use self::summary::summarize;
 use super::auth::Caller;
 use super::codec::text::{self, send_json};
@@ -50,6 +54,8 @@ const TASK_REASON_BYTES_MAX: usize = 2000;
 pub(super) struct OverviewState {
     pub(super) peers: Rc<BoardPoller>,
     cache: boards::StatusCache,
+    /// Raised by each scrape of the cluster's metrics.
+    scraped: Signal,
 }
 
 /// Rejects cross-origin browser requests, regardless of `--cors`.
@@ -98,7 +104,8 @@ async fn send_overview(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) 
     send_json(exchange, overview).await
 }
 
-/// Builds the overview. With `polls_peers`, it first polls the other boards for their own status.
+/// Builds the overview. With `polls_peers`, it first polls the other boards for their own status,
+/// and a board that is cut off probes the service instances. Otherwise it uses the latest results.
 async fn collect(api: &Api, caller: &Caller, polls_peers: bool) -> HandlerResult<Value> {
     api.member.wait_replayed().await;
     if polls_peers && let Some(poll) = api.overview.peers.poll(&api.member) {
@@ -113,7 +120,7 @@ async fn collect(api: &Api, caller: &Caller, polls_peers: bool) -> HandlerResult
     overview["cluster"] = parse(&status.cluster);
     overview["boards"] = status.boards.values().map(parse).collect();
     overview["devices"] = devices::list_json(api, caller).await;
-    services::add_to(&mut overview, api, caller).await;
+    services::add_to(&mut overview, api, caller, polls_peers).await;
     overview["troubles"] = if may_read_task_failures(api, caller).await {
         task_failures(api).await?
     } else {

@@ -10,6 +10,31 @@ use solder_client::rpc::conditions::{SERVICE_DOWN, SERVICE_DRAINED, SINGLETON_DO
 use super::summary::{is_on_offline_board, items, text, with_subject};
 use crate::api::codec::text::shell_word;
 
+pub(super) enum InstanceState<'a> {
+    /// Holds the reason, which may be empty.
+    Drained(&'a str),
+    /// The instance's board is offline.
+    Offline,
+    Unhealthy,
+    Healthy,
+}
+
+impl InstanceState<'_> {
+    /// Returns the state of an item of the overview's `services`.
+    pub(super) fn of<'a>(item: &'a Value, boards: &[Value]) -> InstanceState<'a> {
+        let instance = &item["instance"];
+        if let Some(reason) = instance["drained"].as_str() {
+            InstanceState::Drained(reason)
+        } else if is_on_offline_board(item, boards) {
+            InstanceState::Offline
+        } else if instance["healthy"] == false {
+            InstanceState::Unhealthy
+        } else {
+            InstanceState::Healthy
+        }
+    }
+}
+
 pub(super) fn collect(overview: &Value) -> Vec<Condition> {
     let mut found = down_singletons(&overview["singletons"]);
 
@@ -43,21 +68,25 @@ fn instance_condition(item: &Value, boards: &[Value]) -> Option<Condition> {
     // Version 0.2 has no IDs.
     let id = item["id"].as_str().unwrap_or(service);
 
-    let condition = if let Some(reason) = instance["drained"].as_str() {
-        // Without the ID, the command would also end the drains of the service's other instances.
-        let arguments = format!(
-            "{} --id {} --board {}",
-            shell_word(service),
-            shell_word(id),
-            shell_word(board)
-        );
-        drained(reason, &arguments)
-    } else if is_on_offline_board(item, boards) {
-        SERVICE_DOWN.with(format!("down, because {board} is offline"), format!("start {board}"))
-    } else if instance["healthy"] == false {
-        SERVICE_DOWN.with(text(&instance["error"]), format!("check the program on {board}"))
-    } else {
-        return None;
+    let condition = match InstanceState::of(item, boards) {
+        InstanceState::Drained(reason) => {
+            // Without the ID, the command would also end the drains of the service's other
+            // instances.
+            let arguments = format!(
+                "{} --id {} --board {}",
+                shell_word(service),
+                shell_word(id),
+                shell_word(board)
+            );
+            drained(reason, &arguments)
+        }
+        InstanceState::Offline => {
+            SERVICE_DOWN.with(format!("down, because {board} is offline"), format!("start {board}"))
+        }
+        InstanceState::Unhealthy => {
+            SERVICE_DOWN.with(text(&instance["error"]), format!("check the program on {board}"))
+        }
+        InstanceState::Healthy => return None,
     };
 
     let subject = if id == service {

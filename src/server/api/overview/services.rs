@@ -12,24 +12,35 @@ use crate::api::rest::singletons;
 
 /// Adds the parts to `overview`. A part is null if the client may not read it, or if clients have
 /// written more keys than this board reads at once. The rest of the overview is still useful then.
-pub(super) async fn add_to(overview: &mut Value, api: &Api, caller: &Caller) {
-    overview["services"] = read_instances(api, caller).await.unwrap_or_default();
+///
+/// With `may_probe`, a board that is cut off from the cluster first probes the instances.
+pub(super) async fn add_to(overview: &mut Value, api: &Api, caller: &Caller, may_probe: bool) {
+    overview["services"] = read_instances(api, caller, may_probe).await.unwrap_or_default();
     overview["drains"] = read_drains(api, caller).await.unwrap_or_default();
     overview["singletons"] = read_singletons(api, caller).await.unwrap_or_default();
 }
 
 /// Lists the instances whose keys begin with `prefix`.
 pub(crate) async fn list_under(api: &Api, prefix: &[u8]) -> Result<Listing, Error> {
-    let mut listing = api.catalog.list(&Query::default()).await?;
-    listing.entries.retain(|entry| entry.id.key(&entry.board).starts_with(prefix));
-    Ok(listing)
+    let listing = api.catalog.list(&Query::default()).await?;
+    Ok(keep_under(listing, prefix))
 }
 
-async fn read_instances(api: &Api, caller: &Caller) -> Option<Value> {
+fn keep_under(mut listing: Listing, prefix: &[u8]) -> Listing {
+    listing.entries.retain(|entry| entry.id.key(&entry.board).starts_with(prefix));
+    listing
+}
+
+async fn read_instances(api: &Api, caller: &Caller, may_probe: bool) -> Option<Value> {
     let prefix = narrow_prefix(caller, SERVICES_PREFIX.as_bytes())?;
     api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.ok()?;
 
-    let entries = list_under(api, &prefix).await.ok()?.entries;
+    let all = if may_probe {
+        api.catalog.list(&Query::default()).await
+    } else {
+        api.catalog.list_without_probing().await
+    };
+    let entries = keep_under(all.ok()?, &prefix).entries;
     Some(entries.iter().map(|entry| listing::overview_item(entry)).collect())
 }
 
