@@ -1,7 +1,7 @@
 //! Decides how much of the log stays in memory.
 //!
 //! A node no longer needs an entry once it is applied and durable. It still keeps a *tail* of such
-//! entries, because a peer that needs an older entry must receive a copy of the whole store.
+//! entries, because a peer that needs an older entry must receive a copy of the store.
 //!
 //! `Options::tail_bytes_max` of them always stay. Two indexes can keep more:
 //!

@@ -73,10 +73,7 @@ impl Transfers {
             }
             TransferJob::Close { peer } => self.finish_sending(*peer),
             TransferJob::Begin { .. } => {
-                log::info!(
-                    "this member is too far behind to catch up from the WAL, so the leader is \
-                     sending its store"
-                );
+                log::info!("copying the cluster's data from the leader");
                 self.incoming = Some(TransferProgress::new(now));
             }
             TransferJob::Store { piece, .. } => {
