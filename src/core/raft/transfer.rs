@@ -59,14 +59,17 @@ impl Node {
     }
 
     /// The voter that has acknowledged the most entries. Voters that are receiving a copy of the
-    /// store (`CatchUp`) rank last. Ties go to the smallest ID.
+    /// store (`CatchUp`), or that have stopped responding, rank last. In an idle cluster, a voter
+    /// that has just gone offline has all entries too, so ties go to the latest response.
     pub(super) fn best_successor(&self) -> Option<NodeId> {
         let leader = self.state.as_leader()?;
 
         let voters = leader.peers.iter().filter(|(id, _)| self.members.is_voter(**id));
         let (&best, _) = voters.max_by_key(|&(&id, peer)| {
             let can_replicate = peer.stage != ProgressState::CatchUp;
-            (can_replicate, peer.matched, Reverse(id))
+            let is_online = peer.has_responded_within(self.options.election_ticks);
+            let last_response = peer.silent_ticks.map(Reverse);
+            (can_replicate && is_online, peer.matched, last_response, Reverse(id))
         })?;
         Some(best)
     }

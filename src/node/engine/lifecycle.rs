@@ -128,8 +128,9 @@ impl Engine {
         }
 
         let handed_over = async {
-            if self.begin_leader_transfer(None).await.is_ok() {
-                self.wait_until(|| !self.is_leader() && self.has_leader()).await;
+            // Raft abandons a transfer if the successor goes offline. Then choose another.
+            while self.begin_leader_transfer(None).await.is_ok() {
+                self.wait_until(|| self.raft().accepts_proposals()).await;
             }
         };
 
