@@ -66,6 +66,7 @@ mod renamed;
 mod renewal;
 mod replaced;
 mod restored;
+mod rolling_restarts;
 mod scale;
 mod services;
 mod simulation;

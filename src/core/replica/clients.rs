@@ -5,8 +5,8 @@
 //!   read       admit --> ask for a read index --> on_read_confirmed --> respond once applied
 //! ```
 //!
-//! A proposal is queued while no leader accepts proposals. It is submitted again only after a
-//! *certain* rejection, which means that it has not taken effect and never will.
+//! A proposal is queued while no leader accepts proposals. It is submitted again only if it is
+//! *certain* that it has not taken effect and never will.
 //!
 //! Three fields of `Replica` hold the state: `requests` has every unanswered request with its
 //! deadline, `pending_proposals` has the proposals that may still have to be submitted, and `reads`
@@ -41,7 +41,7 @@ impl Replica {
     ) {
         let Some(id) = self.admit(request, RequestKind::Proposal, effects) else { return };
 
-        if self.node.accepts_proposals() {
+        if self.can_submit() {
             self.submit(id, proposal);
             return;
         }
@@ -52,12 +52,22 @@ impl Replica {
         }
     }
 
+    /// Whether proposals can go to Raft now.
+    ///
+    /// After a leader change, they wait until the outcome of the earlier proposals is known, so
+    /// that a retry never overtakes a newer proposal. Otherwise, a client that has given up on "on"
+    /// and then writes "off" could end up with "on".
+    pub(super) fn can_submit(&self) -> bool {
+        let unsettled = self.pending_proposals.oldest_forwarded_before(self.node.term());
+        self.node.accepts_proposals() && unsettled.is_none()
+    }
+
     fn submit(&mut self, id: ProposalId, proposal: Proposal) {
-        // Keep a copy, to retry if the leader rejects the proposal. The leader does so too for a
+        // Keep a copy, to retry if the leader does not append it. The leader does so too for a
         // large proposal, because just one other such proposal can use up its memory limit.
         let is_large = proposal.bytes() > COMMAND_BYTES_MAX as u64;
         if self.node.role() != Role::Leader || is_large {
-            self.pending_proposals.forwarded(id, &proposal);
+            self.pending_proposals.forwarded(id, &proposal, self.node.term());
         }
 
         match proposal {
@@ -66,10 +76,10 @@ impl Replica {
         }
     }
 
-    /// Submits the queued proposals. Called at each tick and when the leader changes.
+    /// Submits the queued proposals. Called at each tick, and as soon as `can_submit` is true.
     pub(super) fn submit_queued(&mut self, effects: &mut Vec<Effect>) {
         self.pending_proposals.retain(|id| self.requests.contains(id));
-        if !self.node.accepts_proposals() {
+        if !self.can_submit() {
             return;
         }
 
@@ -89,8 +99,9 @@ impl Replica {
         }
     }
 
-    /// Responds to the proposals that were applied. The first applied entry of a later term also
-    /// fails the pending proposals of earlier terms, since they can no longer be committed.
+    /// Responds to the proposals that were applied. Once an entry of a later term is applied, the
+    /// pending proposals of earlier terms can no longer be committed. They are retried if a copy
+    /// was kept, and fail otherwise.
     pub(super) fn on_applied(
         &mut self,
         index: Index,
@@ -110,7 +121,8 @@ impl Replica {
             && term > self.term_applied
         {
             self.term_applied = term;
-            self.requests.on_term_applied(term, effects);
+            self.pending_proposals.requeue_before(term);
+            self.requests.on_term_applied(term, |id| self.pending_proposals.is_queued(id), effects);
         }
     }
 }

@@ -3,7 +3,8 @@
 //! 1. `dispatch` passes the event to Raft, to `clients`, or to a store transfer.
 //! 2. If the leader has changed, the waiting proposals and reads go to the new leader.
 //! 3. `drain_ready` turns Raft's output into effects.
-//! 4. The reads whose index is now applied get their response.
+//! 4. If the proposals of earlier terms are now settled, the waiting proposals are submitted.
+//! 5. The reads whose index is now applied get their response.
 //!
 //! Each WAL write has a *ticket*, a number that the WAL reports back once the write is durable.
 //! Messages that depend on the write are held until then. A *commit mark* is a WAL record of the
@@ -167,6 +168,7 @@ impl Replica {
     /// Processes an event. Returns everything that must be done now.
     pub fn handle(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
+        let could_submit = self.can_submit();
         self.dispatch(event, &mut effects);
 
         if self.node.leader() != self.last_leader {
@@ -175,6 +177,12 @@ impl Replica {
             self.retry_reads();
         }
         self.drain_ready(&mut effects);
+
+        // This comes after `drain_ready`, because a rejection can settle the last old proposal.
+        if !could_submit && self.can_submit() {
+            self.submit_queued(&mut effects);
+            self.drain_ready(&mut effects);
+        }
 
         // While a store catches up, it may lack what it had applied before. So reads wait until it
         // has finished.

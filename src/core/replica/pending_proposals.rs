@@ -1,12 +1,16 @@
 //! Holds proposals that arrive while there is no leader, or during a leadership transfer. They wait
 //! for the next leader, as in etcd, so that clients see a short delay instead of an error.
 //!
-//! A forwarded proposal is retried only after a definite rejection, which means that no member has
-//! accepted it or ever will. A proposal with an unknown outcome is never retried.
+//! A forwarded proposal is retried only if it has not taken effect and never will: the leader has
+//! rejected it, or its term has ended without it (see `requests`). A proposal with an unknown
+//! outcome is never retried.
+//!
+//! IDs increase with time, so both maps are in the order in which the clients sent the proposals.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::mem;
 
-use solder_base::types::{Bytes, MembershipChange, ProposalId};
+use solder_base::types::{Bytes, MembershipChange, ProposalId, Term};
 
 #[derive(Clone, Debug)]
 pub(super) enum Proposal {
@@ -30,14 +34,21 @@ impl Proposal {
     }
 }
 
+#[derive(Debug)]
+struct ForwardedProposal {
+    proposal: Proposal,
+    /// The only term in which a leader accepts the proposal.
+    term: Term,
+}
+
 /// Waiting and forwarded proposals. They share one limit in bytes, and `Options::requests_max`
 /// limits their number.
 #[derive(Debug)]
 pub(super) struct PendingProposals {
-    /// Proposals that wait for a leader, oldest first.
-    queued: VecDeque<(ProposalId, Proposal)>,
-    /// Copies of the proposals that the leader may still reject.
-    forwarded: BTreeMap<ProposalId, Proposal>,
+    /// Proposals that wait for a leader.
+    queued: BTreeMap<ProposalId, Proposal>,
+    /// Copies of the proposals that may have to be retried.
+    forwarded: BTreeMap<ProposalId, ForwardedProposal>,
     bytes: u64,
     bytes_max: u64,
 }
@@ -45,7 +56,7 @@ pub(super) struct PendingProposals {
 impl PendingProposals {
     pub(super) fn new(bytes_max: u64) -> PendingProposals {
         PendingProposals {
-            queued: VecDeque::new(),
+            queued: BTreeMap::new(),
             forwarded: BTreeMap::new(),
             bytes: 0,
             bytes_max,
@@ -64,15 +75,19 @@ impl PendingProposals {
         }
 
         self.bytes += proposal.bytes();
-        self.queued.push_back((id, proposal));
+        self.queued.insert(id, proposal);
         true
     }
 
-    /// Keeps a copy of a forwarded proposal, if it fits, in case the leader rejects it.
-    pub(super) fn forwarded(&mut self, id: ProposalId, proposal: &Proposal) {
+    pub(super) fn is_queued(&self, id: ProposalId) -> bool {
+        self.queued.contains_key(&id)
+    }
+
+    /// Keeps a copy of a proposal that is forwarded in `term`, if it fits.
+    pub(super) fn forwarded(&mut self, id: ProposalId, proposal: &Proposal, term: Term) {
         if self.fits(proposal) {
             self.bytes += proposal.bytes();
-            self.forwarded.insert(id, proposal.clone());
+            self.forwarded.insert(id, ForwardedProposal { proposal: proposal.clone(), term });
         }
     }
 
@@ -83,35 +98,51 @@ impl PendingProposals {
 
     /// Requeues a forwarded proposal that the leader rejected. Returns false if no copy was kept.
     pub(super) fn requeue(&mut self, id: ProposalId) -> bool {
-        let Some(proposal) = self.forwarded.remove(&id) else { return false };
-        self.queued.push_back((id, proposal));
-        true
+        if let Some(forwarded) = self.forwarded.remove(&id) {
+            self.queued.insert(id, forwarded.proposal);
+        }
+        self.is_queued(id)
+    }
+
+    /// Requeues the proposals that were forwarded before `term`. Call it once an entry of `term`
+    /// is applied.
+    pub(super) fn requeue_before(&mut self, term: Term) {
+        while let Some(id) = self.oldest_forwarded_before(term) {
+            self.requeue(id);
+        }
+    }
+
+    /// The oldest unanswered proposal that was forwarded before `term`.
+    pub(super) fn oldest_forwarded_before(&self, term: Term) -> Option<ProposalId> {
+        let (&id, oldest) = self.forwarded.first_key_value()?;
+        (oldest.term < term).then_some(id)
     }
 
     /// Drops the copy of a proposal that has been answered.
     pub(super) fn remove(&mut self, id: ProposalId) {
-        if let Some(proposal) = self.forwarded.remove(&id) {
-            self.bytes -= proposal.bytes();
+        if let Some(forwarded) = self.forwarded.remove(&id) {
+            self.bytes -= forwarded.proposal.bytes();
         }
     }
 
     /// Drops proposals that no client waits for any more, because their time ran out.
     pub(super) fn retain(&mut self, is_pending: impl Fn(ProposalId) -> bool) {
         self.forwarded.retain(|id, _| is_pending(*id));
-        self.queued.retain(|(id, _)| is_pending(*id));
+        self.queued.retain(|id, _| is_pending(*id));
 
-        let forwarded_bytes: u64 = self.forwarded.values().map(Proposal::bytes).sum();
+        let copies = self.forwarded.values();
+        let forwarded_bytes: u64 = copies.map(|forwarded| forwarded.proposal.bytes()).sum();
         self.bytes = self.queued_bytes() + forwarded_bytes;
     }
 
     /// Removes and returns the proposals that wait for a leader.
-    pub(super) fn take_queued(&mut self) -> Vec<(ProposalId, Proposal)> {
+    pub(super) fn take_queued(&mut self) -> BTreeMap<ProposalId, Proposal> {
         self.bytes -= self.queued_bytes();
-        self.queued.drain(..).collect()
+        mem::take(&mut self.queued)
     }
 
     fn queued_bytes(&self) -> u64 {
-        self.queued.iter().map(|(_, proposal)| proposal.bytes()).sum()
+        self.queued.values().map(Proposal::bytes).sum()
     }
 }
 
@@ -138,21 +169,38 @@ mod tests {
         assert_eq!(pending.take_queued().len(), 1);
 
         assert!(pending.enqueue(id(3), command(6)));
-        pending.forwarded(id(4), &command(4));
-        pending.forwarded(id(5), &command(1));
+        pending.forwarded(id(4), &command(4), Term(1));
+        pending.forwarded(id(5), &command(1), Term(1));
         assert!(pending.requeue(id(4)));
         assert!(!pending.requeue(id(5)), "the last does not fit");
 
         pending.retain(|awaited| awaited == id(4));
-        let queued: Vec<_> = pending.take_queued().into_iter().map(|(id, _)| id).collect();
+        let queued: Vec<_> = pending.take_queued().into_keys().collect();
         assert_eq!(queued, [id(4)]);
         assert_eq!(pending.bytes, 0);
     }
 
     #[test]
+    fn proposals_of_an_ended_term_are_retried_before_newer_ones() {
+        let mut pending = PendingProposals::new(10);
+        pending.forwarded(id(1), &command(1), Term(1));
+        pending.forwarded(id(2), &command(1), Term(1));
+        pending.forwarded(id(3), &command(1), Term(2));
+        pending.enqueue(id(4), command(1));
+        pending.requeue(id(2));
+
+        pending.requeue_before(Term(2));
+
+        assert!(pending.requeue(id(1)), "a late rejection changes nothing");
+        let queued: Vec<_> = pending.take_queued().into_keys().collect();
+        assert_eq!(queued, [id(1), id(2), id(4)]);
+        assert_eq!(pending.oldest_forwarded_before(Term(3)), Some(id(3)));
+    }
+
+    #[test]
     fn removing_a_proposal_frees_its_bytes_once() {
         let mut pending = PendingProposals::new(10);
-        pending.forwarded(id(1), &command(10));
+        pending.forwarded(id(1), &command(10), Term(1));
 
         pending.remove(id(1));
         pending.remove(id(1));

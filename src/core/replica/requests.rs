@@ -170,30 +170,36 @@ impl PendingRequests {
         None
     }
 
-    /// Fails the proposals of earlier terms. Call it when an entry of `term` is applied, after
-    /// delivering the outcomes of all earlier entries.
-    pub(super) fn on_term_applied(&mut self, term: Term, effects: &mut Vec<Effect>) {
-        let has_failed =
-            |request: &PendingRequest| request.kind == RequestKind::Proposal && request.term < term;
+    /// Fails the proposals of earlier terms, unless they are queued to be submitted again. Call it
+    /// when an entry of `term` is applied, after delivering the outcomes of all earlier entries.
+    pub(super) fn on_term_applied(
+        &mut self,
+        term: Term,
+        is_queued: impl Fn(ProposalId) -> bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        let has_failed = |id, request: &PendingRequest| {
+            request.kind == RequestKind::Proposal && request.term < term && !is_queued(id)
+        };
         self.finish_matching(has_failed, &RequestResult::Refused(Error::LeaderChanged), effects);
     }
 
     /// Answers all pending proposals with an unknown outcome. After a store transfer, the store may
     /// contain any of them.
     pub(super) fn on_caught_up(&mut self, effects: &mut Vec<Effect>) {
-        let is_proposal = |request: &PendingRequest| request.kind == RequestKind::Proposal;
+        let is_proposal = |_, request: &PendingRequest| request.kind == RequestKind::Proposal;
         self.finish_matching(is_proposal, &RequestResult::Unknown(Error::Timeout), effects);
     }
 
     /// Answers and removes all requests that match.
     fn finish_matching(
         &mut self,
-        matches: impl Fn(&PendingRequest) -> bool,
+        matches: impl Fn(ProposalId, &PendingRequest) -> bool,
         answer: &RequestResult,
         effects: &mut Vec<Effect>,
     ) {
-        self.requests.retain(|_, request| {
-            if !matches(request) {
+        self.requests.retain(|&number, request| {
+            if !matches(ProposalId { origin: self.origin, number }, request) {
                 return true;
             }
 
@@ -320,18 +326,20 @@ mod tests {
         requests.add(RequestId(1), RequestKind::Proposal, Term(1), 0);
         requests.add(RequestId(2), RequestKind::Read, Term(1), 0);
         requests.add(RequestId(3), RequestKind::Proposal, Term(2), 0);
+        let queued = requests.add(RequestId(4), RequestKind::Proposal, Term(1), 0);
 
-        requests.on_term_applied(Term(1), &mut effects);
+        requests.on_term_applied(Term(1), |id| id == queued, &mut effects);
         assert!(effects.is_empty());
 
-        requests.on_term_applied(Term(2), &mut effects);
+        requests.on_term_applied(Term(2), |id| id == queued, &mut effects);
         assert_eq!(
             take_responses(&mut effects),
             [(1, RequestResult::Refused(Error::LeaderChanged))]
         );
 
         requests.on_caught_up(&mut effects);
-        assert_eq!(take_responses(&mut effects), [(3, RequestResult::Unknown(Error::Timeout))]);
+        let unknown = RequestResult::Unknown(Error::Timeout);
+        assert_eq!(take_responses(&mut effects), [(3, unknown.clone()), (4, unknown)]);
     }
 
     #[test]
