@@ -86,7 +86,8 @@ enum Command {
     /// Back up the whole store to a snapshot file
     ///
     /// This is like 'solder snapshot save', but uses the first endpoint that works. To restore the
-    /// file, run 'sudo solder restore FILE'.
+    /// file, run 'sudo solder restore FILE'. 'solder backup -' writes the snapshot to standard
+    /// output.
     #[command(mut_arg("file", |file| file.required(true)))]
     Backup(snapshot::SnapshotSaveArgs),
     /// Restore this board from a snapshot

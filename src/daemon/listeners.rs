@@ -12,7 +12,7 @@ use solder_config::{ListenUrl, Settings};
 use solder_edge::dns::DnsSockets;
 use solder_node::mdns::Announcer;
 use solder_node::member::{Cluster, Member};
-use solder_server::api::{Api, Frontend, poll_after_scrapes, watch_wear};
+use solder_server::api::{Api, Frontend, poll_after_scrapes, serve_board_calls, watch_wear};
 use solder_server::http::{self, HttpServer, Listener};
 
 use super::alerts::AlertTask;
@@ -99,6 +99,7 @@ impl Listeners {
         let devices = DeviceTasks::start(self.pigpio, &member, &settings, &executor);
         let api = Rc::new(devices.add_routes(services.add_routes(api)));
 
+        serve_board_calls(&api);
         let wear = executor.spawn(watch_wear(api.clone()));
         let polls = executor.spawn(poll_after_scrapes(api.clone()));
         let voltage = executor.spawn(voltage::watch(status.clone()));

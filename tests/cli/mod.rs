@@ -2,6 +2,7 @@
 //! endpoints, and how they work with a running server.
 
 mod access;
+mod backup;
 pub(crate) mod board;
 mod card;
 mod check;

@@ -43,7 +43,8 @@ fn a_refused_connection_is_named_with_advice() {
     assert_eq!((errors(&output), output.status.code()), (expected, Some(1)));
 }
 
-/// Both members publish `localhost`, which leads to only one of them.
+/// Both members publish `localhost`, which leads to only one of them. That member is too old to
+/// relay a request.
 #[test]
 fn an_answer_is_not_attributed_to_another_member() {
     let member = |id: u64, name: &str| {
@@ -55,7 +56,8 @@ fn an_answer_is_not_attributed_to_another_member() {
     let roles = r#"{"header":{"member_id":"10"}}"#;
     let status = r#"{"header":{"member_id":"10"},"version":"3.5.30","leader":"10"}"#;
     let replies = [list.as_str(), roles, status, status].map(|body| Reply::Whole(200, body.into()));
-    let server = Scripted::new(replies.to_vec());
+    let no_relay = Reply::Whole(404, r#"{"code":5,"message":"Not Found"}"#.into());
+    let server = Scripted::new([replies.to_vec(), vec![no_relay]].concat());
     let output = run(&[server.address.to_string()], &["endpoint", "status", "--cluster"]);
     let told = String::from_utf8_lossy(&output.stdout);
     assert_eq!(

@@ -54,7 +54,8 @@ fn a_service_outlives_its_board() {
 
     let overview = board.ok(&["status"]);
     assert!(
-        overview.starts_with("1 board: ") && overview.contains("\n1 service instance: good\n"),
+        overview.starts_with("Healthy: 1 board")
+            && overview.contains("\n1 service instance: good\n"),
         "{overview}"
     );
     let removed = board.ok(&["service", "rm", "web"]);

@@ -27,7 +27,7 @@ pub(crate) fn first_board(site: &mut Site, flags: &[&str], book: &mut Book) -> S
 }
 
 /// Commands find the server of their board, whichever address it listens on. A board that serves
-/// clients only on its loopback address cannot be asked by others.
+/// clients only on its loopback address is asked over the peer connection.
 #[test]
 fn commands_find_a_board_that_does_not_serve_loopback() {
     let Some(mut site) = Site::build(2) else { return };
@@ -38,9 +38,9 @@ fn commands_find_a_board_that_does_not_serve_loopback() {
     site.serve(1, &["--name=shed", "--discovery", &url]);
     site.wait_until_serving(1);
     let health = site.command(0, &["endpoint", "health", "--cluster"]);
-    assert_eq!((health.status, health.output.lines().count()), (1, 1), "{health:?}");
+    assert_eq!((health.status, health.output.lines().count()), (0, 2), "{health:?}");
     assert!(health.output.starts_with(&format!("http://{address} is healthy")), "{health:?}");
-    assert!(health.errors.contains("serves only local clients"), "{health:?}");
+    assert!(health.output.contains("\nshed is healthy"), "{health:?}");
     site.boards[1].kill();
     let removed = site.command(0, &["member", "remove", "shed"]);
     assert_eq!(removed.status, 0, "{removed:?}");

@@ -22,6 +22,7 @@
 //!   inviting  the inviting board: several invitations at once, its port taken
 //!   renewal   boards renew their keys
 //!   restored  a lost cluster, restored from a snapshot, with its CA's key and without
+//!   any_board commands about the whole cluster, on boards that serve only local clients
 //!   laptop    a machine that is no board, by https
 //!   nearby    members found by multicast DNS
 //!   services  services that are found by their names
@@ -44,6 +45,7 @@
 
 mod admission;
 mod again;
+mod any_board;
 mod clocks;
 mod crowd;
 mod dhcp;

@@ -45,7 +45,7 @@ for board in hall attic; do
     on "$board" sh -c "echo '$url' | solder join -" >/dev/null || fail "$board does not join"
 done
 for _ in {1..120}; do
-    if on kitchen solder status | grep 'boards: one may fail' >/dev/null; then break; fi
+    if on kitchen solder status | grep 'boards[:,] one may fail' >/dev/null; then break; fi
     sleep 0.5
 done
 on kitchen solder status || fail "three boards are not well"

@@ -15,6 +15,7 @@ pub mod chunked;
 mod cleanup;
 mod duration;
 mod lines;
+mod natural_order;
 mod number;
 mod path;
 pub mod percent;
@@ -30,6 +31,7 @@ pub use duration::{
     parse_duration, write_duration,
 };
 pub use lines::{Line, LineReader, TextError, decode_text};
+pub use natural_order::natural_order;
 pub use number::{IntegerError, parse_bool, parse_integer, strip_hex_prefix};
 pub use path::{PathError, expand_home, home};
 pub use percent::percent_encode;

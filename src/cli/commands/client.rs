@@ -116,7 +116,7 @@ pub(crate) enum ClientCommand {
     Service(service::ServiceCommand),
     /// Make another member the leader
     ///
-    /// Run this command on the current leader, or include the leader in --endpoints.
+    /// Run this command on any board. The new leader must be a voter.
     MoveLeader(admin::MoveLeaderArgs),
     /// Save, inspect or restore snapshots.
     #[command(subcommand)]
@@ -234,6 +234,6 @@ async fn dispatch(command: ClientCommand, session: &Session) -> CliResult {
         ClientCommand::Service(command) => service::run(command, session).await,
         ClientCommand::MoveLeader(args) => admin::move_leader(args, session).await,
         ClientCommand::Snapshot(command) => snapshot::run(command, session).await,
-        ClientCommand::Version => admin::version(session.as_etcdctl),
+        ClientCommand::Version => admin::version(session),
     }
 }

@@ -144,6 +144,16 @@ enumeration! {
         Cancel = 2 "CANCEL",
     }
 
+    pub enum RelayAction {
+        None = "NONE",
+        Health = 1 "HEALTH",
+        Status = 2 "STATUS",
+        HashKv = 3 "HASHKV",
+        Defragment = 4 "DEFRAGMENT",
+        MoveLeader = 5 "MOVE_LEADER",
+        Metrics = 6 "METRICS",
+    }
+
     pub enum PermissionType {
         Read = "READ",
         Write = 1 "WRITE",

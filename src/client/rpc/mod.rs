@@ -48,6 +48,7 @@ mod message;
 mod number;
 pub mod proto;
 mod read;
+mod relay;
 mod scalar;
 #[doc(hidden)]
 pub mod schema;
@@ -76,5 +77,6 @@ pub use lock::*;
 pub use maintenance::*;
 pub use message::{Form, Message, Value};
 pub use read::{Documents, ParseError, decode, decode_into};
+pub use relay::*;
 pub use watch::*;
 pub use write::{encode, encode_as, encode_into, integer, key, member, text};

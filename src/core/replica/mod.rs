@@ -48,4 +48,4 @@ pub use self::core::{Options, Replica};
 pub use self::effect::{Append, Effect, RequestResult, TransferJob};
 pub use self::event::{Event, RequestId};
 pub use self::peer_message::{DigestScope, PeerMessage};
-pub use self::peer_request::{PeerRequest, PeerResponse, REQUEST_NUMBER_MIN};
+pub use self::peer_request::{BoardCallError, PeerRequest, PeerResponse, REQUEST_NUMBER_MIN};

@@ -6,7 +6,7 @@
 //! level that the receiver must support.
 
 use serde::{Deserialize, Serialize};
-use solder_base::types::LeaseId;
+use solder_base::types::{LeaseId, NodeId};
 
 use crate::autopilot::RoleReason;
 use crate::raft::ReplicationStatus;
@@ -37,6 +37,10 @@ pub enum PeerRequest {
     Conditions { of_all: bool },
     /// Does the member set `auto-compaction-retention`, even to 0? Since 0.3.0.
     HasRetention,
+    /// A request for the API server of the member `target`. Any other receiver forwards it, and
+    /// waits up to `timeout_ms`. `body` is JSON, so that later versions can add requests. Sent only
+    /// to a member whose handshake shows that it supports this.
+    BoardCall { target: NodeId, timeout_ms: u32, body: String },
 }
 
 /// The response to a `PeerRequest`.
@@ -61,4 +65,26 @@ pub enum PeerResponse {
     /// A JSON array, so that later versions can add fields.
     Conditions(String),
     HasRetention(bool),
+    BoardCall(Result<String, BoardCallError>),
+}
+
+/// Why a `PeerRequest::BoardCall` got no response from its target. The messages omit the target's
+/// name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum BoardCallError {
+    #[error("it runs an older version of Solder, which does not support this request")]
+    Unsupported,
+    /// Holds the address, the error and the duration of the failed connection attempts.
+    #[error("it is unreachable ({0}). Check that it is running and that its network is up")]
+    Unreachable(String),
+    #[error(
+        "it did not respond in time. Check whether its process is stopped or its disk is stuck"
+    )]
+    Timeout,
+    #[error("the leader, which forwards requests to it, did not respond. Try again")]
+    LeaderTimeout,
+    #[error("it is starting or stopping. Try again")]
+    NotServing,
+    #[error("it is not a member of this cluster")]
+    UnknownMember,
 }

@@ -65,7 +65,7 @@ pub use error::SnapshotError;
 pub use format::{Head, VERSION};
 pub use inspect::{SnapshotExtract, count_keys, extract, extract_with, read_prefix};
 pub use internal_keys::{InternalKey, InternalKeys};
-pub use offline::{open_read_only, replay, save_offline};
+pub use offline::{open_read_only, replay, save_offline, stream_offline};
 pub use omitted_tokens::omitted_tokens;
 pub use read::{Block, BlockReader, SnapshotSummary, members, verify};
 pub use restore::{RestoreOptions, RestoreReport, create_wal, restore};

@@ -10,7 +10,7 @@
 //! incomplete and cannot be saved.
 
 use std::fs;
-use std::io::Write as _;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -53,6 +53,18 @@ pub fn save_offline(
     result
 }
 
+/// Like `save_offline`, but writes to a stream such as a pipe. `name` describes it in errors.
+pub fn stream_offline(
+    dir: &Path,
+    out: &mut impl Write,
+    name: &Path,
+    scope: SnapshotScope,
+) -> Result<(), SnapshotError> {
+    let store = open(dir)?;
+    let cursor = SnapshotCursor::begin(&store, scope)?;
+    write_with_checksum(&store, cursor, out, name)
+}
+
 /// Writes a snapshot to `partial`. The file gets the name `out` only when it is complete, synced
 /// and verified.
 fn write_and_rename(
@@ -70,23 +82,34 @@ fn write_and_rename(
 /// Writes a snapshot and its sha256 to `path`, and reads the file back.
 fn write_verified(
     store: &Store,
-    mut cursor: SnapshotCursor,
+    cursor: SnapshotCursor,
     path: &Path,
 ) -> Result<SnapshotSummary, SnapshotError> {
-    let unwritable = |error| SnapshotError::io(path, "cannot be written", error);
     // Values may be secrets.
-    let mut file = create_private(path).map_err(unwritable)?;
+    let mut file = create_private(path)
+        .map_err(|error| SnapshotError::io(path, "cannot be written", error))?;
 
-    let mut sha = Context::new(&SHA256);
-    while let Some(chunk) = next_chunk(store, &mut cursor, CHUNK_BYTES)? {
-        sha.update(&chunk);
-        file.write_all(&chunk).map_err(unwritable)?;
-    }
-    file.write_all(sha.finish().as_ref()).map_err(unwritable)?;
+    write_with_checksum(store, cursor, &mut file, path)?;
     file.sync_all().map_err(|error| SnapshotError::io(path, "cannot be synced", error))?;
 
     let skip_hash_check = false;
     verify(path, skip_hash_check)
+}
+
+fn write_with_checksum(
+    store: &Store,
+    mut cursor: SnapshotCursor,
+    out: &mut impl Write,
+    name: &Path,
+) -> Result<(), SnapshotError> {
+    let unwritable = |error| SnapshotError::io(name, "cannot be written", error);
+
+    let mut sha = Context::new(&SHA256);
+    while let Some(chunk) = next_chunk(store, &mut cursor, CHUNK_BYTES)? {
+        sha.update(&chunk);
+        out.write_all(&chunk).map_err(unwritable)?;
+    }
+    out.write_all(sha.finish().as_ref()).map_err(unwritable)
 }
 
 /// Opens the store of a data directory, and applies the committed entries of its WAL in memory.

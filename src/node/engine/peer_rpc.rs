@@ -90,6 +90,20 @@ impl Engine {
     /// Sends a request to another member. Returns `None` on a timeout, a leader change, or a
     /// `NotLeading` response.
     pub(crate) async fn call_peer(&self, to: NodeId, request: PeerRequest) -> Option<PeerResponse> {
+        let response = async { Some(self.call_peer_without_timeout(to, request).await) };
+        let leader = self.leader();
+        let leader_changed = returning(self.wait_until(|| self.leader() != leader), None);
+        let response = within(RESPONSE_TIMEOUT, or(response, leader_changed)).await?;
+
+        response.filter(|response| *response != PeerResponse::NotLeading)
+    }
+
+    /// Sends a request to another member. Never returns if the request or its response is lost.
+    pub(crate) async fn call_peer_without_timeout(
+        &self,
+        to: NodeId,
+        request: PeerRequest,
+    ) -> PeerResponse {
         let slot = Slot::new();
         let request_id = self.rpcs.borrow_mut().register_request(slot.clone());
         let _guard = OnDrop(|| {
@@ -99,13 +113,7 @@ impl Engine {
         let from = self.identity.member;
         let message = PeerMessage::Request { from, to, number: request_id, request };
         self.submit(EngineRequest::SendToPeer(message));
-
-        let response = async { Some(slot.get().await) };
-        let leader = self.leader();
-        let leader_changed = returning(self.wait_until(|| self.leader() != leader), None);
-        let response = within(RESPONSE_TIMEOUT, or(response, leader_changed)).await?;
-
-        response.filter(|response| *response != PeerResponse::NotLeading)
+        slot.get().await
     }
 
     /// Background task that runs `handler` for each request from another member, concurrently.
@@ -131,18 +139,20 @@ impl Engine {
         executor.run(accept_loop).await
     }
 
-    /// Handles one request. No response is sent after the request timeout.
+    /// Handles one request. No response is sent after the request timeout, unless the request has
+    /// its own timeout.
     async fn serve_request(
         &self,
         incoming: IncomingRequest,
         handler: &impl AsyncFn(NodeId, PeerRequest) -> PeerResponse,
     ) {
         let IncomingRequest { from, number, request } = incoming;
+        let has_own_timeout = matches!(request, PeerRequest::BoardCall { .. });
         let started_at = Instant::now();
         let response = handler(from, request).await;
         self.rpcs.borrow_mut().in_progress -= 1;
 
-        if started_at.elapsed() < self.request_timeout() {
+        if has_own_timeout || started_at.elapsed() < self.request_timeout() {
             let message = PeerMessage::Response { from: self.id(), to: from, number, response };
             self.submit(EngineRequest::SendToPeer(message));
         }

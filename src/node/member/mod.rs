@@ -7,6 +7,7 @@
 //! Sockets, HTTP and permission checks live in other crates.
 
 mod auto_compaction;
+mod board_calls;
 mod client_urls;
 mod cluster;
 mod compactor;
@@ -28,6 +29,8 @@ use std::rc::Rc;
 pub use solder_base::types::ClusterRow as ClusterSettings;
 pub use solder_core::snapshot::SnapshotScope;
 
+pub use self::board_calls::BoardCallHandle;
+use self::board_calls::BoardCallHandler;
 pub use self::client_urls::client_urls;
 pub use self::cluster::{Cluster, Committed, StartedMember};
 pub use self::kv::Header;
@@ -69,6 +72,7 @@ struct Modules {
     certificates: Rc<Certificates>,
     joining: Rc<Joining>,
     access: Access,
+    board_calls: BoardCallHandler,
 }
 
 impl Member {
@@ -95,6 +99,11 @@ impl Member {
     /// The list of members, changes to it, and the cluster settings.
     pub fn membership(&self) -> MembershipHandle<'_> {
         MembershipHandle::new(&self.engine, self.auth_revision.get())
+    }
+
+    /// Requests to the API servers of other boards.
+    pub fn board_calls(&self) -> BoardCallHandle<'_> {
+        BoardCallHandle { member: self }
     }
 
     /// Lease requests.

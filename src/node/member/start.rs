@@ -11,7 +11,7 @@ use solder_base::signal::PollOnWake;
 use solder_base::types::NodeId;
 use solder_core::replica::{PeerRequest, PeerResponse};
 
-use super::{Member, Modules, OpenedMember, auto_compaction, client_urls};
+use super::{BoardCallHandler, Member, Modules, OpenedMember, auto_compaction, client_urls};
 use crate::access::Access;
 use crate::board::options::AutoCompaction;
 use crate::certificates::Certificates;
@@ -52,7 +52,7 @@ impl Modules {
         let certificates = Rc::new(Certificates::new(engine.clone(), health.clone(), board_tls));
         let joining = Joining::start(engine.clone(), health.clone(), certificates.clone());
         let access = Access::new(engine.clone(), certificates.clone(), joining.clone());
-        Modules { health, certificates, joining, access }
+        Modules { health, certificates, joining, access, board_calls: BoardCallHandler::default() }
     }
 
     fn handle_event(&self, event: &EngineEvent) {
@@ -95,6 +95,12 @@ impl Member {
             PeerRequest::Conditions { of_all } => self.health().reply_with_conditions(of_all).await,
             PeerRequest::HasRetention => {
                 PeerResponse::HasRetention(self.engine.options().storage.auto_compaction.is_some())
+            }
+            PeerRequest::BoardCall { target, timeout_ms, body } => {
+                let timeout = Duration::from_millis(timeout_ms.into());
+                let call = self.board_calls().call_directly(target, body, timeout);
+                // Boxed, because most requests are lease renewals.
+                PeerResponse::BoardCall(Box::pin(call).await)
             }
             PeerRequest::Login(token) => self.auth().login_reply(&token),
             PeerRequest::KeepAlive(_)

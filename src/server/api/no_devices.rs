@@ -8,7 +8,7 @@ use solder_node::member::Applied;
 
 use super::codec::HandlerResult;
 use super::codec::prometheus::MetricsWriter;
-use super::{Api, ApiResult, Caller, Closed, Exchange, text};
+use super::{Api, ApiError, ApiResult, Caller, Closed, Exchange, text};
 
 pub(super) enum View {}
 
@@ -36,6 +36,10 @@ pub(super) async fn handle_history(
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
     Ok(text::not_found(exchange).await?)
+}
+
+pub(super) async fn own_history(_: &Api, _: &str, _: u32) -> ApiResult<Value> {
+    Err(ApiError::not_found())
 }
 
 pub(crate) async fn put_without_quorum(

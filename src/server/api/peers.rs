@@ -1,10 +1,10 @@
 //! Polls the other boards for what only they know: their disk usage, version and problems.
 //!
 //! Polling runs only while a client is viewing the boards, and all clients share the responses.
-//! This board authenticates with its own board-to-board access token.
+//! Requests go over the peer connections (see `board_calls`).
 //!
-//! `get_from_board` and `post_to_all` send other requests to the boards' client APIs, with the same
-//! token.
+//! A board with an older version is asked at its client URLs instead, with this board's own
+//! board-to-board access token. `post_to_all` always uses the client URLs.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,25 +14,32 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use smol::lock::Semaphore;
 use solder_base::input::Url;
 use solder_base::signal::{Job, join_all};
 use solder_base::tls::Trust;
 use solder_base::types::{Error, NodeId};
 use solder_client::client::{Endpoint, PlainError, PlainRequest, Security, send_plain};
+use solder_core::replica::BoardCallError;
 use solder_node::access::AccessUrl;
 use solder_node::member::{Member, MemberInfo};
 
+use super::board_calls::{self, BoardCall, CallFailure};
 use super::codec::status;
 
-/// The poll interval. It grows with the number of boards, because a TLS handshake takes a small
+/// The poll interval. It grows with the number of boards, because each request takes a small
 /// board milliseconds.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const INTERVAL_PER_BOARD: Duration = Duration::from_millis(200);
 
-/// The number of boards that are polled concurrently.
+/// The number of boards that are asked concurrently at their client URLs.
 const CONCURRENT_MAX: usize = 8;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The timeout for a board's status over the peer connections, which need no handshake. It leaves
+/// `solder status` enough time for the rest of the overview.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of addresses to try for each board. A board lists its best addresses first.
 const URLS_MAX: usize = 3;
@@ -46,13 +53,15 @@ pub(super) enum PollError {
     NoClientUrl,
     /// The board's client URLs work only on the board itself.
     #[error(
-        "disk usage and version are shown only on that board. Run `solder access new NAME` to let \
-         boards share them"
+        "it runs an older version of Solder, which shows its disk usage and version only on that \
+         board. Upgrade it"
     )]
     LocalOnly,
     /// The board should have responded, but the request timed out.
+    #[error("it did not respond to a request for its status")]
+    Timeout,
     #[error(transparent)]
-    Timeout(Rc<PlainError>),
+    Call(Rc<CallFailure>),
     #[error(transparent)]
     Unreachable(Rc<PlainError>),
     #[error(
@@ -63,11 +72,13 @@ pub(super) enum PollError {
 
 /// Why a request to another board has failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BoardRequestError {
+pub(super) enum BoardRequestError {
     #[error(transparent)]
     MemberList(#[from] Error),
     #[error("this cluster has no board named {board}")]
     UnknownBoard { board: String },
+    #[error("cannot ask {board}: {source}")]
+    Call { board: String, source: CallFailure },
     #[error("{board} advertises no client URL")]
     NoClientUrl { board: String },
     #[error(transparent)]
@@ -122,11 +133,40 @@ impl BoardPoller {
         let poller = self.clone();
         let member = member.clone();
         Some(Box::pin(async move {
-            let results = poll_other_boards(&member).await;
-            poller.store(results);
-            poller.polled_at.set(Some(Instant::now()));
+            poller.poll_now(&member).await;
             drop(in_flight);
         }))
+    }
+
+    /// Polls all other boards. Stores each result on arrival, so that a caller that stops waiting
+    /// for a slow board still gets the other results.
+    pub(super) async fn poll_now(&self, member: &Member) {
+        // An error here comes from this board's own store, and the web UI already shows it.
+        let mut others = known_members(member).await.unwrap_or_default();
+        others.retain(|info| info.id != member.id());
+
+        let is_member = |id: &NodeId| others.iter().any(|info| info.id == *id);
+        self.results.borrow_mut().retain(|id, _| is_member(id));
+        self.timed_out.borrow_mut().retain(is_member);
+
+        let security = own_security(member).map(Arc::new);
+        let client_url_slots = Semaphore::new(CONCURRENT_MAX);
+        let poll = async |info: &MemberInfo| {
+            let call = board_calls::send(member, info.id, &BoardCall::OwnStatus, STATUS_TIMEOUT);
+            let result = match call.await {
+                Ok(status) => Ok(status),
+                Err(failure) if failure.is_unsupported() => {
+                    let _slot = client_url_slots.acquire().await;
+                    poll_client_urls(info, security.as_ref()).await
+                }
+                Err(CallFailure::Undelivered(BoardCallError::Timeout)) => Err(PollError::Timeout),
+                Err(failure) => Err(PollError::Call(Rc::new(failure))),
+            };
+            self.store(info.id, result);
+        };
+
+        join_all(others.iter().map(&poll)).await;
+        self.polled_at.set(Some(Instant::now()));
     }
 
     fn is_poll_due(&self) -> bool {
@@ -140,23 +180,21 @@ impl BoardPoller {
         self.polled_at.get().is_none_or(|polled_at| polled_at.elapsed() >= interval)
     }
 
-    /// Stores the results of a poll. A small board may just be busy, so only a second timeout in a
-    /// row is reported.
-    fn store(&self, mut results: PollResults) {
-        let timed_out =
-            results.iter().filter(|(_, result)| is_timeout(result)).map(|(id, _)| *id).collect();
-        let timed_out_before = self.timed_out.replace(timed_out);
-
-        // A board that has timed out for the first time keeps its previous result.
-        for id in self.timed_out.borrow().difference(&timed_out_before) {
-            results.insert(*id, self.status(*id));
+    /// Stores a board's result. A small board may just be busy, so after a single timeout it keeps
+    /// its previous result.
+    fn store(&self, id: NodeId, result: PollResult) {
+        let mut timed_out = self.timed_out.borrow_mut();
+        if !is_timeout(&result) {
+            timed_out.remove(&id);
+        } else if timed_out.insert(id) {
+            return;
         }
-        self.results.replace(results);
+        self.results.borrow_mut().insert(id, result);
     }
 }
 
 fn is_timeout(result: &PollResult) -> bool {
-    matches!(result, Err(PollError::Timeout(_)))
+    matches!(result, Err(PollError::Timeout))
 }
 
 /// Returns the TLS settings and the token for requests to other boards, or `None` if the boards do
@@ -173,16 +211,24 @@ async fn known_members(member: &Member) -> Result<Vec<MemberInfo>, Error> {
     member.membership().list(linearizable).await
 }
 
-/// Sends a GET request to one board, trying its addresses in order.
-pub(crate) async fn get_from_board(
+/// Sends `call` to one board. If its version does not support that, requests `path` from its client
+/// URLs.
+pub(super) async fn get_from_board(
     member: &Member,
     board: &str,
+    call: &BoardCall,
     path: &str,
 ) -> Result<Value, BoardRequestError> {
     let members = known_members(member).await?;
     let Some(info) = members.into_iter().find(|info| info.name == board) else {
         return Err(BoardRequestError::UnknownBoard { board: board.to_owned() });
     };
+
+    match board_calls::send(member, info.id, call, REQUEST_TIMEOUT).await {
+        Ok(json) => return Ok(json),
+        Err(failure) if failure.is_unsupported() => {}
+        Err(source) => return Err(BoardRequestError::Call { board: board.to_owned(), source }),
+    }
 
     let request = PlainRequest { method: "GET", path, content_type: "", body: "" };
     let security = own_security(member).map(Arc::new);
@@ -241,22 +287,8 @@ async fn request_endpoint(
     }
 }
 
-async fn poll_other_boards(member: &Member) -> PollResults {
-    // An error here comes from this board's own store, and the web UI already shows it.
-    let mut others = known_members(member).await.unwrap_or_default();
-    others.retain(|info| info.id != member.id());
-    let security = own_security(member).map(Arc::new);
-
-    let mut results = BTreeMap::new();
-    for group in others.chunks(CONCURRENT_MAX) {
-        let polls = group.iter().map(|info| poll_board(info, security.as_ref()));
-        results.extend(join_all(polls).await);
-    }
-    results
-}
-
 /// Tries a board's endpoints in order. Returns the first status, or else the last error.
-async fn poll_board(info: &MemberInfo, security: Option<&Arc<Security>>) -> (NodeId, PollResult) {
+async fn poll_client_urls(info: &MemberInfo, security: Option<&Arc<Security>>) -> PollResult {
     let mut result = Err(PollError::NoClientUrl);
     for endpoint in endpoints(info, security).into_iter().take(URLS_MAX) {
         result = fetch_status(&endpoint, info).await;
@@ -264,7 +296,7 @@ async fn poll_board(info: &MemberInfo, security: Option<&Arc<Security>>) -> (Nod
             break;
         }
     }
-    (info.id, result)
+    result
 }
 
 /// Returns a board's endpoints. They use HTTPS if this board has an access token: HTTP addresses
@@ -296,9 +328,7 @@ async fn fetch_status(endpoint: &Endpoint, info: &MemberInfo) -> PollResult {
     let response = match send_plain(endpoint, request, REQUEST_TIMEOUT).await {
         Ok(response) => response,
         Err(_) if is_misdirected => return Err(PollError::LocalOnly),
-        Err(error) if started.elapsed() >= REQUEST_TIMEOUT => {
-            return Err(PollError::Timeout(Rc::new(error)));
-        }
+        Err(_) if started.elapsed() >= REQUEST_TIMEOUT => return Err(PollError::Timeout),
         Err(error) => return Err(PollError::Unreachable(Rc::new(error))),
     };
 
@@ -323,34 +353,25 @@ fn is_loopback_url(url: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpListener;
-
     use super::*;
-
-    /// Returns the result of polling a server that never responds.
-    fn timed_out() -> PollResult {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let url = format!("http://{}", listener.local_addr().expect("bound"));
-        let endpoint: Endpoint = url.parse().expect("a URL");
-
-        let request = PlainRequest { method: "GET", path: "/", content_type: "", body: "" };
-        let result = smol::block_on(send_plain(&endpoint, request, Duration::from_millis(1)));
-        Err(PollError::Timeout(Rc::new(result.expect_err("no response"))))
-    }
 
     #[test]
     fn reports_only_the_second_timeout_in_a_row() {
         let poller = BoardPoller::default();
         let id = NodeId(2);
         let status_after = |result: PollResult| {
-            poller.store(BTreeMap::from([(id, result)]));
+            poller.store(id, result);
             poller.status(id)
         };
 
-        assert!(matches!(status_after(timed_out()), Err(PollError::NotPolled)));
+        assert!(matches!(status_after(Err(PollError::Timeout)), Err(PollError::NotPolled)));
         assert!(status_after(Ok(Value::Null)).is_ok());
-        assert_eq!(status_after(timed_out()).ok(), Some(Value::Null), "the previous status");
-        assert!(is_timeout(&status_after(timed_out())));
+        assert_eq!(
+            status_after(Err(PollError::Timeout)).ok(),
+            Some(Value::Null),
+            "the previous status"
+        );
+        assert!(is_timeout(&status_after(Err(PollError::Timeout))));
         assert!(status_after(Ok(Value::Null)).is_ok());
     }
 }

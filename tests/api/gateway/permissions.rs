@@ -94,6 +94,12 @@ const CALLS: &[(&str, &str, &str)] = &[
     // It holds the hashes of passwords.
     ("/v3/maintenance/snapshot", "{}", "F"),
     ("/v3/maintenance/transfer-leadership", r#"{"targetID":"9"}"#, "F"),
+    ("/v3/maintenance/relay", r#"{"ID":"9","action":"HEALTH"}"#, "FRPQ"),
+    ("/v3/maintenance/relay", r#"{"ID":"9","action":"STATUS"}"#, "FRPQ"),
+    ("/v3/maintenance/relay", r#"{"ID":"9","action":"METRICS"}"#, "FRPQ"),
+    ("/v3/maintenance/relay", r#"{"ID":"9","action":"HASHKV"}"#, "FR"),
+    ("/v3/maintenance/relay", r#"{"ID":"9","action":"DEFRAGMENT"}"#, "F"),
+    ("/v3/maintenance/relay", r#"{"ID":"9","action":"MOVE_LEADER"}"#, "F"),
     ("/v3/maintenance/downgrade", r#"{"action":"CANCEL"}"#, "F"),
     // There is no lease 8, so none of these waits for another.
     ("/v3/lock/lock", r#"{"name":"aGFsbC9kb29y","lease":"8"}"#, "FP"),

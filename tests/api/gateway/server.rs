@@ -124,6 +124,7 @@ impl Server {
                     names,
                 ));
                 let api = Rc::new(Api::new(member.clone(), options).with_services(services));
+                api::serve_board_calls(&api);
                 let catalog = api.catalog();
                 let _catalog = inner.spawn(async move { catalog.follow().await });
                 let _wear = inner.spawn(api::watch_wear(api.clone()));

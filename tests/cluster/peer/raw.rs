@@ -34,6 +34,7 @@ pub(crate) fn greeting(from: u64, to: u64) -> Greeting {
         has_leader: false,
         reports_conditions: false,
         reports_retention: false,
+        serves_board_calls: false,
         start: ProcessStart::NONE,
         memory: PeerMemory::NONE,
     }

@@ -93,6 +93,7 @@ fn greetings() -> Vec<(&'static str, Greeting)> {
         has_leader: true,
         reports_conditions: false,
         reports_retention: false,
+        serves_board_calls: false,
         start: ProcessStart::NONE,
         memory: PeerMemory::NONE,
     };

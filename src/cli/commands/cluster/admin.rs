@@ -2,17 +2,20 @@
 //! the cluster settings.
 
 use clap::{Args, Subcommand};
+use serde::Serialize;
 use solder_base::input::{self, DurationError};
 use solder_base::types::limits;
 use solder_client::rpc::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, ClusterSetRequest,
-    CompactionRequest, MemberListRequest, MoveLeaderRequest,
+    CompactionRequest, MemberListRequest, MoveLeaderRequest, RelayAction,
 };
 
 use super::member_id;
-use super::targets::name_and_id;
+use super::targets::{self, name_and_id};
 use crate::support::error::needs_diagnosis;
-use crate::{CliError, CliResult, Output, Response, Session, go, print_line, values};
+use crate::{
+    CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, go, values,
+};
 
 #[derive(Subcommand)]
 pub(crate) enum AlarmCommand {
@@ -172,11 +175,22 @@ fn seconds(text: &str) -> Result<u32, SettingError> {
     }
 }
 
-/// Finds the leader among the endpoints and sends it the transfer request.
+/// The result of `move-leader`. The IDs are hexadecimal, as in `solder status`.
+#[derive(Serialize)]
+struct LeaderMoved {
+    from: String,
+    to: String,
+}
+
+impl Report for LeaderMoved {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("Leadership transferred from {} to {}", self.from, self.to));
+    }
+}
+
 pub(crate) async fn move_leader(args: MoveLeaderArgs, session: &Session) -> CliResult {
-    let as_etcdctl = session.as_etcdctl;
     const MISSING: &str = "move-leader command needs 1 argument";
-    let target_id = match (&args.member[..], as_etcdctl) {
+    let to = match (&args.member[..], session.as_etcdctl) {
         ([id], true) => go::parse_uint(id, 16).map_err(CliError::usage)?,
         (_, true) => return Err(CliError::usage(MISSING)),
         (members, false) => {
@@ -184,49 +198,81 @@ pub(crate) async fn move_leader(args: MoveLeaderArgs, session: &Session) -> CliR
         }
     };
 
-    let mut first_error = None;
+    let from = match transfer_at_leader_endpoint(to, session).await? {
+        Some(leader) => leader,
+        None if session.as_etcdctl => {
+            let endpoints = session.endpoint_list();
+            return Err(CliError::usage(format!("no leader endpoint given at [{endpoints}]")));
+        }
+        None => relay_transfer(to, session).await?,
+    };
+
+    if session.as_etcdctl {
+        return session.print(&Response::LeaderMoved { from, to });
+    }
+    session.printer().print(&LeaderMoved { from: format!("{from:x}"), to: format!("{to:x}") })
+}
+
+/// Sends the transfer request to the leader if it is among the endpoints, as etcdctl does. Returns
+/// the ID of that leader.
+async fn transfer_at_leader_endpoint(target_id: u64, session: &Session) -> CliResult<Option<u64>> {
     for endpoint in session.endpoints() {
         let client = session.client.of(endpoint);
         let status = match client.status().await {
             Ok(status) => status,
-            Err(error) if as_etcdctl => return Err(error.into()),
+            Err(error) if session.as_etcdctl => return Err(error.into()),
             // Another endpoint may be the leader's.
-            Err(error) => {
-                first_error.get_or_insert(error);
-                continue;
-            }
+            Err(_) => continue,
         };
+
         if status.header.is_some_and(|header| header.member_id == status.leader) {
             client.move_leader(&MoveLeaderRequest { target_id }).await?;
-            return session.print(&Response::LeaderMoved { from: status.leader, to: target_id });
+            return Ok(Some(status.leader));
         }
     }
-
-    let endpoints = session.endpoint_list();
-    let hint = if as_etcdctl { String::new() } else { leader_hint(session).await };
-    if hint.is_empty()
-        && let Some(error) = first_error
-    {
-        return Err(error.into());
-    }
-    let failure = CliError::usage(format!("no leader endpoint given at [{endpoints}]{hint}"));
-    // In etcdctl mode, send no further requests to diagnose the failure.
-    Err(failure.diagnose_if(!as_etcdctl))
+    Ok(None)
 }
 
-/// Returns a suffix for an error message that names the leader and its client URLs. Empty if the
-/// leader is unknown.
-async fn leader_hint(session: &Session) -> String {
-    let Ok(status) = session.client.status().await else { return String::new() };
+/// Has the connected board pass the transfer request on to the leader. Returns the ID of that
+/// leader.
+async fn relay_transfer(target_id: u64, session: &Session) -> CliResult<u64> {
+    let leader = session.client.status().await?.leader;
+    if leader == 0 {
+        let error = CliError::usage("there is no leader that could transfer its leadership");
+        return Err(error.with_code(ErrorCode::NoQuorum).diagnose_if(true));
+    }
+
+    let mut request = targets::relay_request(leader, RelayAction::MoveLeader, session);
+    request.target_id = target_id;
+    let error = match session.client.call(&request).await {
+        Ok(_) => return Ok(leader),
+        Err(error) => error,
+    };
+
     let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
-    match list.members.iter().find(|member| member.id == status.leader) {
-        Some(leader) => format!(
-            ". The leader is {}, at {}. Run this command on the leader, or pass its URL to \
-             --endpoints",
-            name_and_id(leader),
-            leader.client_urls.join(",")
-        ),
-        None => String::new(),
+    let member = list.members.iter().find(|member| member.id == leader);
+    let name = member.map_or_else(|| format!("member {leader:x}"), name_and_id);
+
+    if targets::is_relay_unsupported(&error) {
+        let message = format!(
+            "this board or the leader is too old to pass the request on. Run this command on the \
+             leader, {name}"
+        );
+        return Err(CliError::usage(message).with_code(ErrorCode::Unsupported));
+    }
+    let failure = CliError::from(error);
+    Err(failure.map_message(|reason| format!("the request to the leader {name} failed: {reason}")))
+}
+
+/// The result of `compaction`.
+#[derive(Serialize)]
+struct Compacted {
+    revision: i64,
+}
+
+impl Report for Compacted {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("compacted revision {}", self.revision));
     }
 }
 
@@ -234,20 +280,42 @@ pub(crate) async fn compaction(args: CompactionArgs, session: &Session) -> CliRe
     let text =
         args.revision.ok_or_else(|| CliError::usage("compaction command needs 1 argument"))?;
     let revision = go::parse_int(input::unquote(&text), 10)?;
+
     session.client.compact(&CompactionRequest { revision, physical: args.physical }).await?;
-    print_line(format!("compacted revision {revision}"))
+    session.etcdctl_text_printer().print(&Compacted { revision })
 }
 
-/// Prints the version. Scripts that invoke this binary as `etcdctl` expect etcdctl's version line.
-pub(crate) fn version(as_etcdctl: bool) -> CliResult {
-    let mut output = Output::new();
-    if as_etcdctl {
-        output.line("etcdctl version: 3.5.30");
+/// The result of `version`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Versions {
+    /// Scripts that invoke this binary as `etcdctl` expect etcdctl's version line.
+    #[serde(skip)]
+    etcdctl_version: Option<&'static str>,
+    version: &'static str,
+    api_version: &'static str,
+    commit: Option<&'static str>,
+}
+
+impl Report for Versions {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        if let Some(version) = self.etcdctl_version {
+            output.line(format_args!("etcdctl version: {version}"));
+        }
+        output.line(format_args!("solder version: {}", self.version));
+        output.line(format_args!("API version: {}", self.api_version));
+        if let Some(commit) = self.commit {
+            output.line(format_args!("commit: {commit}"));
+        }
     }
-    output.line(format_args!("solder version: {}", env!("CARGO_PKG_VERSION")));
-    output.line("API version: 3.5");
-    if !as_etcdctl && let Some(Some(commit)) = crate::COMMIT.get() {
-        output.line(format_args!("commit: {commit}"));
-    }
-    Ok(())
+}
+
+pub(crate) fn version(session: &Session) -> CliResult {
+    let commit = crate::COMMIT.get().copied().flatten();
+    session.etcdctl_text_printer().print(&Versions {
+        etcdctl_version: session.as_etcdctl.then_some("3.5.30"),
+        version: env!("CARGO_PKG_VERSION"),
+        api_version: "3.5",
+        commit: commit.filter(|_| !session.as_etcdctl),
+    })
 }

@@ -8,15 +8,17 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use serde::Serialize;
 use serde_json::{Value, json};
+use solder_base::input::natural_order;
 use solder_base::signal::join_all;
 use solder_client::client::ClientError;
 use solder_client::rpc::{
-    LeaseRevokeRequest, Member, MemberListRequest, PutRequest, ResponseHeader,
+    LeaseRevokeRequest, Member, MemberListRequest, PutRequest, RelayAction, ResponseHeader,
 };
 
 use super::targets::{self, Target, TargetError};
-use crate::{CliError, CliResult, Format, Output, Session, Status, store};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, Status, store};
 
 /// The limits of each of the two measurements. A put costs every board about 8 kB of SD card
 /// writes.
@@ -39,36 +41,27 @@ enum NoMetrics {
     Skipped(String),
 }
 
-struct Report {
+#[derive(Serialize)]
+struct PerfReport {
+    version: &'static str,
     /// The name of the board that served the requests.
+    #[serde(rename = "through")]
     via: String,
     put: Value,
     get: Value,
     boards: Vec<Value>,
 }
 
-impl Report {
+impl PerfReport {
     fn has_errors(&self) -> bool {
         let mut parts = [&self.put, &self.get].into_iter().chain(&self.boards);
         parts.any(|part| !part["error"].is_null())
     }
+}
 
-    fn print(&self, format: Format) {
-        let Report { via, put, get, boards } = self;
-        let version = env!("CARGO_PKG_VERSION");
-        let mut out = Output::new();
-
-        if format == Format::Json {
-            out.line(json!({
-                "version": version,
-                "through": via,
-                "put": put,
-                "get": get,
-                "boards": boards,
-            }));
-            return;
-        }
-
+impl Report for PerfReport {
+    fn write_text(&self, out: &mut Output, format: Format) {
+        let PerfReport { version, via, put, get, boards } = self;
         out.single_line(format_args!("solder {version}, one client through {via}"));
         out.line(format_args!("put: {}\nget: {}\n", format_value(put), format_value(get)));
 
@@ -101,7 +94,8 @@ pub(crate) async fn run(
     CheckCommand::Perf { prefix }: CheckCommand,
     session: &Session,
 ) -> CliResult {
-    let list = session.client.member_list(&MemberListRequest { linearizable: false }).await?;
+    let mut list = session.client.member_list(&MemberListRequest { linearizable: false }).await?;
+    list.members.sort_by(|left, right| natural_order(&left.name, &right.name));
     let members = &list.members;
     let whole_cluster = true;
     let targets = targets::find(whole_cluster, session).await?;
@@ -122,10 +116,17 @@ pub(crate) async fn run(
         });
     }
 
+    // Boards with a problem come first.
+    boards.sort_by_key(|board| board["error"].is_null());
+
     let via = member_name(members, list.header.map_or(0, |header| header.member_id));
-    let report = Report { via, put, get, boards };
-    report.print(session.style.format);
-    if report.has_errors() { Err(CliError::silent(Status::Error)) } else { Ok(()) }
+    let report = PerfReport { version: env!("CARGO_PKG_VERSION"), via, put, get, boards };
+    session.printer().print(&report)?;
+
+    if report.has_errors() {
+        return Err(CliError::silent(Status::Error).with_code(ErrorCode::Unhealthy));
+    }
+    Ok(())
 }
 
 async fn measure_puts_and_gets(prefix: &str, session: &Session) -> (Value, Value) {
@@ -211,21 +212,38 @@ async fn fetch_metrics(
         NoMetrics::Failed(format!("{name} has no client URL. Check that it has started"));
 
     for target in targets.iter().filter(is_own) {
-        let client = session.client.of(&target.endpoint);
-        let metrics = client
-            .page("GET", "/metrics")
-            .await
-            .map(|metrics| (responder_header(&metrics), metrics));
-        failure = match target.verify(&client, metrics, |(header, _)| header).await {
-            Ok((_, metrics)) => return Ok(metrics),
-            Err(TargetError::Failed(error)) => {
-                NoMetrics::Failed(format!("{name}: {}", target.explain(&error)))
-            }
+        failure = match fetch_target_metrics(target, session).await {
+            Ok(metrics) => return Ok(metrics),
             Err(TargetError::Down(reason)) => NoMetrics::Failed(reason),
             Err(TargetError::Misrouted(reason)) => NoMetrics::Skipped(reason),
+            Err(failed) => NoMetrics::Failed(format!("{name}: {}", target.describe(&failed))),
         };
     }
     Err(failure)
+}
+
+/// Fetches the metrics from the target's endpoint, or through its peers if the endpoint leads to
+/// another board.
+async fn fetch_target_metrics(target: &Target, session: &Session) -> Result<String, TargetError> {
+    let client = session.client.of(&target.endpoint);
+    let direct = async {
+        // Otherwise the local board would collect its metrics once for every member.
+        if target.is_ambiguous() {
+            target.check_route(&client).await?;
+        }
+        let page = client.page("GET", "/metrics").await;
+        let page = page.map(|metrics| (responder_header(&metrics), metrics));
+        target.verify(&client, page, |(header, _)| header).await
+    };
+
+    match direct.await {
+        Ok((_, metrics)) => Ok(metrics),
+        Err(reason) if reason.is_misrouted() => {
+            let request = target.relay_request(RelayAction::Metrics, session);
+            Ok(target.relay(&request, reason, session).await?.metrics)
+        }
+        Err(reason) => Err(reason),
+    }
 }
 
 /// The value of a label in the first sample of a metric. An empty value counts as absent.

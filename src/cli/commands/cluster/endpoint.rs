@@ -3,25 +3,30 @@
 //!
 //! With `--cluster`, the endpoints are the members' published URLs. Such a URL can be *misrouted*:
 //! `localhost`, for example, may lead to another member. `Target::verify` detects that from the
-//! member ID in the response.
+//! member ID in the response, and `Target::relay` then reaches the member through its peers.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
+use serde::Serialize;
 use solder_base::input::{SizeStyle, format_size};
 use solder_base::signal::join_all;
 use solder_base::types::append_reason;
-use solder_client::client::{Client, ClientError};
+use solder_client::client::ClientError;
 use solder_client::rpc::conditions::FORMING;
-use solder_client::rpc::{AlarmRequest, HashKVRequest, RangeRequest, ResponseHeader};
+use solder_client::rpc::{
+    AlarmMember, AlarmRequest, Condition, HashKVRequest, HashKVResponse, RangeRequest, RelayAction,
+    StatusResponse,
+};
 use solder_node::startup;
 
 use super::targets::{self, Target, TargetError};
 use crate::output::print::{EndpointHealth, HealthFailure};
 use crate::support::error::needs_diagnosis;
 use crate::{
-    CliError, CliResult, Format, Progress, Response, Session, Status, print_line, progress, store,
+    CliError, CliResult, ErrorCode, Format, Output, Progress, Report, Response, Session, Status,
+    progress, store,
 };
 
 #[derive(Args)]
@@ -68,52 +73,124 @@ pub(crate) async fn run(args: EndpointArgs, session: &Session) -> CliResult {
     }
 }
 
-pub(crate) async fn defrag(args: DefragArgs, session: &Session) -> CliResult {
-    if let Some(dir) = &args.data_dir {
-        return defrag_offline(dir);
-    }
+/// The result of `defrag`, with one item for each endpoint.
+#[derive(Serialize)]
+struct DefragReport(Vec<DefragmentedEndpoint>);
 
-    let mut failed = false;
-    for target in targets::find(args.cluster, session).await? {
-        let endpoint = &target.endpoint;
-        let client = session.client.of(endpoint);
-        let defragment = async {
-            let _progress = Progress::start(format_args!("defragmenting {endpoint}"));
-            // A response to `defrag` does not contain the member's id.
-            if args.cluster {
-                target.verify(&client, client.status().await, |status| &status.header).await?;
-            }
-            client.defragment().await.map_err(TargetError::Failed)
-        };
-
-        match defragment.await {
-            Ok(_) => outln!("Finished defragmenting etcd member[{endpoint}]"),
-            Err(reason) => {
-                target.print_error(format_args!("defragment etcd member[{endpoint}]"), &reason);
-                failed = true;
-            }
-        }
-    }
-
-    if failed { Err(CliError::silent(Status::Error)) } else { Ok(()) }
+#[derive(Serialize)]
+struct DefragmentedEndpoint {
+    endpoint: String,
+    /// Null if the member was defragmented.
+    error: Option<String>,
 }
 
-fn defrag_offline(dir: &Path) -> CliResult {
-    let path = dir.display();
+impl Report for DefragReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        for item in self.0.iter().filter(|item| item.error.is_none()) {
+            output.line(format_args!("Finished defragmenting etcd member[{}]", item.endpoint));
+        }
+    }
+}
+
+/// The result of `defrag --data-dir`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct DefragmentedDirectory {
+    data_dir: String,
+    before_bytes: u64,
+    after_bytes: u64,
+}
+
+impl Report for DefragmentedDirectory {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        let before = format_size(self.before_bytes, SizeStyle::Etcdctl);
+        let after = format_size(self.after_bytes, SizeStyle::Etcdctl);
+        output.line(format_args!(
+            "Finished defragmenting etcd data[{}]: {before} before, {after} now",
+            self.data_dir
+        ));
+    }
+}
+
+/// The outcome of a request to one target.
+struct Outcome<T> {
+    /// How the output refers to the target.
+    label: String,
+    result: Result<T, TargetError>,
+}
+
+/// Returns the result of a request to the target's endpoint. If the endpoint is misrouted, calls
+/// `relay` with the reason instead.
+async fn or_relayed<T>(
+    direct: Result<T, TargetError>,
+    relay: impl AsyncFnOnce(TargetError) -> Result<T, TargetError>,
+    target: &Target,
+    session: &Session,
+) -> Outcome<T> {
+    let label = target.label(direct.as_ref().is_err_and(TargetError::is_misrouted), session);
+    let result = match direct {
+        Err(reason) if reason.is_misrouted() => relay(reason).await,
+        direct => direct,
+    };
+    Outcome { label, result }
+}
+
+pub(crate) async fn defrag(args: DefragArgs, session: &Session) -> CliResult {
+    if let Some(dir) = &args.data_dir {
+        return session.etcdctl_text_printer().print(&defrag_offline(dir)?);
+    }
+
+    let mut results = Vec::new();
+    for target in targets::find(args.cluster, session).await? {
+        let Outcome { label, result } = defragment(&target, session).await;
+        if let Err(reason) = &result {
+            target.print_error(format_args!("defragment etcd member[{label}]"), reason);
+        }
+
+        let error = result.err().map(|reason| target.describe(&reason));
+        results.push(DefragmentedEndpoint { endpoint: label, error });
+    }
+
+    let has_failed = results.iter().any(|item| item.error.is_some());
+    session.etcdctl_text_printer().print(&DefragReport(results))?;
+    if has_failed { Err(CliError::silent(Status::Error)) } else { Ok(()) }
+}
+
+async fn defragment(target: &Target, session: &Session) -> Outcome<()> {
+    let _progress = Progress::start(format_args!("defragmenting {}", target.name()));
+
+    let client = session.client.of(&target.endpoint);
+    let direct = async {
+        target.check_route(&client).await?;
+        client.defragment().await.map(drop).map_err(TargetError::Failed)
+    };
+
+    let request = target.relay_request(RelayAction::Defragment, session);
+    let relay = async |reason| target.relay(&request, reason, session).await.map(drop);
+    or_relayed(direct.await, relay, target, session).await
+}
+
+fn defrag_offline(dir: &Path) -> CliResult<DefragmentedDirectory> {
+    let data_dir = dir.display().to_string();
     let done = progress::during("defragmenting", || startup::defragment(dir)).map_err(|error| {
-        CliError::other(format!("failed to defragment etcd data[{path}] ({error})"))
+        CliError::other(format!("failed to defragment etcd data[{data_dir}] ({error})"))
     })?;
 
-    let before = format_size(done.before.file_bytes, SizeStyle::Etcdctl);
-    let after = format_size(done.after.file_bytes, SizeStyle::Etcdctl);
-    print_line(format!("Finished defragmenting etcd data[{path}]: {before} before, {after} now"))
+    Ok(DefragmentedDirectory {
+        data_dir,
+        before_bytes: done.before.file_bytes,
+        after_bytes: done.after.file_bytes,
+    })
 }
 
 async fn health(targets: &[Target], session: &Session) -> CliResult {
     // Check all endpoints concurrently, because an unresponsive endpoint takes long to time out.
-    let checks =
-        targets.iter().map(|target| check_health(session.client.of(&target.endpoint), target));
-    let results = join_all(checks).await;
+    let mut results = join_all(targets.iter().map(|target| check_health(target, session))).await;
+
+    // Boards with a problem come first. Endpoints from `--endpoints` keep their order.
+    if !session.as_etcdctl && targets.iter().any(|target| target.member.is_some()) {
+        results.sort_by_key(|health| health.failure.is_none());
+    }
 
     session.print(&Response::EndpointHealth(&results))?;
     if session.style.format == Format::Simple {
@@ -139,13 +216,15 @@ async fn health(targets: &[Target], session: &Session) -> CliResult {
             "{unhealthy} of {} endpoints cannot be checked from this machine",
             results.len()
         ))),
-        _ => Err(CliError::other("unhealthy cluster")),
+        _ => Err(CliError::other("unhealthy cluster").with_code(ErrorCode::Unhealthy)),
     }
 }
 
 /// An endpoint is healthy if the expected member completes a linearizable read, no alarm is active,
 /// and the cluster no longer waits for its founding boards.
-async fn check_health(client: Client, target: &Target) -> EndpointHealth {
+async fn check_health(target: &Target, session: &Session) -> EndpointHealth {
+    let client = session.client.of(&target.endpoint);
+
     // A member without a leader is unhealthy now, even if it gets one soon. An `impatient` client
     // fails immediately in that case.
     let request = RangeRequest { key: b"health".into(), ..RangeRequest::default() };
@@ -154,9 +233,12 @@ async fn check_health(client: Client, target: &Target) -> EndpointHealth {
     let took = started.elapsed();
 
     let failure = match target.verify(&client, read, |read| &read.header).await {
-        Ok(_) => match alarm_error(&client).await {
-            None => forming_error(&client).await,
-            failure => failure,
+        Ok(_) => match client.alarm(&AlarmRequest::default()).await {
+            Ok(response) if response.alarms.is_empty() => {
+                forming_error(&client.conditions().await.unwrap_or_default())
+            }
+            Ok(response) => alarm_error(&response.alarms),
+            Err(_) => Some(HealthFailure::Unhealthy("Unable to fetch the alarm list".to_owned())),
         },
         // This response required consensus, so it counts as healthy.
         Err(TargetError::Failed(error)) if store::has_code(&error, store::PERMISSION_DENIED) => {
@@ -167,31 +249,52 @@ async fn check_health(client: Client, target: &Target) -> EndpointHealth {
             let diagnosed = reason.map(|reason| append_reason(&error.to_string(), &reason));
             Some(HealthFailure::Unhealthy(diagnosed.unwrap_or_else(|| target.explain(&error))))
         }
+        Err(misrouted) => return check_relayed_health(target, misrouted, session).await,
+    };
+
+    let is_misrouted = false;
+    EndpointHealth { endpoint: target.label(is_misrouted, session), took, failure }
+}
+
+/// Has the member run the same check itself.
+async fn check_relayed_health(
+    target: &Target,
+    misrouted: TargetError,
+    session: &Session,
+) -> EndpointHealth {
+    let request = target.relay_request(RelayAction::Health, session);
+    let started = Instant::now();
+    let response = target.relay(&request, misrouted, session).await;
+    let took = started.elapsed();
+
+    let failure = match response {
+        Ok(response) => {
+            alarm_error(&response.alarms).or_else(|| forming_error(&response.conditions))
+        }
         Err(TargetError::Misrouted(reason)) => Some(HealthFailure::Skipped(reason)),
         Err(TargetError::Down(reason)) => Some(HealthFailure::Down(reason)),
+        Err(failed) => Some(HealthFailure::Unhealthy(target.describe(&failed))),
     };
-    EndpointHealth { endpoint: target.endpoint.to_string(), took, failure }
+
+    let is_misrouted = true;
+    EndpointHealth { endpoint: target.label(is_misrouted, session), took, failure }
 }
 
 /// Returns the reason if the cluster accepts reads but no writes because it still waits for its
 /// founding boards.
-async fn forming_error(client: &Client) -> Option<HealthFailure> {
-    let conditions = client.conditions().await.ok()?;
+fn forming_error(conditions: &[Condition]) -> Option<HealthFailure> {
     let forming = conditions.iter().find(|condition| condition.is(FORMING))?;
     Some(HealthFailure::Unhealthy(forming.to_string()))
 }
 
-/// Returns a failure if an alarm is active, or if the alarms cannot be listed.
-async fn alarm_error(client: &Client) -> Option<HealthFailure> {
-    let Ok(response) = client.alarm(&AlarmRequest::default()).await else {
-        return Some(HealthFailure::Unhealthy("Unable to fetch the alarm list".to_owned()));
-    };
-    if response.alarms.is_empty() {
+/// Returns a failure if an alarm is active.
+fn alarm_error(alarms: &[AlarmMember]) -> Option<HealthFailure> {
+    if alarms.is_empty() {
         return None;
     }
 
     let mut message = "Active Alarm(s): ".to_owned();
-    for active in response.alarms {
+    for active in alarms {
         message += active.alarm.name().unwrap_or("unknown");
         message.push(' ');
     }
@@ -202,22 +305,19 @@ async fn alarm_error(client: &Client) -> Option<HealthFailure> {
 /// from a request that was actually sent.
 async fn query_each<T>(
     targets: &[Target],
-    session: &Session,
     what: &str,
-    query: impl AsyncFn(&Client) -> Result<T, ClientError>,
-    header: impl Fn(&T) -> &Option<ResponseHeader>,
+    query: impl AsyncFn(&Target) -> Outcome<T>,
 ) -> (Vec<(String, T)>, Option<ClientError>) {
     let mut results = Vec::new();
     let mut failed = None;
 
     for target in targets {
-        let endpoint = &target.endpoint;
-        let client = session.client.of(endpoint);
-        match target.verify(&client, query(&client).await, &header).await {
-            Ok(response) => results.push((endpoint.to_string(), response)),
+        let Outcome { label, result } = query(target).await;
+        match result {
+            Ok(response) => results.push((label, response)),
             Err(reason) => {
-                target.print_error(format_args!("get the {what} of endpoint {endpoint}"), &reason);
-                if let TargetError::Failed(error) = reason {
+                target.print_error(format_args!("get the {what} of endpoint {label}"), &reason);
+                if let TargetError::Failed(error) | TargetError::Relayed(error) = reason {
                     failed = Some(error);
                 }
             }
@@ -226,9 +326,41 @@ async fn query_each<T>(
     (results, failed)
 }
 
+async fn query_status(target: &Target, session: &Session) -> Outcome<StatusResponse> {
+    let client = session.client.of(&target.endpoint);
+    let direct = target.verify(&client, client.status().await, |status| &status.header).await;
+
+    let request = target.relay_request(RelayAction::Status, session);
+    let relay = async |reason| {
+        let response = target.relay(&request, reason, session).await;
+        response.map(|response| response.status.unwrap_or_default())
+    };
+    or_relayed(direct, relay, target, session).await
+}
+
+async fn query_hash(target: &Target, revision: i64, session: &Session) -> Outcome<HashKVResponse> {
+    let client = session.client.of(&target.endpoint);
+    let direct = async {
+        // Otherwise the local board would hash its keys once for every member.
+        if target.is_ambiguous() {
+            target.check_route(&client).await?;
+        }
+        let hash = client.hash_kv(&HashKVRequest { revision }).await;
+        target.verify(&client, hash, |hash| &hash.header).await
+    };
+
+    let mut request = target.relay_request(RelayAction::HashKv, session);
+    request.revision = revision;
+    let relay = async |reason| {
+        let response = target.relay(&request, reason, session).await;
+        response.map(|response| response.hash.unwrap_or_default())
+    };
+    or_relayed(direct.await, relay, target, session).await
+}
+
 async fn status(targets: &[Target], session: &Session) -> CliResult {
-    let query = async |client: &Client| client.status().await;
-    let (results, _) = query_each(targets, session, "status", query, |status| &status.header).await;
+    let query = async |target: &Target| query_status(target, session).await;
+    let (results, _) = query_each(targets, "status", query).await;
     session.print(&Response::Status(&results))?;
 
     let shows_wear =
@@ -246,8 +378,8 @@ async fn status(targets: &[Target], session: &Session) -> CliResult {
 }
 
 async fn hash(targets: &[Target], revision: i64, session: &Session) -> CliResult {
-    let query = async |client: &Client| client.hash_kv(&HashKVRequest { revision }).await;
-    let (results, failed) = query_each(targets, session, "hash", query, |hash| &hash.header).await;
+    let query = async |target: &Target| query_hash(target, revision, session).await;
+    let (results, failed) = query_each(targets, "hash", query).await;
     session.print(&Response::Hashes(&results))?;
 
     match failed {

@@ -189,7 +189,7 @@ fn warn_about_card(id: u64, stolen: bool, response: &MemberEndResponse) {
 }
 
 async fn list(wants_positions: bool, session: &Session) -> CliResult {
-    let members = session.members().await?;
+    let mut members = session.members().await?;
 
     // etcd does not have this call. If it fails, list the members without their roles.
     let roles = if session.as_etcdctl {
@@ -197,6 +197,15 @@ async fn list(wants_positions: bool, session: &Session) -> CliResult {
     } else {
         session.client.cluster_roles().await.unwrap_or_default()
     };
+
+    // Unreachable boards come first. etcdctl keeps the server's order, which is by ID.
+    if !session.as_etcdctl {
+        let is_reachable = |id| roles.unreached.iter().all(|unreached| unreached.id != id);
+        members.members.sort_by(|left, right| {
+            let by_state = is_reachable(left.id).cmp(&is_reachable(right.id));
+            by_state.then_with(|| solder_base::input::natural_order(&left.name, &right.name))
+        });
+    }
 
     // Scripts expect the last column to be WHY, the reason for a member's role. So by default they
     // get no position columns after it.

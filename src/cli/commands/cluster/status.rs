@@ -1,17 +1,48 @@
 //! `status`: shows the health of boards, devices and services. The server decides what is wrong,
 //! and this file only prints it.
 
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use solder_base::input::natural_order;
 use solder_client::client::{ClientError, ErrorKind};
 use solder_client::rpc::{Condition, conditions};
 use solder_edge::services::SingletonState;
 use solder_server::api::summarize;
 
 use crate::support::systemd::server_down;
-use crate::{CliError, CliResult, Format, Output, Session, Status};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, Status};
 
-/// The parts of `/page/overview` that the text output shows. `--json` prints the whole response.
+/// The result of `status`. Its JSON form is the whole response of `/page/overview`.
+#[derive(Serialize)]
+#[serde(transparent)]
+struct StatusReport {
+    json: Value,
+    #[serde(skip)]
+    overview: StatusOverview,
+    #[serde(skip)]
+    web_ui_hint: String,
+}
+
+impl Report for StatusReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        self.overview.write(output);
+        output.line("");
+        output.single_line(&self.web_ui_hint);
+    }
+}
+
+/// The result of `status` if no server accepts a connection.
+#[derive(Serialize)]
+struct ServerDownReport {
+    conditions: [Condition; 1],
+}
+
+impl Report for ServerDownReport {
+    /// The error message already describes the condition.
+    fn write_text(&self, _: &mut Output, _: Format) {}
+}
+
+/// The parts of `/page/overview` that the text output shows.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct StatusOverview {
@@ -72,15 +103,20 @@ impl StatusOverview {
         self.conditions.iter().filter(|condition| condition.is(code)).count()
     }
 
-    fn print(mut self, hint: &str) {
-        let mut output = Output::new();
-        output.single_line(&self.summary);
-
-        // Boards with a problem come first.
-        self.boards.sort_by_key(|board| {
-            let has_problem = matches!(board.state, BoardState::Offline | BoardState::Warning);
-            (!has_problem, board.name.clone())
+    /// Puts offline boards first, then boards that need attention. An older server does not sort.
+    fn sort_boards(&mut self) {
+        let rank = |board: &BoardStatus| match board.state {
+            BoardState::Offline => 0,
+            BoardState::Warning => 1,
+            BoardState::Good | BoardState::Unknown => 2,
+        };
+        self.boards.sort_by(|left, right| {
+            rank(left).cmp(&rank(right)).then_with(|| natural_order(&left.name, &right.name))
         });
+    }
+
+    fn write(&self, output: &mut Output) {
+        output.single_line(&self.summary);
         output.list(&Vec::from_iter(self.boards.iter().map(BoardStatus::row)), Format::Simple);
 
         // `device` holds the device's state, and is null if the device was removed.
@@ -107,13 +143,13 @@ impl StatusOverview {
             (self.count(conditions::DEVICE_THROTTLED), "throttled"),
             (offline, "on offline boards"),
         ];
-        print_totals(&mut output, devices.len(), "device", &states);
+        print_totals(output, devices.len(), "device", &states);
 
         let services = self.services.as_ref().map_or(0, Vec::len);
         let is_drained = |item: &&Value| item["instance"]["drained"].is_string();
         let drained = self.services.iter().flatten().filter(is_drained).count();
         let states = [(self.count(conditions::SERVICE_DOWN), "down"), (drained, "drained")];
-        print_totals(&mut output, services, "service instance", &states);
+        print_totals(output, services, "service instance", &states);
 
         for singleton in self.singletons.iter().flatten() {
             let state = match &singleton.holder {
@@ -131,9 +167,6 @@ impl StatusOverview {
                 output.single_line(format_args!("  fix: {fix}"));
             }
         }
-
-        output.line("");
-        output.single_line(hint);
     }
 }
 
@@ -151,7 +184,6 @@ fn print_totals(output: &mut Output, count: usize, noun: &str, states: &[(usize,
 }
 
 pub(crate) async fn run(session: &Session) -> CliResult {
-    let is_json = session.style.format == Format::Json;
     let text = fetch_overview(session).await?;
 
     let invalid =
@@ -161,16 +193,16 @@ pub(crate) async fn run(session: &Session) -> CliResult {
     if json["conditions"].is_null() {
         summarize(&mut json);
     }
-    let overview = StatusOverview::deserialize(&json).map_err(invalid)?;
+    let mut overview = StatusOverview::deserialize(&json).map_err(invalid)?;
+    overview.sort_boards();
 
     let needs_attention = overview.conditions.iter().any(Condition::needs_attention);
-    if is_json {
-        Output::new().line(json)
-    } else {
-        overview.print(&web_ui_hint(session))
-    }
+    session.printer().print(&StatusReport { json, overview, web_ui_hint: web_ui_hint(session) })?;
 
-    if needs_attention { Err(CliError::silent(Status::Error)) } else { Ok(()) }
+    if needs_attention {
+        return Err(CliError::silent(Status::Error).with_code(ErrorCode::Unhealthy));
+    }
+    Ok(())
 }
 
 /// If the server is down, the JSON format still prints a result, with that condition.
@@ -188,11 +220,9 @@ async fn fetch_overview(session: &Session) -> CliResult<String> {
              member list`",
         ));
     }
-    if session.style.format == Format::Json
-        && let ClientError::Unreachable(tried) = &error
-    {
+    if let ClientError::Unreachable(tried) = &error {
         let condition = server_down(tried.iter().map(|(endpoint, _)| endpoint.as_str()));
-        Output::new().line(json!({ "conditions": [condition] }));
+        session.printer().print(&ServerDownReport { conditions: [condition] })?;
     }
     Err(error.into())
 }

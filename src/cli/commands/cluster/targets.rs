@@ -4,16 +4,23 @@
 //! A published URL may lead to a different member. `http://localhost:2379` leads to the board that
 //! runs the command, and a shared host name leads to any board with that name. So the member ID in
 //! each response is compared with the expected ID, and no board is counted twice.
+//!
+//! The request for such a member is then *relayed*: the board that the command is connected to
+//! passes it on over the peer connections. Output names a relayed member instead of showing its URL.
+//! In etcdctl mode nothing is relayed, and the member is skipped.
 
 use std::fmt::Display;
 
-use solder_base::input::Url;
-use solder_client::client::{Client, ClientError, Endpoint};
-use solder_client::rpc::{Member, ResponseHeader};
+use solder_base::input::{Url, natural_order};
+use solder_client::client::{Client, ClientError, Endpoint, ErrorKind};
+use solder_client::rpc::{Member, RelayAction, RelayRequest, RelayResponse, ResponseHeader};
 use solder_node::board;
 
 use crate::support::systemd::server_down;
-use crate::{CliError, CliResult, Session};
+use crate::{CliError, CliResult, Format, Session};
+
+/// The gRPC code with which a board reports that the member runs an older version.
+const UNIMPLEMENTED: u32 = 12;
 
 /// An endpoint to query, and the member that is expected there.
 pub(crate) struct Target {
@@ -25,6 +32,8 @@ pub(crate) struct Target {
     /// Another member may respond at this endpoint, so an extra request checks the ID after an
     /// error. etcdctl does not do this.
     needs_id_check: bool,
+    /// Other members publish the same URL, so people cannot tell the member by it.
+    is_shared: bool,
 }
 
 /// Why a target gave no usable response.
@@ -35,6 +44,15 @@ pub(crate) enum TargetError {
     Misrouted(String),
     /// Like `Misrouted`, but the other members also report the member as unreachable.
     Down(String),
+    /// The request was relayed, and has failed.
+    Relayed(ClientError),
+}
+
+impl TargetError {
+    /// Whether the request has not reached the member because of its URL.
+    pub(crate) fn is_misrouted(&self) -> bool {
+        matches!(self, TargetError::Misrouted(_) | TargetError::Down(_))
+    }
 }
 
 pub(crate) async fn find(cluster: bool, session: &Session) -> CliResult<Vec<Target>> {
@@ -46,7 +64,10 @@ pub(crate) async fn find(cluster: bool, session: &Session) -> CliResult<Vec<Targ
     let failed = |error: &dyn Display| {
         CliError::other(format!("failed to fetch endpoints from etcd cluster member list: {error}"))
     };
-    let list = session.members().await.map_err(|error| failed(&error).caused_by(error))?;
+    let mut list = session.members().await.map_err(|error| failed(&error).caused_by(error))?;
+    if !session.as_etcdctl {
+        list.members.sort_by(|left, right| natural_order(&left.name, &right.name));
+    }
 
     let mut endpoints = Vec::new();
     let mut members = Vec::new();
@@ -71,20 +92,43 @@ pub(crate) async fn find(cluster: bool, session: &Session) -> CliResult<Vec<Targ
         .collect();
 
     // A replacement board often has the address of the board that it replaced.
-    let is_ambiguous = |target: &Target| {
+    let is_shared = |target: &Target| {
         let url = target.endpoint.to_string();
         let published = list.members.iter().flat_map(|member| &member.client_urls);
-        target.is_loopback() || published.filter(|other| **other == url).count() > 1
+        published.filter(|other| **other == url).count() > 1
     };
+    let is_ambiguous = |target: &Target| target.is_loopback() || is_shared(target);
     if !session.as_etcdctl && targets.iter().any(is_ambiguous) {
         let roles = session.client.cluster_roles().await.unwrap_or_default();
         for target in &mut targets {
             let id = target.member.as_ref().map(|member| member.id);
             target.is_down = roles.unreached.iter().any(|unreached| Some(unreached.id) == id);
             target.needs_id_check = is_ambiguous(target);
+            target.is_shared = is_shared(target);
         }
     }
     Ok(targets)
+}
+
+/// Builds a request that the connected board passes on to the member `id`.
+pub(crate) fn relay_request(id: u64, action: RelayAction, session: &Session) -> RelayRequest {
+    // The board gives up before this client does, so that its explanation arrives.
+    let timeout = session.client.options().command_timeout.mul_f64(0.9);
+
+    let mut request = RelayRequest::default();
+    request.id = id;
+    request.action = action;
+    request.timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
+    request
+}
+
+/// Whether a request could not be relayed because one of the two boards runs an older version.
+pub(crate) fn is_relay_unsupported(error: &ClientError) -> bool {
+    error.kind() == ErrorKind::HttpStatus(404)
+        || matches!(
+            error,
+            ClientError::Refused { code: ClientError::NOT_FOUND | UNIMPLEMENTED, .. }
+        )
 }
 
 /// Returns a member's client URLs, except for unix sockets, which this client cannot use. Prints a
@@ -101,7 +145,64 @@ fn tcp_urls(member: &Member) -> Vec<&String> {
 
 impl Target {
     fn new(endpoint: Endpoint, member: Option<Member>) -> Target {
-        Target { endpoint, member, is_down: false, needs_id_check: false }
+        Target { endpoint, member, is_down: false, needs_id_check: false, is_shared: false }
+    }
+
+    /// Builds the request that relays `action` to the expected member.
+    pub(crate) fn relay_request(&self, action: RelayAction, session: &Session) -> RelayRequest {
+        relay_request(self.member.as_ref().map_or(0, |member| member.id), action, session)
+    }
+
+    /// Relays a request after the endpoint has turned out to be `misrouted`. If that is not
+    /// possible, returns the reason why the endpoint cannot be used.
+    pub(crate) async fn relay(
+        &self,
+        request: &RelayRequest,
+        misrouted: TargetError,
+        session: &Session,
+    ) -> Result<RelayResponse, TargetError> {
+        if session.as_etcdctl {
+            return Err(misrouted);
+        }
+
+        session.client.call(request).await.map_err(|error| match misrouted {
+            TargetError::Misrouted(reason) if is_relay_unsupported(&error) => {
+                TargetError::Misrouted(format!("{reason}. Or upgrade all boards to this version"))
+            }
+            down @ TargetError::Down(_) => down,
+            _ => TargetError::Relayed(error),
+        })
+    }
+
+    /// Checks that the endpoint leads to the expected member, before a request that is expensive or
+    /// whose response has no member ID.
+    pub(crate) async fn check_route(&self, client: &Client) -> Result<(), TargetError> {
+        if self.member.is_some() {
+            self.verify(client, client.status().await, |status| &status.header).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether another member may respond at this endpoint.
+    pub(crate) fn is_ambiguous(&self) -> bool {
+        self.needs_id_check
+    }
+
+    /// The member's name, or the endpoint if no member is expected there.
+    pub(crate) fn name(&self) -> String {
+        match &self.member {
+            Some(member) if member.name.is_empty() => name_and_id(member),
+            Some(member) => member.name.clone(),
+            None => self.endpoint.to_string(),
+        }
+    }
+
+    /// How the output refers to this target: by its URL if that has led to it, and otherwise by its
+    /// name. People also get the name instead of a URL that several members share.
+    pub(crate) fn label(&self, is_misrouted: bool, session: &Session) -> String {
+        let is_for_people = matches!(session.style.format, Format::Simple | Format::Table);
+        let needs_name = is_misrouted || (self.is_shared && is_for_people);
+        if needs_name && !session.as_etcdctl { self.name() } else { self.endpoint.to_string() }
     }
 
     /// Returns `result` unless the endpoint turns out not to lead to the expected member.
@@ -157,7 +258,7 @@ impl Target {
         match (is_loopback, self.is_down) {
             (true, true) => Some(format!(
                 "{name} is unreachable from the other members. Check that it is running and that \
-                 its network is up. It serves only local clients, at {url}"
+                 its network is up"
             )),
             (true, false) => Some(format!(
                 "{name} was skipped, because it serves only local clients, at {url}. To enable \
@@ -180,8 +281,17 @@ impl Target {
     /// message.
     pub(crate) fn print_error(&self, operation: impl Display, reason: &TargetError) {
         match reason {
-            TargetError::Failed(error) => errln!("Failed to {operation} ({})", self.explain(error)),
             TargetError::Misrouted(reason) | TargetError::Down(reason) => errln!("{reason}"),
+            failed => errln!("Failed to {operation} ({})", self.describe(failed)),
+        }
+    }
+
+    /// Explains why there is no response.
+    pub(crate) fn describe(&self, reason: &TargetError) -> String {
+        match reason {
+            TargetError::Failed(error) => self.explain(error),
+            TargetError::Relayed(error) => error.to_string(),
+            TargetError::Misrouted(reason) | TargetError::Down(reason) => reason.clone(),
         }
     }
 

@@ -4,6 +4,8 @@
 //!   (`fallback_reply`).
 //! - 0.2 and older lack `PeerRequest::HasRetention`. This board replies on the peer's behalf that
 //!   it has none.
+//! - Early 0.3.0 and older lack `PeerRequest::BoardCall`. This board replies on the peer's behalf
+//!   that the request is not supported.
 //! - 0.2 and older omit the last fields of the *greeting*, the first message on a connection. This
 //!   board reads them as 0 (`Greeting::decode`).
 //! - 0.1 lacks relay messages, so this board drops them.
@@ -31,6 +33,7 @@ pub(crate) struct Capabilities {
     pub(crate) reminders: bool,
     conditions: bool,
     retention: bool,
+    board_calls: bool,
 }
 
 impl Capabilities {
@@ -40,6 +43,7 @@ impl Capabilities {
             reminders: theirs.start != ProcessStart::NONE,
             conditions: theirs.reports_conditions,
             retention: theirs.reports_retention,
+            board_calls: theirs.serves_board_calls,
         }
     }
 
@@ -48,6 +52,7 @@ impl Capabilities {
             PeerMessage::Raft(Envelope { message: Message::Relay(_), .. }) => self.relay,
             PeerMessage::Request { request: PeerRequest::Conditions { .. }, .. } => self.conditions,
             PeerMessage::Request { request: PeerRequest::HasRetention, .. } => self.retention,
+            PeerMessage::Request { request: PeerRequest::BoardCall { .. }, .. } => self.board_calls,
             _ => true,
         }
     }

@@ -95,6 +95,8 @@ const FLAG_CONDITIONS: u8 = 16;
 /// The sender supports `PeerRequest::HasRetention`, which asks whether a member sets
 /// `auto-compaction-retention`.
 const FLAG_RETENTION: u8 = 32;
+/// The sender supports `PeerRequest::BoardCall`, which carries a request for its API server.
+const FLAG_BOARD_CALLS: u8 = 64;
 
 /// The first message from each side of a connection. The module documentation describes the fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -114,6 +116,8 @@ pub struct Greeting {
     pub reports_conditions: bool,
     /// The sender supports `PeerRequest::HasRetention`.
     pub reports_retention: bool,
+    /// The sender supports `PeerRequest::BoardCall`.
+    pub serves_board_calls: bool,
     /// Identifies the current run of the sender's process.
     pub start: ProcessStart,
     /// What the sender remembers about the receiver, and its own Raft state.
@@ -180,6 +184,7 @@ impl Greeting {
             frame_bytes_max,
             reports_conditions: true,
             reports_retention: true,
+            serves_board_calls: true,
             ..Greeting::default()
         }
     }
@@ -227,6 +232,7 @@ impl Greeting {
             | flag_if(self.memory.is_entry_of_term, FLAG_ENTRY_OF_TERM)
             | flag_if(self.reports_conditions, FLAG_CONDITIONS)
             | flag_if(self.reports_retention, FLAG_RETENTION)
+            | flag_if(self.serves_board_calls, FLAG_BOARD_CALLS)
     }
 
     /// The length of the greeting that begins with `head`, which needs at least
@@ -274,6 +280,7 @@ impl Greeting {
             has_leader: fields.get(60).is_some_and(|has_leader| *has_leader != 0),
             reports_conditions: flags & FLAG_CONDITIONS != 0,
             reports_retention: flags & FLAG_RETENTION != 0,
+            serves_board_calls: flags & FLAG_BOARD_CALLS != 0,
             start: read_process_start(fields, 61),
             memory: read_memory(fields, flags),
         })
@@ -348,6 +355,7 @@ mod tests {
         has_leader: true,
         reports_conditions: false,
         reports_retention: false,
+        serves_board_calls: false,
         start: ProcessStart { number: 3, mark: 0x33 },
         memory: PeerMemory {
             start: ProcessStart { number: 2, mark: 0x22 },

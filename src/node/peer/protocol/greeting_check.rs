@@ -183,6 +183,7 @@ mod tests {
         has_leader: false,
         reports_conditions: false,
         reports_retention: false,
+        serves_board_calls: false,
         start: ProcessStart::NONE,
         memory: PeerMemory::NONE,
     };

@@ -21,6 +21,7 @@ mod lease;
 mod lock;
 mod maintenance;
 mod queue;
+mod relay;
 mod response;
 mod serve;
 mod size;
@@ -37,6 +38,7 @@ pub(crate) use self::convert::{alarm_type, header};
 pub(crate) use self::counters::{CallCounters, MethodLabels, MethodStats};
 pub(crate) use self::maintenance::HashCache;
 pub(crate) use self::queue::WaiterLimit;
+pub(crate) use self::relay::serve_relayed;
 pub(crate) use self::size::check as check_size;
 pub use self::watch::watches_max;
 pub(crate) use self::watch::{WatchLimit, next_message, next_while_connected};
@@ -241,6 +243,7 @@ static CALLS: &[Endpoint] = &[
     unary::<rpc::HashKVRequest>(),
     stream::<rpc::FullSnapshotRequest>().on_learners(),
     unary::<rpc::MoveLeaderRequest>(),
+    unary::<rpc::RelayRequest>(),
     unary::<rpc::DowngradeRequest>(),
     unary::<rpc::LockRequest>().queued(),
     unary::<rpc::UnlockRequest>(),

@@ -15,6 +15,7 @@ use solder_edge::devices::DeviceHistory;
 use solder_node::auth::Need;
 
 use super::{Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, bad_request, view};
+use crate::api::board_calls::BoardCall;
 use crate::api::codec::query;
 use crate::api::codec::text::send_json;
 use crate::api::peers;
@@ -44,26 +45,34 @@ pub(crate) async fn handle_history(
     };
 
     let history = if device.board == api.member.name() {
-        let period_s = i64::from(hours) * SECONDS_PER_HOUR;
-        let history = view(api)?.history().query(&device.name, period_s).await;
-        history_json(&history)
+        own_history(api, &device.name, hours).await?
     } else if query.flag("here")? {
         // The request was forwarded here, but names another board, as it does just after a rename.
         // Forwarding it again could send it back to this board.
         let reason = format!("board {} does not have device {name}", api.member.name());
         return Err(ApiError::new(Code::Unavailable, reason).into());
     } else {
-        forward(api, &device.board, name, hours).await?
+        forward(api, &device, hours).await?
     };
     send_json(exchange, history).await
 }
 
+/// Returns the history of one of this board's devices.
+pub(crate) async fn own_history(api: &Api, name: &str, hours: u32) -> ApiResult<Value> {
+    let period_s = i64::from(hours) * SECONDS_PER_HOUR;
+    let history = view(api)?.history().query(name, period_s).await;
+    Ok(history_json(&history))
+}
+
 /// Fetches the history from the device's board. `here=true` forbids forwarding the request again.
-async fn forward(api: &Api, board: &str, device: &str, hours: u32) -> ApiResult<Value> {
-    let escaped: String = device.bytes().map(|byte| format!("%{byte:02x}")).collect();
+async fn forward(api: &Api, device: &DeviceName, hours: u32) -> ApiResult<Value> {
+    let call = BoardCall::DeviceHistory { name: device.name.clone(), hours };
+
+    let full_name = format!("{}/{}", device.board, device.name);
+    let escaped: String = full_name.bytes().map(|byte| format!("%{byte:02x}")).collect();
     let path = format!("/page/past?device={escaped}&hours={hours}&here=true");
 
-    let response = peers::get_from_board(&api.member, board, &path).await;
+    let response = peers::get_from_board(&api.member, &device.board, &call, &path).await;
     response.map_err(|error| ApiError::new(Code::Unavailable, error.to_string()))
 }
 

@@ -37,7 +37,7 @@ use solder_edge::devices::{
 };
 use solder_node::auth::Need;
 
-pub(super) use self::history::handle_history;
+pub(super) use self::history::{handle_history, own_history};
 pub(super) use self::metrics::write_metrics;
 pub(super) use self::reserve::propose;
 pub(super) use self::rest::handle;

@@ -85,6 +85,31 @@ fn is_exported_in_full(labels: MethodLabels, stats: &MethodStats) -> bool {
     labels.is_data_method() || stats.started > 0
 }
 
+/// Returns the samples that `solder check perf` reads, for a request over the peer connections. It
+/// omits buckets and zeros, so that the responses of many boards do not delay heartbeats.
+pub(crate) fn performance_samples(api: &Api) -> String {
+    const PREFIXES: [&str; 6] = [
+        "etcd_disk_wal_fsync_duration_seconds",
+        "etcd_network_peer_round_trip_time_seconds",
+        "etcd_server_is_leader",
+        "process_resident_memory_bytes",
+        "solder_board_info",
+        "solder_build_info",
+    ];
+
+    let mut page = MetricsWriter(String::new());
+    page.member(&api.member.health().metrics());
+    page.peers(api.member.id(), &api.member.health().peer_metrics());
+    page.process();
+    page.build_info();
+
+    let is_needed = |line: &&str| {
+        let is_listed = PREFIXES.iter().any(|prefix| line.starts_with(prefix));
+        is_listed && !line.contains("_bucket{") && !line.ends_with(" 0\n")
+    };
+    page.0.split_inclusive('\n').filter(is_needed).collect()
+}
+
 /// Returns the only sample of a metric whose information is in a label. Its value is always 1.
 fn info_sample(label: &str, text: impl Display) -> [(String, u8); 1] {
     [(format!("{label}=\"{text}\""), 1)]

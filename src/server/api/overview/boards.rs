@@ -12,17 +12,19 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::env;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
 use futures_lite::future::zip;
 use serde_json::{Value, json};
-use solder_base::input::{SizeStyle, format_size};
+use solder_base::input::{SizeStyle, Url, format_size};
 use solder_base::logging;
 use solder_base::signal::within;
 use solder_base::types::{Error, KeyRange, NodeId};
 use solder_client::rpc::{Condition, conditions};
 use solder_core::autopilot::Contact;
+use solder_node::health::DiskUsage;
 use solder_node::member::{MemberInfo, MemberRole, Status};
 
 use super::Api;
@@ -67,6 +69,10 @@ impl StatusCache {
         }
     }
 
+    pub(super) fn clear(&self) {
+        self.entry.take();
+    }
+
     fn set(&self, status: &Rc<ClusterStatus>) {
         self.entry.replace(Some((Instant::now(), Rc::downgrade(status))));
     }
@@ -96,6 +102,17 @@ impl BoardFacts<'_> {
         }
     }
 
+    /// The hosts at which the other boards reach this board. Its client URL is often `localhost`.
+    fn addresses(&self) -> Vec<String> {
+        let mut hosts = Vec::new();
+        for url in self.info.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
+            if !hosts.contains(&url.host) {
+                hosts.push(url.host);
+            }
+        }
+        hosts
+    }
+
     /// Returns the board's `own_status`, or null if the poll has failed or the board is offline.
     fn reported(&self) -> &Value {
         match &self.polled {
@@ -110,7 +127,7 @@ impl BoardFacts<'_> {
             return None;
         }
         match &self.polled {
-            Ok(_) | Err(PollError::Timeout(_)) => None,
+            Ok(_) | Err(PollError::Timeout) => None,
             Err(error) => Some(error.to_string()),
         }
     }
@@ -128,16 +145,22 @@ impl BoardFacts<'_> {
 
 /// Returns this board's own status. `written` is its rate of disk writes, and `card` the estimated
 /// lifetime of its SD card.
-pub(super) fn own_status(api: &Api) -> Value {
+pub(crate) fn own_status(api: &Api) -> Value {
     let status = api.member.maintenance().status();
     let all_conditions = api.member.health().conditions();
     let (cluster, own): (Vec<_>, Vec<_>) = all_conditions.into_iter().partition(is_about_cluster);
     let wear = api.wear.measure();
+    let disk = api.member.health().disk_usage();
 
     json!({
         "id": api.member.id().to_string(),
         "version": env!("CARGO_PKG_VERSION"),
-        "disk": describe_disk(api, &status),
+        "arch": env::consts::ARCH,
+        "disk": describe_disk(&status, disk),
+        "diskFreeBytes": disk.map(|disk| disk.free_bytes),
+        "diskSizeBytes": disk.map(|disk| disk.size_bytes),
+        "dbUsedBytes": status.db_in_use_bytes,
+        "dbQuotaBytes": status.quota_bytes,
         "written": wear.as_ref().map(Wear::describe_rate),
         "card": wear.as_ref().and_then(Wear::describe_lifetime),
         "conditions": own,
@@ -156,12 +179,12 @@ fn compat_notes(conditions: &[Condition]) -> Vec<String> {
     conditions.iter().map(Condition::to_string).collect()
 }
 
-fn describe_disk(api: &Api, status: &Status) -> String {
+fn describe_disk(status: &Status, disk: Option<DiskUsage>) -> String {
     let used = format_size(status.db_in_use_bytes, SizeStyle::Plain);
     let quota = format_size(status.quota_bytes, SizeStyle::Plain);
     let store_usage = format!("{used} of the {quota} quota used");
 
-    let Some(disk) = api.member.health().disk_usage() else { return store_usage };
+    let Some(disk) = disk else { return store_usage };
     let free = format_size(disk.free_bytes, SizeStyle::Plain);
     let total = format_size(disk.size_bytes, SizeStyle::Plain);
     format!("{store_usage}; {free} of {total} free on the disk")
@@ -265,6 +288,7 @@ async fn demo_cut_off_board(api: &Api) -> Result<Option<String>, Error> {
 ///
 /// `why` and `since` describe the role. `isStale` means that the board misses changes although it
 /// is online. `unreached` has details about an offline board, and `unknown` explains a failed poll.
+/// A field that the board has not reported is null.
 fn board_status(
     api: &Api,
     board: &BoardFacts<'_>,
@@ -299,7 +323,15 @@ fn board_status(
         "unreached": offline_details,
         "isHere": id == api.member.id(),
         "version": reported["version"],
+        "arch": reported["arch"],
+        "addresses": board.addresses(),
+        "peerURLs": board.info.peer_urls,
+        "clientURLs": board.info.client_urls,
         "disk": reported["disk"],
+        "diskFreeBytes": reported["diskFreeBytes"],
+        "diskSizeBytes": reported["diskSizeBytes"],
+        "dbUsedBytes": reported["dbUsedBytes"],
+        "dbQuotaBytes": reported["dbQuotaBytes"],
         "written": reported["written"],
         "card": reported["card"],
         "notes": notes,
@@ -326,7 +358,7 @@ fn board_conditions(
         let name_or_id =
             if api.member.health().has_unique_name(id) { board.name() } else { id_text };
         found.push(offline_condition(&name_or_id, offline_details, has_leader));
-    } else if let Err(PollError::Timeout(error)) = &board.polled {
+    } else if let Err(error @ PollError::Timeout) = &board.polled {
         let fix = "check whether its process is stopped or its disk is stuck";
         found.push(conditions::BOARD_UNRESPONSIVE.with(error.to_string(), fix));
     }

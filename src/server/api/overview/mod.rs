@@ -108,8 +108,9 @@ async fn send_overview(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) 
 /// and a board that is cut off probes the service instances. Otherwise it uses the latest results.
 async fn collect(api: &Api, caller: &Caller, polls_peers: bool) -> HandlerResult<Value> {
     api.member.wait_replayed().await;
-    if polls_peers && let Some(poll) = api.overview.peers.poll(&api.member) {
-        within(PEERS_TIMEOUT, poll).await;
+    if polls_peers {
+        within(PEERS_TIMEOUT, api.overview.peers.poll_now(&api.member)).await;
+        api.overview.cache.clear();
     }
 
     let status = boards::cluster_status(api).await?;

@@ -5,19 +5,60 @@
 //! and the failed background tasks (`troubles`). In it, "away" means offline. A condition is a
 //! problem or notice with a code, a severity and a fix.
 
+use std::cmp::Ordering;
+
 use serde::Deserialize as _;
 use serde_json::{Value, json};
+use solder_base::input::natural_order;
 use solder_client::rpc::{Condition, conditions};
 
 use super::service_conditions;
 
-/// Sets the fields `summary` and `conditions`.
+/// The first words of the headline of a cluster that accepts writes.
+#[derive(Clone, Copy, PartialEq, derive_more::Display)]
+enum Verdict {
+    Healthy,
+    #[display("Needs attention")]
+    NeedsAttention,
+    /// A new leader does not know yet which boards are online.
+    Connecting,
+}
+
+impl Verdict {
+    fn of(boards: &[Value], found: &[Condition]) -> Verdict {
+        if found.iter().any(Condition::needs_attention) {
+            Verdict::NeedsAttention
+        } else if boards.iter().any(|board| board["state"] == "awaited") {
+            Verdict::Connecting
+        } else {
+            Verdict::Healthy
+        }
+    }
+}
+
+/// Whether the cluster accepts writes. Each variant holds its text for the headline.
+enum Tolerance {
+    Writable(String),
+    Blocked(String),
+}
+
+/// Sets the fields `summary`, `isHealthy` and `conditions`, and sorts the boards.
 pub fn summarize(overview: &mut Value) {
+    if let Some(boards) = overview.get_mut("boards").and_then(Value::as_array_mut) {
+        boards.sort_by(board_order);
+    }
+
     let boards = items(&overview["boards"]);
     let mut found = collect_conditions(overview);
 
     let is_blocked = found.iter().any(Condition::blocks_writes);
-    let headline = fault_tolerance(boards, is_blocked);
+    let (headline, is_healthy) = match fault_tolerance(boards, is_blocked) {
+        Tolerance::Blocked(reason) => (reason, false),
+        Tolerance::Writable(tolerance) => {
+            let verdict = Verdict::of(boards, &found);
+            (format!("{verdict}: {tolerance}"), verdict == Verdict::Healthy)
+        }
+    };
 
     let has_offline_board = found.iter().any(|condition| condition.is(conditions::BOARD_OFFLINE));
     if boards.len() == 2 && !is_blocked && !has_offline_board {
@@ -29,7 +70,19 @@ pub fn summarize(overview: &mut Value) {
     found.sort_by_key(severity_rank);
 
     overview["summary"] = headline.into();
+    overview["isHealthy"] = is_healthy.into();
     overview["conditions"] = json!(found);
+}
+
+/// Orders offline boards first, then boards that need attention, and otherwise by name.
+fn board_order(left: &Value, right: &Value) -> Ordering {
+    let rank = |board: &Value| match text(&board["state"]) {
+        "away" => 0,
+        "warning" => 1,
+        _ => 2,
+    };
+    let by_name = || natural_order(text(&left["name"]), text(&right["name"]));
+    rank(left).cmp(&rank(right)).then_with(by_name)
 }
 
 /// Collects the conditions of the cluster, the boards, the devices, the services and the tasks.
@@ -95,14 +148,14 @@ pub(super) fn conditions_of(part: &Value) -> Vec<Condition> {
     found
 }
 
-/// Returns the headline: how many more boards may fail before writes stop. Only current voters
+/// Describes how many more boards may fail before writes stop. Only current voters
 /// count: those that are online and not stale. A stale board misses changes although it is online,
 /// for example because its disk is full. `is_blocked`: some condition says that writes are blocked.
-fn fault_tolerance(boards: &[Value], is_blocked: bool) -> String {
+fn fault_tolerance(boards: &[Value], is_blocked: bool) -> Tolerance {
     let total = boards.len();
     if total == 1 {
-        return "1 board: no other board has a copy of its data. Add one with `solder invite`"
-            .to_owned();
+        let text = "1 board, no other board has a copy of its data. Add one with `solder invite`";
+        return Tolerance::Writable(text.to_owned());
     }
 
     let voters: Vec<&Value> = boards.iter().filter(|board| board["role"] != "learner").collect();
@@ -112,37 +165,37 @@ fn fault_tolerance(boards: &[Value], is_blocked: bool) -> String {
     let online: Vec<&Value> = voters.into_iter().filter(|board| !is_offline(board)).collect();
     if online.len() < quorum {
         let noun = if voter_count == total { "boards" } else { "voters" };
-        return format!(
+        return Tolerance::Blocked(format!(
             "No quorum: {} of {voter_count} {noun} online. Writes are blocked",
             online.len()
-        );
+        ));
     }
 
     let current: Vec<&Value> =
         online.into_iter().filter(|board| board["isStale"] != true).collect();
     if current.len() < quorum {
-        return format!(
+        return Tolerance::Blocked(format!(
             "{total} boards: only {} of {voter_count} voters can store changes. Writes are blocked",
             current.len()
-        );
+        ));
     }
 
     // Boards count as online for a moment after they have failed.
     if is_blocked {
-        return format!("{total} boards: writes are blocked");
+        return Tolerance::Blocked(format!("{total} boards: writes are blocked"));
     }
 
-    match current.len() - quorum {
+    Tolerance::Writable(match current.len() - quorum {
         0 => no_failover_headline(total, &current),
-        1 => format!("{total} boards: one may fail"),
-        spare => format!("{total} boards: {spare} may fail"),
-    }
+        1 => format!("{total} boards, one may fail"),
+        spare => format!("{total} boards, {spare} may fail"),
+    })
 }
 
 /// Returns the headline for a cluster that needs every one of its current voters.
 fn no_failover_headline(total: usize, current_voters: &[&Value]) -> String {
     let mut names: Vec<&str> = current_voters.iter().map(|board| text(&board["name"])).collect();
-    names.sort();
+    names.sort_by(|left, right| natural_order(left, right));
 
     let advice = if total == 2 { ". Add a third board" } else { "" };
     format!("{total} boards, no failover: writes stop if {} fails{advice}", names.join(" or "))
@@ -223,6 +276,7 @@ mod tests {
                 "role": if kind == 'l' { "learner" } else { "voter" },
                 "state": if kind == 'o' { "away" } else { "good" },
                 "isStale": kind == 's',
+                "notes": if kind == 's' { vec!["the disk is full"] } else { Vec::new() },
             }));
         }
 
@@ -234,19 +288,43 @@ mod tests {
     #[test]
     fn only_current_voters_count_towards_the_tolerance() {
         for (boards, expected) in [
-            ("vl", "2 boards, no failover: writes stop if b0 fails. Add a third board"),
-            ("vv", "2 boards, no failover: writes stop if b0 or b1 fails. Add a third board"),
-            ("vvvll", "5 boards: one may fail"),
-            ("vov", "3 boards, no failover: writes stop if b0 or b2 fails"),
-            ("vvs", "3 boards, no failover: writes stop if b0 or b1 fails"),
+            ("vl", "Healthy: 2 boards, no failover: writes stop if b0 fails. Add a third board"),
+            (
+                "vv",
+                "Healthy: 2 boards, no failover: writes stop if b0 or b1 fails. Add a third board",
+            ),
+            ("vvvll", "Healthy: 5 boards, one may fail"),
+            ("vov", "Needs attention: 3 boards, no failover: writes stop if b0 or b2 fails"),
+            ("vvs", "Needs attention: 3 boards, no failover: writes stop if b0 or b1 fails"),
             ("vos", "3 boards: only 1 of 3 voters can store changes. Writes are blocked"),
             ("voo", "No quorum: 1 of 3 boards online. Writes are blocked"),
             ("vool", "No quorum: 1 of 3 voters online. Writes are blocked"),
-            ("vvvvv", "5 boards: 2 may fail"),
-            ("vvvvs", "5 boards: one may fail"),
+            ("vvvvv", "Healthy: 5 boards, 2 may fail"),
+            ("vvvvs", "Needs attention: 5 boards, one may fail"),
         ] {
             assert_eq!(summary(boards)["summary"], expected);
         }
+    }
+
+    #[test]
+    fn a_problem_outside_the_boards_makes_the_cluster_unhealthy() {
+        let mut overview = summary("vvv");
+        assert_eq!(overview["isHealthy"], true);
+
+        overview["troubles"] = json!([{ "host": "b0", "why": "the template is invalid" }]);
+        summarize(&mut overview);
+
+        assert_eq!(overview["isHealthy"], false);
+        assert_eq!(overview["summary"], "Needs attention: 3 boards, one may fail");
+    }
+
+    #[test]
+    fn sorts_boards_by_state_and_then_naturally() {
+        let overview = summary("vvvlllllllllo");
+
+        let names: Vec<_> =
+            items(&overview["boards"]).iter().map(|board| text(&board["name"])).collect();
+        assert_eq!(names.join(" "), "b12 b0 b1 b2 b3 b4 b5 b6 b7 b8 b9 b10 b11");
     }
 
     #[test]

@@ -49,6 +49,7 @@ use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, chi
 pub(crate) struct RestoreArgs {
     /// A snapshot file from 'solder backup' or 'etcdctl snapshot save'. If FILE.authority exists,
     /// the cluster's CA is restored too.
+    #[arg(value_parser = super::snapshot::input_file())]
     file: PathBuf,
     /// The access tokens that stay valid: all, none, or their names. Without this flag, Solder
     /// prompts for them.

@@ -19,7 +19,7 @@ use solder_node::member::CaBackup;
 use solder_node::startup::ClusterSummary;
 
 use crate::support::systemd;
-use crate::{CliError, CliResult, print_line};
+use crate::{CliError, CliResult};
 
 /// The file for a snapshot's CA.
 pub(crate) fn path(snapshot: &Path) -> PathBuf {
@@ -58,9 +58,9 @@ pub(super) fn read_local(dir: Option<&Path>) -> CliResult<LocalCa> {
 }
 
 /// Saves the CA next to the snapshot, but only if the member that holds the CA is in the snapshot.
-/// This compares member keys, because unrelated clusters can have the same cluster ID.
-pub(super) fn save(local: Option<LocalCa>, snapshot: &Path) -> CliResult {
-    let Some(mut local) = local else { return Ok(()) };
+/// This compares member keys, because unrelated clusters can have the same cluster ID. Returns the
+/// path of the new file.
+pub(super) fn save(mut local: LocalCa, snapshot: &Path) -> CliResult<PathBuf> {
     let cluster = read_cluster(snapshot, local.copy.cluster())?;
     if !local.is_held_by_member_of(&cluster) {
         return Err(CliError::other(
@@ -72,10 +72,7 @@ pub(super) fn save(local: Option<LocalCa>, snapshot: &Path) -> CliResult {
     let path = path(snapshot);
     local.copy.set_cluster_identity(cluster.identity());
     local.copy.write(&path)?;
-    print_line(format!(
-        "CA saved at {}. Keep this file secret: anyone with a copy can join the cluster",
-        path.display()
-    ))
+    Ok(path)
 }
 
 /// Reads only the member rows of a snapshot, which are enough to identify its cluster.

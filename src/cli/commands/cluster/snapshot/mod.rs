@@ -5,31 +5,26 @@
 //! `FILE.authority` (`ca_copy`).
 
 pub(crate) mod ca_copy;
+mod save;
 
-use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use ring::digest::{Context, SHA256};
-use solder_base::input::{SizeStyle, format_size};
-use solder_base::system::{create_private, rename_durably, with_suffix};
-use solder_base::types::{Bytes, ClusterId};
-use solder_client::rpc::SnapshotResponse;
-use solder_core::snapshot::{self, SnapshotError, SnapshotScope};
+use serde::Serialize;
+use solder_base::types::ClusterId;
+use solder_core::snapshot::{self, SnapshotError};
 use solder_daemon::member_options;
 use solder_node::startup;
 use solder_node::startup::InheritedTokens;
 use solder_server::config::{self, ConfigError, ConflictError, Settings};
 
+pub(crate) use self::save::SnapshotSaveArgs;
 use super::restore::backup::Backup;
 use super::restore::next_steps::RestoreOutcome;
 use crate::support::data_dir;
 use crate::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
-use crate::{CliError, CliResult, Progress, Response, Session, Status, go, progress};
-
-/// A snapshot ends with the SHA-256 of all preceding bytes.
-const HASH_BYTES: usize = 32;
+use crate::{CliResult, Format, Output, Report, Response, Session, progress};
 
 #[derive(Subcommand)]
 pub(crate) enum SnapshotCommand {
@@ -38,6 +33,7 @@ pub(crate) enum SnapshotCommand {
     /// Verify a snapshot and print a summary.
     Status {
         /// A snapshot file of Solder or etcd.
+        #[arg(value_parser = input_file())]
         file: PathBuf,
     },
     /// Create a data directory from a snapshot
@@ -48,25 +44,9 @@ pub(crate) enum SnapshotCommand {
 }
 
 #[derive(Args)]
-pub(crate) struct SnapshotSaveArgs {
-    /// The file to write. An existing file is replaced, except with --data-dir.
-    file: Option<PathBuf>,
-    /// Read this data directory directly. Stop its server first.
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data_dir: Option<PathBuf>,
-    /// Also save the cluster's CA and its key to FILE.authority. Solder reads them from a voter's
-    /// data directory on this machine, never over the network [default: --data-dir, or the data
-    /// directory of `solder serve`].
-    #[arg(long, value_name = "DIR", num_args = 0..=1, require_equals = true)]
-    with_authority: Option<Option<PathBuf>>,
-    /// The command is `solder backup`, which does not have to behave like etcdctl.
-    #[arg(skip)]
-    pub(crate) is_backup: bool,
-}
-
-#[derive(Args)]
 pub(crate) struct SnapshotRestoreArgs {
     /// A snapshot file of Solder or etcd.
+    #[arg(value_parser = input_file())]
     file: PathBuf,
     /// The data directory to create. If it exists, it must be empty [default: NAME.solder].
     #[arg(long, value_name = "DIR")]
@@ -113,42 +93,38 @@ pub(crate) struct SnapshotRestoreArgs {
     with_authority: bool,
 }
 
-pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResult {
-    match command {
-        SnapshotCommand::Save(args) => save(args, session).await,
-        SnapshotCommand::Status { file } => status(&file, session),
-        SnapshotCommand::Restore(args) => restore(&args),
+/// The result of `snapshot restore`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Restored {
+    data_dir: String,
+    revision: i64,
+}
+
+impl Report for Restored {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        let Restored { data_dir, revision } = self;
+        output.line(format_args!("restored the snapshot to {data_dir}, at revision {revision}"));
     }
 }
 
-async fn save(args: SnapshotSaveArgs, session: &Session) -> CliResult {
-    let file = args.file.ok_or_else(|| CliError::usage("snapshot save expects one argument"))?;
-    if file.is_dir() {
-        let example = file.join("solder.snapshot");
-        return Err(CliError::usage(format!(
-            "{} is a directory. Pass a file name, such as {}",
-            file.display(),
-            example.display()
-        )));
+/// Parses the name of a snapshot to read. Standard input will not do, because a snapshot is verified
+/// in full before it is read again.
+pub(crate) fn input_file() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|path| {
+        if path.as_os_str() == "-" {
+            return Err("a snapshot cannot be read from standard input. Save it to a file first");
+        }
+        Ok(path)
+    })
+}
+
+pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResult {
+    match command {
+        SnapshotCommand::Save(args) => save::run(&args, session).await,
+        SnapshotCommand::Status { file } => status(&file, session),
+        SnapshotCommand::Restore(args) => restore(&args, session),
     }
-
-    let local_ca = match &args.with_authority {
-        Some(dir) => Some(ca_copy::read_local(dir.as_deref().or(args.data_dir.as_deref()))?),
-        None => None,
-    };
-
-    if let Some(data_dir) = &args.data_dir {
-        let content =
-            if local_ca.is_some() { SnapshotScope::Full } else { SnapshotScope::ClientVisible };
-        let _progress = Progress::start("snapshot");
-        snapshot::save_offline(data_dir, &file, content)?;
-    } else {
-        let ca_proof = local_ca.as_ref().map(|local| local.copy.proof());
-        download(&file, ca_proof, args.is_backup, session).await?;
-    }
-
-    outln!("Snapshot saved at {}", file.display());
-    ca_copy::save(local_ca, &file)
 }
 
 fn status(file: &Path, session: &Session) -> CliResult {
@@ -193,7 +169,7 @@ fn restore_settings(args: &SnapshotRestoreArgs) -> Result<Settings, ConfigError>
     }
 }
 
-fn restore(args: &SnapshotRestoreArgs) -> CliResult {
+fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
     let settings = restore_settings(args)?;
     let options = member_options(&settings);
 
@@ -226,8 +202,8 @@ fn restore(args: &SnapshotRestoreArgs) -> CliResult {
     let restored = data_dir::create(&options.data_dir, || {
         Ok(progress::during("restoring", || backup.restore(&options, restore_config))?)
     })?;
-    let directory = options.data_dir.display();
-    outln!("restored the snapshot to {directory}, at revision {}", restored.revision.0);
+    let data_dir = options.data_dir.display().to_string();
+    session.etcdctl_text_printer().print(&Restored { data_dir, revision: restored.revision.0 })?;
 
     let outcome = RestoreOutcome {
         backup: &backup,
@@ -247,84 +223,4 @@ fn restore(args: &SnapshotRestoreArgs) -> CliResult {
         );
     }
     Ok(())
-}
-
-/// Downloads a snapshot. If `ca_proof` shows that the caller has the CA key, the snapshot also
-/// includes the invitations and access tokens.
-async fn download(
-    file: &Path,
-    ca_proof: Option<Bytes>,
-    is_backup: bool,
-    session: &Session,
-) -> CliResult {
-    // etcdctl insists on a single endpoint. `solder backup` and a saved login may use any board.
-    if session.endpoints().len() > 1 && !session.has_login() && !is_backup {
-        return Err(CliError::usage(format!(
-            "snapshot must be requested to one selected node, not multiple [{}]",
-            session.endpoint_list()
-        )));
-    }
-
-    // The file gets its name only when it is complete, verified and synced.
-    let partial = with_suffix(file, ".part");
-    // etcdctl's error names the temporary file.
-    let path = if is_backup { file } else { &partial }.display();
-    // Only the owner may read the file: values may be secrets.
-    let output = create_private(&partial).map_err(|error| {
-        CliError::new(
-            Status::Interrupted,
-            format!("could not open {path} ({})", go::reason(&error)),
-        )
-    })?;
-
-    let unwritable = |error| {
-        CliError::other(format!("cannot write {}: {}", partial.display(), go::reason(&error)))
-    };
-    let received = receive(BufWriter::new(output), ca_proof, session, &unwritable).await;
-    let saved = received.and_then(|()| rename_durably(&partial, file).map_err(unwritable));
-
-    if saved.is_err() {
-        // A partial snapshot is of no use.
-        let _ = fs::remove_file(&partial);
-    }
-    saved
-}
-
-/// Writes the server's snapshot to `output`, verifies its checksum, and syncs it.
-async fn receive(
-    mut output: BufWriter<File>,
-    ca_proof: Option<Bytes>,
-    session: &Session,
-    unwritable: &dyn Fn(io::Error) -> CliError,
-) -> CliResult {
-    let progress = Progress::start("snapshot");
-    let mut stream = match ca_proof {
-        Some(proof) => session.client.snapshot_with_invitations(&proof).await?,
-        None => session.client.snapshot().await?,
-    };
-
-    // `tail` holds back the last bytes, which are the checksum if no more follow.
-    let mut tail = Vec::new();
-    let mut hash = Context::new(&SHA256);
-    let mut bytes = 0_u64;
-    while let Some(chunk) = stream.next::<SnapshotResponse>().await? {
-        tail.extend_from_slice(&chunk.blob);
-        let content_bytes = tail.len().saturating_sub(HASH_BYTES);
-        hash.update(tail.drain(..content_bytes).as_slice());
-        output.write_all(&chunk.blob).map_err(unwritable)?;
-
-        bytes += chunk.blob.len() as u64;
-        progress.set_amount(
-            format_size(bytes, SizeStyle::Etcdctl),
-            format_size(bytes.saturating_add(chunk.remaining_bytes), SizeStyle::Etcdctl),
-        );
-    }
-
-    if hash.finish().as_ref() != tail {
-        return Err(CliError::other(
-            "the snapshot is corrupt or incomplete (checksum mismatch). Try again",
-        ));
-    }
-    output.flush().map_err(unwritable)?;
-    output.get_ref().sync_all().map_err(unwritable)
 }
