@@ -1,5 +1,6 @@
 //! The web UI in a real browser: what users see and do, at the widths of a desktop and a phone.
 
+mod boards;
 mod browser;
 mod display;
 mod outputs;

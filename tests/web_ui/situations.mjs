@@ -177,7 +177,7 @@ async function situations() {
   await look("all-well", "home", "by Motion");
   await measure(views[0]);
   await look("changes", "home", "Name and room", click("kitchen/ceiling details"));
-  await look("boards", "boards", "1 board may fail");
+  await look("boards", "boards", "Healthy: 1 board may fail");
   await look("key", "keys", "Restore", async (page) => (await page.waitForSelector("::-p-text(heating)")).click());
   await kill("shed");
   run("gpio", "set", "--when-back", "shed/pump", "on");

@@ -1,13 +1,13 @@
 // The Boards section: the cluster's fault tolerance, its conditions, and the status of each board.
 
 import { adminPanel, canAddBoard, openAddBoard } from "./access.js";
-import { conditionView, taskFailureView } from "./conditions.js";
+import { conditionTitle, conditionView, taskFailureView } from "./conditions.js";
 import { bidi, buttonRow, el, elementCache, errorLine, icon, isolate, joinNodes, nameList, openDialog, prose, sectionIntro, showError, syncChildren } from "./dom.js";
 import { failoverTargets } from "./failover.js";
 import { capitalize, formatTimestamp, plural } from "./format.js";
 import { listFilter } from "./search.js";
-import { apiPost, writeKey } from "./server.js";
-import { allBoards, allDevices, hasQuorum, model, quorum } from "./state.js";
+import { writeKey } from "./server.js";
+import { allBoards, allDevices, hasQuorum, model, quorum, verdict } from "./state.js";
 
 const ROLE_DESCRIPTIONS = {
   leader: "Leader: holds all data and orders all writes",
@@ -19,6 +19,9 @@ const BOARD_STATES = { good: "Online", warning: "Needs attention", away: "Offlin
 
 /** With more boards than this, the search field appears. */
 const BOARDS_UNFILTERED_MAX = 12;
+
+/** With more boards than this, a wide screen shows them as a grid of small cards. Their details are in their dialogs. */
+const BOARDS_LISTED_MAX = 5;
 
 /** One bar for each voter, in two groups: the voters that a quorum needs, and the spare voters. */
 function quorumBars() {
@@ -40,31 +43,25 @@ function toleranceSummary() {
   const { voters, needed, spare, online } = quorum();
   const rule = `A quorum needs ${needed} of ${plural(voters, "voter")}.`;
   if (model.disconnectedAt) return ["Cluster status unknown", "This list may be out of date. Open another board’s web UI for the current status."];
-  if (all.length === 1) return ["No other board has a copy of the data", "Add a second board to keep a copy. With three boards, the cluster keeps working if one fails."];
-  if (!hasQuorum()) return ["Writes are blocked", `${rule} Writes resume automatically when the quorum is back.`];
-  if (spare) return [`${plural(spare, online < voters ? "more board" : "board")} may fail`, `${rule} Every board holds all data.`];
-  if (online < voters) return ["Writes stop if another voter fails", rule];
-  if (all.length > 2) return ["No failover yet", `${rule} A voter counts only while it is current.`];
+  if (!hasQuorum() && all.length > 1) return ["Writes are blocked", `${rule} Writes resume automatically when the quorum is back.`];
+  const titled = (tolerance, text) => [[`${verdict()}: `, tolerance], text];
+  if (all.length === 1) return titled("no other board has a copy of the data", "Add a second board to keep a copy. With three boards, the cluster keeps working if one fails.");
+  if (spare) return titled(`${plural(spare, online < voters ? "more board" : "board")} may fail`, `${rule} Every board holds all data.`);
+  if (online < voters) return titled("writes stop if another voter fails", rule);
+  if (all.length > 2) return titled("no failover yet", `${rule} A voter counts only while it is current.`);
   const names = all.filter(({ role }) => role !== "learner").map(({ name }) => name);
-  return [bidi`Writes stop if ${nameList(names, " or ")} fails`, "Both boards hold all data. Add a third board for failover. Any always-on machine can be the third voter."];
+  return titled(bidi`writes stop if ${nameList(names, " or ")} fails`, "Both boards hold all data. Add a third board for failover. Any always-on machine can be the third voter.");
 }
 
-/** The member list, which has the URLs that the `boards` event lacks. */
-let memberList = [];
-
-const findMember = ({ id }) => memberList.find(({ ID }) => BigInt(ID) === BigInt(`0x${id}`)) || {};
-
-/** The host at which the other boards reach this board. A client URL is often just localhost. */
-const boardAddress = (board) => findMember(board).peerURLs?.[0].replace(/^.*\/\/|:\d+\/?$/g, "");
-
 function openBoardDialog(board) {
-  const { peerURLs, clientURLs } = findMember(board);
+  const { peerURLs, clientURLs } = board;
   const sentence = (text) => text && prose(capitalize(text));
   const facts = [
     ["Role", ROLE_DESCRIPTIONS[board.role]],
     ["Reason for role", sentence(board.why)],
     ["Role since", board.since && formatTimestamp(new Date(board.since))],
     ["Version", board.version],
+    ["Architecture", board.arch],
     ["Client URLs", clientURLs?.join(", ")],
     ["Peer URLs", peerURLs?.join(", ")],
     ["Connection", sentence(board.unreached)],
@@ -73,27 +70,35 @@ function openBoardDialog(board) {
     ["Storage", sentence(board.disk)],
     ["Details unavailable", sentence(board.unknown)],
   ];
-  openDialog(board.name, "", el("dl", { class: "properties" }, facts.map(([name, value]) => value && el("div", {}, el("dt", {}, name), el("dd", {}, value)))));
+  openDialog(board.name, "", boardNotes(board), el("dl", { class: "properties" }, facts.map(([name, value]) => value && el("div", {}, el("dt", {}, name), el("dd", {}, value)))));
 }
 
 const queuedDevices = ({ name }) => allDevices().filter(({ board, wanted }) => board === name && wanted?.waits);
 
-function boardRow(board) {
+/** The board's conditions, its failover link, and the commands that wait for it. */
+function boardNotes(board) {
   const isOnline = board.state !== "away";
-  const subtitle = (...parts) => el("span", { class: "subtitle" }, joinNodes(parts, " · "));
-  const caption = [
-    el("span", { class: "name", dir: "auto" }, board.name),
-    subtitle(BOARD_STATES[board.state], board.role, board.isHere && "serves this web UI"),
-    subtitle(isolate(boardAddress(board)), board.version && bidi`version ${board.version}`),
-    subtitle(capitalize(board.card || (board.written ? `wrote ${board.written}` : ""))),
-  ];
-  const button = el("button", { class: "caption grow", "data-id": board.id, "aria-haspopup": "dialog", onclick: () => openBoardDialog(board) }, caption);
   // Browsers keep cookies and certificate exceptions per address, so users must do this before this board fails.
   const target = isOnline && failoverTargets.find((target) => target.board === board.name);
   const link = target && el("p", { class: "footnote buttons" }, el("a", { class: "button", href: target.url, target: "_blank" }, el("span", {}, bidi`Sign in on ${board.name} too`)));
   const queued = queuedDevices(board).map(({ name, wanted }) => bidi`${name} switches to ${wanted.level}`);
   const pending = !isOnline && queued.length && el("p", { class: "footnote" }, bidi`When the board is back online, ${nameList(queued)}.`);
-  return el("li", { class: "board", "data-state": board.state }, button, board.conditions.map(conditionView), link, pending);
+  return [board.conditions.map(conditionView), link, pending];
+}
+
+function boardRow(board) {
+  const subtitle = (className, ...parts) => el("span", { class: `subtitle ${className}` }, joinNodes(parts, " · "));
+  // The state already says that a board is offline.
+  const problems = board.conditions.filter(({ code }) => code !== "board-offline").map(({ code }) => conditionTitle(code));
+  const caption = [
+    el("span", { class: "name", dir: "auto" }, board.name),
+    subtitle("state", BOARD_STATES[board.state], board.role, board.isHere && "serves this web UI"),
+    problems.length && subtitle("problems", ...problems),
+    subtitle("host", isolate(board.addresses?.[0]), board.version && bidi`version ${board.version}`),
+    subtitle("wear", capitalize(board.card || (board.written ? `wrote ${board.written}` : ""))),
+  ];
+  const button = el("button", { class: "caption grow", "data-id": board.id, "aria-haspopup": "dialog", onclick: () => openBoardDialog(board) }, caption);
+  return el("li", { class: "board", "data-state": board.state }, button, boardNotes(board));
 }
 
 /** Controls for `solder demo`, which cuts off the board that the key `demo/cut-off` names. */
@@ -119,21 +124,10 @@ export const boardsSection = {
     this.intro = el("div");
     this.list = el("ul", { class: "list" });
     this.admin = adminPanel();
-    this.membership = "";
     return [this.intro, this.filter.element, this.list, this.admin.element];
   },
 
-  /** Reloads the URLs when a board joins, leaves or changes its state, because its address may have changed. */
-  async loadMembers() {
-    const membership = String([model.disconnectedAt, allBoards().map(({ id, state }) => id + state)]);
-    if (membership === this.membership) return;
-    this.membership = membership;
-    memberList = (await apiPost("v3/cluster/member/list").catch(() => ({}))).members || memberList;
-    this.render();
-  },
-
   render() {
-    this.loadMembers();
     const all = allBoards();
     const { conditions, demo } = model.cluster;
     const names = all.map(({ name }) => name);
@@ -141,13 +135,14 @@ export const boardsSection = {
     const intro = () => sectionIntro(...toleranceSummary(), quorumBars(), canAddBoard() && addButton());
     syncChildren(
       this.intro,
-      this.cached("intro", [names, all.map(({ role }) => role), quorum(), hasQuorum(), model.disconnectedAt, canAddBoard()], intro),
+      this.cached("intro", [names, all.map(({ role }) => role), quorum(), hasQuorum(), verdict(), model.disconnectedAt, canAddBoard()], intro),
       conditions.map((condition, index) => this.cached(`condition ${index}`, condition, () => conditionView(condition))),
       model.taskFailures.map((failure, index) => this.cached(`task ${index}`, failure, () => taskFailureView(failure))),
       typeof demo === "string" && this.cached("demo", [demo, names, all.map(({ state }) => state)], demoPanel),
     );
+    this.list.classList.toggle("cards", all.length > BOARDS_LISTED_MAX);
     const found = this.filter.apply(all, BOARDS_UNFILTERED_MAX, ({ name }) => [name]).sort((a, b) => boardOrder(a) - boardOrder(b));
-    syncChildren(this.list, found.map((board) => this.cached(board.id, [board, boardAddress(board), queuedDevices(board), failoverTargets], () => boardRow(board))));
+    syncChildren(this.list, found.map((board) => this.cached(board.id, [board, queuedDevices(board), failoverTargets], () => boardRow(board))));
     this.admin.render();
   },
 };

@@ -21,7 +21,7 @@ const CONDITION_TITLES = {
   other: "Needs attention",
 };
 
-const conditionTitle = (code) => CONDITION_TITLES[code] || capitalize(code.replaceAll("-", " ").replace(/\b(https?|mqtt|url)\b/g, (word) => word.toUpperCase()));
+export const conditionTitle = (code) => CONDITION_TITLES[code] || capitalize(code.replaceAll("-", " ").replace(/\b(https?|mqtt|url)\b/g, (word) => word.toUpperCase()));
 
 const asSentence = (text) => prose(capitalize(text).replace(/[^.?!]$/, "$&."));
 

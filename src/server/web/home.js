@@ -3,7 +3,7 @@
 import { canAddBoard, openAddBoard, openAddPhone } from "./access.js";
 import { automationList } from "./automations.js";
 import { appearance, devicePanel, deviceRow, deviceTile, renderInputs } from "./device.js";
-import { bidi, buttonRow, compact, copyBlock, el, elementCache, errorLine, errorText, icon, labelled, mutedLine, openDialog, prose, sectionIntro, setContent, showToast, submitForm, syncChildren } from "./dom.js";
+import { bidi, buttonRow, compact, copyBlock, el, elementCache, errorLine, icon, labelled, mutedLine, openDialog, prose, setContent, showToast, submitForm, syncChildren } from "./dom.js";
 import { byText, capitalize } from "./format.js";
 import { historyView } from "./history.js";
 import { overrideView, ruleActionsView } from "./output.js";
@@ -143,10 +143,8 @@ export const homeSection = {
     const offersSimulator = ([board, { free }]) => !readOnly && free.length && all.filter((device) => device.board === board).length < 2;
     const simulators = [...model.lines].filter(offersSimulator).map(([board]) => board);
     const isEmpty = !all.length && !simulators.length;
-    const message = model.denied.devices;
     this.hint.hidden = isEmpty || all.some(({ favourite }) => favourite) || readOnly;
-    const emptyState = () => (message ? sectionIntro("No permission to view devices", errorText({ message })) : gettingStarted());
-    syncChildren(this.empty, isEmpty && this.cached("empty", [message, allBoards().length, session.board, canAddBoard()], emptyState));
+    syncChildren(this.empty, isEmpty && this.cached("empty", [allBoards().length, session.board, canAddBoard()], gettingStarted));
     const found = this.filter.apply(all, DEVICES_EXPANDED_MAX, ({ id, name, room, line }) => [id, name, room, line]);
     // On a phone, favourites appear above the rooms. A room that has only favourites is left out.
     const pinned = isWideScreen() ? [] : found.filter(({ favourite }) => favourite).sort(byText(({ name }) => name));

@@ -11,7 +11,7 @@ import { homeSection } from "./home.js";
 import { keysSection } from "./keys.js";
 import { apiPost, session, subscribe, unsubscribe } from "./server.js";
 import { servicesSection } from "./services.js";
-import { allBoards, allDevices, applyEvent, boardNames, downServiceNames, findCondition, hasQuorum, model, quorum } from "./state.js";
+import { allBoards, allDevices, applyEvent, boardNames, downServiceNames, findCondition, hasQuorum, model, problemSection, quorum, verdict } from "./state.js";
 
 const SECTIONS = { __proto__: null, home: homeSection, boards: boardsSection, services: servicesSection, keys: keysSection };
 
@@ -33,10 +33,17 @@ let reachableTarget = null;
 /** The access token's name and the error, after the server has rejected a login code. */
 let rejectedLogin = null;
 
-/** Splits `#keys/6c616d70` into the section and its argument. Unknown sections, such as the former `#devices`, lead to Home. */
+/** Whether this browser's permissions let a section show anything. Every client may see the boards. */
+const isAllowed = (name) => (name === "home" ? !model.denied.devices : session.allowed?.[name] !== false);
+
+/**
+ * Splits `#keys/6c616d70` into the section and its argument. Unknown sections, such as the former `#devices`, and forbidden sections lead to
+ * the first allowed section. A link to a folder always works, because a user may read a folder without being allowed to list all keys.
+ */
 function parseRoute() {
   const [name, argument = ""] = location.hash.slice(1).split("/");
-  return SECTIONS[name] ? [name, argument] : ["home", ""];
+  const isUsable = SECTIONS[name] && (isAllowed(name) || (name === "keys" && argument));
+  return isUsable ? [name, argument] : [Object.keys(SECTIONS).find(isAllowed), ""];
 }
 
 /** The parts of the status line, most severe first. Each has a severity, a text and the section that it links to. */
@@ -56,10 +63,13 @@ function statusParts() {
     tasks && ["error", `${plural(tasks, "task")} failed`, "boards"],
     offline.length && spare >= 0 && ["warning", bidi`${nameList(offline)} offline, ${tolerance}`, "boards"],
     warned.length && ["warning", bidi`${nameList(warned)} ${warned.length === 1 ? "needs" : "need"} attention`, "boards"],
-    count === 1 && ["warning", "1 board, no failover", "boards"],
-    count > 1 && !offline.length && !warned.length && hasQuorum() && ["good", `${count} boards online, ${tolerance}`, "boards"],
-  ];
-  return parts.filter(Boolean);
+  ].filter(Boolean);
+  if (offline.length || warned.length || !hasQuorum()) return parts;
+
+  const boards = count === 1 ? "1 board, no failover" : `${count} boards online, ${tolerance}`;
+  if (parts.length) return [...parts, [count === 1 ? "warning" : "good", boards, "boards"]];
+  const problem = problemSection();
+  return [[problem ? "warning" : "good", `${verdict()}: ${boards}`, problem || "boards"]];
 }
 
 const errorNotice = (title, text, more) => el("section", { class: "notice bad", role: "alert" }, el("div", {}, el("h2", {}, title), el("p", {}, text), more));
@@ -106,6 +116,9 @@ function renderStatus() {
 /** Renders all changes. If the focused element was rebuilt, its replacement gets the focus. */
 function renderAll() {
   if (!isLoaded) return;
+  for (const link of document.querySelectorAll("body > nav a")) link.hidden = !isAllowed(link.hash.slice(1));
+  // The permissions arrive only after the first section has opened.
+  if (SECTIONS[parseRoute()[0]] !== currentSection) return showSection();
   const focused = document.activeElement?.dataset.id;
   renderStatus();
   currentSection.render();

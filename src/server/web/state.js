@@ -40,6 +40,7 @@ const EVENT_HANDLERS = {
     if (all) {
       model.devices.clear();
       model.lines.clear();
+      delete model.denied.devices;
     }
     for (const { board, name, device, lines, isOldBoard, conditions } of items) {
       const id = `${board}/${name}`;
@@ -179,6 +180,23 @@ export function allServices() {
 export function downServiceNames() {
   const services = allServices().filter(({ state }) => state === "down");
   return [...services.map(({ name }) => name), ...model.downSingletons.map(({ subject }) => subject)];
+}
+
+const needsAttention = (conditions) => (conditions || []).some(({ severity }) => severity !== "info");
+
+/** The section that shows a warning or an error, or null if `solder status` would report none. */
+export function problemSection() {
+  const hasBoardProblem = allBoards().some(({ state, conditions }) => state === "away" || needsAttention(conditions));
+  if (!hasQuorum() || hasBoardProblem || needsAttention(model.cluster.conditions) || model.taskFailures.length) return "boards";
+  if (allDevices().some(({ health, conditions }) => health === "failed" || needsAttention(conditions))) return "home";
+  const isInstanceDown = allServices().some(({ instances }) => instances.some((instance) => instanceState(instance) === "down"));
+  return isInstanceDown || model.downSingletons.length ? "services" : null;
+}
+
+/** The first words of a headline, as in `solder status`. */
+export function verdict() {
+  if (problemSection()) return "Needs attention";
+  return boardNames("awaited").length ? "Connecting" : "Healthy";
 }
 
 /** Describes what caused a device's state. `by` is the cause as stored in the device's report and history. */

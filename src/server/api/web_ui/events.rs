@@ -21,8 +21,8 @@
 //! other clients write.
 //!
 //! The parameter `show` selects boards, devices and services. The parameter `keys` is the prefix
-//! that the key browser displays, in hexadecimal. `hello` carries the CSRF token and the client's
-//! limits.
+//! that the key browser displays, in hexadecimal. `hello` carries the CSRF token, the client's
+//! limits, and the parts of the web UI that it may use (`allowed`).
 
 use std::future;
 use std::rc::Rc;
@@ -43,7 +43,7 @@ use super::overview::{self, service_conditions};
 use super::service_feed::ServiceFeed;
 use super::{
     Api, ApiError, ApiResult, Caller, Exchange, HandlerError, HandlerResult, NO_SNIFF, NO_STORE,
-    Need, ResponseHead, authorize_prefix, bad_request, decode_hex_key, login, query, status,
+    Need, Needs, ResponseHead, authorize_prefix, bad_request, decode_hex_key, login, query, status,
 };
 use crate::api::calls::next_message;
 use crate::api::codec::UNBUFFERED;
@@ -317,10 +317,22 @@ impl EventStream<'_, '_> {
             }),
         };
 
+        // The web UI hides what the client may not use.
+        let api = self.api;
+        let may_list = async |prefix: &str| {
+            authorize_prefix(api, caller, prefix.as_bytes().into()).await.is_ok()
+        };
+        let allowed = json!({
+            "services": may_list(SERVICES_PREFIX).await,
+            "keys": may_list("").await,
+            "admin": api.authorize(caller, Needs::manage()).await.is_ok(),
+        });
+
         let hello = json!({
             "board": self.api.member.name(),
             "token": self.api.web_ui.csrf_token,
             "limits": limits,
+            "allowed": allowed,
         });
         self.send("hello", &hello).await
     }
