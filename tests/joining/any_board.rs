@@ -16,6 +16,7 @@ fn cluster() -> Option<Site> {
     let mut site = Site::with_hosts(NAMES.len(), |board| NAMES[board].to_owned())?;
     site.serve(0, &[]);
     site.wait_until_serving(0);
+    succeed(&site, 0, "cluster set --voters 3");
 
     let url = site.invite(0, &[]);
     for board in 1..3 {
@@ -25,7 +26,6 @@ fn cluster() -> Option<Site> {
         boards(&site, 0).iter().filter(|board| board["role"] != "learner").count() == 3
     });
 
-    let url = site.invite(0, &["--replica"]);
     for board in LEARNERS {
         site.join(board, &url);
     }

@@ -108,7 +108,8 @@ fn a_client_with_limits_sees_only_the_tabs_that_it_may_use() {
     let server = board(&["--name=kitchen", "--bcrypt-cost=4"]);
     let encode = |text: &str| crate::support::client::b64(text.as_bytes());
 
-    let mut logins = Vec::new();
+    // The user comes first, because the cookie of a token takes precedence.
+    let mut logins = vec![("guest", json!({ "user": "guest", "password": "g" }), "#boards")];
     for (name, prefix, tabs) in [
         ("app", "app/", "#boards #keys"),
         ("lamps", "devices/", "#home #boards #keys"),
@@ -131,7 +132,6 @@ fn a_client_with_limits_sees_only_the_tabs_that_it_may_use() {
     ] {
         post(&server, path, &body);
     }
-    logins.push(("guest", json!({ "user": "guest", "password": "g" }), "#boards"));
 
     browser.set_screen(1280, false);
     browser.open(&url(&server, ""));

@@ -7,7 +7,7 @@ import { failoverTargets } from "./failover.js";
 import { capitalize, formatTimestamp, plural } from "./format.js";
 import { listFilter } from "./search.js";
 import { writeKey } from "./server.js";
-import { allBoards, allDevices, hasQuorum, model, quorum, verdict } from "./state.js";
+import { allBoards, allDevices, clusterConditions, hasQuorum, model, quorum, verdict } from "./state.js";
 
 const ROLE_DESCRIPTIONS = {
   leader: "Leader: holds all data and orders all writes",
@@ -129,14 +129,14 @@ export const boardsSection = {
 
   render() {
     const all = allBoards();
-    const { conditions, demo } = model.cluster;
+    const { demo } = model.cluster;
     const names = all.map(({ name }) => name);
     const addButton = () => el("button", { class: all.length === 1 && "main", "data-id": "add", onclick: openAddBoard }, icon("plus"), "Add a board");
     const intro = () => sectionIntro(...toleranceSummary(), quorumBars(), canAddBoard() && addButton());
     syncChildren(
       this.intro,
       this.cached("intro", [names, all.map(({ role }) => role), quorum(), hasQuorum(), verdict(), model.disconnectedAt, canAddBoard()], intro),
-      conditions.map((condition, index) => this.cached(`condition ${index}`, condition, () => conditionView(condition))),
+      clusterConditions().map((condition, index) => this.cached(`condition ${index}`, condition, () => conditionView(condition))),
       model.taskFailures.map((failure, index) => this.cached(`task ${index}`, failure, () => taskFailureView(failure))),
       typeof demo === "string" && this.cached("demo", [demo, names, all.map(({ state }) => state)], demoPanel),
     );

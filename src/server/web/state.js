@@ -10,6 +10,8 @@ export const model = {
   cluster: { conditions: [], hasLeader: true },
   /** By `board/name`. */
   devices: new Map(),
+  /** The conditions of outputs that have rules but do not exist, by `board/name`. */
+  missingOutputs: new Map(),
   /** The simulated lines of each board. */
   lines: new Map(),
   /** By service, then by `board/id`. */
@@ -39,11 +41,14 @@ const EVENT_HANDLERS = {
   devices({ all, items }) {
     if (all) {
       model.devices.clear();
+      model.missingOutputs.clear();
       model.lines.clear();
       delete model.denied.devices;
     }
     for (const { board, name, device, lines, isOldBoard, conditions } of items) {
       const id = `${board}/${name}`;
+      if (!device && conditions?.length) model.missingOutputs.set(id, conditions);
+      else model.missingOutputs.delete(id);
       if (lines) model.lines.set(board, lines);
       else if (device) model.devices.set(id, parseDevice(id, board, name, { ...device, isOldBoard, conditions }));
       else model.devices.delete(id);
@@ -182,12 +187,18 @@ export function downServiceNames() {
   return [...services.map(({ name }) => name), ...model.downSingletons.map(({ subject }) => subject)];
 }
 
+/** The conditions that belong to no board, device or service. Those of a missing output name it in their details. */
+export function clusterConditions() {
+  const ofOutputs = [...model.missingOutputs].flatMap(([id, conditions]) => conditions.map((condition) => ({ ...condition, details: `output ${id}: ${condition.details}` })));
+  return [...model.cluster.conditions, ...ofOutputs];
+}
+
 const needsAttention = (conditions) => (conditions || []).some(({ severity }) => severity !== "info");
 
 /** The section that shows a warning or an error, or null if `solder status` would report none. */
 export function problemSection() {
   const hasBoardProblem = allBoards().some(({ state, conditions }) => state === "away" || needsAttention(conditions));
-  if (!hasQuorum() || hasBoardProblem || needsAttention(model.cluster.conditions) || model.taskFailures.length) return "boards";
+  if (!hasQuorum() || hasBoardProblem || needsAttention(clusterConditions()) || model.taskFailures.length) return "boards";
   if (allDevices().some(({ health, conditions }) => health === "failed" || needsAttention(conditions))) return "home";
   const isInstanceDown = allServices().some(({ instances }) => instances.some((instance) => instanceState(instance) === "down"));
   return isInstanceDown || model.downSingletons.length ? "services" : null;
