@@ -50,6 +50,11 @@ expect() {
 # on BOARD ARGUMENT...: runs a command of Solder.
 on() { ip netns exec "$1" "$solder" "${@:2}"; }
 
+# retry_on BOARD ARGUMENT...: repeats a command of Solder until it succeeds, because a busy machine causes elections.
+retry_on() { expect '' errors_on "$@"; }
+
+errors_on() { on "$@" >output.txt 2>&1 || { cat output.txt && false; }; }
+
 # plug_in NUMBER: connects the board bNUMBER to the bridge. Prometheus runs in the bridge's namespace.
 plug_in() {
     local board=b$1
@@ -140,12 +145,11 @@ mount -o loop card.img card
 
 start b1
 voter_count=5
-if [ "$board_count" -lt 7 ]; then
-    voter_count=3
-    on b1 cluster set --voters "$voter_count" >/dev/null
-fi
+[ "$board_count" -ge 7 ] || voter_count=3
+retry_on b1 cluster set --voters "$voter_count" --heartbeat-interval $((100 * interval_s)) --election-timeout $((1000 * interval_s))
 for number in $(seq 2 "$board_count"); do
-    invitation=$(on b1 invite 2>/dev/null | grep -o 'https://[^ ]*' | sed -n 1p)
+    retry_on b1 invite
+    invitation=$(grep -o 'https://[^ ]*' output.txt | sed -n 1p)
     start "b$number" --discovery "$invitation"
 done
 passed "$board_count boards have joined"
@@ -167,12 +171,12 @@ promtool check config unchanged/prometheus.yml >/dev/null
 start_prometheus
 
 start_shop
-on b1 service add shop --port 8000 --interval 1s >/dev/null
+retry_on b1 service add shop --port 8000 --interval 1s
 count_voters() { boards_with 'leader|voter' | wc -l; }
 expect "$voter_count" count_voters
 learner=$(boards_with learner | grep -vx 'b[12]' | tail -n 1)
 # This service survives the loss of the learner, so it must not add an alert then.
-for board in b1 "$learner"; do on "$board" service add clock --check off >/dev/null; done
+for board in b1 "$learner"; do retry_on "$board" service add clock --check off; done
 
 # A healthy cluster
 
