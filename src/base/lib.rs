@@ -5,6 +5,7 @@ pub mod budget;
 pub mod dbus;
 pub mod input;
 pub mod logging;
+pub mod secret;
 pub mod signal;
 pub mod system;
 pub mod tls;

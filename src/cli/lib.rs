@@ -56,7 +56,7 @@ pub use self::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
 use self::support::globals::GlobalArgs;
 use self::support::session::{Session, os_bytes};
 use self::support::systemd::config_copy;
-use self::support::{argument_file, child, flags, store, values, verbs};
+use self::support::{argument_file, child, flags, secrets, store, values, verbs};
 
 /// The commit that the executable was built from, if it is known.
 static COMMIT: OnceLock<Option<&str>> = OnceLock::new();
@@ -248,10 +248,11 @@ fn parse_and_run() -> CliResult {
 
 fn command(as_etcdctl: bool) -> clap::Command {
     if as_etcdctl {
-        return help::grouped(flags::etcdctl_environment(EtcdctlCli::command()), "");
+        let command = secrets::hide_variables(EtcdctlCli::command());
+        return help::grouped(flags::etcdctl_environment(command), "");
     }
 
-    let command = Cli::command().mut_args(accept_any_format);
+    let command = secrets::hide_variables(Cli::command()).mut_args(accept_any_format);
     let command = hide_global_flags(command).mut_subcommands(verbs::add_aliases);
     #[cfg(feature = "gpio")]
     let command = command.mut_subcommand("gpio", |gpio| gpio.visible_alias("device"));
@@ -397,7 +398,7 @@ fn usage_error(error: clap::Error, status: Status) -> CliError {
 
     // For a group of commands, clap's message is the group's help.
     let lacks_command = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
-    let text = verbs::with_tip(error).render().to_string();
+    let text = secrets::hide_argument(verbs::with_tip(error)).render().to_string();
     if lacks_command {
         if !error_format::is_json() {
             errln!("{}", hide_secrets(text.trim_end()));

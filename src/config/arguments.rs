@@ -25,9 +25,10 @@ pub enum Dialect {
 }
 
 /// The flags that were given, as written. Flatten it into a command that takes settings.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, derive_more::Debug, Default)]
 pub struct Flags {
     /// The values, keyed by the name or alias that the user typed.
+    #[debug("{:?}", values.keys())]
     pub(crate) values: BTreeMap<&'static str, String>,
     /// The process is a standalone discovery service instead of a member.
     pub(crate) discovery_only: bool,

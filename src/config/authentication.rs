@@ -10,6 +10,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use solder_base::input::{self, DurationError, PathError};
+use solder_base::secret::Secret;
 use solder_base::tls::{TlsFileError, read_private_key, read_public_key};
 use solder_node::auth::{self, Jwt, JwtError, JwtKeys, password};
 
@@ -29,8 +30,9 @@ const TOKEN_KEY: &str = "auth-token";
 /// What is wrong with `--auth-token`, or with the key files that it names.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenOptionError {
-    #[error("{text:?} is neither 'simple' nor 'jwt,...'")]
-    UnknownType { text: String },
+    /// The value is not quoted, because the setting's name invites giving it a secret token.
+    #[error("the value is neither 'simple' nor 'jwt,...'")]
+    UnknownType,
     #[error("{option:?} has no value")]
     NoValue { option: String },
     #[error("unknown option {option:?}. Valid options are pub-key, priv-key, sign-method and ttl")]
@@ -82,7 +84,7 @@ fn jwt(text: &str, host: &HostInfo) -> Result<Option<JwtKeys>, TokenOptionError>
             Jwt::new(&keys)?;
             Ok(Some(keys))
         }
-        _ => Err(TokenOptionError::UnknownType { text: text.into() }),
+        _ => Err(TokenOptionError::UnknownType),
     }
 }
 
@@ -130,12 +132,12 @@ impl JwtOptions {
             let path = self.private_key.ok_or(TokenOptionError::NoSecret)?;
             let secret =
                 fs::read(&path).map_err(|source| TokenOptionError::ReadSecret { path, source })?;
-            keys.private = Some(secret);
+            keys.private = Some(Secret::new(secret));
             return Ok(keys);
         }
 
         if let Some(path) = &self.private_key {
-            keys.private = Some(read_private_key(path)?.secret_der().to_vec());
+            keys.private = Some(Secret::new(read_private_key(path)?.secret_der().to_vec()));
         }
 
         if let Some(path) = &self.public_key {

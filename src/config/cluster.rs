@@ -4,9 +4,11 @@ use std::fs;
 use std::time::Duration;
 
 use solder_base::input;
+use solder_base::secret::SecretUrl;
 use solder_base::types::limits;
 use solder_node::board::AutopilotOptions;
 use solder_node::join::JoinUrl;
+use solder_node::peer::token_label;
 
 use crate::error::{ConfigError, ValueError};
 use crate::member::validate_name;
@@ -59,14 +61,14 @@ pub(crate) fn discovery(reader: &mut SettingsReader<'_>) -> Result<Option<JoinUr
     };
     let text = input::clean_url(&from_file.unwrap_or(text));
 
-    reader.record("discovery", without_secret(&text));
     let url = JoinUrl::parse(&text).map_err(|error| reader.error("discovery", error))?;
-    Ok(Some(url))
-}
 
-/// Removes the part of a join URL that reports and errors must not show.
-fn without_secret(url: &str) -> &str {
-    url.split('#').next().unwrap_or_default()
+    let mut shown = SecretUrl::from(text).without_query();
+    if url.token_is_secret {
+        shown = shown.to_ascii_lowercase().replace(&url.token, &token_label(&url.token));
+    }
+    reader.record("discovery", shown);
+    Ok(Some(url))
 }
 
 /// Reads the URL from the file `name`, if it exists. Using a file keeps the secret out of the
@@ -78,7 +80,7 @@ fn discovery_file(host: &HostInfo, name: &str) -> Result<Option<String>, ValueEr
         if name.contains("://") {
             return Ok(None);
         }
-        return Err(ValueError::NotUrlOrFile { text: without_secret(name).into() });
+        return Err(ValueError::NotUrlOrFile { text: name.into() });
     }
 
     let content =

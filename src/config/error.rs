@@ -9,6 +9,7 @@ use std::time::Duration;
 use solder_base::input::{
     DurationError, IntegerError, PathError, SizeError, TextError, Url, UrlError, write_duration,
 };
+use solder_base::secret::SecretUrl;
 use solder_base::types;
 use solder_control::device::{ActionError, LocationError};
 #[cfg(feature = "gpio")]
@@ -190,6 +191,8 @@ pub enum ValueError {
     NotWholeMilliseconds { text: String },
     #[error("{} is too short. The minimum is {}", write_duration(*duration), write_duration(*min))]
     TooShort { duration: Duration, min: Duration },
+    #[error("{url:?} contains a user name or password, which this setting does not accept")]
+    UnexpectedLogin { url: SecretUrl },
     #[error("{url} is listed twice")]
     DuplicateUrl { url: String },
     #[error(transparent)]
@@ -213,7 +216,7 @@ pub enum ValueError {
     #[error(transparent)]
     JoinUrl(#[from] JoinUrlError),
     #[error("{text:?} is neither a URL nor an existing file")]
-    NotUrlOrFile { text: String },
+    NotUrlOrFile { text: SecretUrl },
     #[error("cannot read {}: {source}", path.display())]
     ReadUrlFile { path: PathBuf, source: io::Error },
     #[error("{}: {source}", path.display())]

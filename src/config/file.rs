@@ -134,14 +134,16 @@ impl TableKind {
 }
 
 /// One setting from a file. Its value is converted to the text that the equivalent flag would take.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, derive_more::Debug, PartialEq, Eq)]
 pub(crate) struct FileEntry {
     /// The table that contains the setting. `None` for a top-level setting.
     pub(crate) table: Option<TableName>,
     /// Empty in the placeholder entry of a table without settings.
     pub(crate) key: String,
+    #[debug(skip)]
     pub(crate) text: String,
     /// Replaces `text` for an array or a table in a service, whose items may contain commas.
+    #[debug(skip)]
     pub(crate) collection: Option<Collection>,
     pub(crate) line: usize,
 }

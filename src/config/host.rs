@@ -17,9 +17,10 @@ use crate::variables::etcd_key;
 /// The unit of a file's block count in `stat`, whatever the block size of the file system.
 const STAT_BLOCK_BYTES: u64 = 512;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, derive_more::Debug)]
 pub struct HostInfo {
     /// `SOLDER_...`, etcd's `ETCD_...`, systemd's variables for directories, and `HOME`.
+    #[debug("{:?}", environment.keys())]
     pub environment: BTreeMap<String, String>,
     /// The base of relative paths.
     pub current_dir: PathBuf,

@@ -75,9 +75,7 @@ pub(crate) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, Co
     };
     let broker = parse_broker(authority, tls).map_err(|error| reader.error("mqtt", error))?;
 
-    // The report of the effective settings must not show the password, which the broker's `Debug`
-    // output omits.
-    reader.record("mqtt", format!("{broker:?}"));
+    reader.record("mqtt", broker.url().to_string());
     Ok(Some(broker))
 }
 
@@ -86,7 +84,7 @@ fn parse_broker(authority: &str, tls: Tls) -> Result<Broker, ValueError> {
     let (user, address) = match authority.rsplit_once('@') {
         Some((credentials, address)) => {
             let (name, password) = credentials.split_once(':').unwrap_or((credentials, ""));
-            (Some((name.to_owned(), password.to_owned())), address)
+            (Some((name.to_owned(), password.into())), address)
         }
         None => (None, authority),
     };

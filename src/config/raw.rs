@@ -23,7 +23,8 @@ const DISCOVERY_DEFAULTS: [(&str, &str); 4] = [
     ("discovery-public", "true"),
 ];
 
-#[derive(Clone, Debug)]
+/// The text of one setting. It may be a secret, so the type has no `Debug`.
+#[derive(Clone)]
 pub(crate) struct RawValue {
     /// The value without surrounding whitespace and quotation marks.
     pub(crate) text: String,
@@ -38,7 +39,7 @@ impl RawValue {
 }
 
 /// The raw settings from all sources, merged by precedence but not yet parsed.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct RawSettings {
     /// Only keys that were set.
     values: BTreeMap<&'static str, RawValue>,

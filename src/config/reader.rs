@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use solder_base::input::{self, Url, write_duration};
+use solder_base::secret::SecretUrl;
 use toml::Value;
 
 use crate::error::{ConfigError, ValueError};
@@ -15,6 +16,9 @@ use crate::raw::RawSettings;
 use crate::{HostInfo, Origin, SettingLocation};
 
 const NANOS_PER_MILLISECOND: u32 = 1_000_000;
+
+/// The settings whose values may contain `user:password@`.
+const KEYS_WITH_LOGINS: [&str; 2] = ["mqtt", "on-alert"];
 
 /// What `solder check-config` prints for each key.
 pub(crate) type SettingsReport = BTreeMap<&'static str, ReportEntry>;
@@ -53,6 +57,13 @@ impl<'a> SettingsReader<'a> {
     }
 
     pub(crate) fn error(&self, key: &'static str, error: impl Into<ValueError>) -> ConfigError {
+        // A parser may quote just a part of the value, in which nothing can recognize a password.
+        let url = SecretUrl::from(self.raw.value(key).text);
+        let error = if url.has_login() && !KEYS_WITH_LOGINS.contains(&key) {
+            ValueError::UnexpectedLogin { url }
+        } else {
+            error.into()
+        };
         ConfigError::setting(key, self.source(key), error)
     }
 

@@ -1,10 +1,11 @@
 //! Formats the output of `solder check-config`. It is a config file that reproduces the effective
-//! settings.
+//! settings, apart from their secrets.
 
 use std::fmt::Write as _;
 use std::path::Path;
 
 use solder_base::logging::hide_secrets;
+use solder_base::secret::SecretUrl;
 use toml::Value;
 
 use crate::Settings;
@@ -58,8 +59,20 @@ fn write_tables(text: &mut String, path: &Path, entries: &[FileEntry]) {
 
         if !entry.is_placeholder() {
             let origin = format!("{} line {}", path.display(), entry.line);
-            write_setting(text, &entry.key, &entry.to_toml(), &origin);
+            write_setting(text, &entry.key, &shown_value(entry), &origin);
         }
+    }
+}
+
+fn shown_value(entry: &FileEntry) -> Value {
+    let hide = |check: &str| SecretUrl::from(check).to_string();
+    match entry.to_toml() {
+        value if !entry.key.eq_ignore_ascii_case("check") => value,
+        Value::String(check) => hide(&check).into(),
+        Value::Array(checks) => {
+            Vec::from_iter(checks.iter().filter_map(Value::as_str).map(hide)).into()
+        }
+        value => value,
     }
 }
 

@@ -260,6 +260,6 @@ fn spawn_monitors(
 /// On the founding board, opens the new cluster for the other boards to join. Then deletes the
 /// founding record, so that this happens only once.
 async fn finish_founding(member: Member, founding: FounderState, tls_dir: PathBuf) {
-    member.joining().start_formation(&founding.formation, founding.secret).await;
+    member.joining().start_formation(&founding.formation, *founding.secret.expose()).await;
     smol::unblock(move || FounderState::remove(&tls_dir)).await;
 }

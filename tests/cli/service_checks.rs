@@ -26,7 +26,7 @@ fn start(home: &Path, config: &str) -> Board {
     Board(server)
 }
 
-fn reload(board: &Board, config: &str) {
+pub(super) fn reload(board: &Board, config: &str) {
     let reloads = || board.0.log_text().matches("reloaded the configuration").count();
     let before = reloads();
 
@@ -41,12 +41,12 @@ fn restart_with_saved(board: &mut Board, content: &[u8]) {
     board.0.start();
 }
 
-fn send(board: &Board, method: &str, path: &str, body: &str) -> Answer {
+pub(super) fn send(board: &Board, method: &str, path: &str, body: &str) -> Answer {
     Connection::open(board.0.address()).unwrap().send(method, path, &[], body.as_bytes())
 }
 
 #[track_caller]
-fn put(board: &Board, path: &str, body: &str) {
+pub(super) fn put(board: &Board, path: &str, body: &str) {
     let response = send(board, "PUT", path, body);
     assert_eq!(response.status, 200, "{}", response.text());
 }
@@ -64,7 +64,7 @@ fn wait_until_healthy(board: &Board, path: &str) -> Value {
     wait_for(board, path, |instance| instance["healthy"] == true)
 }
 
-fn wait_for_error(board: &Board, path: &str, text: &str) -> Value {
+pub(super) fn wait_for_error(board: &Board, path: &str, text: &str) -> Value {
     wait_for(board, path, |instance| instance["error"].as_str().unwrap_or("").contains(text))
 }
 

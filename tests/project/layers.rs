@@ -11,7 +11,15 @@ use std::path::{Path, PathBuf};
 /// Files directly in the folder may import anything. Subfolders may import only what is listed
 /// here.
 const LAYERS: &[(&str, &[&[&str]])] = &[
-    ("base", &[&["types", "logging", "system", "input", "signal", "budget"], &["tls", "dbus"]]),
+    (
+        "base",
+        &[
+            &["types", "system", "signal", "budget"],
+            &["secret"],
+            &["logging", "input"],
+            &["tls", "dbus"],
+        ],
+    ),
     ("client", &[&["types", "tls"], &["rpc"], &["client"]]),
     (
         "core",

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use crate::secret::SecretUrl;
+
 /// `https://host:port`, or `http://host:port` for plain TCP. A host is a name, an address, or an
 /// IPv6 address in brackets. Names are resolved again at each attempt to connect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,15 +32,15 @@ const HINT: &str = "write for example http://192.168.1.20:2379";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
     #[error("URL scheme must be http or https: {0}: {HINT}")]
-    UnknownScheme(String),
+    UnknownScheme(SecretUrl),
     #[error("unix sockets cannot be used here: {0}")]
-    UnixSocket(String),
+    UnixSocket(SecretUrl),
     #[error("URL must not contain a path: {0}")]
-    HasPath(String),
+    HasPath(SecretUrl),
     #[error("URL address does not have the form \"host:port\": {0}: {HINT}")]
-    MalformedAddress(String),
+    MalformedAddress(SecretUrl),
     #[error("URL has no host: {0}: {HINT}")]
-    MissingHost(String),
+    MissingHost(SecretUrl),
     #[error(
         "expected IP in URL for binding ({0}): use one of this board's addresses, or 0.0.0.0 for \
          all"
@@ -185,10 +187,13 @@ mod tests {
             ("http://[a]:1", "URL address does not have the form \"host:port\": http://[a]:1"),
             ("http://[::1:1", "URL address does not have the form \"host:port\": http://[::1:1"),
             ("http://::1:1", "URL address does not have the form \"host:port\": http://::1:1"),
-            ("http://u@h:1", "URL address does not have the form \"host:port\": http://u@h:1"),
+            (
+                "http://u@h:1",
+                "URL address does not have the form \"host:port\": http://(hidden)@h:1",
+            ),
             ("http://a b:1", "URL address does not have the form \"host:port\": http://a b:1"),
             ("http://a:1/x", "URL must not contain a path: http://a:1/x"),
-            ("http://a:1?x", "URL must not contain a path: http://a:1?x"),
+            ("http://a:1?x", "URL must not contain a path: http://a:1?(hidden)"),
         ] {
             assert_eq!(parsed(Url::parse_listen(text)), expected, "{text}");
         }

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use log::Level;
 
-use super::{Format, LINE_BYTES_MAX, Logger, names, time};
+use super::{Format, LINE_BYTES_MAX, Logger, hide_secrets, names, time};
 
 /// Appends the line, with its line end.
 pub(super) fn write(
@@ -57,7 +57,7 @@ fn write_message(line: &mut String, format: Format, message: &fmt::Arguments<'_>
         EscapingWriter { line, is_json: format == Format::Json, bytes_left: LINE_BYTES_MAX };
 
     // The only possible error is that the message exceeds the length limit.
-    let is_truncated = writer.write_fmt(*message).is_err();
+    let is_truncated = writer.write_str(&hide_secrets(&message.to_string())).is_err();
     if is_truncated {
         line.push_str("...");
     }

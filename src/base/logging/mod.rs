@@ -10,7 +10,8 @@
 //!   timestamp, because the journal adds its own. The journal takes the priority from `<N>`.
 //! - A message always stays on one line. Control characters are escaped, and messages are truncated
 //!   at `LINE_BYTES_MAX`, so that no key or value can flood the log or move a terminal's cursor.
-//! - Each line is a single write from a thread-local buffer, so logging allocates once per thread.
+//! - Each line is a single write from a thread-local buffer.
+//! - Messages pass through `hide_secrets`, because they may quote a peer, a client or a program.
 //! - Member IDs get their names: `member shed (8e9e05c52164694d)`. See `names`.
 //! - Other crates log only warnings and errors.
 //! - `RateLimit` limits messages that could come by the thousand, or repeat during a long wait.
@@ -20,7 +21,6 @@
 mod line;
 mod names;
 mod rate_limit;
-mod secrets;
 mod time;
 
 use std::cell::RefCell;
@@ -33,8 +33,8 @@ use rustix::fs::fstat;
 
 pub use self::names::{set_member_names, with_member_names};
 pub use self::rate_limit::{RateLimit, Suppressed};
-pub use self::secrets::hide_secrets;
 pub use self::time::{format_utc, now_s, now_utc};
+pub use crate::secret::text::hide_secrets;
 
 /// The longest line. The journal's default limit is 48 KiB, far more than anyone reads.
 const LINE_BYTES_MAX: usize = 4096;

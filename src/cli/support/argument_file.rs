@@ -66,7 +66,9 @@ fn parse(bytes: &[u8], command: &str) -> Result<Vec<String>, ArgumentFileError> 
     if let Some(program) = program {
         if let Some(index) = words[..program].iter().position(|word| word != "sudo") {
             let line = line_of_word(&lines, index);
-            return Err(ArgumentFileError::WordBeforeProgram { line, word: words.remove(index) });
+            // A variable's value may be a password.
+            let word = words[index].split('=').next().unwrap_or_default().to_owned();
+            return Err(ArgumentFileError::WordBeforeProgram { line, word });
         }
         words.drain(..=program);
     }
@@ -188,7 +190,7 @@ mod tests {
             ("a\n--check 'nginx\n--once", "line 2: a quotation mark is not closed"),
             (
                 "# comment\nSOLDER_ENDPOINTS=a solder render b c",
-                "line 2: \"SOLDER_ENDPOINTS=a\" before `solder`",
+                "line 2: \"SOLDER_ENDPOINTS\" before `solder`",
             ),
         ] {
             let message = parse(text.as_bytes(), "render").expect_err(text).to_string();

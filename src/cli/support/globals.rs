@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use clap::{Args, ValueEnum as _};
 use solder_base::input;
+use solder_base::secret::{Secret, SecretUrl};
 use solder_base::tls::{self, Trust};
 use solder_client::client::{Endpoint, Keepalive, Options, Security};
 use solder_node::access::AccessUrl;
@@ -44,12 +45,12 @@ pub(crate) struct GlobalArgs {
     insecure_skip_tls_verify: bool,
     /// A user's name and password, or an access token's name and secret. If you omit the password,
     /// Solder prompts for it.
-    #[arg(long = "user", global = true, env = "SOLDER_USER", value_name = "NAME:PASSWORD", hide_env_values = true, help_heading = HEADING)]
-    credential: Option<String>,
+    #[arg(long = "user", global = true, env = "SOLDER_USER", value_name = "NAME:PASSWORD", help_heading = HEADING)]
+    credential: Option<Secret>,
     /// The password, if --user does not include it.
-    #[arg(long, global = true, env = "SOLDER_PASSWORD", value_name = "PASSWORD", hide_env_values = true, help_heading = HEADING)]
+    #[arg(long, global = true, env = "SOLDER_PASSWORD", value_name = "PASSWORD", help_heading = HEADING)]
     #[arg(requires = "credential")]
-    password: Option<String>,
+    password: Option<Secret>,
     /// Output format: simple, json, table or fields.
     #[arg(short, long, global = true, env = "SOLDER_WRITE_OUT", default_value = "simple")]
     #[arg(value_name = "FORMAT", help_heading = HEADING)]
@@ -108,6 +109,8 @@ pub(crate) struct Endpoints(pub(crate) Result<Vec<Endpoint>, LoginError>);
 pub(crate) enum EndpointsError {
     #[error("no endpoint given. Use host:port or http://host:port")]
     Empty,
+    #[error("{0:?} contains a user name or password. Pass them with --user or --remote-user")]
+    HasLogin(SecretUrl),
     /// Holds the client library's message.
     #[error("{0}")]
     Invalid(String),
@@ -120,6 +123,12 @@ impl FromStr for Endpoints {
         if list.contains("/access/") || list.contains('#') {
             let url = AccessUrl::parse(list).map_err(LoginError::Url);
             return Ok(Endpoints(url.and_then(|url| login::endpoints(&url))));
+        }
+
+        // Splitting the list could cut a password into parts that nothing recognizes as secret.
+        let url = SecretUrl::from(list);
+        if url.has_login() {
+            return Err(EndpointsError::HasLogin(url));
         }
 
         let endpoints: Vec<Endpoint> = input::split_words(list)
@@ -180,7 +189,8 @@ impl GlobalArgs {
     /// Builds the `Authorization` header for `--user`. Prompts for the password if none was given.
     pub(super) fn authorization(&self) -> CliResult<Option<String>> {
         let Some(user) = &self.credential else { return Ok(None) };
-        let credential = prompt::credential(user, self.password.as_deref())?;
+        let password = self.password.as_ref().map(|password| password.expose().as_str());
+        let credential = prompt::credential(user.expose(), password)?;
         Ok(Some(format!("Basic {}", BASE64_STANDARD.encode(credential))))
     }
 

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use solder_base::input::{self, Url};
+use solder_base::secret::Secret;
 use solder_base::system::{if_exists, write_atomic};
 use solder_base::tls::{Trust, pem};
 use solder_base::types::from_hex;
@@ -53,7 +54,8 @@ pub(crate) struct Login {
     /// `host:port` of the boards.
     pub(crate) boards: Vec<String>,
     /// The part after `/access/` of the URL that `solder access new` printed.
-    access: String,
+    #[serde(serialize_with = "Secret::serialize_exposed")]
+    access: Secret,
     /// Hex SHA-256 hashes of the boards' HTTPS keys. The secret is sent only to servers with one of
     /// these keys, because a removed or stolen board keeps its certificate. If empty, any
     /// certificate signed by the CA is trusted. That happens when a board runs version 0.1, which
@@ -85,7 +87,7 @@ impl Login {
     /// `text` is the URL as the user gave it.
     pub(crate) fn new(url: &AccessUrl, text: &str) -> Login {
         let access = text.split_once("/access/").map_or("", |(_, access)| access);
-        Login { boards: url.hosts.clone(), access: access.to_owned(), keys: Vec::new() }
+        Login { boards: url.hosts.clone(), access: access.into(), keys: Vec::new() }
     }
 
     /// Discards the key hashes, so that any board with a certificate from the CA is trusted.
@@ -94,7 +96,11 @@ impl Login {
     }
 
     pub(crate) fn url(&self) -> Result<AccessUrl, AccessUrlError> {
-        AccessUrl::parse(&format!("https://{}/access/{}", self.boards.join(","), self.access))
+        AccessUrl::parse(&format!(
+            "https://{}/access/{}",
+            self.boards.join(","),
+            self.access.expose()
+        ))
     }
 
     /// Updates the saved list of boards, and stops trusting removed boards. Errors are ignored,
@@ -267,7 +273,7 @@ mod tests {
         };
         let login = |keys: &[&str]| Login {
             boards: Vec::new(),
-            access: String::new(),
+            access: Secret::default(),
             keys: keys.iter().map(|key| key.repeat(32)).collect(),
         };
         let learned = |known: &[&str], published: &[&str]| {

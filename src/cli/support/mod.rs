@@ -13,6 +13,7 @@ pub(crate) mod globals;
 pub(crate) mod login;
 pub(crate) mod problem;
 pub(crate) mod prompt;
+pub(crate) mod secrets;
 pub(crate) mod session;
 pub(crate) mod store;
 pub(crate) mod systemd;

@@ -25,6 +25,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::FutureExt as _;
+use solder_base::secret::Secret;
 use solder_base::signal;
 
 use super::connection::{Connection, JSON, Request};
@@ -36,7 +37,7 @@ use super::{ClientError, Endpoint, Keepalive, Stream};
 use crate::rpc::{self, Call, Kind, Message, Target, Value};
 
 /// The endpoints, timeouts and limits of a `Client`.
-#[derive(Clone, Debug)]
+#[derive(Clone, derive_more::Debug)]
 pub struct Options {
     /// Must not be empty.
     pub endpoints: Vec<Endpoint>,
@@ -46,6 +47,7 @@ pub struct Options {
     pub command_timeout: Duration,
     pub keepalive: Keepalive,
     /// An `Authorization` header that overrides the credentials of the endpoints.
+    #[debug("{:?}", authorization.as_ref().map(Secret::new))]
     pub authorization: Option<String>,
     /// The size limit for a response, or for one line of a stream.
     pub answer_bytes_max: usize,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use solder_base::input;
+use solder_base::secret::SecretUrl;
 
 use super::Security;
 
@@ -109,13 +110,18 @@ impl FromStr for Endpoint {
 
     fn from_str(original: &str) -> Result<Endpoint, String> {
         let original = input::unquote(original);
+        let shown = SecretUrl::from(original);
+        if shown.has_login() {
+            return Err(format!("{shown:?} is not an endpoint: remove the user name and password"));
+        }
+
         let (scheme, rest) = original.split_once("://").unwrap_or(("http", original));
         let is_tls = match scheme.to_ascii_lowercase().as_str() {
             "http" => false,
             "https" => true,
             _ => {
                 return Err(format!(
-                    "{original}: unknown scheme {scheme:?}. Use host:port, http://host:port or \
+                    "{shown}: unknown scheme. Use host:port, http://host:port or \
                      https://host:port"
                 ));
             }
@@ -123,7 +129,7 @@ impl FromStr for Endpoint {
 
         let authority = rest.strip_suffix('/').unwrap_or(rest);
         let invalid =
-            || format!("{original:?} is not an endpoint: write host:port or http://host:port");
+            || format!("{shown:?} is not an endpoint: write host:port or http://host:port");
         let (host, port) = split_host_port(authority).ok_or_else(invalid)?;
         if !is_valid_host(host) {
             return Err(invalid());

@@ -12,16 +12,17 @@ use futures_rustls::TlsConnector;
 use futures_rustls::client::TlsStream;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig, OtherError};
+use solder_base::secret::Secret;
 use solder_base::tls::{ClientCertificate, Trust, UnknownBoard};
 
 /// A client's HTTPS settings: which servers it trusts, and which credentials it sends.
 #[derive(derive_more::Debug)]
-// The secrets must never appear in a log.
+// The TLS configuration is long, and has the client's key.
 #[debug("Security")]
 pub struct Security {
     config: Arc<ClientConfig>,
     /// The value of the `Authorization` header.
-    authorization: Option<String>,
+    authorization: Option<Secret>,
 }
 
 impl Security {
@@ -33,11 +34,11 @@ impl Security {
         authorization: Option<String>,
     ) -> Result<Security, String> {
         let config = Arc::new(trust.config(client_cert)?);
-        Ok(Security { config, authorization })
+        Ok(Security { config, authorization: authorization.map(Secret::new) })
     }
 
     pub(super) fn authorization(&self) -> Option<&str> {
-        self.authorization.as_deref()
+        self.authorization.as_ref().map(|header| header.expose().as_str())
     }
 }
 

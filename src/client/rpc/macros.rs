@@ -110,6 +110,29 @@ macro_rules! proto_name {
     };
 }
 
+/// What `Debug` prints for a field. The fields that are named here hold passwords, login tokens,
+/// and the URLs of invitations and access tokens. They are `String`s because that API is stable.
+macro_rules! debug_value {
+    (password, $value:expr) => {
+        &solder_base::secret::Secret::new(&$value)
+    };
+    (token, $value:expr) => {
+        &solder_base::secret::Secret::new(&$value)
+    };
+    (url, $value:expr) => {
+        &solder_base::secret::SecretUrl::from($value.as_str())
+    };
+    (near_url, $value:expr) => {
+        debug_value!(url, $value)
+    };
+    (page, $value:expr) => {
+        debug_value!(url, $value)
+    };
+    ($field:ident, $value:expr) => {
+        &$value
+    };
+}
+
 /// Declares message structs. Each field has its protobuf number, followed by its proto name if that
 /// differs from the Rust name: `= 1 "ID"`. Fields that Solder adds to etcd's messages are numbered
 /// from 1001. A oneof field has the number 0, because its variants have their own numbers. The
@@ -125,12 +148,20 @@ macro_rules! message {
         }
     )*) => {$(
         $(#[$($doc)*])*
-        #[derive(Clone, Debug, Default, PartialEq)]
+        #[derive(Clone, Default, PartialEq)]
         pub struct $Name {
             $(
                 $(#[$($field_doc)*])*
                 pub $field: $Type,
             )*
+        }
+
+        impl std::fmt::Debug for $Name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.debug_struct(stringify!($Name))
+                    $(.field(stringify!($field), debug_value!($field, self.$field)))*
+                    .finish()
+            }
         }
 
         #[allow(unused_imports, reason = "a message may have no fields")]

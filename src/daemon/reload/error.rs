@@ -55,7 +55,7 @@ impl From<ConfigError> for ReloadError {
 
 impl ReloadError {
     pub(super) fn condition(&self) -> Condition {
-        let reason = hide_logins(&hide_secrets(&self.to_string()));
+        let reason = hide_secrets(&self.to_string());
         let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
         let period = if reason.ends_with(['.', '?']) { "" } else { "." };
         let details = format!("{reason}{period} The previous configuration is running");
@@ -88,15 +88,5 @@ impl ReloadError {
             | Self::NotStarted
             | Self::Interrupted => "run `sudo systemctl reload solder`".into(),
         }
-    }
-}
-
-/// Hides the `user:password` of URLs, because clients that cannot read the file see the condition.
-/// A password may contain any character, so this hides everything up to the last `@`.
-fn hide_logins(text: &str) -> String {
-    let Some((before, rest)) = text.split_once("//") else { return text.to_owned() };
-    match rest.rsplit_once('@') {
-        Some((_, after)) => format!("{before}//(hidden)@{after}"),
-        None => text.to_owned(),
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 use solder_base::input;
+use solder_base::secret::Secret;
 
 use super::checks::{default_check_id, default_check_name};
 use crate::services::{CheckDefinition, Definition, Status};
@@ -150,7 +151,7 @@ fn parse_check(mut fields: Fields) -> Result<CheckDefinition> {
         name: fields.text("Name")?.unwrap_or_default(),
         initial: Some(fields.status()?.unwrap_or(Status::Critical)),
         method: fields.text("Method")?.unwrap_or_default(),
-        headers: take_headers(&mut fields)?,
+        headers: Secret::new(take_headers(&mut fields)?),
         skips_tls_verify: fields.flag("TLSSkipVerify")?,
         deregister_after: fields.duration("DeregisterCriticalServiceAfter")?,
         ..take_target_and_timing(&mut fields)?
@@ -178,7 +179,7 @@ fn take_target_and_timing(fields: &mut Fields) -> Result<CheckDefinition> {
 
     let interval = interval.ok_or(RegistrationError::Missing { field: "Interval" })?;
     Ok(CheckDefinition {
-        check,
+        check: check.into(),
         interval: Some(interval),
         timeout: Some(fields.duration("Timeout")?.unwrap_or(DEFAULT_TIMEOUT)),
         failures: Some(failures.into()),

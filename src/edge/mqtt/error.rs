@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use mqtt_protocol_core::mqtt::result_code::{ConnectReturnCode, MqttError};
+use solder_base::secret::SecretUrl;
 use solder_base::types;
 
 use super::transport::TransportError;
@@ -12,7 +13,7 @@ use super::transport::TransportError;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SessionError {
     #[error("cannot resolve {host}")]
-    NoAddress { host: String },
+    NoAddress { host: SecretUrl },
     #[error(transparent)]
     Connect(io::Error),
     #[error("no response within {} s", .0.as_secs())]

@@ -36,6 +36,7 @@ use async_io::Timer;
 use smol::LocalExecutor;
 use solder_base::input::percent::decode_path;
 use solder_base::logging::RateLimit;
+use solder_base::secret::{Secret, SecretUrl};
 use solder_base::types::Backoff;
 use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
 
@@ -48,14 +49,12 @@ const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// `mqtt://user:password@host:1883`, or `mqtts://` for TLS.
-// The debug output is logged, so it omits the password.
-#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
-#[debug("{}://{host}:{port}", if *tls == Tls::Off { "mqtt" } else { "mqtts" })]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
     pub host: String,
     pub port: u16,
     /// The user name and password, as written in the URL.
-    pub user: Option<(String, String)>,
+    pub user: Option<(String, Secret)>,
     pub tls: Tls,
 }
 
@@ -70,22 +69,28 @@ pub enum Tls {
 }
 
 /// Credentials for the broker.
-#[derive(PartialEq, Eq)]
-#[cfg_attr(test, derive(Debug))]
+#[derive(Debug, PartialEq, Eq)]
 struct Login {
     user: String,
-    password: String,
+    password: Secret,
 }
 
 impl Login {
     /// Returns `None` if the user or the password is not valid percent-encoded text.
     fn percent_decoded(&self) -> Option<Login> {
         let decode = |text: &str| String::from_utf8(decode_path(text).ok()?).ok();
-        Some(Login { user: decode(&self.user)?, password: decode(&self.password)? })
+        let password = Secret::new(decode(self.password.expose())?);
+        Some(Login { user: decode(&self.user)?, password })
     }
 }
 
 impl Broker {
+    /// Returns the URL without the login, for messages.
+    pub fn url(&self) -> SecretUrl {
+        let scheme = if self.tls == Tls::Off { "mqtt" } else { "mqtts" };
+        format!("{scheme}://{}:{}", self.host, self.port).into()
+    }
+
     /// Returns the credentials to try: first as written in the URL, then percent-decoded if that
     /// differs. Version 0.1 did not decode them.
     fn logins(&self) -> Vec<Login> {
@@ -127,7 +132,7 @@ pub async fn publish(
         // `Ok` means that the cluster's topic prefix or owner ID has changed. Reconnect
         // immediately.
         let Err(error) = result else { continue };
-        let details = format!("cannot publish devices to {broker:?}: {error}");
+        let details = format!("cannot publish devices to {}: {error}", broker.url());
         let fix =
             "check that the broker is running and that this board's `mqtt` setting is correct";
         let condition = MQTT_NOT_RUNNING.with(details, fix);
@@ -151,7 +156,7 @@ mod tests {
     #[test]
     fn tries_credentials_as_written_and_then_decoded() {
         let logins = |user: &str, password: &str| {
-            let user = Some((user.to_owned(), password.to_owned()));
+            let user = Some((user.to_owned(), password.into()));
             Broker { host: "broker".into(), port: 1883, user, tls: Tls::Off }.logins()
         };
         let login =

@@ -204,7 +204,7 @@ impl MqttPublisher {
         let reply_topics = topics.clone();
         let reply = Box::new(move || election::reply(&cluster, &reply_topics));
         session.set_responder(Responder { topic: topics.publisher_query(), reply }).await?;
-        log::info!("publishing devices to {:?} under {}/", self.broker, claim.prefix);
+        log::info!("publishing devices to {} under {}/", self.broker.url(), claim.prefix);
 
         let filters =
             [topics.owner(), topics.bridge(), topics.command_filter(), BIRTH_TOPIC.to_owned()];

@@ -477,7 +477,8 @@ fn connect_packet(
         builder = builder.will_message(will, OFFLINE, Qos::AtLeastOnce, is_retained)?;
     }
     if let Some(login) = login {
-        builder = builder.user_name(login.user.as_str())?.password(login.password.as_str())?;
+        builder =
+            builder.user_name(login.user.as_str())?.password(login.password.expose().as_str())?;
     }
 
     Ok(builder.build()?)
@@ -488,7 +489,7 @@ async fn connect(broker: &Broker) -> Result<Async<TcpStream>, SessionError> {
     let host_and_port = (broker.host.clone(), broker.port);
     let resolved = smol::unblock(move || host_and_port.to_socket_addrs()).await;
 
-    let mut last_error = SessionError::NoAddress { host: broker.host.clone() };
+    let mut last_error = SessionError::NoAddress { host: broker.host.as_str().into() };
     for address in resolved.map_err(SessionError::Connect)? {
         match Async::<TcpStream>::connect(address).await {
             Ok(stream) => return Ok(stream),

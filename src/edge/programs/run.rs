@@ -11,6 +11,7 @@ use futures_lite::future::{or, pending, zip};
 use futures_lite::io;
 use rustix::process::{Pid, Signal, kill_process_group};
 use smol::process::{Child, Command};
+use solder_base::logging::hide_secrets;
 use solder_base::signal::within;
 
 use super::output::Output;
@@ -46,7 +47,7 @@ pub async fn run_check(program: &Program) -> Result<String, ProgramError> {
 
 /// Returns the start of the output as one line, or `None` if the output is blank.
 fn check_message(output: &str) -> Option<String> {
-    let line = output.replace(char::is_control, " ");
+    let line = hide_secrets(output).replace(char::is_control, " ");
     let message: String = line.trim().chars().take(CHECK_MESSAGE_CHARS_MAX).collect();
     (!message.is_empty()).then_some(message)
 }
@@ -144,7 +145,7 @@ impl ProgramExit {
         if !status.success() {
             let stderr = self.stderr.unwrap_or_default();
             let last_line = stderr.lines().map(str::trim).rfind(|line| !line.is_empty());
-            let message = last_line.map(str::to_owned);
+            let message = last_line.map(hide_secrets);
             return Err(ProgramError::Failed { program: name.to_owned(), status, message });
         }
 

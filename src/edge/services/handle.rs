@@ -197,7 +197,7 @@ fn checked_hosts(request: &ServiceRequest) -> Vec<String> {
     let mut hosts = Vec::new();
     for check in checks {
         // The agent reports an invalid check.
-        if let Ok(probe) = Probe::parse(&check.check, None, port, Duration::ZERO) {
+        if let Ok(probe) = Probe::parse(check.check.expose(), None, port, Duration::ZERO) {
             hosts.extend(probe.host(address).map(str::to_owned));
         }
     }

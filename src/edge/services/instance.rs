@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
+use solder_base::logging::hide_secrets;
 
 /// A service on one board. Other programs may write such values too, and only need to give an
 /// address.
@@ -27,7 +28,7 @@ pub struct Instance {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub meta: BTreeMap<String, String>,
     /// Why the instance is unhealthy.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "without_secrets")]
     pub error: String,
     /// When the instance became unhealthy, in UTC. Empty if the board does not know the time.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -64,7 +65,7 @@ pub struct CheckState {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub kind: String,
     pub status: Status,
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "without_secrets")]
     pub output: String,
 }
 
@@ -88,6 +89,11 @@ fn or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(
 ) -> Result<T, D::Error> {
     let value = serde_json::Value::deserialize(field)?;
     Ok(serde_json::from_value(value).unwrap_or_default())
+}
+
+/// Versions before 0.3 publish the whole URL of a failed check, including its query.
+fn without_secrets<'de, D: Deserializer<'de>>(field: D) -> Result<String, D::Error> {
+    Ok(hide_secrets(&String::deserialize(field)?))
 }
 
 /// Longer values are ignored, because every board holds all instances in memory.
@@ -204,7 +210,11 @@ impl Instance {
 }
 
 fn drain_error(reason: &str) -> String {
-    if reason.is_empty() { "drained".to_owned() } else { format!("drained: {reason}") }
+    if reason.is_empty() {
+        "drained".to_owned()
+    } else {
+        hide_secrets(&format!("drained: {reason}"))
+    }
 }
 
 #[cfg(test)]

@@ -61,8 +61,8 @@ pub(super) enum EntryError {
 pub(super) type SavedEntries = BTreeMap<String, SavedEntry>;
 
 /// The tables of one instance, as text. That is compact, and a save only has to join the entries.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct SavedEntry(String);
+#[derive(derive_more::Debug, Default, PartialEq, Eq)]
+pub(super) struct SavedEntry(#[debug(skip)] String);
 
 #[derive(Deserialize)]
 struct Header {
@@ -192,7 +192,7 @@ mod tests {
         ] {
             let service = Service::requested(Definition::from_json(name, &json).unwrap()).unwrap();
             let entry = SavedEntry::new(&service);
-            assert_eq!(entry.0.contains("[services."), is_released, "{entry:?}");
+            assert_eq!(entry.0.contains("[services."), is_released, "{}", entry.0);
 
             entries.insert(service.id.id.clone(), entry);
             services.push(service);

@@ -30,7 +30,7 @@ impl Access {
         let Credential { name, secret } = credential;
         let hosts = self.client_hosts().join(",");
         let pin = self.certificates.https_ca_fingerprint().ok()?;
-        Some(format!("https://{hosts}/access/{name}#{secret}.{pin}"))
+        Some(format!("https://{hosts}/access/{name}#{}.{pin}", secret.expose_hex()))
     }
 
     /// Returns the hash of each board's HTTPS key in hexadecimal. Omits boards whose key is

@@ -15,11 +15,12 @@
 
 use std::time::Duration;
 
+use solder_base::secret::Secret;
 use solder_base::types::{CompareValue, Error, LeaseId, TxnOp};
 
 use super::token_cache::TokenRecord;
 use super::{Access, AccessError};
-use crate::auth::{AccessToken, BROWSER_PREFIX, Credential, Rights, Secret};
+use crate::auth::{AccessToken, BROWSER_PREFIX, Credential, Rights, TokenSecret};
 use crate::board::secret::random_secret;
 use crate::engine::internal_keys::{compare, delete_key, put};
 use crate::threads::token_feed::ACCESS_PREFIX;
@@ -60,7 +61,7 @@ impl Access {
 
     /// Creates a one-time code for an access token, and the operation that stores it.
     pub(super) fn new_code(&self, token_name: &str, lease: LeaseId) -> (Credential, TxnOp) {
-        let secret = Secret(random_secret());
+        let secret = Secret::new(random_secret());
         let record = self.secret_record(&secret);
         let put_code = put(code_key(token_name), record.encode(), lease);
 
@@ -70,7 +71,7 @@ impl Access {
 
     /// Builds the stored value for a code or browser secret. Its rights are a placeholder that is
     /// never used.
-    fn secret_record(&self, secret: &Secret) -> TokenRecord {
+    fn secret_record(&self, secret: &TokenSecret) -> TokenRecord {
         let rights = Rights { read_only: true, ..Rights::default() };
         let token = AccessToken { hash: secret.hash(), rights };
         TokenRecord::new(&token, self.engine.identity().cluster)
@@ -93,7 +94,7 @@ impl Access {
         let token_lease = self.token_lease_for_code(code).ok_or_else(invalid_code)?;
         let code_lease = self.code_lease(token_name);
 
-        let secret = Secret(random_secret());
+        let secret = Secret::new(random_secret());
         let is_redeemed = self.replace_code(code, &secret, token_lease).await?;
         if !is_redeemed {
             return Err(invalid_code());
@@ -111,7 +112,7 @@ impl Access {
     async fn replace_code(
         &self,
         code: &Credential,
-        secret: &Secret,
+        secret: &TokenSecret,
         token_lease: LeaseId,
     ) -> Result<bool, Error> {
         let code_key = code_key(&code.name);

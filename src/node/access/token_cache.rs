@@ -320,7 +320,7 @@ impl TokenRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::Secret;
+    use solder_base::secret::Secret;
 
     fn stored(name: &str, access: &AccessToken, cluster: u64) -> TokenRow {
         TokenRow {
@@ -360,7 +360,7 @@ mod tests {
 
     #[test]
     fn a_token_expires_even_if_its_lease_remains() {
-        let secret = Secret([5; 16]);
+        let secret = Secret::new([5; 16]);
         let is_accepted = |record: TokenRecord| {
             let row = TokenRow { name: "a".into(), value: record.encode(), lease: LeaseId(1) };
             let mut cache = TokenCache::default();
@@ -379,7 +379,7 @@ mod tests {
 
     #[test]
     fn only_the_right_secret_has_rights() {
-        let secret = Secret([5; 16]);
+        let secret = Secret::new([5; 16]);
         let access = AccessToken { hash: secret.hash(), rights: Rights::default() };
         let mut cache = TokenCache::default();
         cache.update(&[stored("laptop", &access, 7)], [ClusterId(7); 2]);
@@ -387,7 +387,7 @@ mod tests {
             |name: &str, secret| cache.rights(&Credential { name: name.into(), secret }).is_some();
 
         assert!(has_rights("laptop", secret));
-        assert!(!has_rights("laptop", Secret([6; 16])));
+        assert!(!has_rights("laptop", Secret::new([6; 16])));
         assert!(!has_rights("phone", secret));
         assert!(!has_rights("", secret));
     }

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use solder_base::input::Url;
+use solder_base::secret::Secret;
 use solder_base::signal::within;
 use solder_base::types::{
     Bytes, Command, CompareValue, Error, LeaseId, LeaseRemaining, MemberRow, Revision, TxnOp, hex,
@@ -28,7 +29,7 @@ use super::browser_login::{CODE_TTL_S, browser_key, code_key};
 use super::token_cache::{TokenRecord, is_client_token};
 use super::url::is_valid_name;
 use super::{Access, AccessError};
-use crate::auth::{AccessToken, Credential, Rights, Secret};
+use crate::auth::{AccessToken, Credential, Rights};
 use crate::board::addresses::{addresses, distinct};
 use crate::board::secret::random_secret;
 use crate::engine::internal_keys::{compare, delete_key, put};
@@ -86,7 +87,7 @@ impl Access {
         }
 
         let (lease, ttl_s) = self.engine.grant_internal_lease(ttl_s).await?;
-        let secret = Secret(random_secret());
+        let secret = Secret::new(random_secret());
         let token = AccessToken { hash: secret.hash(), rights };
         let record = TokenRecord::new(&token, self.engine.identity().cluster).with_ttl(ttl_s);
         let code = self.store_token(name, &record, lease).await?;
@@ -95,7 +96,7 @@ impl Access {
         self.wait_for_https().await;
         let hosts = self.client_hosts();
         Ok(NewAccessToken {
-            url: format!("https://{}/access/{name}#{secret}.{pin}", hosts.join(",")),
+            url: format!("https://{}/access/{name}#{}.{pin}", hosts.join(","), secret.expose_hex()),
             web_ui_url: format!("https://{}/#{}", hosts[0], code.to_token()),
             credential: Credential { name: name.to_owned(), secret },
             ttl_s,

@@ -2,10 +2,11 @@
 //! `tokens` creates these URLs.
 
 use solder_base::input::clean_url;
+use solder_base::secret::{Secret, SecretUrl};
 use solder_base::types::from_hex;
 
 use super::BOARD_PREFIX;
-use crate::auth::{Credential, Secret};
+use crate::auth::Credential;
 
 pub(super) const NAME_BYTES_MAX: usize = 64;
 
@@ -23,6 +24,7 @@ pub enum AccessUrlError {
     IncompleteSecret,
     IncompletePin,
     MissingHostOrName,
+    HasLogin,
 }
 
 impl AccessUrlError {
@@ -35,6 +37,7 @@ impl AccessUrlError {
             AccessUrlError::IncompleteSecret => "its secret is incomplete",
             AccessUrlError::IncompletePin => "its end is missing",
             AccessUrlError::MissingHostOrName => "the host or the token name is missing",
+            AccessUrlError::HasLogin => "it contains a user name or password",
         }
     }
 }
@@ -56,6 +59,9 @@ impl AccessUrl {
         if url.contains("/join/") {
             return Err(AccessUrlError::Invitation);
         }
+        if SecretUrl::from(url.as_str()).has_login() {
+            return Err(AccessUrlError::HasLogin);
+        }
 
         let rest = url.strip_prefix("https://").ok_or(AccessUrlError::NotHttps)?;
         let (location, secrets) = rest.split_once('#').ok_or(AccessUrlError::MissingFragment)?;
@@ -72,7 +78,7 @@ impl AccessUrl {
             return Err(AccessUrlError::MissingHostOrName);
         }
 
-        let credential = Credential { name: name.to_owned(), secret: Secret(secret) };
+        let credential = Credential { name: name.to_owned(), secret: Secret::new(secret) };
         Ok(AccessUrl { hosts, credential, pin })
     }
 }

@@ -3,25 +3,13 @@
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use solder_base::tls::sha256;
-use solder_base::types::{from_hex, hex};
+use solder_base::secret::Secret;
+use solder_base::types::from_hex;
 
 pub const SECRET_BYTES: usize = 16;
 
 /// The secret of an access token. It is random, so even a fast hash reveals nothing about it.
-///
-/// It displays as 32 hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug, derive_more::Display)]
-#[display("{}", hex(_0))]
-#[debug("Secret")]
-pub struct Secret(pub [u8; SECRET_BYTES]);
-
-impl Secret {
-    /// Returns the SHA-256 of the secret. Only this hash is stored.
-    pub fn hash(&self) -> [u8; 32] {
-        sha256(&self.0)
-    }
-}
+pub type TokenSecret = Secret<[u8; SECRET_BYTES]>;
 
 /// The prefix of a credential's name if the secret belongs to a browser that uses the named access
 /// token.
@@ -31,7 +19,7 @@ pub const BROWSER_PREFIX: &str = "~browser.";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credential {
     pub name: String,
-    pub secret: Secret,
+    pub secret: TokenSecret,
 }
 
 /// Browsers and scripts may leave out the padding.
@@ -94,7 +82,7 @@ impl Credential {
     /// Returns `None` if `secret` does not have the format of an access token's secret.
     pub fn from_parts(name: String, secret: &str) -> Option<Credential> {
         let bytes = from_hex(&secret.trim().to_ascii_lowercase())?;
-        Some(Credential { name, secret: Secret(bytes) })
+        Some(Credential { name, secret: Secret::new(bytes) })
     }
 
     /// Returns the name of the access token that the secret belongs to.
@@ -112,12 +100,12 @@ impl Credential {
     /// Returns the value for the browser's cookie, or `None` if this is not a browser's credential.
     pub fn cookie_value(&self) -> Option<String> {
         let token_name = self.name.strip_prefix(BROWSER_PREFIX)?;
-        Some(format!("{token_name}.{}", self.secret))
+        Some(format!("{token_name}.{}", self.secret.expose_hex()))
     }
 
     /// The form for `Authorization: Bearer` and for etcd's clients.
     pub fn to_token(&self) -> String {
-        format!("{}.{}", self.name, self.secret)
+        format!("{}.{}", self.name, self.secret.expose_hex())
     }
 }
 
@@ -132,7 +120,7 @@ mod tests {
     #[test]
     fn accepts_basic_bearer_and_bare_credentials() {
         let secret = "0f".repeat(16);
-        let expected = Credential { name: "my.laptop".into(), secret: Secret([15; 16]) };
+        let expected = Credential { name: "my.laptop".into(), secret: Secret::new([15; 16]) };
 
         for header in [
             basic(&format!("my.laptop:{secret}")),
@@ -176,10 +164,5 @@ mod tests {
         assert_eq!(parse_bearer(b" abc.1 "), Some("abc.1"));
         assert_eq!(parse_bearer(b"bearer abc.1"), Some("abc.1"));
         assert_eq!(parse_bearer(b"Digest abc.1"), None);
-    }
-
-    #[test]
-    fn a_secret_is_never_in_the_log() {
-        assert_eq!(format!("{:?}", Secret([7; 16])), "Secret");
     }
 }

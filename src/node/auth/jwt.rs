@@ -12,20 +12,20 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};
 
+use solder_base::secret::Secret;
+
 use super::jwt_error::JwtError;
 use super::jwt_method::Method;
 use crate::clock::{self, BootInstant};
 
 /// The configuration for signing and verifying tokens.
-#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
-// The keys must never appear in a log.
-#[debug("JwtKeys({method}, {ttl:?})")]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JwtKeys {
     /// etcd's `sign-method`, such as ES256.
     pub method: String,
     /// The shared secret for HS256 to HS512, otherwise a DER key in PKCS #8, PKCS #1 or SEC 1
     /// format. `None` if only other members issue tokens.
-    pub private: Option<Vec<u8>>,
+    pub private: Option<Secret<Vec<u8>>>,
     /// The raw public key, in ring's format. If `None`, it is derived from the private key.
     pub public: Option<Vec<u8>>,
     pub ttl: Duration,
@@ -86,8 +86,8 @@ impl Jwt {
     /// Checks the keys. With a private key, this includes signing and verifying a test token.
     pub fn new(keys: &JwtKeys) -> Result<Jwt, JwtError> {
         let method = Method::parse(&keys.method)?;
-        let verifying_key =
-            method.verifying_key(keys.private.as_deref(), keys.public.as_deref())?;
+        let private_key = keys.private.as_ref().map(|key| key.expose().as_slice());
+        let verifying_key = method.verifying_key(private_key, keys.public.as_deref())?;
         let jwt = Jwt { keys: keys.clone(), method, verifying_key };
 
         if keys.private.is_some() {
@@ -107,7 +107,7 @@ impl Jwt {
 
     /// Issues a token. `now` is the Unix time. With an RSA key, this is slow on a small board.
     pub fn issue(&self, user: &str, revision: u64, now: Duration) -> Result<String, JwtError> {
-        let key = self.keys.private.as_ref().ok_or(JwtError::MissingPrivateKey)?;
+        let key = self.keys.private.as_ref().ok_or(JwtError::MissingPrivateKey)?.expose();
 
         let claims = Claims {
             username: user.to_owned(),
@@ -167,7 +167,7 @@ mod tests {
     }
 
     fn keys(method: &str, private: Option<&[u8]>, public: Option<Vec<u8>>) -> JwtKeys {
-        let private = private.map(<[u8]>::to_vec);
+        let private = private.map(|key| Secret::new(key.to_vec()));
         JwtKeys { method: method.into(), private, public, ttl: Duration::from_secs(60) }
     }
 

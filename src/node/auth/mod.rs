@@ -28,7 +28,7 @@ mod rights;
 use std::time::Duration;
 
 pub use self::credential::{
-    BROWSER_PREFIX, Credential, SECRET_BYTES, Secret, is_basic, parse_basic, parse_bearer,
+    BROWSER_PREFIX, Credential, SECRET_BYTES, TokenSecret, is_basic, parse_basic, parse_bearer,
 };
 pub use self::jwt::{Jwt, JwtKeys, VerifiedJwt};
 pub use self::jwt_cache::JwtCache;

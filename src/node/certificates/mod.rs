@@ -24,7 +24,7 @@ use solder_base::types::{Bytes, hex};
 
 use self::https_ca_rows::HttpsCa;
 pub use self::key_renewal::RenewalError;
-use crate::auth::Secret;
+use crate::auth::TokenSecret;
 use crate::engine::{Engine, EngineEvent, NoPeers, Waiters};
 use crate::health::Health;
 use crate::peer::{ExchangeError, IdentityError, PeerTlsError, TlsIdentity};
@@ -175,10 +175,10 @@ impl Certificates {
     }
 
     /// Derives a secret from this board's key. Returns `None` if the board has no key.
-    pub(crate) fn derive_secret(&self, purpose: &[u8]) -> Option<Secret> {
+    pub(crate) fn derive_secret(&self, purpose: &[u8]) -> Option<TokenSecret> {
         let board_tls = self.board_tls.borrow();
         let tls = board_tls.as_ref()?;
-        Some(Secret(tls.derive_secret(purpose)))
+        Some(TokenSecret::new(tls.derive_secret(purpose)))
     }
 
     /// Keeps other tasks from creating or changing the keys until the guard is dropped.

@@ -84,7 +84,7 @@ pub use self::protocol::join_proof::JoinVerifier;
 pub use self::protocol::{
     CaKey, CloseReason, FRAME_HEADER_BYTES, Frame, FrameError, GREETING_BYTES, Greeting,
     GreetingError, HttpsCertRequest, JoinFrame, JoinRequest, JoinResponse, Limits, ListedMember,
-    MemberList, PeerRejection, ProofRejection, Purpose,
+    MemberList, PeerRejection, ProofRejection, Purpose, token_label,
 };
 pub use self::tls::{
     CaBackup, HttpsIdentity, IdentityError, PeerTlsError, StagedKey, Tls, TlsFiles, TlsIdentity,

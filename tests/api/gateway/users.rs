@@ -15,6 +15,7 @@ use rcgen::{
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
+use solder_base::secret::Secret;
 use solder_base::tls::Trust;
 use solder_node::auth::{JwtKeys, Options};
 use solder_server::api;
@@ -442,7 +443,7 @@ fn a_certificate_names_a_user_unless_it_is_a_members() {
 fn web_tokens_have_two_forms() {
     let jwt = JwtKeys {
         method: "HS256".into(),
-        private: Some(b"secret".into()),
+        private: Some(Secret::new(b"secret".into())),
         public: None,
         ttl: Duration::from_secs(60),
     };

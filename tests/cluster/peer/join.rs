@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use ring::hmac;
 use smol::LocalExecutor;
+use solder_base::secret::Secret;
 use solder_base::types::{Bytes, ClusterId, NodeId};
 use solder_node::peer::{
     Frame, Greeting, JoinClient, JoinCredentials, JoinError, JoinErrorKind, JoinFrame, JoinHandler,
@@ -101,7 +102,7 @@ fn any_request() -> JoinRequest {
 }
 
 fn pass(ca_fingerprint: Option<Bytes>) -> JoinCredentials {
-    JoinCredentials { token: TOKEN.into(), secret: SECRET, ca_fingerprint }
+    JoinCredentials { token: TOKEN.into(), secret: Secret::new(SECRET), ca_fingerprint }
 }
 
 fn error_kind(result: &Result<JoinResponse, JoinError>) -> Option<JoinErrorKind> {
@@ -189,7 +190,7 @@ fn members_need_only_the_public_half_of_a_secret() {
         for pin in [Some(homes.pin()), None] {
             assert_eq!(join(&one.url, &pass(pin)).await.expect("a response"), elsewhere());
         }
-        let guess = JoinCredentials { secret: *b"0123456789abcdeg", ..pass(None) };
+        let guess = JoinCredentials { secret: Secret::new(*b"0123456789abcdeg"), ..pass(None) };
         let told = join(&one.url, &guess).await;
         assert_eq!(error_kind(&told), Some(JoinErrorKind::BadProof), "{told:?}");
         assert_eq!(desk.requests.borrow().len(), 2);
@@ -229,7 +230,10 @@ fn a_board_without_the_secret_is_refused() {
     run(|executor| async move {
         let homes = Homes::new();
         let (one, desk) = open(&executor, &homes, limits());
-        let guess = JoinCredentials { secret: *b"0123456789abcdeg", ..pass(Some(homes.pin())) };
+        let guess = JoinCredentials {
+            secret: Secret::new(*b"0123456789abcdeg"),
+            ..pass(Some(homes.pin()))
+        };
         let told = join(&one.url, &guess).await;
         assert!(
             failed_with(&told, JoinErrorKind::BadProof, "does not match the token"),

@@ -106,7 +106,7 @@ pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs, printer: Printer) -> Cl
          the token {} in the Authorization header\nto log out, run `solder logout`",
         ca_path.display(),
         credential.name,
-        credential.secret,
+        credential.secret.expose_hex(),
         credential.to_token()
     );
     Ok(())

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use solder_base::input;
+use solder_base::secret::SecretUrl;
 use solder_client::client::{ClientError, ErrorKind};
 use solder_client::rpc::{
     ClusterPositionsRequest, ClusterRolesResponse, Member, MemberAddRequest, MemberEndRequest,
@@ -351,6 +352,9 @@ async fn resolve_id(members: &[String], session: &Session) -> CliResult<u64> {
 fn parse_peer_urls(urls: &str, as_etcdctl: bool) -> CliResult<Vec<String>> {
     if urls.is_empty() {
         return Err(CliError::usage("member peer urls not provided"));
+    }
+    if SecretUrl::from(urls).has_login() {
+        return Err(CliError::other("a peer URL cannot contain a user name or password"));
     }
 
     let urls: Vec<String> = if as_etcdctl {

@@ -8,6 +8,8 @@
 
 use std::time::Duration;
 
+use solder_base::logging::hide_secrets;
+
 use crate::services::definition::Check;
 use crate::services::{CheckError, Status};
 
@@ -105,7 +107,8 @@ impl CheckHealth {
     }
 
     fn apply(&mut self, check: &Check, now: Duration, status: Status, output: &str) -> bool {
-        self.latest_output = output.chars().take(OUTPUT_CHARS_MAX).collect();
+        // The output is published, and may come from a program or a client.
+        self.latest_output = hide_secrets(output).chars().take(OUTPUT_CHARS_MAX).collect();
 
         if status == Status::Critical {
             self.begin_failure(check, now);

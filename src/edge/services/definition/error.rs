@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use solder_base::input::{self, DurationError, IntegerError};
+use solder_base::secret::SecretUrl;
 
 use super::KEYS;
 use crate::programs::ParseProgramError;
@@ -67,25 +68,30 @@ pub enum ServiceValueError {
         "{text:?} is not a valid check. Examples: http://localhost:8080/health, /health, tcp, \
          dns, unit:nginx.service, heartbeat or off"
     )]
-    InvalidCheck { text: String },
+    InvalidCheck { text: SecretUrl },
+    #[error(
+        "{url:?} contains a user name or password, which a check cannot send. Put a token in the \
+         URL's query, or set `check-command` in the config file"
+    )]
+    CheckWithLogin { url: SecretUrl },
     #[error("the service has no port. Specify a port")]
     NoPort,
     #[error(
         "{path:?} is an HTTP path, but the service has no port. Specify a port. To run a program, \
          set `check-command` in the config file"
     )]
-    PathWithoutPort { path: String },
+    PathWithoutPort { path: SecretUrl },
     #[error(
         "{path:?} is not a valid URL path. Percent-encode spaces and special characters, as in %20"
     )]
-    InvalidPath { path: String },
+    InvalidPath { path: SecretUrl },
     /// The client library has rejected the host or port of a URL.
     #[error("{reason}")]
     InvalidEndpoint { reason: String },
     #[error("{text:?} is not a valid systemd unit. Example: unit:nginx.service")]
-    InvalidUnit { text: String },
+    InvalidUnit { text: SecretUrl },
     #[error("{text:?} is not a valid IP address or host name. Example: 192.168.1.20")]
-    InvalidAddress { text: String },
+    InvalidAddress { text: SecretUrl },
     #[error("other machines cannot reach {address}. Omit the address to use this board's address")]
     UnreachableAddress { address: String },
     #[error("{text:?} is not a KEY=VALUE pair. Example: path=/shop")]
@@ -93,7 +99,7 @@ pub enum ServiceValueError {
     #[error("the value of {key:?} is too long. The maximum is {max} bytes")]
     MetaTooLong { key: String, max: usize },
     #[error("invalid value {json}. Use a string, a number, true or false")]
-    NotScalar { json: String },
+    NotScalar { json: SecretUrl },
     #[error("the URL or the headers are too long. The maximum is {max} bytes")]
     TooLong { max: usize },
     #[error("a duration is too long. The maximum is 292 years")]

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use solder_base::input;
+use solder_base::secret::SecretUrl;
 
 use super::lists::{split_meta, split_tags};
 use super::service::{FAILURES_MAX, INTERVAL_MIN, TIMEOUT_MIN};
@@ -123,7 +124,7 @@ fn scalar_text(value: &Value) -> Result<String, ServiceValueError> {
         Value::String(text) => Ok(text.clone()),
         Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
         Value::Array(items) if items.len() == 1 => scalar_text(&items[0]),
-        _ => Err(ServiceValueError::NotScalar { json: value.to_string() }),
+        _ => Err(ServiceValueError::NotScalar { json: value.to_string().into() }),
     }
 }
 
@@ -156,10 +157,10 @@ fn parse_meta(value: &Value) -> Result<BTreeMap<String, String>, ServiceValueErr
 }
 
 /// Rejects an empty check, which would silently select the default. `Probe` parses the others.
-fn parse_check(text: &str) -> Result<String, ServiceValueError> {
+fn parse_check(text: &str) -> Result<SecretUrl, ServiceValueError> {
     match input::unquote(text) {
-        "" => Err(ServiceValueError::InvalidCheck { text: String::new() }),
-        check => Ok(check.to_owned()),
+        "" => Err(ServiceValueError::InvalidCheck { text: SecretUrl::default() }),
+        check => Ok(check.into()),
     }
 }
 

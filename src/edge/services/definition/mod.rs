@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use solder_base::secret::{Secret, SecretUrl};
 
 pub use self::error::{DefinitionError, ServiceValueError};
 pub use self::fields::KEYS;
@@ -65,7 +66,8 @@ pub struct CheckDefinition {
     #[serde(skip_serializing_if = "is_default")]
     pub name: String,
     /// What to check, such as `/health`. The default is the service's TCP port, if it has one.
-    pub check: String,
+    #[serde(serialize_with = "SecretUrl::serialize_exposed")]
+    pub check: SecretUrl,
     #[serde(with = "duration_text", skip_serializing_if = "is_default")]
     pub interval: Option<Duration>,
     #[serde(with = "duration_text", skip_serializing_if = "is_default")]
@@ -77,8 +79,8 @@ pub struct CheckDefinition {
     /// The HTTP method. The default is GET.
     #[serde(skip_serializing_if = "is_default")]
     pub method: String,
-    #[serde(skip_serializing_if = "is_default")]
-    pub headers: Vec<(String, String)>,
+    #[serde(skip_serializing_if = "is_default", serialize_with = "Secret::serialize_exposed")]
+    pub headers: Secret<Vec<(String, String)>>,
     #[serde(skip_serializing_if = "is_default")]
     pub skips_tls_verify: bool,
     /// The instance is removed once this check has been critical for so long.

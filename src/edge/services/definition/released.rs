@@ -64,7 +64,7 @@ impl Definition {
             ("tags", Some(self.tags.join(","))),
             ("weight", self.weight.map(|weight| weight.to_string())),
             ("meta", Some(self.meta_pairs().join(","))),
-            ("check", Some(check.check)),
+            ("check", Some(check.check.expose().to_owned())),
             ("interval", check.interval.map(input::write_duration)),
             ("timeout", check.timeout.map(input::write_duration)),
             ("failures", check.failures.map(|failures| failures.to_string())),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use solder_base::input;
+use solder_base::secret::Secret;
 
 use super::fields::ParsedFields;
 use super::{CheckDefinition, Definition, DefinitionError, ServiceValueError};
@@ -47,7 +48,7 @@ pub struct Service {
     pub id: InstanceId,
     /// The definition as JSON, which takes a quarter of the memory. The fields below are those
     /// that are needed while nothing changes.
-    json: Box<str>,
+    json: Secret<Box<str>>,
     pub(in crate::services) address: Option<String>,
     pub(in crate::services) port: u16,
     pub(in crate::services) is_temporary: bool,
@@ -96,7 +97,7 @@ impl Service {
         let is_named = |check: &CheckDefinition| !check.id.is_empty() || !check.name.is_empty();
         let service = Service {
             id,
-            json: json.as_str().into(),
+            json: Secret::new(json.as_str().into()),
             address: definition.address,
             port: definition.port,
             is_temporary: definition.temporary,
@@ -110,7 +111,7 @@ impl Service {
     }
 
     pub fn definition(&self) -> Definition {
-        serde_json::from_str(&self.json).expect("a valid definition can be parsed again")
+        serde_json::from_str(self.json.expose()).expect("a valid definition can be parsed again")
     }
 
     /// Other boards ignore an oversized value, so such an instance would silently be missing.
@@ -185,7 +186,7 @@ impl Service {
 
         // An empty list would select the default check.
         if checks.is_empty() {
-            checks.push(CheckDefinition { check: "off".to_owned(), ..CheckDefinition::default() });
+            checks.push(CheckDefinition { check: "off".into(), ..CheckDefinition::default() });
         }
         Definition { checks, ..definition }
     }
@@ -198,8 +199,9 @@ impl Check {
         command: Option<&str>,
     ) -> Result<Check, DefinitionError> {
         // By default, only a service with a TCP port is checked.
-        if check.check.is_empty() && command.is_none() && !service.udp && service.port > 0 {
-            check.check = "tcp".to_owned();
+        if check.check.expose().is_empty() && command.is_none() && !service.udp && service.port > 0
+        {
+            check.check = "tcp".into();
         }
 
         let durations = [check.interval, check.timeout, check.deregister_after];
@@ -213,7 +215,7 @@ impl Check {
         let default_failures = if check.initial.is_some() { 1 } else { DEFAULT_FAILURES };
         let failures = check.failures.unwrap_or(default_failures).clamp(1, FAILURES_MAX);
 
-        let mut probe = Probe::parse(&check.check, command, service.port, timeout)?;
+        let mut probe = Probe::parse(check.check.expose(), command, service.port, timeout)?;
         probe.set_http_options(&check).map_err(|error| error.at("check"))?;
 
         let deregister_after = check.deregister_after.map(|delay| delay.max(DEREGISTER_AFTER_MIN));
@@ -281,7 +283,7 @@ fn validate_address(definition: &Definition) -> Result<(), ServiceValueError> {
         Ok(address) if address.is_unspecified() => return Err(unreachable()),
         Ok(address) => address.is_loopback(),
         Err(_) if is_host_name(text) => text.eq_ignore_ascii_case("localhost"),
-        Err(_) => return Err(ServiceValueError::InvalidAddress { text: text.clone() }),
+        Err(_) => return Err(ServiceValueError::InvalidAddress { text: text.as_str().into() }),
     };
 
     if is_loopback && !definition.allows_loopback { Err(unreachable()) } else { Ok(()) }

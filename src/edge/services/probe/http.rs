@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use solder_base::secret::{Secret, SecretUrl};
 use solder_base::tls::{self, Trust};
 use solder_client::client::{Endpoint, Security, send_for_status};
 
@@ -24,9 +25,10 @@ const TOO_MANY_REQUESTS: u16 = 429;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct HttpCheck {
     is_tls: bool,
-    path: String,
+    /// Includes the query.
+    path: SecretUrl,
     method: &'static str,
-    headers: Vec<(String, String)>,
+    headers: Secret<Vec<(String, String)>>,
     rules: Rules,
 }
 
@@ -47,7 +49,13 @@ impl HttpCheck {
         }
 
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-        Ok(HttpCheck { is_tls, path, method: "GET", headers: Vec::new(), rules: Rules::Solder })
+        Ok(HttpCheck {
+            is_tls,
+            path: path.into(),
+            method: "GET",
+            headers: Secret::default(),
+            rules: Rules::Solder,
+        })
     }
 
     pub(super) fn set_options(&mut self, check: &CheckDefinition) -> Result<(), ServiceValueError> {
@@ -58,9 +66,10 @@ impl HttpCheck {
                 .ok_or_else(|| ServiceValueError::InvalidMethod { method: check.method.clone() })?;
         }
 
-        validate_headers(&check.headers)?;
-        self.headers.clone_from(&check.headers);
-        self.headers.retain(|(name, _)| !FRAMING_HEADERS.contains(&&*name.to_ascii_lowercase()));
+        let mut headers = check.headers.expose().clone();
+        validate_headers(&headers)?;
+        headers.retain(|(name, _)| !FRAMING_HEADERS.contains(&&*name.to_ascii_lowercase()));
+        self.headers = Secret::new(headers);
 
         if check.initial.is_some() {
             self.rules = Rules::Consul { verifies_tls: !check.skips_tls_verify };
@@ -78,9 +87,7 @@ impl HttpCheck {
         timeout: Duration,
     ) -> Result<(), CheckError> {
         let scheme = if self.is_tls { "https" } else { "http" };
-        // Errors are published, and the query may contain a password.
-        let path = self.path.split('?').next().unwrap_or_default();
-        let url = format!("{scheme}://{target}{path}");
+        let url = format!("{scheme}://{target}{}", self.path.without_query());
         let failed = |reason| CheckError::Http { url: url.clone(), reason };
 
         let mut endpoint: Endpoint = format!("{scheme}://{host}").parse().map_err(failed)?;
@@ -90,7 +97,8 @@ impl HttpCheck {
         }
 
         let headers = self.request_headers();
-        let request = send_for_status(&endpoint, self.method, &self.path, &headers, timeout);
+        let request =
+            send_for_status(&endpoint, self.method, self.path.expose(), &headers, timeout);
         match (Box::pin(request).await.map_err(failed)?, self.rules) {
             (200..300, _) | (300..400, Rules::Solder) => Ok(()),
             (TOO_MANY_REQUESTS, Rules::Consul { .. }) => Err(CheckError::Busy { url }),
@@ -106,7 +114,9 @@ impl HttpCheck {
             headers.extend([("Via", "1.1 solder"), ("Content-Length", "0")]);
         }
 
-        headers.extend(self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        headers.extend(
+            self.headers.expose().iter().map(|(name, value)| (name.as_str(), value.as_str())),
+        );
         headers
     }
 
@@ -126,7 +136,9 @@ fn validate_headers(headers: &[(String, String)]) -> Result<(), ServiceValueErro
     for (name, value) in headers {
         let is_name = name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b':');
         if name.is_empty() || !is_name || value.contains(char::is_control) {
-            return Err(ServiceValueError::InvalidHeader { name: name.clone() });
+            // The name may be a whole header line, with a token in its value.
+            let name = name.split(':').next().unwrap_or_default().to_owned();
+            return Err(ServiceValueError::InvalidHeader { name });
         }
     }
 

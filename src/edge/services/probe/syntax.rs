@@ -8,6 +8,7 @@
 //! 5. A target without a scheme. With a path it is an HTTP check, and without one a TCP check.
 
 use solder_base::input;
+use solder_base::secret::SecretUrl;
 use solder_client::client::Endpoint;
 
 use super::ProbeKind;
@@ -63,7 +64,17 @@ pub(super) fn parse(text: &str, port: u16) -> Result<ProbeKind, ServiceValueErro
         return parse_unit(text).map(ProbeKind::Unit);
     }
 
-    parse_target(text, &lower).map(ProbeKind::Network)
+    // Check the whole text, because a `/` in the password would split it between host and path.
+    let target = SecretUrl::from(text);
+    parse_target(text, &lower)
+        .map_err(|error| {
+            if target.has_login() {
+                ServiceValueError::CheckWithLogin { url: target }
+            } else {
+                error
+            }
+        })
+        .map(ProbeKind::Network)
 }
 
 /// Parses a check of the service's own address. `lower` is `text` in lower case.

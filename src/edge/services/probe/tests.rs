@@ -2,6 +2,8 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::thread::{self, JoinHandle};
 
+use solder_base::secret::Secret;
+
 use super::*;
 use crate::services::Status;
 
@@ -54,7 +56,7 @@ fn consuls_checks_send_their_method_and_headers() {
     let mut options = CheckDefinition {
         initial: Some(Status::Critical),
         method: "POST".to_owned(),
-        headers: vec![("host".to_owned(), "web.test".to_owned())],
+        headers: Secret::new(vec![("host".to_owned(), "web.test".to_owned())]),
         ..CheckDefinition::default()
     };
     probe.set_http_options(&options).unwrap();
@@ -64,7 +66,7 @@ fn consuls_checks_send_their_method_and_headers() {
     assert!(request.starts_with("POST / HTTP/1.1\r\nHost: web.test\r\n"), "{request}");
     assert!(request.contains("\r\nVia: ") && !request.contains("host"), "{request}");
 
-    options.headers[0].1 = "two\r\nlines".to_owned();
+    options.headers = Secret::new(vec![("host".to_owned(), "two\r\nlines".to_owned())]);
     assert!(probe.set_http_options(&options).is_err());
 }
 

@@ -24,6 +24,7 @@ use solder_base::types::{Bytes, Error, MemberRow, MembershipChange, NodeId, hex}
 use super::error::AdmissionError;
 use super::{JoinRole, Joining};
 use crate::certificates::CertificateError;
+use crate::peer::token_label;
 use crate::peer::{
     JoinHandler, JoinRequest, JoinResponse, JoinVerifier, LocalBoxFuture, MemberList, PeerUrl,
 };
@@ -90,7 +91,9 @@ impl Admissions {
                 // The founder of a new cluster has not stored its token yet.
                 Ok(None) if joining.is_token_pending() => {}
                 Ok(None) => return Err(AdmissionError::UnknownToken(token)),
-                Err(error) => log::debug!("cannot look up the token {token} now: {error}"),
+                Err(error) => {
+                    log::debug!("cannot look up the token {} now: {error}", token_label(&token))
+                }
             }
 
             Timer::after(RETRY_DELAY).await;
@@ -188,6 +191,7 @@ impl Joining {
             }
             Err(rejection) if rejection.is_permanent() => {
                 if let Err(error) = self.undo_token_use(token, &key_hex, id).await {
+                    let token = token_label(token);
                     log::warn!("cannot undo a use of token {token} after a failed join: {error}");
                 }
                 Err(rejection)

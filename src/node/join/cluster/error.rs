@@ -6,6 +6,7 @@ use super::admission::NAME_BYTES_MAX;
 use super::tokens::TOKENS_MAX;
 use crate::certificates::CertificateError;
 use crate::engine::NoPeers;
+use crate::peer::token_label;
 use crate::peer::{JoinResponse, ListenError};
 
 /// Why this member cannot invite boards.
@@ -56,11 +57,12 @@ pub enum InviteError {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AdmissionError {
     #[error(
-        "the cluster has no valid token {0}. The token has expired, is used up or was revoked. Run \
-         `solder invite` on a member to create a new invitation"
+        "the cluster has no valid token {}. The token has expired, is used up or was revoked. Run \
+         `solder invite` on a member to create a new invitation",
+        token_label(.0)
     )]
     UnknownToken(String),
-    #[error("token {0} is used up. Create a new invitation with `solder invite`")]
+    #[error("token {} is used up. Create a new invitation with `solder invite`", token_label(.0))]
     TokenUsedUp(String),
     #[error(
         "invalid member name {0:?}. Use at most {NAME_BYTES_MAX} bytes, without commas, slashes or \

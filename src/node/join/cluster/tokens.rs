@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use async_io::Timer;
 use serde::{Deserialize, Serialize};
+use solder_base::secret::Secret;
 use solder_base::types::{
     Bytes, Command, CompareValue, Error, KeyRange, LeaseId, NodeId, RangeRequest, Revision, TxnOp,
     from_hex, hex,
@@ -65,8 +66,9 @@ pub enum JoinRole {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct JoinToken {
     /// The URL's secret as 32 hexadecimal digits. Empty once `public` has replaced it.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(super) secret: String,
+    #[serde(default, skip_serializing_if = "is_empty")]
+    #[serde(serialize_with = "Secret::serialize_exposed")]
+    pub(super) secret: Secret,
     /// The public key derived from the secret, as 64 hexadecimal digits, or empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) public: String,
@@ -79,6 +81,10 @@ pub(super) struct JoinToken {
     pub(super) cluster: String,
 }
 
+fn is_empty(secret: &Secret) -> bool {
+    secret.expose().is_empty()
+}
+
 /// A stored token with its id, lease and revision.
 pub(super) struct StoredToken {
     pub(super) id: String,
@@ -89,7 +95,7 @@ pub(super) struct StoredToken {
 
 impl JoinToken {
     pub(super) fn from_secret(secret: [u8; 16]) -> JoinToken {
-        JoinToken { secret: hex(secret), ..JoinToken::default() }
+        JoinToken { secret: Secret::new(hex(secret)), ..JoinToken::default() }
     }
 
     /// Returns what checks a joining board's proof: the public key, or else the secret. `None` if
@@ -97,7 +103,7 @@ impl JoinToken {
     pub(super) fn verifier(&self) -> Option<JoinVerifier> {
         match from_hex(&self.public) {
             Some(public) => Some(JoinVerifier::PublicKey(public)),
-            None => from_hex(&self.secret).map(JoinVerifier::Secret),
+            None => from_hex(self.secret.expose()).map(JoinVerifier::Secret),
         }
     }
 
@@ -112,7 +118,7 @@ impl JoinToken {
     /// Returns the token with its secret replaced by the derived public key.
     fn without_secret(self) -> JoinToken {
         let Some(verifier) = self.verifier() else { return self };
-        JoinToken { secret: String::new(), public: hex(verifier.public_key()), ..self }
+        JoinToken { secret: Secret::default(), public: hex(verifier.public_key()), ..self }
     }
 
     fn encode(&self) -> Bytes {

@@ -28,7 +28,7 @@ impl JoinState<'_> {
         identity: &mut TlsIdentity,
     ) -> Result<AttemptResult, JoinFailure> {
         let url = self.options.url;
-        let id = registration_id(&url.secret, &url.token, &identity.key_hash());
+        let id = registration_id(url.secret.expose(), &url.token, &identity.key_hash());
         let has_certificate = identity.has_certificate();
 
         let registrations = match self.ensure_registered(&id, has_certificate).await {

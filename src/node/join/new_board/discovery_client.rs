@@ -19,6 +19,7 @@ use solder_base::input::percent_encode;
 use solder_client::client::{Endpoint, PlainAnswer, PlainRequest, send_plain};
 
 use crate::join::{JoinUrl, RegisteredBoard, Registrations};
+use crate::peer::token_label;
 
 /// The timeout for one host, after which the next host is tried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -117,7 +118,7 @@ impl<'a> DiscoveryClient<'a> {
 
         let response = self.request("GET", "", "").await?;
         let listed = sorted_registrations(self.parse_node(&response)?);
-        Ok(Registrations::new(size, listed, &self.url.secret, &self.url.token))
+        Ok(Registrations::new(size, listed, self.url.secret.expose(), &self.url.token))
     }
 
     async fn size(&self) -> Result<u32, DiscoveryError> {
@@ -126,7 +127,9 @@ impl<'a> DiscoveryClient<'a> {
 
         match text.parse() {
             Ok(size) if SIZES.contains(&size) => Ok(size),
-            _ => Err(DiscoveryError::InvalidSize { token: self.url.token.clone(), size: text }),
+            _ => {
+                Err(DiscoveryError::InvalidSize { token: token_label(&self.url.token), size: text })
+            }
         }
     }
 
@@ -212,9 +215,14 @@ impl<'a> DiscoveryClient<'a> {
         let ErrorResponse { code, message, cause } = parse_error(response);
         let hosts = self.hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         Err(match code {
-            KEY_NOT_FOUND => DiscoveryError::UnknownToken { hosts, token: self.url.token.clone() },
+            KEY_NOT_FOUND => {
+                DiscoveryError::UnknownToken { hosts, token: token_label(&self.url.token) }
+            }
             NO_ERROR_CODE => DiscoveryError::NotAService { hosts, status: response.status },
-            code => DiscoveryError::Rejected { hosts, code, message, cause },
+            code => {
+                let cause = cause.replace(&self.url.token, &token_label(&self.url.token));
+                DiscoveryError::Rejected { hosts, code, message, cause }
+            }
         })
     }
 }

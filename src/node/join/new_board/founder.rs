@@ -6,8 +6,9 @@ use std::fs;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use solder_base::secret::Secret;
 use solder_base::system::if_exists;
-use solder_base::types::{from_hex, hex};
+use solder_base::types::from_hex;
 
 use super::error::JoinFileError;
 use crate::board::file;
@@ -22,7 +23,7 @@ const FILE: &str = "formation.toml";
 #[derive(Clone, PartialEq, Eq)]
 pub struct FounderState {
     pub formation: Formation,
-    pub secret: [u8; 16],
+    pub secret: Secret<[u8; 16]>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -44,7 +45,7 @@ impl FounderState {
 
         let damaged = || JoinFileError::DamagedFormation { path: dir.join(FILE) };
         let FormationFile { token, secret, size } = toml::from_str(&text).map_err(|_| damaged())?;
-        let secret = from_hex(&secret).ok_or_else(damaged)?;
+        let secret = from_hex(&secret).map(Secret::new).ok_or_else(damaged)?;
 
         let formation = Formation {
             token,
@@ -57,7 +58,8 @@ impl FounderState {
 
     pub(super) fn save(&self, dir: &Path) -> Result<(), JoinFileError> {
         let Formation { token, size, .. } = &self.formation;
-        let content = FormationFile { token: token.clone(), secret: hex(self.secret), size: *size };
+        let content =
+            FormationFile { token: token.clone(), secret: self.secret.expose_hex(), size: *size };
         Ok(file::write(dir, FILE, &content)?)
     }
 
@@ -88,7 +90,7 @@ mod tests {
             key: identity.key_hash(),
             hardware_id: hardware.fingerprint(2380),
         };
-        let state = FounderState { formation, secret: [7; 16] };
+        let state = FounderState { formation, secret: Secret::new([7; 16]) };
         state.save(&folder).expect("free space");
         assert!(read().expect("a valid file").is_some_and(|saved| saved == state));
 

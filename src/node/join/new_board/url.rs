@@ -17,10 +17,11 @@
 //! As in any URL, the fragment after `#` is never sent.
 
 use solder_base::input;
+use solder_base::secret::{Secret, SecretUrl};
 use solder_base::types::{Bytes, from_hex};
 use solder_client::client::Endpoint;
 
-use crate::peer::PeerUrl;
+use crate::peer::{PeerUrl, token_label};
 
 /// The default ports.
 const SERVICE_PORT: u16 = 2379;
@@ -33,16 +34,15 @@ const INVITATION_ID_DIGITS: usize = 16;
 /// A cluster has fewer voters than this, so more hosts do not help.
 const HOSTS_MAX: usize = 16;
 
-/// A parsed discovery or invitation URL. `Debug` omits the secret.
+/// A parsed discovery or invitation URL.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 pub struct JoinUrl {
     pub discovery: Discovery,
+    #[debug("{}", token_label(token))]
     pub token: String,
-    #[debug(skip)]
-    pub secret: [u8; 16],
+    pub secret: Secret<[u8; SECRET_BYTES]>,
     /// The URL has no secret, so the token is used as the secret. Every service that handled the
     /// token has seen it.
-    #[debug(skip)]
     pub token_is_secret: bool,
 }
 
@@ -69,6 +69,8 @@ pub enum JoinUrlError {
     SeveralUrls,
     #[error("the URL has no scheme. {ADVICE}")]
     MissingScheme,
+    #[error("the URL contains a user name or password. {ADVICE}")]
+    HasLogin,
     #[error("unsupported URL scheme {scheme:?}. {ADVICE}")]
     UnsupportedScheme { scheme: String },
     #[error("a host is missing from the URL. {ADVICE}")]
@@ -95,10 +97,10 @@ pub enum JoinUrlError {
     InvalidFingerprint,
     #[error(
         "this version needs http:// for a discovery service. https:// is only for URLs from \
-         `solder invite`. Change the start of the URL to http://{hosts}/{path}, or create a URL \
+         `solder invite`. Change the start of the URL to http://{hosts}/, or create a URL \
          with `solder discovery new` on one of your boards"
     )]
-    HttpsService { hosts: String, path: String },
+    HttpsService { hosts: SecretUrl },
     /// `reason` is the text from `solder-client`.
     #[error("{reason}")]
     ServiceHost { reason: String },
@@ -121,12 +123,15 @@ impl JoinUrl {
             return Ok(JoinUrl {
                 discovery: Discovery::AnnounceOnly,
                 token: String::new(),
-                secret: [0; SECRET_BYTES],
+                secret: Secret::default(),
                 token_is_secret: false,
             });
         }
         if text.matches("://").count() > 1 {
             return Err(JoinUrlError::SeveralUrls);
+        }
+        if SecretUrl::from(text.as_str()).has_login() {
+            return Err(JoinUrlError::HasLogin);
         }
 
         let (url, fragment) = text.split_once('#').unwrap_or((&text, ""));
@@ -184,12 +189,17 @@ fn parse_service(host_list: &str, path: &str, fragment: &str) -> Result<JoinUrl,
     };
 
     let token = token.to_ascii_lowercase();
-    Ok(JoinUrl { discovery: Discovery::Service { hosts }, token, secret, token_is_secret })
+    Ok(JoinUrl {
+        discovery: Discovery::Service { hosts },
+        token,
+        secret: Secret::new(secret),
+        token_is_secret,
+    })
 }
 
 fn parse_members(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, JoinUrlError> {
     if !path.to_ascii_lowercase().starts_with("join/") {
-        return Err(JoinUrlError::HttpsService { hosts: hosts.to_owned(), path: path.to_owned() });
+        return Err(JoinUrlError::HttpsService { hosts: hosts.into() });
     }
 
     let mut urls = Vec::new();
@@ -222,7 +232,7 @@ fn parse_invitation(
     }
 
     let (secret, pin) = fragment.split_once('.').ok_or(JoinUrlError::MissingFingerprint)?;
-    let secret = from_hex(secret).ok_or(JoinUrlError::InvalidInvitationSecret)?;
+    let secret = from_hex(secret).map(Secret::new).ok_or(JoinUrlError::InvalidInvitationSecret)?;
     let pin = from_hex::<PIN_BYTES>(pin).ok_or(JoinUrlError::InvalidFingerprint)?;
 
     let discovery = discovery(pin.to_vec().into());
@@ -268,12 +278,12 @@ mod tests {
             ["10.0.0.9:2379", "b:99"]
         );
         assert_eq!(url.token, TOKEN);
-        assert_eq!(url.secret[0], 0xff);
+        assert_eq!(url.secret.expose()[0], 0xff);
         assert!(!url.token_is_secret);
         assert_eq!(url.member_hosts()[1].to_string(), "https://b:2380");
 
         let plain = JoinUrl::parse(&format!("http://10.0.0.9/{TOKEN}")).expect("etcd's form");
-        assert_eq!(plain.secret[1], 0x23);
+        assert_eq!(plain.secret.expose()[1], 0x23);
         assert!(plain.token_is_secret);
     }
 

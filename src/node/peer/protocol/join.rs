@@ -50,10 +50,23 @@ pub enum JoinResponse {
     Refused { why: String },
 }
 
+/// Returns a token as messages show it. An invitation's ID is public. A discovery token is longer,
+/// and is cut because it serves as the secret if the URL has no other.
+pub fn token_label(token: &str) -> String {
+    const INVITATION_ID_DIGITS: usize = 16;
+    const SHOWN_DIGITS: usize = 8;
+
+    if token.len() <= INVITATION_ID_DIGITS {
+        return token.to_owned();
+    }
+    token.chars().take(SHOWN_DIGITS).chain("...".chars()).collect()
+}
+
 /// The frames of a joining connection.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, derive_more::Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JoinFrame {
     Proof {
+        #[debug("{}", token_label(token))]
         token: String,
         /// An HMAC or a signature, see `join_proof`.
         mac: Bytes,

@@ -31,11 +31,11 @@ pub(crate) const EXPORTER_LABEL: &[u8] = b"EXPORTER-solder-join";
 pub(crate) type Exporter = [u8; 32];
 
 /// What members store to verify a proof: the secret, or a public key derived from it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, derive_more::Debug, PartialEq, Eq)]
 pub enum JoinVerifier {
     /// The secret itself. Version 0.1 stores this, and so does a cluster while any member runs that
     /// version.
-    Secret([u8; 16]),
+    Secret(#[debug(skip)] [u8; 16]),
     /// The public key of the key pair that is derived from the secret.
     PublicKey([u8; 32]),
 }

@@ -17,7 +17,7 @@ pub use self::frame::{
 };
 pub use self::greeting::{GREETING_BYTES, Greeting, GreetingError, Purpose};
 pub(super) use self::greeting::{GREETING_BYTES_MAX, GREETING_HEAD_BYTES};
-pub use self::join::{JoinFrame, JoinRequest, JoinResponse, ProofRejection};
+pub use self::join::{JoinFrame, JoinRequest, JoinResponse, ProofRejection, token_label};
 pub use self::limits::Limits;
 pub(super) use self::limits::{
     BYE_TIMEOUT, CA_FRAME_BYTES_MAX, IDLE_TICKS, JOIN_BYTES_MAX, JOINERS_MAX, LOOKUP_TIMEOUT,

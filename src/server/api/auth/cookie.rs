@@ -43,7 +43,7 @@ fn parse_credential(cookies: &[u8]) -> Option<Credential> {
 
 #[cfg(test)]
 mod tests {
-    use solder_node::auth::Secret;
+    use solder_base::secret::Secret;
 
     use super::*;
 
@@ -54,7 +54,8 @@ mod tests {
 
         let credential = parse_credential(header.as_bytes());
 
-        let expected = Credential { name: "~browser.my.phone".into(), secret: Secret([15; 16]) };
+        let expected =
+            Credential { name: "~browser.my.phone".into(), secret: Secret::new([15; 16]) };
         assert_eq!(credential, Some(expected));
     }
 

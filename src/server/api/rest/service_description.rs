@@ -3,6 +3,7 @@
 //! commas.
 
 use serde_json::{Map, Value};
+use solder_base::secret::SecretUrl;
 use solder_edge::services::{Definition, DefinitionError};
 
 use crate::http::decode_query;
@@ -13,7 +14,7 @@ pub(super) enum DescriptionError {
     #[error("the description has an invalid %-escape")]
     BadEscape,
     #[error("{text:?} is not a service description. Example: port=8080&check=/health")]
-    UnknownFormat { text: String },
+    UnknownFormat { text: SecretUrl },
     #[error("the body is not a JSON object: {0}")]
     Json(#[from] serde_json::Error),
     #[error(transparent)]
@@ -38,7 +39,7 @@ fn parse_body(text: &str) -> Result<Vec<(String, Value)>, DescriptionError> {
     } else if text.is_empty() || text.contains('=') {
         parse_form(text)
     } else {
-        Err(DescriptionError::UnknownFormat { text: text.to_owned() })
+        Err(DescriptionError::UnknownFormat { text: text.into() })
     }
 }
 

@@ -16,7 +16,8 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use solder_node::auth::{Credential, Secret};
+use solder_base::secret::Secret;
+use solder_node::auth::Credential;
 use solder_node::board::random_secret;
 
 use super::{
@@ -84,8 +85,10 @@ pub(super) async fn issue_code(
         return Err(bad_request("the field `token` is missing or invalid").into());
     };
 
-    let code =
-        Credential { name: credential.token_name().to_owned(), secret: Secret(random_secret()) };
+    let code = Credential {
+        name: credential.token_name().to_owned(),
+        secret: Secret::new(random_secret()),
+    };
     let response = json!({ "code": code.to_token() });
     api.web_ui.failover.insert(code, token.to_owned());
     send_json(exchange, response).await

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
+use solder_base::secret::Secret;
 use solder_base::tls::{self, Trust};
 use solder_base::types::AuthError;
 use solder_client::client::{Client, Endpoint, ErrorKind, Options, Security};
@@ -34,8 +35,8 @@ pub(super) struct RemoteArgs {
     #[arg(long, value_name = "FILE", requires = "remote_cert")]
     remote_key: Option<PathBuf>,
     /// Log in to the other cluster as this user. If you omit the password, Solder prompts for it.
-    #[arg(long, value_name = "NAME:PASSWORD", env = "SOLDER_REMOTE_USER", hide_env_values = true)]
-    remote_user: Option<String>,
+    #[arg(long, value_name = "NAME:PASSWORD", env = "SOLDER_REMOTE_USER")]
+    remote_user: Option<Secret>,
 }
 
 /// Returns advice for an error from the remote cluster. `has_responded` means that an earlier
@@ -108,7 +109,7 @@ impl Remote {
 fn login_request(args: &RemoteArgs) -> CliResult<Option<AuthenticateRequest>> {
     let Some(user) = &args.remote_user else { return Ok(None) };
 
-    let credential = prompt::credential(user, None)?;
+    let credential = prompt::credential(user.expose(), None)?;
     let Some((name, password)) = credential.split_once(':') else { return Ok(None) };
     Ok(Some(AuthenticateRequest { name: name.into(), password: password.into() }))
 }

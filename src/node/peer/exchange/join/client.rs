@@ -175,6 +175,7 @@ impl JoinAttempt<'_> {
         stream: &mut PeerStream,
     ) -> Result<Option<JoinResponse>, Cause> {
         let JoinCredentials { token, secret, .. } = self.credentials;
+        let secret = secret.expose();
         // Keying material of this TLS session. It makes a proof useless on any other connection.
         let exporter = stream.exporter(join_proof::EXPORTER_LABEL)?;
 

@@ -27,19 +27,21 @@ mod client;
 mod error;
 mod server;
 
+use solder_base::secret::Secret;
 use solder_base::types::Bytes;
 
 pub use self::client::{JoinClient, JoinConnection};
 pub use self::error::{JoinError, JoinErrorKind};
 pub(crate) use self::server::JoinSession;
+use crate::peer::protocol::token_label;
 
 /// The credentials in a join URL.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
-#[debug("Pass({token})")]
 pub struct JoinCredentials {
-    /// Tells members which secret is meant. The token itself is not secret.
+    /// Tells members which secret is meant.
+    #[debug("{}", token_label(token))]
     pub token: String,
-    pub secret: [u8; 16],
+    pub secret: Secret<[u8; 16]>,
     /// SHA-256 of the CA certificate. `None`: the URL was made before the CA existed.
     pub ca_fingerprint: Option<Bytes>,
 }

@@ -20,7 +20,7 @@ use crate::peer::protocol::join_proof::{self, EXPORTER_LABEL, Role};
 use crate::peer::protocol::{
     BYE_TIMEOUT, Frame, Greeting, JOIN_BYTES_MAX, JoinFrame, JoinRequest, JoinResponse,
     MEMBER_LIST_BYTES_MAX, PeerRejection, ProofRejection, Purpose, Refusal, compat, greeting_check,
-    with_timeout,
+    token_label, with_timeout,
 };
 use crate::peer::tls::{PeerStream, stream};
 
@@ -219,6 +219,7 @@ impl JoinSession<'_> {
         let address = self.address;
         match &response {
             JoinResponse::Welcome { member, name, .. } => {
+                let token = token_label(token);
                 log::info!("{name} at {address} joined with token {token} as member {member}");
             }
             JoinResponse::Refused { why } | JoinResponse::Later { why } => {
