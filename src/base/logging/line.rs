@@ -156,7 +156,8 @@ mod tests {
 
     #[test]
     fn escaped_messages_are_valid_json() {
-        let message: String = (0..300).filter_map(char::from_u32).collect();
+        // With an `@`, the characters before it would be hidden as a login.
+        let message: String = (0..300).filter_map(char::from_u32).filter(|&c| c != '@').collect();
 
         let line = line(Format::Json, false, Level::Info, &message);
 
