@@ -106,12 +106,10 @@ impl BoardCallHandle<'_> {
     }
 
     /// Asks a member for its conditions, which also works with many versions that do not support
-    /// `call`. Returns `None` if the request fails.
-    pub async fn conditions(self, target: NodeId, timeout: Duration) -> Option<Vec<Condition>> {
+    /// `call`. Returns `None` if the member's version is too old. It has no timeout.
+    pub async fn conditions(self, target: NodeId) -> Option<Vec<Condition>> {
         let request = PeerRequest::Conditions { of_all: false };
-        let response = self.member.engine.call_peer_without_timeout(target, request);
-
-        match within(timeout, response).await? {
+        match self.member.engine.call_peer_without_timeout(target, request).await {
             PeerResponse::Conditions(json) => serde_json::from_str(&json).ok(),
             _ => None,
         }

@@ -8,11 +8,12 @@ use solder_base::signal::within;
 use solder_base::types::{Error, NodeId};
 use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE};
 use solder_client::rpc::{self, RelayAction, RelayRequest, RelayResponse, v3_6};
+use solder_core::replica::BoardCallError;
 
 use super::{
     Api, ApiError, ApiResult, Caller, Code, HandlerError, HandlerResult, Needs, UnaryHandler,
 };
-use crate::api::board_calls::{self, BoardCall};
+use crate::api::board_calls::{self, BoardCall, CallFailure};
 use crate::api::codec::text::bad_request;
 use crate::api::monitoring::metrics;
 
@@ -73,8 +74,10 @@ async fn health_of_older_member(
     target: NodeId,
     timeout: Duration,
 ) -> ApiResult<RelayResponse> {
-    let conditions = api.member.board_calls().conditions(target, timeout).await;
-    let conditions = conditions.ok_or_else(board_calls::unsupported)?;
+    let conditions = match within(timeout, api.member.board_calls().conditions(target)).await {
+        Some(conditions) => conditions.ok_or_else(board_calls::unsupported)?,
+        None => return Err(CallFailure::from(BoardCallError::Timeout).into()),
+    };
 
     let target_id = target.to_string();
     let problem = conditions.iter().find(|condition| {

@@ -49,7 +49,6 @@ use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, chi
 pub(crate) struct RestoreArgs {
     /// A snapshot file from 'solder backup' or 'etcdctl snapshot save'. If FILE.authority exists,
     /// the cluster's CA is restored too.
-    #[arg(value_parser = super::snapshot::input_file())]
     file: PathBuf,
     /// The access tokens that stay valid: all, none, or their names. Without this flag, Solder
     /// prompts for them.
@@ -66,6 +65,8 @@ pub(crate) struct RestoreArgs {
 
 pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
     let file = &args.file;
+    super::snapshot::reject_stdin(file)?;
+
     let Some(unit) = Unit::find() else {
         return Err(CliError::other(format!(
             "Solder does not run as a service here. To create a data directory from the snapshot, \

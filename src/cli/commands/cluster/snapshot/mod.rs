@@ -9,7 +9,6 @@ mod save;
 
 use std::path::{Path, PathBuf};
 
-use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use solder_base::types::ClusterId;
@@ -24,7 +23,7 @@ use super::restore::backup::Backup;
 use super::restore::next_steps::RestoreOutcome;
 use crate::support::data_dir;
 use crate::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
-use crate::{CliResult, Format, Output, Report, Response, Session, progress};
+use crate::{CliError, CliResult, Format, Output, Report, Response, Session, progress};
 
 #[derive(Subcommand)]
 pub(crate) enum SnapshotCommand {
@@ -33,7 +32,6 @@ pub(crate) enum SnapshotCommand {
     /// Verify a snapshot and print a summary.
     Status {
         /// A snapshot file of Solder or etcd.
-        #[arg(value_parser = input_file())]
         file: PathBuf,
     },
     /// Create a data directory from a snapshot
@@ -46,7 +44,6 @@ pub(crate) enum SnapshotCommand {
 #[derive(Args)]
 pub(crate) struct SnapshotRestoreArgs {
     /// A snapshot file of Solder or etcd.
-    #[arg(value_parser = input_file())]
     file: PathBuf,
     /// The data directory to create. If it exists, it must be empty [default: NAME.solder].
     #[arg(long, value_name = "DIR")]
@@ -108,15 +105,14 @@ impl Report for Restored {
     }
 }
 
-/// Parses the name of a snapshot to read. Standard input will not do, because a snapshot is verified
-/// in full before it is read again.
-pub(crate) fn input_file() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(|path| {
-        if path.as_os_str() == "-" {
-            return Err("a snapshot cannot be read from standard input. Save it to a file first");
-        }
-        Ok(path)
-    })
+/// Rejects `-` as the snapshot to read, because a snapshot is verified in full and then read again.
+pub(crate) fn reject_stdin(file: &Path) -> CliResult {
+    if file.as_os_str() == "-" {
+        return Err(CliError::usage(
+            "a snapshot cannot be read from standard input. Save it to a file first",
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResult {
@@ -128,6 +124,8 @@ pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResul
 }
 
 fn status(file: &Path, session: &Session) -> CliResult {
+    reject_stdin(file)?;
+
     let skip_hash_check = false;
     match snapshot::verify(file, skip_hash_check) {
         Ok(summary) => {
@@ -170,6 +168,8 @@ fn restore_settings(args: &SnapshotRestoreArgs) -> Result<Settings, ConfigError>
 }
 
 fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
+    reject_stdin(&args.file)?;
+
     let settings = restore_settings(args)?;
     let options = member_options(&settings);
 
