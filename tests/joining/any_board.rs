@@ -16,7 +16,10 @@ fn cluster() -> Option<Site> {
     let mut site = Site::with_hosts(NAMES.len(), |board| NAMES[board].to_owned())?;
     site.serve(0, &[]);
     site.wait_until_serving(0);
-    succeed(&site, 0, "cluster set --voters 3");
+    // A new cluster rejects settings until it has raised its feature level.
+    until("the number of voters is set", || {
+        site.command(0, &["cluster", "set", "--voters=3"]).status == 0
+    });
 
     let url = site.invite(0, &[]);
     for board in 1..3 {
