@@ -46,6 +46,35 @@ impl Board {
         output
     }
 
+    /// Runs a command line that must succeed with `SOLDER_WRITE_OUT=json`, and parses each line.
+    /// Single quotes group words.
+    #[track_caller]
+    pub(crate) fn json_lines(&self, line: &str) -> Vec<Value> {
+        let mut command = self.command(&[]);
+        for (index, part) in line.split('\'').enumerate() {
+            let is_quoted = index % 2 == 1;
+            if is_quoted {
+                command.arg(part);
+            } else {
+                command.args(part.split_whitespace());
+            }
+        }
+
+        let output = command.env("SOLDER_WRITE_OUT", "json").output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+
+        let stdout = String::from_utf8(output.stdout).unwrap();
+        stdout.lines().map(|text| serde_json::from_str(text).expect(text)).collect()
+    }
+
+    /// Like `json_lines`, for a command with exactly one result.
+    #[track_caller]
+    pub(crate) fn json(&self, line: &str) -> Value {
+        let mut results = self.json_lines(line);
+        assert_eq!(results.len(), 1, "{line}: {results:?}");
+        results.remove(0)
+    }
+
     pub(crate) fn refused(&self, arguments: &[&str]) -> String {
         let (status, output, errors) = self.run(arguments);
         assert_eq!((status, output.as_str()), (1, ""), "{arguments:?}: {errors}");
@@ -72,5 +101,13 @@ impl Board {
             .find_map(|line| line.strip_prefix("\"Revision\" : "))
             .expect("a revision");
         line.parse().expect("a number")
+    }
+}
+
+/// Asserts that `actual` has each field of the object `expected`, with an equal value.
+#[track_caller]
+pub(crate) fn assert_fields(actual: &Value, expected: &Value) {
+    for (name, value) in expected.as_object().expect("an object") {
+        assert_eq!(actual.get(name), Some(value), "{name} in {actual}");
     }
 }

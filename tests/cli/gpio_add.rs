@@ -3,8 +3,10 @@
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::{fs, thread};
 
+use serde_json::{Value, json};
 use solder_server::config::device_keys;
 
+use super::board::assert_fields;
 use super::systemd::Service;
 use crate::support::server::free_address;
 use crate::support::wait;
@@ -61,6 +63,30 @@ fn adds_and_removes_devices_without_a_restart() {
     wait::until("the button is gone", || service.run(&words("gpio get kitchen/button")).0 != 0);
     assert_eq!(drop_in_count(&service), 1);
     assert_eq!(read(&service, "restarts"), "x\n");
+}
+
+#[test]
+fn prints_one_line_of_json_for_each_change() {
+    let service = kitchen(SIMULATED);
+    let run = |line: &str, expected_status: i32| -> Value {
+        let (status, stdout, stderr) = service.run(&words(&format!("{line} -w json")));
+        assert_eq!((status, stdout.lines().count()), (expected_status, 1), "{stdout}{stderr}");
+        serde_json::from_str(&stdout).unwrap()
+    };
+
+    let file = json!({"device": "kitchen/lamp", "path": service.path("conf.d/lamp.toml")});
+    let added = run(ADD_LAMP, 0);
+    assert_fields(&added, &file);
+    assert_fields(&added, &json!({"changed": true, "running": true, "state": "off", "value": 0.0}));
+    assert_eq!(run(ADD_LAMP, 0)["changed"], false);
+
+    let removed = run("gpio remove lamp", 0);
+    assert_fields(&removed, &file);
+    assert_eq!(removed["removed"], true);
+
+    // The file stays although the command fails, so there is a result.
+    let lost = run(&format!("gpio add lost --sensor {}", service.path("missing").display()), 1);
+    assert_fields(&lost, &json!({"changed": true, "health": "failed", "value": null}));
 }
 
 #[test]

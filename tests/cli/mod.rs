@@ -41,6 +41,7 @@ mod running;
 mod scripted;
 mod secrets;
 mod service_checks;
+mod service_json;
 mod services;
 mod settings;
 mod systemd;

@@ -16,9 +16,12 @@ pub(crate) struct Running {
 
 impl Running {
     pub(crate) fn start(command: &mut Command) -> Running {
+        Running::with_stdout(command, Stdio::null())
+    }
+
+    pub(crate) fn with_stdout(command: &mut Command, stdout: Stdio) -> Running {
         let errors = NamedTempFile::new().expect("a file");
-        let child =
-            command.stdout(Stdio::null()).stderr(errors.reopen().expect("it is there")).spawn();
+        let child = command.stdout(stdout).stderr(errors.reopen().expect("it is there")).spawn();
         Running { child: child.expect("the command starts"), errors }
     }
 

@@ -10,6 +10,7 @@ mod editing;
 mod exits;
 mod full_store;
 mod guards;
+mod json_output;
 mod mqtt;
 mod pigpio;
 mod recipes;

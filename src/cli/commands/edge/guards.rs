@@ -1,7 +1,8 @@
 //! `fail-safe --list-guards`: lists what keeps this board's outputs off, and switches nothing.
 //!
 //! The package's `prerm` script reads the list, so that it can refuse a downgrade to a version that
-//! would ignore these *guards*. They are read from a file in the data directory.
+//! would ignore these *guards*. They are read from a file in the data directory. The list has the
+//! same form in every output format.
 //!
 //! ```text
 //!   limit burner    the output has a limit: conditions without which it stays off

@@ -5,6 +5,7 @@
 //! the wires, including thresholds. An *orphan* is an entry whose output no longer exists.
 
 use clap::{Args, Subcommand};
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use solder_control::device::{AutomationStatus, DeviceState, KeyPart, Overview};
 
@@ -13,7 +14,7 @@ use super::output_key::OutputKey;
 use super::schedule::{self, ScheduleArgs};
 use super::wire::{self, WireArgs};
 use super::{combine, limit, lookup_stored, requests, rule};
-use crate::{CliResult, Format, Output, Session};
+use crate::{CliResult, Format, Output, Report, Session};
 
 pub(super) const SCHEDULE_SOURCE: &str = "schedule";
 pub(super) const LIMIT_SOURCE: &str = "limit";
@@ -145,29 +146,38 @@ impl Entry<'_> {
     }
 }
 
+struct AutomationList {
+    overview: Overview,
+    listing: Listing,
+}
+
+impl Serialize for AutomationList {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let entries = entries(&self.overview, self.listing);
+        serializer.collect_seq(entries.iter().map(|entry| entry.to_json(self.listing)))
+    }
+}
+
+impl Report for AutomationList {
+    fn write_text(&self, output: &mut Output, format: Format) {
+        let mut rows = vec![["INPUT", "OUTPUT", "RULE", "STATUS"].map(str::to_owned)];
+        for entry in entries(&self.overview, self.listing) {
+            let status = entry.status(&self.overview);
+            rows.push([entry.source, entry.output, entry.value, &status].map(str::to_owned));
+        }
+
+        let columns = if self.listing == Listing::All { 4 } else { 3 };
+        let rows: Vec<&[String]> = rows.iter().map(|row| &row[..columns]).collect();
+        output.list(&rows, format);
+        for note in &self.overview.notes {
+            output.single_line(format_args!("Note: {note}"));
+        }
+    }
+}
+
 async fn list(args: &ListArgs, listing: Listing, session: &Session) -> CliResult {
     let overview = filter_board(&requests::overview(session).await?, args.board.as_deref());
-    let entries = entries(&overview, listing);
-
-    let mut output = Output::new();
-    if session.style.format == Format::Json {
-        output.line(entries.iter().map(|entry| entry.to_json(listing)).collect::<Value>());
-        return Ok(());
-    }
-
-    let mut rows = vec![["INPUT", "OUTPUT", "RULE", "STATUS"].map(str::to_owned)];
-    for entry in &entries {
-        let status = entry.status(&overview);
-        rows.push([entry.source, entry.output, entry.value, &status].map(str::to_owned));
-    }
-
-    let columns = if listing == Listing::All { 4 } else { 3 };
-    let rows: Vec<&[String]> = rows.iter().map(|row| &row[..columns]).collect();
-    output.list(&rows, session.style.format);
-    for note in &overview.notes {
-        output.single_line(format_args!("Note: {note}"));
-    }
-    Ok(())
+    session.printer().print(&AutomationList { overview, listing })
 }
 
 fn entries(overview: &Overview, listing: Listing) -> Vec<Entry<'_>> {

@@ -4,12 +4,13 @@
 //! this". So the commands that add a rule use this module to ask, or to warn.
 
 use clap::Args;
+use serde::{Serialize, Serializer};
 use solder_control::device::{Combine, DeviceName, KeyPart, Overview};
 
 use super::output_key::OutputKey;
 use super::{lookup, output_state, requests, require_current_server};
 use crate::support::prompt;
-use crate::{CliError, CliResult, Session, print_line};
+use crate::{CliError, CliResult, Format, Output, Report, Session};
 
 #[derive(Args)]
 pub(crate) struct CombineArgs {
@@ -19,6 +20,30 @@ pub(crate) struct CombineArgs {
     /// that changed last decides.
     #[arg(value_parser = Combine::parse)]
     mode: Option<Combine>,
+}
+
+#[derive(Serialize)]
+struct CombineReport {
+    output: String,
+    #[serde(serialize_with = "serialize_mode")]
+    combine: Combine,
+    /// The command has set the mode, instead of only reading it.
+    #[serde(skip)]
+    is_edit: bool,
+}
+
+impl Report for CombineReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        if self.is_edit {
+            output.line(describe_mode(&self.output, self.combine));
+        } else {
+            output.line(self.combine);
+        }
+    }
+}
+
+fn serialize_mode<S: Serializer>(mode: &Combine, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(mode)
 }
 
 pub(super) async fn run(args: CombineArgs, session: &Session) -> CliResult {
@@ -32,24 +57,30 @@ pub(super) async fn run(args: CombineArgs, session: &Session) -> CliResult {
         let mode = stored.map(Combine::parse).transpose().map_err(|error| {
             CliError::other(format!("the stored mode is invalid, so `all` applies: {error}"))
         })?;
-        return print_line(mode.unwrap_or_default());
+        return session.printer().print(&CombineReport {
+            output: output.to_string(),
+            combine: mode.unwrap_or_default(),
+            is_edit: false,
+        });
     };
 
     let key = OutputKey::read(output, KeyPart::Combine, session).await?;
     key.put(&mode.to_string(), session).await?;
-    print_mode(&key.output, mode);
-    Ok(())
+    print_edit(key.output.to_string(), mode, session)
 }
 
 /// Deletes the stored mode, so that the default applies.
 pub(super) async fn remove(key: &OutputKey, session: &Session) -> CliResult {
     key.delete(session).await?;
-    print_mode(&key.output, Combine::default());
-    Ok(())
+    print_edit(key.output.to_string(), Combine::default(), session)
 }
 
-pub(super) fn print_mode(output: &DeviceName, mode: Combine) {
-    outln!("{output} combines its rules with {mode}: {}", meaning(mode));
+fn print_edit(output: String, combine: Combine, session: &Session) -> CliResult {
+    session.printer().print(&CombineReport { output, combine, is_edit: true })
+}
+
+pub(super) fn describe_mode(output: &str, mode: Combine) -> String {
+    format!("{output} combines its rules with {mode}: {}", meaning(mode))
 }
 
 fn meaning(mode: Combine) -> &'static str {

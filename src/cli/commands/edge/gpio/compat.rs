@@ -12,6 +12,7 @@ use solder_control::device::{
 
 use super::lookup;
 use super::requests::UserCommand;
+use super::response::CommandResponse;
 use crate::{CliError, CliResult, Session, store};
 
 /// How long to wait for a board's report.
@@ -29,8 +30,12 @@ pub(super) async fn overview(session: &Session) -> CliResult<Overview> {
     Ok(Overview { protocol: 0, ..registry.overview() })
 }
 
-/// Sends a command to the device called `name`. Returns a sentence that describes the result.
-pub(super) async fn set(name: &str, command: &UserCommand, session: &Session) -> CliResult<String> {
+/// Sends a command to the device called `name`.
+pub(super) async fn set(
+    name: &str,
+    command: &UserCommand,
+    session: &Session,
+) -> CliResult<CommandResponse> {
     let device = lookup(name, &overview(session).await?)?;
 
     // Version 0.1 knows only levels and `input ...`, which the board validates.
@@ -48,7 +53,7 @@ pub(super) async fn set(name: &str, command: &UserCommand, session: &Session) ->
     };
 
     let report = write(&device, &KeyPart::Set, &text, session).await?;
-    Ok(format!("{device} is {}", report.state))
+    Ok(CommandResponse::confirmed(device.to_string(), report.state))
 }
 
 /// Presses a simulated button for `held`. Returns its full name.

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use serde::Serialize;
 use solder_control::device::Level;
 use solder_edge::devices::{
     DeviceSettings, HardwareError, HardwareKind, drive_named_to_safe_levels, drive_to_safe_levels,
@@ -14,11 +15,12 @@ use solder_edge::devices::{
 use solder_node::board::is_in_use;
 use solder_server::config::{Flags, ProgramSettings};
 
+use super::lenient_printer;
 use crate::commands::edge::{guards, server_settings};
 use crate::commands::server::crash;
 use crate::support::systemd::config_copy::{self, ConfigCopy};
 use crate::support::systemd::next_start;
-use crate::{CliError, CliResult};
+use crate::{CliError, CliResult, Format, GlobalArgs, Output, Printer, Report};
 
 #[derive(Args)]
 pub(crate) struct FailSafeArgs {
@@ -69,22 +71,38 @@ impl FailSafeArgs {
     }
 }
 
-pub(crate) fn run(args: &FailSafeArgs) -> CliResult {
+/// An output that was driven to its safe level.
+#[derive(Serialize)]
+struct SafeOutput {
+    /// The name in the config file, without the board.
+    device: String,
+    state: String,
+    value: f64,
+}
+
+impl Report for SafeOutput {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("{} is {}", self.device, self.state));
+    }
+}
+
+pub(crate) fn run(args: &FailSafeArgs, globals: &GlobalArgs) -> CliResult {
+    let printer = lenient_printer(globals);
     match args.mode() {
-        Mode::AfterExit => drive_after_exit(&args.flags()),
+        Mode::AfterExit => drive_after_exit(&args.flags(), printer),
         Mode::DuringCrash { signal } => {
-            if let Err(error) = drive_during_crash() {
+            if let Err(error) = drive_during_crash(printer) {
                 errln!("{}", error.line());
             }
             // The parent process must still see the crash.
             crash::die_of(signal)
         }
         Mode::ListGuards => guards::list(&args.flags()),
-        Mode::DropIns => drive_drop_ins(),
+        Mode::DropIns => drive_drop_ins(printer),
     }
 }
 
-fn drive_after_exit(flags: &Flags) -> CliResult {
+fn drive_after_exit(flags: &Flags, printer: Printer) -> CliResult {
     let settings = server_settings::of_selected_server(flags).inspect_err(|_| {
         errln!(
             "Warning: no output was switched, so some may still be on. Correct the config file, \
@@ -104,11 +122,11 @@ fn drive_after_exit(flags: &Flags) -> CliResult {
         );
     }
 
-    drive_outputs(&settings)
+    drive_outputs(&settings, printer)
 }
 
 /// The crash handler passes the server's settings on standard input.
-fn drive_during_crash() -> CliResult {
+fn drive_during_crash(printer: Printer) -> CliResult {
     let sources = crash::fail_safe::resume()
         .map_err(|error| CliError::other(format!("cannot read the server's settings: {error}")))?;
 
@@ -118,11 +136,11 @@ fn drive_during_crash() -> CliResult {
         Some(copy) if copy.is_complete => copy.sources,
         _ => sources,
     };
-    drive_outputs(&sources.program_settings()?)
+    drive_outputs(&sources.program_settings()?, printer)
 }
 
 /// Drives even a plain lamp, because nothing can switch it after the downgrade.
-fn drive_drop_ins() -> CliResult {
+fn drive_drop_ins(printer: Printer) -> CliResult {
     let sources = match ConfigCopy::current() {
         Some(copy) => copy.sources,
         None => next_start::sources()?,
@@ -145,7 +163,7 @@ fn drive_drop_ins() -> CliResult {
         ));
     }
 
-    report(devices, drive_named_to_safe_levels(devices, &settings.data_dir, &names))
+    report(devices, drive_named_to_safe_levels(devices, &settings.data_dir, &names), printer)
 }
 
 fn check_server_is_stopped(settings: &ProgramSettings) -> CliResult {
@@ -158,20 +176,25 @@ fn check_server_is_stopped(settings: &ProgramSettings) -> CliResult {
     Ok(())
 }
 
-fn drive_outputs(settings: &ProgramSettings) -> CliResult {
+fn drive_outputs(settings: &ProgramSettings, printer: Printer) -> CliResult {
     let Some(devices) = &settings.devices else { return Ok(()) };
-    report(devices, drive_to_safe_levels(devices, &settings.data_dir))
+    report(devices, drive_to_safe_levels(devices, &settings.data_dir), printer)
 }
 
 /// Prints each output's new level, and returns all failures together.
 fn report(
     devices: &DeviceSettings,
     results: Vec<(String, Result<Level, HardwareError>)>,
+    printer: Printer,
 ) -> CliResult {
     let mut failed = Vec::new();
     for (name, result) in results {
         match result {
-            Ok(level) => outln!("{name} is {level}"),
+            Ok(level) => printer.print(&SafeOutput {
+                device: name,
+                state: level.to_string(),
+                value: level.fraction(),
+            })?,
             Err(error) if !devices.devices.contains_key(&name) => {
                 failed.push(format!(
                     "{name} may still be on: it is not in the config file, and cannot be driven as \

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use clap::Args;
-use serde_json::{Value, json};
+use serde::Serialize;
 use solder_control::device::{
     Control, DeviceName, DeviceState, Feature, Gate, GateStatus, Health, KeyPart, Limit, Overview,
     Priority,
@@ -20,7 +20,7 @@ use super::{
     conditions, is_current_server, is_orphan, lookup, lookup_stored, output_state, requests,
     require_current_server,
 };
-use crate::{CliError, CliResult, Format, Output, Session, print_line};
+use crate::{CliError, CliResult, Format, Output, Report, Session};
 
 /// Long enough for a board to save the limit on a slow SD card, and to report that over Wi-Fi.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,9 +45,54 @@ pub(crate) struct LimitArgs {
     remove: bool,
 }
 
-impl LimitArgs {
-    pub(super) fn is_list(&self) -> bool {
-        self.gates.is_empty() && !self.remove
+/// The result of an edit.
+#[derive(Serialize)]
+struct LimitReport<'a> {
+    output: String,
+    /// `None` if the limit was removed.
+    limit: Option<&'a str>,
+    removed: bool,
+    /// The output's board has applied the edit. False if no board can confirm that.
+    confirmed: bool,
+    /// The state of each condition, if the board has reported it.
+    limits: &'a [GateStatus],
+}
+
+impl<'a> LimitReport<'a> {
+    fn unconfirmed(output: &DeviceName, limit: Option<&'a str>) -> Self {
+        let removed = limit.is_none();
+        LimitReport { output: output.to_string(), limit, removed, confirmed: false, limits: &[] }
+    }
+}
+
+impl Report for LimitReport<'_> {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        let device = &self.output;
+        output.line(match self.limit {
+            Some(limit) if self.confirmed => format!("{device} may be on only {limit}"),
+            Some(limit) => format!("the stored limit of {device} is now: {limit}"),
+            None => format!("{device} no longer has a limit"),
+        });
+    }
+}
+
+#[derive(Serialize)]
+struct LimitList<'a>(Vec<ListedLimit<'a>>);
+
+#[derive(Serialize)]
+struct ListedLimit<'a> {
+    limit: &'a str,
+    output: &'a str,
+    status: String,
+}
+
+impl Report for LimitList<'_> {
+    fn write_text(&self, output: &mut Output, format: Format) {
+        let mut rows = vec![["OUTPUT", "LIMIT", "STATUS"].map(str::to_owned)];
+        for entry in &self.0 {
+            rows.push([entry.output, entry.limit, &entry.status].map(str::to_owned));
+        }
+        output.list(&rows, format);
     }
 }
 
@@ -61,7 +106,9 @@ pub(super) async fn run(args: LimitArgs, session: &Session) -> CliResult {
 
     match args.output.as_deref() {
         Some(name) if args.remove => remove_conditions(name, &args.gates, overview, session).await,
-        Some(name) if !args.is_list() => add_conditions(name, &args, overview, session).await,
+        Some(name) if !args.gates.is_empty() => {
+            add_conditions(name, &args, overview, session).await
+        }
         name => list(name, overview, session),
     }
 }
@@ -155,7 +202,7 @@ async fn confirm(
 
     conditions::warn_about_changes(&previous, &limit.gates);
     if !can_confirm(output, overview) {
-        return print_line(format!("the stored limit of {output} is now: {text}"));
+        return session.printer().print(&LimitReport::unconfirmed(output, Some(&text)));
     }
 
     let is_confirmed = |control: &Control| {
@@ -169,7 +216,11 @@ async fn confirm(
         )));
     };
 
-    outln!("{output} may be on only {}", control.limit);
+    session.printer().print(&LimitReport {
+        confirmed: true,
+        limits: &control.limits,
+        ..LimitReport::unconfirmed(output, Some(&control.limit))
+    })?;
     for GateStatus { condition, holds } in &control.limits {
         match holds {
             Some(true) => {}
@@ -196,16 +247,15 @@ pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Sessi
 
     let has_no_limit =
         |control: &Control| control.limits.is_empty() && trip_reason(control).is_none();
-    if can_confirm(output, overview)
-        && wait_for_report(output, has_no_limit, session).await.is_none()
-    {
+    let confirmed = can_confirm(output, overview);
+    if confirmed && wait_for_report(output, has_no_limit, session).await.is_none() {
         return Err(CliError::other(format!(
             "the limit is removed from the cluster, but {} has not confirmed it. The board \
              enforces its saved copy until it is back online",
             output.board
         )));
     }
-    print_line(format!("{output} no longer has a limit"))
+    session.printer().print(&LimitReport { confirmed, ..LimitReport::unconfirmed(output, None) })
 }
 
 /// Whether the output exists, and both its board and the server are new enough to report limits.
@@ -269,14 +319,15 @@ pub(super) fn status(output: &str, state: &DeviceState, overview: &Overview) -> 
 
 /// Prints the limit of one output, or all limits.
 fn list(name: Option<&str>, overview: &Overview, session: &Session) -> CliResult {
-    let mut rows = Vec::new();
+    let mut limits = Vec::new();
     for (output, state) in &overview.devices {
         if let Some(limit) = &state.limit {
-            rows.push([output.clone(), limit.clone(), status(output, state, overview)]);
+            limits.push(ListedLimit { limit, output, status: status(output, state, overview) });
         }
     }
     for orphan in overview.orphans.iter().filter(|orphan| orphan.source == LIMIT_SOURCE) {
-        rows.push([orphan.output.clone(), orphan.value.clone(), ORPHAN_STATUS.to_owned()]);
+        let status = ORPHAN_STATUS.to_owned();
+        limits.push(ListedLimit { limit: &orphan.value, output: &orphan.output, status });
     }
 
     if let Some(name) = name {
@@ -285,16 +336,7 @@ fn list(name: Option<&str>, overview: &Overview, session: &Session) -> CliResult
         } else {
             lookup(name, overview)?.to_string()
         };
-        rows.retain(|[output, ..]| *output == selected);
+        limits.retain(|entry| entry.output == selected);
     }
-
-    if session.style.format == Format::Json {
-        let items = rows.iter().map(
-            |[output, limit, status]| json!({ "output": output, "limit": limit, "status": status }),
-        );
-        return print_line(items.collect::<Value>());
-    }
-    rows.insert(0, ["OUTPUT", "LIMIT", "STATUS"].map(str::to_owned));
-    Output::new().list(&rows, session.style.format);
-    Ok(())
+    session.printer().print(&LimitList(limits))
 }

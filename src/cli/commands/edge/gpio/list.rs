@@ -2,13 +2,44 @@
 
 use std::io::{self, IsTerminal as _};
 
+use serde::Serialize;
 use solder_control::device::controller::STARTUP_CAUSE;
 use solder_control::device::{DeviceKind, DeviceName, DeviceState, Health, Overview};
 
-use crate::{CliResult, Format, Output, Session, print_line};
+use crate::{CliResult, Format, Output, Report, Session};
 
-/// On a terminal, the free lines (GPIO lines that are not devices) would push the devices off the
-/// screen. So they are only counted there, unless `all` is set or there are no devices.
+#[derive(Serialize)]
+#[serde(transparent)]
+struct DeviceList {
+    overview: Overview,
+    /// Text only counts the free lines (GPIO lines that are not devices), instead of listing them.
+    #[serde(skip)]
+    counts_free_lines: bool,
+}
+
+impl Report for DeviceList {
+    fn write_text(&self, output: &mut Output, format: Format) {
+        let overview = &self.overview;
+        let mut rows = device_rows(overview);
+        let mut free_lines = free_line_rows(overview);
+        if !self.counts_free_lines {
+            rows.append(&mut free_lines);
+        }
+
+        output.list(&rows, format);
+        if !free_lines.is_empty() {
+            output.line(format_args!("Free lines: {}. Add --all to list them", free_lines.len()));
+        }
+        for (board, info) in overview.boards.iter().filter(|(_, info)| !info.sensors.is_empty()) {
+            let sensors = info.sensors.join(", ");
+            output.single_line(format_args!("Sensors found on {board}: {sensors}"));
+        }
+        for note in &overview.notes {
+            output.single_line(format_args!("Note: {note}"));
+        }
+    }
+}
+
 pub(super) fn print(
     overview: &Overview,
     board: Option<&str>,
@@ -17,43 +48,26 @@ pub(super) fn print(
 ) -> CliResult {
     let names = Vec::from_iter(overview.boards.keys().map(String::as_str)).join(", ");
     let overview = filter_board(overview, board);
-    if session.style.format == Format::Json {
-        return print_line(serde_json::to_string(&overview).expect("texts and numbers"));
-    }
 
-    if overview.devices.is_empty() && overview.boards.is_empty() && !names.is_empty() {
-        errln!(
+    let hint = if overview.boards.is_empty() && !names.is_empty() {
+        format!(
             "No board named {:?} has devices or GPIO lines. Choose one of: {names}",
             board.unwrap_or_default()
-        );
-    } else if overview.devices.is_empty()
-        && overview.boards.values().all(|board| board.lines.is_empty() && board.sensors.is_empty())
-    {
-        errln!(
+        )
+    } else {
+        format!(
             "{} has published devices or GPIO lines. Set `gpio = \"auto\"` in a board's config \
              file, or run `solder serve --gpio simulated` for simulated lines",
             board.map_or("No board".to_owned(), |board| format!("No board named {board:?}"))
-        );
-    }
+        )
+    };
+    let is_empty = overview.devices.is_empty()
+        && overview.boards.values().all(|board| board.lines.is_empty() && board.sensors.is_empty());
+    session.hint_if(is_empty, &hint);
 
-    let mut rows = device_rows(&overview);
-    let mut free_lines = free_line_rows(&overview);
-    if all || overview.devices.is_empty() || !io::stdout().is_terminal() {
-        rows.append(&mut free_lines);
-    }
-
-    let mut output = Output::new();
-    output.list(&rows, session.style.format);
-    if !free_lines.is_empty() {
-        output.line(format_args!("Free lines: {}. Add --all to list them", free_lines.len()));
-    }
-    for (board, info) in overview.boards.iter().filter(|(_, info)| !info.sensors.is_empty()) {
-        output.single_line(format_args!("Sensors found on {board}: {}", info.sensors.join(", ")));
-    }
-    for note in &overview.notes {
-        output.single_line(format_args!("Note: {note}"));
-    }
-    Ok(())
+    // On a terminal, the free lines would push the devices off the screen.
+    let counts_free_lines = !all && !overview.devices.is_empty() && io::stdout().is_terminal();
+    session.printer().print(&DeviceList { overview, counts_free_lines })
 }
 
 /// Filters the overview to one board, if given. Matches the board's name or host name, ignoring

@@ -16,10 +16,12 @@ mod compat;
 mod conditions;
 mod define;
 pub(crate) mod fail_safe;
+mod get;
 mod limit;
 mod list;
 mod output_key;
 mod requests;
+mod response;
 mod rule;
 pub(crate) mod run_device;
 mod schedule;
@@ -30,12 +32,12 @@ mod wire;
 use std::time::Duration;
 
 use clap::Subcommand;
-use solder_control::device::{DeviceKind, DeviceName, DeviceState, Health, Overview};
+use solder_control::device::{DeviceKind, DeviceName, DeviceState, Level, Overview};
 use solder_edge::devices::{parse_device_name, resolve_device};
 
 use self::automations::{ListArgs, RulesCommand, WiresCommand};
-use self::requests::UserCommand;
-use crate::{CliError, CliResult, Format, Session, print_line, values};
+use self::response::{CancelReport, PressReport};
+use crate::{CliError, CliResult, Format, GlobalArgs, Printer, Session, values};
 
 #[derive(Subcommand)]
 pub(crate) enum GpioCommand {
@@ -145,51 +147,24 @@ pub(crate) enum GpioCommand {
     },
 }
 
-impl GpioCommand {
-    fn supports(&self, format: Format) -> bool {
-        let is_list = match self {
-            GpioCommand::List { .. }
-            | GpioCommand::Wires { command: None | Some(WiresCommand::List(_)), .. }
-            | GpioCommand::Automations { command: None | Some(RulesCommand::List(_)), .. } => true,
-            GpioCommand::Limit(args) => args.is_list(),
-            _ => false,
-        };
-
-        match format {
-            Format::Simple => true,
-            Format::Table => is_list,
-            Format::Json => {
-                is_list || matches!(self, GpioCommand::Get { .. } | GpioCommand::Why { .. })
-            }
-            _ => false,
-        }
-    }
-}
-
 pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
-    if !command.supports(session.style.format) {
-        return Err(session.style.format.unsupported());
-    }
-
     match command {
         GpioCommand::List { board, all } => {
             list::print(&requests::overview(session).await?, board.as_deref(), all, session)
         }
-        GpioCommand::Get { device } => get(&device, &requests::overview(session).await?, session),
+        GpioCommand::Get { device } => get::run(&device, session).await,
         GpioCommand::Add(args) => define::add::run(&args, session).await,
         GpioCommand::Remove { name } => define::remove::run(&name, session).await,
         GpioCommand::Set(args) => set::run(args, session).await,
         GpioCommand::Why { output } => why::run(&output, session).await,
-        GpioCommand::Pulse { device } => print_line(
-            requests::send_command(session, &device, &UserCommand::pulse(), false).await?,
-        ),
+        GpioCommand::Pulse { device } => set::pulse(&device, session).await,
         GpioCommand::Press { device, held } => {
             let device = requests::press(session, &device, held).await?;
-            print_line(format!("{device} was pressed"))
+            session.printer().print(&PressReport { device, duration_ms: held.as_millis() })
         }
         GpioCommand::Cancel { device } => {
             let device = requests::cancel(session, &device).await?;
-            print_line(format!("{device} no longer has a pending command"))
+            session.printer().print(&CancelReport::new(device))
         }
         GpioCommand::Wire(args) => wire::run(args, session).await,
         GpioCommand::Schedule(args) => schedule::run(args, session).await,
@@ -202,6 +177,12 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
             automations::run(command.unwrap_or(RulesCommand::List(list)), session).await
         }
     }
+}
+
+/// The printer for the commands that systemd runs. They must work in any environment, so an
+/// unknown output format means text.
+fn lenient_printer(globals: &GlobalArgs) -> Printer {
+    Printer::new(globals.style().map_or(Format::Simple, |style| style.format))
 }
 
 /// Servers before version 0.3 report no protocol. They also omit limits and overrides.
@@ -247,26 +228,9 @@ fn output_state<'a>(device: &DeviceName, overview: &'a Overview) -> CliResult<&'
     }
 }
 
-fn get(name: &str, overview: &Overview, session: &Session) -> CliResult {
-    let device = lookup(name, overview)?;
-    let Some(state) = overview.devices.get(&device.to_string()) else {
-        return Err(CliError::other(format!("{device} is a free line, not a device")));
-    };
-
-    if session.style.format == Format::Json {
-        return print_line(serde_json::to_string(state).expect("texts and numbers"));
-    }
-    match state.health {
-        Health::Healthy => print_line(with_unit(state)),
-        Health::Away if state.is_known() => Err(CliError::other(format!(
-            "{device} was last seen as {}: {}",
-            with_unit(state),
-            state.reason
-        ))),
-        Health::Failed | Health::Away => {
-            Err(CliError::other(format!("{device} has no state: {}", state.reason)))
-        }
-    }
+/// A state as a number: a sensor's reading, or a level from 0 (off) to 1 (on).
+fn numeric_value(state: &str) -> Option<f64> {
+    Level::parse(state).map(Level::fraction).or_else(|| state.parse().ok())
 }
 
 fn with_unit(state: &DeviceState) -> String {

@@ -11,10 +11,9 @@ use std::time::Duration;
 use serde_json::Value;
 use solder_base::input;
 use solder_client::client::{ClientError, ErrorKind};
-use solder_control::device::{
-    Action, Command, Control, DeviceName, DeviceState, Opinion, Overview, Priority,
-};
+use solder_control::device::{Action, Command, DeviceName, DeviceState, Overview};
 
+use super::response::CommandResponse;
 use super::{compat, require_current_server};
 use crate::{CliError, CliResult, Session, store};
 
@@ -68,89 +67,6 @@ impl UserCommand {
     }
 }
 
-/// The server's response to a device command.
-struct CommandResponse {
-    device: String,
-    state: String,
-    outcome: Outcome,
-    replication: Replication,
-    /// What each priority (safety, limit, override, rules, last command) wants for the output now.
-    /// Empty if its board does not report that.
-    control: Control,
-}
-
-enum Outcome {
-    Applied,
-    Pulsed,
-    /// The command applies when the board is back online.
-    Waiting,
-}
-
-/// Whether the rest of the cluster knows about a command.
-enum Replication {
-    Confirmed,
-    Unconfirmed,
-    NoQuorum,
-}
-
-impl CommandResponse {
-    fn decode(json: &Value) -> CommandResponse {
-        let device = json["device"].as_str().unwrap_or_default().to_owned();
-        let state = json["state"].as_str().unwrap_or_default().to_owned();
-
-        let outcome = if json["pulsed"] == true {
-            Outcome::Pulsed
-        } else if state.contains(" once ") {
-            // Released servers have no field for a waiting command, and say so only in the state.
-            Outcome::Waiting
-        } else {
-            Outcome::Applied
-        };
-        let replication = match (json["shared"].as_bool(), json["quorum"].as_bool()) {
-            (Some(false), Some(false)) => Replication::NoQuorum,
-            (Some(false), _) => Replication::Unconfirmed,
-            _ => Replication::Confirmed,
-        };
-        let control = serde_json::from_value(json["control"].clone()).unwrap_or_default();
-        CommandResponse { device, state, outcome, replication, control }
-    }
-
-    /// Describes the output's level, and how long the command holds it.
-    fn describe_level(&self, command: &UserCommand) -> String {
-        let state = &self.state;
-        // An override is a command that holds a level against the output's rules.
-        let end = self.control.row(Priority::Override).map(Opinion::end).unwrap_or_default();
-        let has_rules = self.control.row(Priority::Rules).is_some();
-
-        match command.parsed {
-            // Without rules, the duration already says when the command ends.
-            Some(Command::Action(action @ Action::Timed(..))) if end.is_empty() || !has_rules => {
-                action.to_string()
-            }
-            _ if end.is_empty() => state.clone(),
-            _ => format!("{state} {end}"),
-        }
-    }
-
-    fn describe(&self, command: &UserCommand) -> String {
-        let device = &self.device;
-        let result = match self.outcome {
-            Outcome::Applied => format!("{device} is {}", self.describe_level(command)),
-            Outcome::Pulsed => format!("{device} was pulsed"),
-            Outcome::Waiting => format!("{device} is {}", self.state),
-        };
-
-        let problem = match self.replication {
-            Replication::Confirmed => return result,
-            Replication::Unconfirmed => "the cluster has not confirmed it yet",
-            Replication::NoQuorum => {
-                "this board is cut off from the cluster, and will sync when it is back"
-            }
-        };
-        format!("{result}. Applied locally: {problem}")
-    }
-}
-
 /// Whether the server responded with 404, which means that it runs version 0.1, without `/devices`.
 fn lacks_device_api(error: &ClientError) -> bool {
     error.kind() == ErrorKind::HttpStatus(404)
@@ -184,20 +100,20 @@ pub(super) async fn device_state(session: &Session, device: &DeviceName) -> CliR
     Ok(serde_json::from_str(&body)?)
 }
 
-/// Sends a command to a device. Returns a sentence that describes the result. With `when_back`, a
-/// command for an offline board is stored until that board is back.
+/// Sends a command to a device. With `when_back`, a command for an offline board is stored until
+/// that board is back.
 pub(super) async fn send_command(
     session: &Session,
     name: &str,
     command: &UserCommand,
     when_back: bool,
-) -> CliResult<String> {
+) -> CliResult<CommandResponse> {
     let when = if when_back { "back" } else { "now" };
     let text = input::percent_encode(&command.text, b"/");
     let query = format!("?command={text}&when={when}&as=solder%20gpio");
 
     match request(session, "PUT", name, &query, COMMAND_TIMEOUT).await {
-        Ok(response) => Ok(response.describe(command)),
+        Ok(response) => Ok(response),
         Err(error) if command.is_timed() && lacks_timed_commands(&error) => Err(CliError::other(
             "the server runs an older version of Solder, which has no timed commands or pulses. \
              Upgrade it first",

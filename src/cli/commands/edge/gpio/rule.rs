@@ -4,11 +4,14 @@
 //! is stored in one key of the output that it switches.
 
 use clap::Args;
-use solder_control::device::{Automation, DeviceName, Gate, KeyPart, Overview, Rule, Trigger};
+use serde::Serialize;
+use solder_control::device::{
+    Automation, Combine, DeviceName, Gate, KeyPart, Overview, Rule, Trigger,
+};
 
 use super::output_key::OutputKey;
 use super::{combine, conditions, lookup, lookup_stored, output_state};
-use crate::{CliError, CliResult, Session, store};
+use crate::{CliError, CliResult, Format, Output, Report, Session, store};
 
 #[derive(Args)]
 #[group(id = "change", multiple = false)]
@@ -35,6 +38,52 @@ impl ChangeArgs {
     }
 }
 
+/// The result of an edit. `input`, `output` and `does` are the fields of `gpio automations`.
+#[derive(Serialize)]
+struct RuleReport<'a> {
+    input: String,
+    output: String,
+    /// `None` if the rule was removed.
+    does: Option<&'a str>,
+    removed: bool,
+    paused: bool,
+    /// The rule competes with another rule, and nobody has chosen how they combine.
+    needs_combine: bool,
+    #[serde(skip)]
+    source: String,
+    /// The mode that the user has chosen at the prompt.
+    #[serde(skip)]
+    chosen_mode: Option<Combine>,
+}
+
+impl<'a> RuleReport<'a> {
+    fn new(key: &OutputKey, does: Option<&'a str>) -> Self {
+        RuleReport {
+            input: key.part.automation_id(),
+            output: key.output.to_string(),
+            does,
+            removed: does.is_none(),
+            paused: false,
+            needs_combine: false,
+            source: source(key),
+            chosen_mode: None,
+        }
+    }
+}
+
+impl Report for RuleReport<'_> {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        let RuleReport { source, output: device, .. } = self;
+        match self.does {
+            Some(rule) => output.line(format_args!("{source} switches {device}: {rule}")),
+            None => output.line(format_args!("{source} no longer switches {device}")),
+        }
+        if let Some(mode) = self.chosen_mode {
+            output.line(combine::describe_mode(device, mode));
+        }
+    }
+}
+
 /// Parses the automation in `key`. Fails if it is missing or invalid.
 pub(super) fn stored(key: &OutputKey) -> CliResult<Automation> {
     Automation::parse(&key.part, key.require_value()?).map_err(|error| {
@@ -50,13 +99,12 @@ pub(super) fn stored_conditions(key: &OutputKey) -> Vec<Gate> {
 /// Deletes the rule, and prints the result.
 pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Session) -> CliResult {
     key.delete(session).await?;
-
-    let output = &key.output;
-    outln!("{} no longer switches {output}", source(key));
+    session.printer().print(&RuleReport::new(key, None))?;
 
     // Other rules release the output. For a follow wire, whose output is on while its input is on,
     // that depends on the board's config file.
     let Ok(Automation { rule: Rule::Wire(wire), .. }) = stored(key) else { return Ok(()) };
+    let output = &key.output;
     let has_limit = output_state(output, overview).is_ok_and(|state| state.limit.is_some());
     let verb = match wire.trigger {
         Trigger::Toggle | Trigger::Set(_) => "keeps",
@@ -101,11 +149,16 @@ pub(super) async fn write(
     ops.push(key.put_op(&text));
     key.commit(ops, session).await?;
 
-    outln!("{} switches {output}: {text}", source(key));
-    match mode {
-        Some(mode) => combine::print_mode(output, mode),
-        None if needs_mode => combine::warn(output, overview),
-        None => {}
+    let needs_combine = needs_mode && mode.is_none();
+    session.printer().print(&RuleReport {
+        paused: automation.is_paused,
+        needs_combine,
+        chosen_mode: mode,
+        ..RuleReport::new(key, Some(&text))
+    })?;
+
+    if needs_combine {
+        combine::warn(output, overview);
     }
     conditions::warn_about_changes(&stored_conditions(key), &automation.gates);
     warn_if_level_is_held(key, automation, overview);

@@ -1,4 +1,4 @@
-//! `gpio set`: sends one command to one or more outputs.
+//! `gpio set` and `gpio pulse`: send one command to one or more outputs.
 
 use std::time::Duration;
 
@@ -6,7 +6,8 @@ use clap::Args;
 
 use super::lookup;
 use super::requests::{self, UserCommand};
-use crate::{CliError, CliResult, Session, print_line, values};
+use super::response::CommandReport;
+use crate::{CliError, CliResult, Session, values};
 
 #[derive(Args)]
 pub(crate) struct SetArgs {
@@ -38,12 +39,25 @@ pub(super) async fn run(args: SetArgs, session: &Session) -> CliResult {
     let command = UserCommand::parse(&value, args.duration, args.keep)?;
 
     match names.as_slice() {
-        // The server resolves a single name, which saves a request.
-        [name] => {
-            print_line(requests::send_command(session, name, &command, args.when_back).await?)
-        }
+        [name] => set_one(name, &command, args.when_back, session).await,
         names => set_several(names, &command, args.when_back, session).await,
     }
+}
+
+pub(super) async fn pulse(name: &str, session: &Session) -> CliResult {
+    let when_back = false;
+    set_one(name, &UserCommand::pulse(), when_back, session).await
+}
+
+/// The server resolves a single name, which saves a request.
+async fn set_one(
+    name: &str,
+    command: &UserCommand,
+    when_back: bool,
+    session: &Session,
+) -> CliResult {
+    let response = requests::send_command(session, name, command, when_back).await?;
+    session.printer().print(&CommandReport::new(command, &response))
 }
 
 /// A wrong name switches nothing. After that, one output's failure does not stop the others.
@@ -72,7 +86,7 @@ async fn set_several(
     let mut failed = Vec::new();
     for (output, result) in outputs.into_iter().zip(results) {
         match result {
-            Ok(line) => outln!("{line}"),
+            Ok(response) => session.printer().print(&CommandReport::new(command, &response))?,
             Err(error) => {
                 errln!("{}", error.line());
                 failed.push(output);

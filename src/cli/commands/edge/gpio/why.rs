@@ -16,15 +16,17 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Serialize, Serializer};
 use solder_control::device::{
     Control, DeviceName, DeviceState, Feature, Gate, GateStatus, Health, Opinion, Overview,
     Priority,
 };
 
 use super::automations::{SCHEDULE_SOURCE, describe_progress};
+use super::get::DeviceReport;
 use super::list::describe_cause;
 use super::{limit, lookup, output_state, requests, require_current_server, with_unit};
-use crate::{CliResult, Format, Output, Session, print_line};
+use crate::{CliResult, Format, Output, Report, Session};
 
 const PRIORITIES: [(Priority, &str); 5] = [
     (Priority::Safety, "1 safety"),
@@ -40,19 +42,8 @@ pub(super) async fn run(name: &str, session: &Session) -> CliResult {
 
     let output = &lookup(name, overview)?;
     let state = output_state(output, overview)?;
-    if session.style.format == Format::Json {
-        return print_line(serde_json::to_string(state).expect("texts and numbers"));
-    }
-
-    let explanation =
-        Explanation { output, state, control: control_of(output, state, overview), overview };
-    let mut stdout = Output::new();
-    stdout.single_line(format_args!("{}", explanation.headline()));
-    stdout.list(&explanation.table(), session.style.format);
-    for note in explanation.notes() {
-        stdout.single_line(format_args!("Note: {note}"));
-    }
-    Ok(())
+    let control = control_of(output, state, overview);
+    session.printer().print(&Explanation { output, state, control, overview })
 }
 
 /// Returns `None` if the board is offline, or too old to report its decision.
@@ -87,6 +78,23 @@ struct Explanation<'a> {
     /// `None` if the board's decision is unknown. The table then shows only what is stored.
     control: Option<Control>,
     overview: &'a Overview,
+}
+
+/// The JSON is that of `gpio get`, which includes the board's decision and the stored rules.
+impl Serialize for Explanation<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        DeviceReport::new(self.output, self.state).serialize(serializer)
+    }
+}
+
+impl Report for Explanation<'_> {
+    fn write_text(&self, output: &mut Output, format: Format) {
+        output.single_line(self.headline());
+        output.list(&self.table(), format);
+        for note in self.notes() {
+            output.single_line(format_args!("Note: {note}"));
+        }
+    }
 }
 
 impl Explanation<'_> {

@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use async_io::Timer;
 use clap::Args;
+use serde::Serialize;
 use solder_base::input::percent_encode;
 use solder_base::signal::within;
 use solder_edge::services::{Instance, InstanceId, dns_label, validate_id, validate_name};
 
+use super::instance::InstanceEntry;
 use super::listing::{ServiceListing, from_keys, key_range, on_board};
 use super::local_board::LocalBoard;
-use crate::{CliError, CliResult, Session, print_line, store};
+use crate::{CliError, CliResult, Format, Output, Report, Session, store};
 
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -52,6 +54,69 @@ impl DrainTarget {
             DrainTarget::Instance(id) => Some(&id.service),
         }
     }
+
+    fn id(&self) -> Option<&str> {
+        match self {
+            DrainTarget::Board | DrainTarget::Service(_) => None,
+            DrainTarget::Instance(id) => Some(&id.id),
+        }
+    }
+}
+
+/// `board`, `id` and `reason` are the fields of `GET /drains`.
+#[derive(Serialize)]
+struct DrainReport<'a> {
+    board: &'a str,
+    /// `None` for a whole board.
+    service: Option<&'a str>,
+    /// `None` for a whole board, or for all instances of a service.
+    id: Option<&'a str>,
+    /// An instance stays drained after `undrain` if its whole board is drained.
+    drained: bool,
+    reason: Option<&'a str>,
+    /// The board has updated its keys.
+    confirmed: bool,
+    /// The selected instances after the change.
+    instances: Vec<InstanceEntry<'a>>,
+    /// The server's response.
+    #[serde(skip)]
+    text: String,
+}
+
+impl<'a> DrainReport<'a> {
+    /// `listed` has the board's instances of the target's service, or of all services.
+    fn new(
+        board: &'a str,
+        target: &'a DrainTarget,
+        action: DrainAction<'a>,
+        listed: &'a BTreeMap<InstanceId, Instance>,
+    ) -> Self {
+        let (service, id) = (target.service(), target.id());
+        let selected = listed.iter().filter(|(known, _)| id.is_none_or(|id| id == known.id));
+        let reason = match action {
+            DrainAction::Start { reason } => Some(reason.trim()),
+            DrainAction::End if service.is_none() => None,
+            DrainAction::End => selected.clone().find_map(|(_, listed)| listed.drained.as_deref()),
+        };
+
+        let entries = selected.map(|(id, instance)| InstanceEntry::new(id, board, Some(instance)));
+        DrainReport {
+            board,
+            service,
+            id,
+            drained: reason.is_some(),
+            reason,
+            confirmed: false,
+            instances: entries.collect(),
+            text: String::new(),
+        }
+    }
+}
+
+impl Report for DrainReport<'_> {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(&self.text);
+    }
 }
 
 pub(super) async fn run(args: &DrainArgs, action: DrainAction<'_>, session: &Session) -> CliResult {
@@ -69,12 +134,20 @@ pub(super) async fn run(args: &DrainArgs, action: DrainAction<'_>, session: &Ses
     server.require_support("drains").await?;
 
     let target = find_target(args, &board, session).await?;
-    print_line(send(&server, &board, &target, action).await?)?;
+    let text = send(&server, &board, &target, action).await?;
 
     // The change is recorded, so nothing that follows may fail the command.
-    let confirmed = wait_for_owner(&board, target.service(), session);
-    match within(CONFIRMATION_TIMEOUT, confirmed).await {
-        Some(Ok(instances)) => warn_about_singletons(&board, &instances),
+    let mut listed = BTreeMap::new();
+    let waiting = wait_for_owner(&board, target.service(), &mut listed, session);
+    let outcome = within(CONFIRMATION_TIMEOUT, waiting).await;
+
+    session.printer().print(&DrainReport {
+        confirmed: matches!(outcome, Some(Ok(()))),
+        text,
+        ..DrainReport::new(&board, &target, action, &listed)
+    })?;
+    match outcome {
+        Some(Ok(())) => warn_about_singletons(&board, &listed),
         Some(Err(error)) => {
             errln!("Warning: cannot tell whether {board} has applied this: {error}")
         }
@@ -142,16 +215,18 @@ async fn send(
     server.send(method, &path, reason).await
 }
 
-/// Waits until the board's keys show the same drains as the catalog. Returns its instances.
+/// Waits until the board's keys show the same drains as the catalog. Keeps the catalog's latest
+/// instances in `listed`, so that the caller has them even after a timeout.
 async fn wait_for_owner(
     board: &str,
     service: Option<&str>,
+    listed: &mut BTreeMap<InstanceId, Instance>,
     session: &Session,
-) -> CliResult<BTreeMap<InstanceId, Instance>> {
+) -> CliResult {
     let request = store::range_at(key_range(service)?, 0);
     loop {
-        let listed = listed_on(board, service, session).await?;
-        let stored = on_board(from_keys(&session.client.range(&request).await?), board);
+        *listed = listed_on(board, service, session).await?;
+        let stored = on_board(&from_keys(&session.client.range(&request).await?), board);
 
         // A singleton writes its own key, which does not show drains.
         let is_confirmed =
@@ -161,7 +236,7 @@ async fn wait_for_owner(
                     .is_some_and(|stored| stored.drained.is_some() == listed.drained.is_some())
             });
         if is_confirmed {
-            return Ok(listed);
+            return Ok(());
         }
         Timer::after(POLL_INTERVAL).await;
     }
@@ -172,7 +247,7 @@ async fn listed_on(
     service: Option<&str>,
     session: &Session,
 ) -> CliResult<BTreeMap<InstanceId, Instance>> {
-    Ok(on_board(ServiceListing::fetch(service, session).await?.services, board))
+    Ok(on_board(&ServiceListing::fetch(service, session).await?.services, board))
 }
 
 fn warn_about_singletons(board: &str, instances: &BTreeMap<InstanceId, Instance>) {

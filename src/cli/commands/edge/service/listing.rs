@@ -95,16 +95,20 @@ pub(super) fn label(id: &InstanceId, board: &str) -> String {
     if id.is_default() { board.to_owned() } else { format!("{board}/{}", id.id) }
 }
 
+/// Returns each instance with its ID and its board, sorted by service and label.
+pub(super) fn instances(
+    services: &Services,
+) -> impl Iterator<Item = (InstanceId, &str, &Instance)> {
+    services.iter().flat_map(|(service, instances)| {
+        instances.iter().map(move |(label, instance)| {
+            let (board, id) = label.split_once('/').unwrap_or((label, service));
+            (InstanceId::new(service, id), board, instance)
+        })
+    })
+}
+
 /// Returns the instances on one board.
-pub(super) fn on_board(services: Services, board: &str) -> BTreeMap<InstanceId, Instance> {
-    let mut found = BTreeMap::new();
-    for (service, instances) in services {
-        for (label, instance) in instances {
-            let (owner, id) = label.split_once('/').unwrap_or((&label, &service));
-            if owner == board {
-                found.insert(InstanceId::new(&service, id), instance);
-            }
-        }
-    }
-    found
+pub(super) fn on_board(services: &Services, board: &str) -> BTreeMap<InstanceId, Instance> {
+    let own = instances(services).filter(|(_, owner, _)| *owner == board);
+    own.map(|(id, _, instance)| (id, instance.clone())).collect()
 }

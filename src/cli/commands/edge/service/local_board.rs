@@ -10,10 +10,9 @@ use solder_base::system::is_own_address;
 use solder_client::client::{Endpoint, PlainRequest, send_plain};
 use solder_edge::services::{Instance, InstanceId};
 
-use super::address_text;
 use super::description::Description;
 use crate::support::systemd::server_down;
-use crate::{CliError, CliResult, Session, print_line};
+use crate::{CliError, CliResult, Session};
 
 /// How long a command waits for the first check.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(8);
@@ -110,32 +109,19 @@ impl LocalBoard<'_> {
         self.request("DELETE", id, "?temporary", "").await
     }
 
-    /// Waits for the first health check and prints its result.
-    pub(super) async fn print_first_check(&self, id: &InstanceId) -> CliResult {
-        let name = &id.id;
-        let path = format!("/self/services/{}", percent_encode(name, &[]));
-        let board = self.name().await?;
+    /// Returns the instance after its first health check, or `None` after a timeout.
+    pub(super) async fn wait_for_first_check(&self, id: &InstanceId) -> Option<Instance> {
+        let path = format!("/self/services/{}", percent_encode(&id.id, &[]));
 
         let started = Instant::now();
         while started.elapsed() < FIRST_CHECK_TIMEOUT {
             let own = self.send("GET", &path, "").await;
             if let Some(instance) = own.ok().and_then(|text| Instance::parse(text.as_bytes())) {
-                return print_line(if instance.healthy {
-                    format!("{name} is served by {board} at {}", address_text(&instance))
-                } else if instance.drained.is_some() {
-                    format!(
-                        "{name} was added to {board}, but is drained. See `solder service list`"
-                    )
-                } else {
-                    format!("{name} was added to {board}, but is unhealthy: {}", instance.error)
-                });
+                return Some(instance);
             }
             Timer::after(POLL_INTERVAL).await;
         }
-        print_line(format!(
-            "{name} was added to {board}, but is not published yet. Check with `solder service \
-             list`"
-        ))
+        None
     }
 
     /// Sends a request about an instance. Returns the body of a successful response.

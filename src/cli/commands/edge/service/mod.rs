@@ -8,22 +8,23 @@
 
 mod description;
 mod drain;
+mod instance;
 mod listing;
 mod local_board;
 mod query;
+mod register;
 mod resolve;
 mod temporary;
 
 use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
-use solder_edge::services::{Instance, InstanceId, validate_id, validate_name};
+use solder_edge::services::{InstanceId, validate_id, validate_name};
 
 use self::description::ServiceArgs;
 use self::drain::{DrainAction, DrainArgs};
-use self::local_board::LocalBoard;
 use self::resolve::ResolveArgs;
-use crate::{CliError, CliResult, Format, Session, print_line};
+use crate::{CliError, CliResult, Session};
 
 #[derive(Subcommand)]
 pub(crate) enum ServiceCommand {
@@ -101,29 +102,12 @@ impl InstanceArgs {
 }
 
 pub(crate) async fn run(command: ServiceCommand, session: &Session) -> CliResult {
-    match (&command, session.style.format) {
-        (_, Format::Simple) | (ServiceCommand::List { .. }, Format::Table | Format::Json) => {}
-        (_, format) => return Err(format.unsupported()),
-    }
-
     match command {
-        ServiceCommand::Add(args) => {
-            validate_name(&args.service).map_err(CliError::usage)?;
-            let description = args.describe(&[])?;
-
-            let board = LocalBoard::find(session).await?;
-            board.add(&description).await?;
-            board.print_first_check(&description.id).await
-        }
-        ServiceCommand::Remove(instance) => {
-            print_line(LocalBoard::find(session).await?.remove(&instance.parse()?).await?)
-        }
-        ServiceCommand::Pass(instance) => {
-            LocalBoard::find(session).await?.send_heartbeat(&instance.parse()?).await
-        }
+        ServiceCommand::Add(args) => register::add(&args, session).await,
+        ServiceCommand::Remove(instance) => register::remove(&instance, session).await,
+        ServiceCommand::Pass(instance) => register::pass(&instance, session).await,
         ServiceCommand::Fail { instance, reason } => {
-            let board = LocalBoard::find(session).await?;
-            board.report_failure(&instance.parse()?, &reason.unwrap_or_default()).await
+            register::fail(&instance, &reason.unwrap_or_default(), session).await
         }
         ServiceCommand::Drain { target, reason } => {
             let reason = &reason.unwrap_or_default();
@@ -136,17 +120,5 @@ pub(crate) async fn run(command: ServiceCommand, session: &Session) -> CliResult
         ServiceCommand::Run { description, command } => {
             temporary::run(description, &command, session).await
         }
-    }
-}
-
-fn address_text(instance: &Instance) -> String {
-    match instance.socket_addr() {
-        Some(address) if instance.port > 0 => address.to_string(),
-        Some(address) => address.ip().to_string(),
-        None if !instance.host.is_empty() && instance.port > 0 => {
-            format!("{}:{}", instance.host, instance.port)
-        }
-        None if !instance.host.is_empty() => instance.host.clone(),
-        None => "no address".to_owned(),
     }
 }

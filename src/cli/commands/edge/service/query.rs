@@ -2,42 +2,60 @@
 //!
 //! `list` prints a server's listing. `watch` follows the keys of the instances.
 
+use serde::Serialize;
 use solder_client::rpc::EventType;
-use solder_edge::services::{Instance, SingletonState, Status, dns_label, parse_instance_key};
+use solder_edge::services::{
+    Instance, InstanceId, SingletonState, Status, dns_label, parse_instance_key,
+};
 
-use super::address_text;
-use super::listing::{ServiceListing, Services, from_keys, key_range, label, parse_json};
-use crate::{CliError, CliResult, Format, Output, Session, print_line, store};
+use super::instance::{InstanceEntry, address_text};
+use super::listing::{
+    ServiceListing, Services, from_keys, instances, key_range, label, parse_json,
+};
+use crate::{CliError, CliResult, Format, Output, Report, Session, store};
+
+#[derive(Serialize)]
+#[serde(transparent)]
+struct ServiceList {
+    services: Services,
+    /// The singletons without an instance. The JSON is keyed by service, and has only instances.
+    #[serde(skip)]
+    singleton_rows: Vec<[String; 5]>,
+}
+
+impl Report for ServiceList {
+    fn write_text(&self, output: &mut Output, format: Format) {
+        let mut rows = vec![["SERVICE", "BOARD", "ADDRESS", "TAGS", "STATE"].map(str::to_owned)];
+        for (service, instances) in &self.services {
+            for (label, instance) in instances {
+                rows.push(instance_row(service, label, instance));
+            }
+        }
+
+        rows.extend_from_slice(&self.singleton_rows);
+        output.list(&rows, format);
+    }
+}
 
 pub(super) async fn list(service: Option<&str>, session: &Session) -> CliResult {
     let listing = ServiceListing::fetch(service, session).await?;
     listing.warn_if_local(session).await;
-    if session.style.format == Format::Json {
-        return print_line(serde_json::to_string(&listing.services).expect("names and instances"));
-    }
+    let services = listing.services;
 
-    let mut rows = vec![["SERVICE", "BOARD", "ADDRESS", "TAGS", "STATE"].map(str::to_owned)];
-    for (service, instances) in &listing.services {
-        for (label, instance) in instances {
-            rows.push(instance_row(service, label, instance));
-        }
-    }
+    let mut singleton_rows = Vec::new();
     for singleton in fetch_singletons(session).await {
-        let row = singleton_row(&singleton, &listing.services);
-        rows.extend(row.filter(|[name, ..]| service.is_none_or(|only| dns_label(only) == *name)));
+        singleton_rows.extend(singleton_row(&singleton, &services));
     }
+    singleton_rows.retain(|[name, ..]| service.is_none_or(|only| dns_label(only) == *name));
 
-    if rows.len() == 1 {
-        match service {
-            Some(service) => errln!("No board serves {service}. See `solder service list`"),
-            None => errln!(
-                "There are no services. To add one, run `solder service add web --port 8080` on a \
-                 board"
-            ),
+    let hint = match service {
+        Some(service) => &format!("No board serves {service}. See `solder service list`"),
+        None => {
+            "There are no services. To add one, run `solder service add web --port 8080` on a board"
         }
-    }
-    Output::new().list(&rows, session.style.format);
-    Ok(())
+    };
+    session.hint_if(instances(&services).next().is_none() && singleton_rows.is_empty(), hint);
+    session.printer().print(&ServiceList { services, singleton_rows })
 }
 
 fn instance_row(service: &str, label: &str, instance: &Instance) -> [String; 5] {
@@ -75,13 +93,52 @@ fn singleton_row(singleton: &SingletonState, services: &Services) -> Option<[Str
     Some([name, holder.to_owned(), "-".to_owned(), String::new(), state])
 }
 
+/// One line of `service watch`.
+#[derive(Serialize)]
+struct WatchEvent<'a> {
+    event: EventKind,
+    #[serde(flatten)]
+    entry: InstanceEntry<'a>,
+    #[serde(skip)]
+    label: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+enum EventKind {
+    /// The instance exists when the watch starts, or was added or changed.
+    Put,
+    Delete,
+}
+
+impl<'a> WatchEvent<'a> {
+    /// `instance` is `None` if the instance is gone.
+    fn new(id: &'a InstanceId, board: &'a str, instance: Option<&'a Instance>) -> Self {
+        WatchEvent {
+            event: if instance.is_some() { EventKind::Put } else { EventKind::Delete },
+            entry: InstanceEntry::new(id, board, instance),
+            label: label(id, board),
+        }
+    }
+}
+
+impl Report for WatchEvent<'_> {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        let subject = format!("{} at {}", self.entry.service, self.label);
+        output.single_line(match self.entry.instance {
+            Some(instance) => {
+                format!("{subject} ({}): {}", address_text(instance), health_text(instance))
+            }
+            None => format!("{subject}: gone"),
+        });
+    }
+}
+
 pub(super) async fn watch(service: Option<&str>, session: &Session) -> CliResult {
     let range = key_range(service)?;
     let current = session.range(range.clone(), "services").await?;
-    for (service, instances) in from_keys(&current) {
-        for (label, instance) in instances {
-            Output::new().single_line(format_args!("{service} at {label} {}", summary(&instance)));
-        }
+    for (id, board, instance) in instances(&from_keys(&current)) {
+        session.printer().print(&WatchEvent::new(&id, board, Some(instance)))?;
     }
 
     let start_revision = current.header.map_or(0, |header| header.revision + 1);
@@ -98,13 +155,12 @@ pub(super) async fn watch(service: Option<&str>, session: &Session) -> CliResult
         for event in response.events {
             let kv = event.kv.unwrap_or_default();
             let Some((id, board)) = parse_instance_key(&kv.key) else { continue };
-            let subject = format!("{} at {}", id.service, label(&id, board));
-            let text = match (event.kind, Instance::parse(&kv.value)) {
-                (EventType::Delete, _) => format!("{subject}: gone"),
-                (_, Some(instance)) => format!("{subject} {}", summary(&instance)),
+            let instance = match (event.kind, Instance::parse(&kv.value)) {
+                (EventType::Delete, _) => None,
                 (_, None) => continue,
+                (_, instance) => instance,
             };
-            Output::new().single_line(text);
+            session.printer().print(&WatchEvent::new(&id, board, instance.as_ref()))?;
         }
     }
 }
@@ -128,9 +184,4 @@ fn health_text(instance: &Instance) -> String {
     } else {
         "healthy".to_owned()
     }
-}
-
-/// Formats an instance's address and health, for the end of a `service watch` line.
-fn summary(instance: &Instance) -> String {
-    format!("({}): {}", address_text(instance), health_text(instance))
 }

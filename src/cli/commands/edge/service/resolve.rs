@@ -3,22 +3,22 @@
 //! Tags are filtered here, because servers before 0.3 ignore `?tag=`. `--wait` polls instead of
 //! watching keys, because a board without a leader finds healthy instances without a write.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_io::Timer;
 use clap::Args;
+use serde::Serialize;
 use solder_base::input::write_duration;
 use solder_base::signal::within;
 use solder_client::client::ErrorKind;
-use solder_edge::services::Instance;
-use solder_node::board::distinct;
+use solder_edge::services::{Instance, InstanceId};
 
-use super::address_text;
 use super::description::split_tag;
-use super::listing::ServiceListing;
+use super::instance::{InstanceEntry, address_text};
+use super::listing::{self, ServiceListing};
 use crate::support::values;
-use crate::{CliError, CliResult, Output, Session};
+use crate::{CliError, CliResult, Format, Output, Report, Session};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -34,6 +34,18 @@ pub(crate) struct ResolveArgs {
     wait: Option<Option<Duration>>,
 }
 
+/// One healthy instance for each distinct address.
+#[derive(Serialize)]
+struct AddressList<'a>(Vec<InstanceEntry<'a>>);
+
+impl Report for AddressList<'_> {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        for instance in self.0.iter().filter_map(|entry| entry.instance) {
+            output.single_line(address_text(instance));
+        }
+    }
+}
+
 pub(super) async fn run(args: &ResolveArgs, session: &Session) -> CliResult {
     let listing = match args.wait {
         Some(timeout) => wait_until_healthy(args, timeout, session).await?,
@@ -41,11 +53,10 @@ pub(super) async fn run(args: &ResolveArgs, session: &Session) -> CliResult {
     };
     listing.warn_if_local(session).await;
 
-    let mut output = Output::new();
-    for address in healthy_addresses(args, &listing)? {
-        output.single_line(&address);
-    }
-    Ok(())
+    let healthy = healthy_instances(args, &listing)?;
+    let entries =
+        healthy.iter().map(|(id, board, instance)| InstanceEntry::new(id, board, Some(instance)));
+    session.printer().print(&AddressList(entries.collect()))
 }
 
 /// Returns the first listing with a healthy instance.
@@ -58,7 +69,7 @@ async fn wait_until_healthy(
     let polling = async {
         loop {
             last_error = match ServiceListing::fetch(Some(&args.service), session).await {
-                Ok(listing) => match healthy_addresses(args, &listing) {
+                Ok(listing) => match healthy_instances(args, &listing) {
                     Ok(_) => return Ok(listing),
                     Err(error) => error,
                 },
@@ -86,11 +97,13 @@ fn is_temporary(error: &CliError) -> bool {
     cause.is_transient() || error.needs_diagnosis || kind == ErrorKind::HttpStatus(503)
 }
 
-/// Returns at least one address, or explains why there is none.
-fn healthy_addresses(args: &ResolveArgs, listing: &ServiceListing) -> CliResult<Vec<String>> {
+/// Returns at least one instance with its board, or explains why there is none.
+fn healthy_instances<'a>(
+    args: &ResolveArgs,
+    listing: &'a ServiceListing,
+) -> CliResult<Vec<(InstanceId, &'a str, &'a Instance)>> {
     let service = &args.service;
-    let mut instances: Vec<&Instance> =
-        listing.services.values().flat_map(BTreeMap::values).collect();
+    let mut instances = Vec::from_iter(listing::instances(&listing.services));
     if instances.is_empty() {
         return Err(CliError::other(format!(
             "no board serves {service}. See `solder service list`"
@@ -98,16 +111,17 @@ fn healthy_addresses(args: &ResolveArgs, listing: &ServiceListing) -> CliResult<
     }
 
     for tag in &args.tags {
-        instances.retain(|instance| {
+        instances.retain(|(_, _, instance)| {
             instance.has_tag(tag) || split_tag(tag).iter().all(|part| instance.has_tag(part))
         });
     }
 
     // Several boards can register the same address, for example that of a printer.
-    let healthy = instances.iter().copied().filter(|instance| instance.healthy);
-    let addresses = distinct(healthy.map(address_text));
-    if !addresses.is_empty() {
-        return Ok(addresses);
+    let mut addresses = BTreeSet::new();
+    let mut healthy = instances.clone();
+    healthy.retain(|(_, _, instance)| instance.healthy && addresses.insert(address_text(instance)));
+    if !healthy.is_empty() {
+        return Ok(healthy);
     }
 
     let tags = args.tags.join(" and ");
@@ -115,7 +129,7 @@ fn healthy_addresses(args: &ResolveArgs, listing: &ServiceListing) -> CliResult<
         if tags.is_empty() { service.clone() } else { format!("{service} with the tag {tags}") };
     let problem = if instances.is_empty() {
         format!("no board serves {subject}")
-    } else if instances.iter().all(|instance| instance.drained.is_some()) {
+    } else if instances.iter().all(|(_, _, instance)| instance.drained.is_some()) {
         format!("every instance of {subject} is drained")
     } else {
         format!("no instance of {subject} is healthy")

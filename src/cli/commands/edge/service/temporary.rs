@@ -3,6 +3,8 @@
 //!
 //! An invalid description is rejected before the command starts. Later errors from the board do not
 //! stop the command, which may need to run while the server restarts.
+//!
+//! Standard output belongs to the command, in every output format.
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt as _;

@@ -122,7 +122,8 @@ impl SettingsFile {
     }
 
     pub(super) fn client(&self) -> Result<Client> {
-        let mut args = vec!["solder".to_owned()];
+        // A singleton prints no result, so an invalid SOLDER_WRITE_OUT must not stop it.
+        let mut args = vec!["solder".to_owned(), "--write-out=simple".to_owned()];
         for (name, flag) in CLIENT_FLAGS {
             if let Some(value) = self.get(name) {
                 args.push(format!("{flag}={value}"));

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use clap::Args;
+use serde::Serialize;
 use solder_control::device::DeviceState;
 use solder_edge::devices::{
     DeviceConfig, DeviceSettings, HardwareError, HardwareKind, HardwareProblem, check_hardware,
@@ -15,8 +16,8 @@ use super::error::DefineError;
 use super::files::{DeviceFile, ServiceFiles};
 use super::local_server::LocalServer;
 use super::parse_name;
-use crate::commands::edge::gpio::with_unit;
-use crate::{CliError, CliResult, Progress, Session, print_line};
+use crate::commands::edge::gpio::{numeric_value, with_unit};
+use crate::{CliError, CliResult, Format, Output, Progress, Report, Session};
 
 /// Longer than the default time limit of a device's program.
 const FIRST_STATE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -35,6 +36,52 @@ pub(crate) struct AddArgs {
     settings: DeviceFlags,
 }
 
+#[derive(Serialize)]
+struct AddReport {
+    device: String,
+    path: String,
+    /// False if the file already had these settings.
+    changed: bool,
+    /// The service is running, and so has loaded the definition.
+    running: bool,
+    value: Option<f64>,
+    /// The fields of `gpio get`, if the server lists the device.
+    #[serde(flatten)]
+    state: Option<DeviceState>,
+    /// The server could not be asked for the state.
+    #[serde(skip)]
+    is_unreadable: bool,
+}
+
+impl AddReport {
+    /// Returns why the device does not work, if its board has reported that.
+    fn failure(&self) -> Option<&str> {
+        let state = self.state.as_ref()?;
+        (!state.is_known() && !state.reason.is_empty()).then_some(state.reason.as_str())
+    }
+}
+
+impl Report for AddReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        let AddReport { device, path, .. } = self;
+        if self.changed {
+            output.line(format_args!("Wrote {path}"));
+        } else {
+            output.line(format_args!("{path} is unchanged"));
+        }
+
+        if !self.running {
+            output.line(
+                "The service is stopped. To use the device, run `sudo systemctl start solder`",
+            );
+        } else if let Some(state) = self.state.as_ref().filter(|state| state.is_known()) {
+            output.line(format_args!("{device} is {}", with_unit(state)));
+        } else if !self.is_unreadable && self.failure().is_none() {
+            output.line(format_args!("{device} has no state yet. Check with `solder gpio list`"));
+        }
+    }
+}
+
 pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
     let (board, name) = parse_name(&args.name)?;
     let mut files = ServiceFiles::lock("gpio add")?;
@@ -51,28 +98,41 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
     let devices = new.devices.as_ref().ok_or(DefineError::GpioOff)?;
 
     let old_device = old.as_ref().and_then(|old| old.devices.as_ref()?.devices.get(&file.name));
-    if old_device.is_some() && old_device == devices.devices.get(&file.name) {
+    let changed = old_device.is_none() || old_device != devices.devices.get(&file.name);
+    if !changed {
         // An earlier command may have been interrupted before its reload.
         files.reload()?;
-        print_line(format!("{} is unchanged", file.path.display()))?;
     } else if file.path.exists() && !args.replace {
         return Err(DefineError::AlreadyDefined { name: file.name, path: file.path }.into());
     } else {
         check_line(&file.name, devices)?;
         files.commit(&file)?;
-        print_line(format!("Wrote {}", file.path.display()))?;
         print_new_warnings(old.as_ref(), &new);
     }
 
-    if !files.unit.is_running {
-        return print_line(
-            "The service is stopped. To use the device, run `sudo systemctl start solder`",
-        );
-    }
+    let mut report = AddReport {
+        device: format!("{}/{}", server.board, file.name),
+        path: file.path.display().to_string(),
+        changed,
+        running: files.unit.is_running,
+        value: None,
+        state: None,
+        is_unreadable: false,
+    };
 
     // Other commands need not wait for a slow sensor.
     drop(files);
-    print_state(&server, file.name).await
+    if report.running {
+        add_first_state(&mut report, &server).await;
+    }
+
+    session.printer().print(&report)?;
+    match report.failure() {
+        Some(reason) => {
+            Err(DefineError::DeviceFailed { name: file.name, reason: reason.to_owned() }.into())
+        }
+        None => Ok(()),
+    }
 }
 
 /// Omits the file and line from an error in the flags, because that file was not written.
@@ -140,22 +200,20 @@ fn print_new_warnings(old: Option<&Settings>, new: &Settings) {
     }
 }
 
-async fn print_state(server: &LocalServer, name: String) -> CliResult {
-    let device = format!("{}/{name}", server.board);
-    match first_state(server, &device).await {
-        Ok(Some(state)) if state.is_known() => {
-            if !state.reason.is_empty() {
+async fn add_first_state(report: &mut AddReport, server: &LocalServer) {
+    let device = &report.device;
+    match first_state(server, device).await {
+        Ok(Some(state)) => {
+            if state.is_known() && !state.reason.is_empty() {
                 errln!("Warning: {device}: {}", state.reason);
             }
-            print_line(format!("{device} is {}", with_unit(&state)))
+            report.value = numeric_value(&state.state);
+            report.state = Some(state);
         }
-        Ok(Some(state)) if !state.reason.is_empty() => {
-            Err(DefineError::DeviceFailed { name, reason: state.reason }.into())
-        }
-        Ok(_) => print_line(format!("{device} has no state yet. Check with `solder gpio list`")),
+        Ok(None) => {}
         Err(error) => {
             errln!("Warning: {device} is defined, but its state cannot be read: {error}");
-            Ok(())
+            report.is_unreadable = true;
         }
     }
 }

@@ -1,5 +1,6 @@
 //! `gpio remove`: deletes a device's file on this board, and lists the rules that outlive it.
 
+use serde::Serialize;
 use solder_control::device::{Automation, DeviceName, DeviceState, KeyPart, Limit, Overview};
 
 use super::error::DefineError;
@@ -7,7 +8,32 @@ use super::files::ServiceFiles;
 use super::local_server::LocalServer;
 use super::parse_name;
 use crate::commands::edge::gpio::automations::{LIMIT_SOURCE, SCHEDULE_SOURCE};
-use crate::{CliResult, Session, print_line};
+use crate::{CliResult, Format, Output, Report, Session};
+
+#[derive(Serialize)]
+struct RemoveReport {
+    device: String,
+    /// The file that was deleted.
+    path: String,
+    /// The service is running, and so has applied the change.
+    running: bool,
+    /// False if another file still defines the device.
+    removed: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    defined_in: Option<String>,
+}
+
+impl Report for RemoveReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        let device = &self.device;
+        output.line(format_args!("Deleted {}", self.path));
+        output.line(match &self.defined_in {
+            _ if !self.running => "The service is stopped, so nothing was switched".to_owned(),
+            Some(other) => format!("{device} is still defined in {other}"),
+            None => format!("{device} was removed"),
+        });
+    }
+}
 
 pub(crate) async fn run(name: &str, session: &Session) -> CliResult {
     let (board, name) = parse_name(name)?;
@@ -17,27 +43,29 @@ pub(crate) async fn run(name: &str, session: &Session) -> CliResult {
     files.stage(&file, None);
     let settings = files.settings()?;
     let server = LocalServer::find(session, &files.unit, &settings, board).await?;
-
-    if !files.unit.is_running {
-        files.commit(&file)?;
-        print_line(format!("Deleted {}", file.path.display()))?;
-        return print_line("The service is stopped, so nothing was switched");
-    }
+    let other_file = files.path_of(&file.name)?;
 
     // The server lists a device's rules with the device, so read them first.
-    let overview = server.overview().await;
+    let running = files.unit.is_running;
+    let removed = other_file.is_none();
+    let overview = if running && removed { Some(server.overview().await) } else { None };
     files.commit(&file)?;
-    print_line(format!("Deleted {}", file.path.display()))?;
 
     let device = DeviceName { board: server.board, name: file.name };
-    if let Some(other) = files.path_of(&device.name)? {
-        return print_line(format!("{device} is still defined in {}", other.display()));
-    }
-    print_line(format!("{device} was removed"))?;
+    session.printer().print(&RemoveReport {
+        device: device.to_string(),
+        path: file.path.display().to_string(),
+        running,
+        removed,
+        defined_in: other_file.map(|path| path.display().to_string()),
+    })?;
 
     match overview {
-        Ok(overview) => print_remaining_rules(&device, &overview),
-        Err(error) => errln!("Warning: cannot check for rules that refer to {device}: {error}"),
+        Some(Ok(overview)) => print_remaining_rules(&device, &overview),
+        Some(Err(error)) => {
+            errln!("Warning: cannot check for rules that refer to {device}: {error}");
+        }
+        None => {}
     }
     Ok(())
 }

@@ -10,13 +10,15 @@ mod unit;
 
 use clap::Args;
 use rustix::process::geteuid;
+use serde::Serialize;
 use solder_edge::programs::ProgramRunner;
 use solder_server::config::{self, Flags, HostInfo, ProgramSettings, Sources};
 
 use self::job::Job;
+use super::lenient_printer;
 use crate::commands::edge::server_settings;
 use crate::support::systemd::Unit;
-use crate::{CliResult, print_line};
+use crate::{CliResult, Format, GlobalArgs, Output, Report};
 
 #[derive(Args)]
 pub(crate) struct RunDeviceArgs {
@@ -37,7 +39,22 @@ impl RunDeviceArgs {
     }
 }
 
-pub(crate) fn run(args: &RunDeviceArgs) -> CliResult {
+/// The result of a test by hand.
+#[derive(Serialize)]
+struct ProgramReport<'a> {
+    device: &'a str,
+    /// What the program has printed.
+    output: &'a str,
+}
+
+impl Report for ProgramReport<'_> {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(self.output);
+    }
+}
+
+pub(crate) fn run(args: &RunDeviceArgs, globals: &GlobalArgs) -> CliResult {
+    // The server reads this response, so the output format does not apply.
     if args.device == "-" {
         return unit::serve_request(args);
     }
@@ -48,7 +65,7 @@ pub(crate) fn run(args: &RunDeviceArgs) -> CliResult {
         Some(settings) => run_like_service(args, &settings)?,
         None => run_directly(args, &server_settings::from_flags(&flags, None)?)?,
     };
-    print_line(output)
+    lenient_printer(globals).print(&ProgramReport { device: &args.device, output: &output })
 }
 
 /// Returns the settings in the service's config files. Returns `None` if there is no service, if
