@@ -75,6 +75,14 @@ impl Board {
         results.remove(0)
     }
 
+    /// Runs a command that must fail with `-w json`, and returns the code of its error.
+    #[track_caller]
+    pub(crate) fn error_code(&self, line: &str) -> Value {
+        let mut arguments = Vec::from_iter(line.split_whitespace());
+        arguments.extend(["-w", "json"]);
+        last_error_code(&self.refused(&arguments))
+    }
+
     pub(crate) fn refused(&self, arguments: &[&str]) -> String {
         let (status, output, errors) = self.run(arguments);
         assert_eq!((status, output.as_str()), (1, ""), "{arguments:?}: {errors}");
@@ -110,4 +118,11 @@ pub(crate) fn assert_fields(actual: &Value, expected: &Value) {
     for (name, value) in expected.as_object().expect("an object") {
         assert_eq!(actual.get(name), Some(value), "{name} in {actual}");
     }
+}
+
+/// The code of the JSON error in the last line of standard error.
+#[track_caller]
+pub(crate) fn last_error_code(stderr: &str) -> Value {
+    let error: Value = serde_json::from_str(stderr.lines().last().unwrap_or("")).expect(stderr);
+    error["error"]["code"].clone()
 }

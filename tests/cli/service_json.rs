@@ -52,6 +52,8 @@ fn undrain_reports_a_drain_that_remains() {
     assert_fields(&drained, &expected);
     assert_fields(&drained["instances"][0], &json!({"id": "web", "healthy": false}));
 
+    assert_eq!(board.error_code("service resolve web"), "no-healthy-instance");
+
     let whole_board = board.json("service drain --board hall --reason move");
     assert_fields(&whole_board, &json!({"service": null, "drained": true}));
     assert_fields(&board.json("service undrain web"), &json!({"drained": true, "reason": "move"}));
@@ -89,6 +91,18 @@ fn watch_prints_a_line_for_each_event() {
 
     board.json("service remove job");
     wait_for(json!({"event": "delete", "service": "job", "id": "job", "board": "hall"}));
+}
+
+#[test]
+fn errors_have_specific_codes() {
+    let mut board = hall();
+    for verb in ["resolve", "remove", "pass", "drain"] {
+        assert_eq!(board.error_code(&format!("service {verb} web")), "not-found", "{verb}");
+    }
+    assert_eq!(board.error_code("service resolve web --wait 100ms"), "timeout");
+
+    board.0.kill();
+    assert_eq!(board.error_code("service pass web"), "unreachable");
 }
 
 #[test]

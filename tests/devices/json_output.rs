@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::commands::lists;
-use crate::cli::board::{Board, assert_fields};
+use crate::cli::board::{Board, assert_fields, last_error_code};
 use crate::cluster::members::commands::run_at;
 use crate::support::cluster::Cluster;
 use crate::support::http::PATIENCE;
@@ -116,6 +116,26 @@ fn only_a_current_reading_has_a_value() {
 }
 
 #[test]
+fn errors_have_specific_codes() {
+    if skip_on_etcd() {
+        return;
+    }
+    let home = TempDir::new().unwrap();
+    let board = hall(home.path());
+
+    for (line, code) in [
+        ("gpio set hall/nothing on", "not-found"),
+        ("gpio get attic/lamp", "not-found"),
+        ("gpio cancel hall/lamp", "not-found"),
+        ("gpio wires remove hall/button hall/lamp", "not-found"),
+        ("gpio set hall/button on", "rejected"),
+        ("gpio wire hall/lamp hall/button", "rejected"),
+    ] {
+        assert_eq!(board.error_code(line), code, "{line}");
+    }
+}
+
+#[test]
 fn every_text_format_switches_a_lamp() {
     if skip_on_etcd() {
         return;
@@ -175,9 +195,12 @@ fn a_limit_reports_each_condition() {
     assert_eq!(board.json("gpio limit")[0]["limit"], added["limit"]);
 
     // One failure leaves the other output's result intact.
-    let (status, stdout, _) = board.run(&["gpio", "set", "hall/lamp", "hall/pump", "on", "-wjson"]);
+    let (status, stdout, stderr) =
+        board.run(&["gpio", "set", "hall/lamp", "hall/pump", "on", "-wjson"]);
     let result: Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!((status, &result["device"]), (1, &json!("hall/pump")));
+    assert_eq!(last_error_code(&stderr), "blocked-by-limit");
+    assert_eq!(board.error_code("gpio set hall/lamp on"), "blocked-by-limit");
 
     let removed = board.json("gpio limit hall/lamp --remove");
     assert_fields(&removed, &json!({"limit": null, "removed": true, "confirmed": true}));
@@ -203,6 +226,9 @@ fn a_command_for_an_offline_board_is_pending_and_has_no_state() {
         let (_, stdout, stderr) = run(args);
         serde_json::from_str(&stdout).expect(&stderr)
     };
+
+    let (status, _, stderr) = run(&["set", "m0/GPIO6", "on"]);
+    assert_eq!((status, last_error_code(&stderr)), (1, json!("board-offline")), "{stderr}");
 
     let pending = json!({"command": "on", "pending": true, "state": null, "value": null});
     assert_fields(&result(&["set", "m0/GPIO6", "on", "--when-back"]), &pending);

@@ -156,7 +156,10 @@ impl ClientCommand {
             use super::edge::gpio::GpioCommand as Gpio;
             return matches!(
                 command,
-                Gpio::Get { .. } | Gpio::List { .. } | Gpio::Why { .. } | Gpio::Automations { .. }
+                Gpio::Get { .. }
+                    | Gpio::List { .. }
+                    | Gpio::Why { .. }
+                    | Gpio::Automations { command: None, .. }
             );
         }
 

@@ -63,6 +63,12 @@ pub(crate) enum ErrorCode {
     NoQuorum,
     /// The board, device or service cannot serve the request now.
     Unavailable,
+    /// The device's board is offline. The command was not applied, and never will be.
+    BoardOffline,
+    /// A limit from `solder gpio limit` keeps the output off.
+    BlockedByLimit,
+    /// The service has instances, but all are unhealthy or drained.
+    NoHealthyInstance,
     /// The store or a disk is full, or another limit was reached.
     LimitReached,
     /// Stored data is damaged.
@@ -144,6 +150,8 @@ impl ErrorCode {
             ErrorKind::NoLeader
             | ErrorKind::UnhealthyCluster
             | ErrorKind::NotEnoughStartedMembers => ErrorCode::NoQuorum,
+            ErrorKind::BoardOffline => ErrorCode::BoardOffline,
+            ErrorKind::BlockedByLimit => ErrorCode::BlockedByLimit,
             ErrorKind::PeerUrlExists => ErrorCode::AlreadyExists,
             ErrorKind::MessageTooLarge => ErrorCode::InvalidInput,
             _ => return None,

@@ -39,6 +39,10 @@ pub enum ErrorKind {
     CommonNameRejected,
     /// Early 0.2.0 rejects timed device commands as invalid levels.
     UnknownLevel,
+    /// A device command was not applied, because the device's board does not respond.
+    BoardOffline,
+    /// A device command was not applied, because a limit keeps the output off.
+    BlockedByLimit,
     /// An HTTP error without an API error in its body, such as 404 for an unknown route.
     HttpStatus(u16),
 
@@ -61,6 +65,11 @@ const SERVER_PHRASES: &[(&str, ErrorKind)] = &[
     ("is no level", ErrorKind::UnknownLevel),
     ("etcdserver:", ErrorKind::OtherEtcd),
     ("context deadline", ErrorKind::OtherEtcd),
+    // The reason for an unknown outcome can quote a device's program, and so any phrase below.
+    (": the outcome is unknown: ", ErrorKind::Other),
+    (" is offline, so the command was not sent", ErrorKind::BoardOffline),
+    (", so the command was withdrawn", ErrorKind::BoardOffline),
+    (": a limit keeps it off: ", ErrorKind::BlockedByLimit),
 ];
 
 /// Parts of the reasons why a connection failed. The first match counts. The words with capitals

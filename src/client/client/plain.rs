@@ -34,6 +34,7 @@ pub struct PlainAnswer {
 #[error("{endpoint}: {cause}")]
 pub struct PlainError {
     endpoint: String,
+    #[source]
     cause: ExchangeError,
 }
 

@@ -8,9 +8,9 @@ use serde::{Serialize, Serializer};
 use solder_control::device::{Combine, DeviceName, KeyPart, Overview};
 
 use super::output_key::OutputKey;
-use super::{lookup, output_state, requests, require_current_server};
+use super::{lookup, output_state, rejected, requests, require_current_server};
 use crate::support::prompt;
-use crate::{CliError, CliResult, Format, Output, Report, Session};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 
 #[derive(Args)]
 pub(crate) struct CombineArgs {
@@ -50,12 +50,13 @@ pub(super) async fn run(args: CombineArgs, session: &Session) -> CliResult {
     let overview = &requests::overview(session).await?;
     require_current_server(overview, "`gpio combine`")?;
     let output = lookup(&args.output, overview)?;
-    overview.check_combine(&output)?;
+    overview.check_combine(&output).map_err(rejected)?;
 
     let Some(mode) = args.mode else {
         let stored = output_state(&output, overview)?.combine.as_deref();
         let mode = stored.map(Combine::parse).transpose().map_err(|error| {
             CliError::other(format!("the stored mode is invalid, so `all` applies: {error}"))
+                .with_code(ErrorCode::InvalidInput)
         })?;
         return session.printer().print(&CombineReport {
             output: output.to_string(),

@@ -13,7 +13,7 @@ use solder_control::device::{
 use super::lookup;
 use super::requests::UserCommand;
 use super::response::CommandResponse;
-use crate::{CliError, CliResult, Session, store};
+use crate::{CliError, CliResult, ErrorCode, Session, store};
 
 /// How long to wait for a board's report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -45,6 +45,7 @@ pub(super) async fn set(
             let is_on = devices.get(&device.to_string()).and_then(|state| state.is_wanted_on());
             let is_on = is_on.ok_or_else(|| {
                 CliError::other(format!("the state of {device} is unknown. Use on or off"))
+                    .with_code(ErrorCode::Rejected)
             })?;
             if is_on { "off" } else { "on" }.to_owned()
         }
@@ -83,7 +84,10 @@ async fn write(
         // `report.set` is the revision of the newest command that the board has processed.
         match report.filter(|report| report.set >= revision) {
             Some(report) if report.error.is_empty() => return Ok(report),
-            Some(report) => return Err(CliError::other(format!("{device}: {}", report.error))),
+            Some(report) => {
+                return Err(CliError::other(format!("{device}: {}", report.error))
+                    .with_code(ErrorCode::Rejected));
+            }
             None => Timer::after(POLL_INTERVAL).await,
         };
     }
@@ -92,7 +96,8 @@ async fn write(
         "{device}: {} has not responded yet. The board will apply the command when it is back \
          online, unless a newer command replaces it",
         device.board
-    )))
+    ))
+    .with_code(ErrorCode::OutcomeUnknown))
 }
 
 fn key_row(kv: &KeyValue) -> KeyRow {

@@ -20,7 +20,7 @@ use crate::commands::edge::{guards, server_settings};
 use crate::commands::server::crash;
 use crate::support::systemd::config_copy::{self, ConfigCopy};
 use crate::support::systemd::next_start;
-use crate::{CliError, CliResult, Format, GlobalArgs, Output, Printer, Report};
+use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Report};
 
 #[derive(Args)]
 pub(crate) struct FailSafeArgs {
@@ -171,7 +171,8 @@ fn check_server_is_stopped(settings: &ProgramSettings) -> CliResult {
         return Err(CliError::other(format!(
             "a server is running in {}. Use `solder gpio set`, or stop the server",
             settings.data_dir.display()
-        )));
+        ))
+        .with_code(ErrorCode::Rejected));
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use serde::Serialize;
 use solder_control::device::{DeviceName, DeviceState, Health};
 
 use super::{lookup, numeric_value, requests, with_unit};
-use crate::{CliError, CliResult, Format, Output, Report, Session};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 
 /// A device's entry in `gpio list`, with its name and its state as a number.
 #[derive(Serialize)]
@@ -33,7 +33,8 @@ pub(super) async fn run(name: &str, session: &Session) -> CliResult {
     let overview = &requests::overview(session).await?;
     let device = lookup(name, overview)?;
     let Some(state) = overview.devices.get(&device.to_string()) else {
-        return Err(CliError::other(format!("{device} is a free line, not a device")));
+        return Err(CliError::other(format!("{device} is a free line, not a device"))
+            .with_code(ErrorCode::NotFound));
     };
 
     // Text is only the bare state, so it needs the exit status to show a problem. JSON has the

@@ -17,10 +17,10 @@ use solder_control::device::{
 use super::automations::{LIMIT_SOURCE, ORPHAN_STATUS};
 use super::output_key::{OutputKey, conflict};
 use super::{
-    conditions, is_current_server, is_orphan, lookup, lookup_stored, output_state, requests,
-    require_current_server,
+    conditions, is_current_server, is_orphan, lookup, lookup_stored, output_state, rejected,
+    requests, require_current_server,
 };
-use crate::{CliError, CliResult, Format, Output, Report, Session};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 
 /// Long enough for a board to save the limit on a slow SD card, and to report that over Wi-Fi.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
@@ -134,7 +134,7 @@ async fn add_conditions(
         gates.extend_from_slice(&added);
 
         let limit = Limit { gates };
-        overview.check_limit(&output, &limit)?;
+        overview.check_limit(&output, &limit).map_err(rejected)?;
         if key.try_commit(vec![key.put_op(&encode(&limit)?)], session).await? {
             return confirm(&key, &limit, overview, session).await;
         }
@@ -160,7 +160,8 @@ async fn remove_conditions(
         return Err(CliError::other(format!(
             "the limit of {} has no condition '{missing}'. It is: {limit}",
             key.output
-        )));
+        ))
+        .with_code(ErrorCode::NotFound));
     }
 
     // The rest is not validated, so that broken conditions can be removed one at a time.
@@ -178,7 +179,8 @@ fn stored_conditions(key: &OutputKey) -> CliResult<Vec<Gate>> {
         Ok(limit) => Ok(limit.gates),
         Err(error) => Err(CliError::other(format!(
             "the stored limit is invalid: {error}. Write a new limit with --replace"
-        ))),
+        ))
+        .with_code(ErrorCode::InvalidInput)),
     }
 }
 
@@ -213,7 +215,8 @@ async fn confirm(
             "the limit is stored, but {} has not confirmed it, so it may not apply yet. Check \
              with `solder gpio limit {output}`",
             output.board
-        )));
+        ))
+        .with_code(ErrorCode::OutcomeUnknown));
     };
 
     session.printer().print(&LimitReport {
@@ -253,7 +256,8 @@ pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Sessi
             "the limit is removed from the cluster, but {} has not confirmed it. The board \
              enforces its saved copy until it is back online",
             output.board
-        )));
+        ))
+        .with_code(ErrorCode::OutcomeUnknown));
     }
     session.printer().print(&LimitReport { confirmed, ..LimitReport::unconfirmed(output, None) })
 }

@@ -32,12 +32,12 @@ mod wire;
 use std::time::Duration;
 
 use clap::Subcommand;
-use solder_control::device::{DeviceKind, DeviceName, DeviceState, Level, Overview};
+use solder_control::device::{DeviceKind, DeviceName, DeviceState, Level, Overview, WiringError};
 use solder_edge::devices::{parse_device_name, resolve_device};
 
 use self::automations::{ListArgs, RulesCommand, WiresCommand};
 use self::response::{CancelReport, PressReport};
-use crate::{CliError, CliResult, Format, GlobalArgs, Printer, Session, values};
+use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Printer, Session, values};
 
 #[derive(Subcommand)]
 pub(crate) enum GpioCommand {
@@ -197,14 +197,16 @@ fn require_current_server(overview: &Overview, feature: &str) -> CliResult {
     Err(CliError::other(format!(
         "the server runs an older version of Solder, which has no {feature}. Upgrade that server, \
          or use another board"
-    )))
+    ))
+    .with_code(ErrorCode::Unsupported))
 }
 
 /// Resolves a device name. A malformed name is a usage error. An unknown name is an ordinary error,
 /// because its board may not have joined yet.
 fn lookup(name: &str, overview: &Overview) -> CliResult<DeviceName> {
     parse_device_name(name).map_err(CliError::usage)?;
-    resolve_device(name, overview).map_err(CliError::other)
+    resolve_device(name, overview)
+        .map_err(|error| CliError::other(error).with_code(ErrorCode::NotFound))
 }
 
 /// Resolves a device name in a stored rule or limit. Unlike `lookup`, accepts a removed device.
@@ -221,10 +223,18 @@ fn is_orphan(name: &str, overview: &Overview) -> bool {
     overview.orphans.iter().any(|orphan| orphan.output == name)
 }
 
+/// The error for a rule, limit or mode that does not suit its devices.
+fn rejected(error: WiringError) -> CliError {
+    CliError::other(error).with_code(ErrorCode::Rejected)
+}
+
 fn output_state<'a>(device: &DeviceName, overview: &'a Overview) -> CliResult<&'a DeviceState> {
     match overview.devices.get(&device.to_string()) {
         Some(state) if state.kind == DeviceKind::Output => Ok(state),
-        _ => Err(CliError::other(format!("{device} is not an output"))),
+        _ => {
+            Err(CliError::other(format!("{device} is not an output"))
+                .with_code(ErrorCode::Rejected))
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use solder_base::types::{Bytes, KeyRange};
 use solder_client::rpc::{RequestOp, TxnRequest};
 use solder_control::device::{DeviceName, KeyPart};
 
-use crate::{CliError, CliResult, Session, store};
+use crate::{CliError, CliResult, ErrorCode, Session, store};
 
 pub(super) struct OutputKey {
     pub(super) output: DeviceName,
@@ -25,7 +25,8 @@ impl OutputKey {
         part: KeyPart,
         session: &Session,
     ) -> CliResult<OutputKey> {
-        let found = session.range(KeyRange::single(output.key(&part)), "devices").await?.kvs.pop();
+        let range = KeyRange::single(output.key(&part));
+        let found = session.range(range, "devices").await.map_err(CliError::of_read)?.kvs.pop();
         let value = found.as_ref().map(|found| String::from_utf8_lossy(&found.value).into_owned());
         let mod_revision = found.map_or(0, |found| found.mod_revision);
         Ok(OutputKey { output, part, value, mod_revision })
@@ -41,6 +42,7 @@ impl OutputKey {
                 KeyPart::Combine => format!("{output} has no combine mode"),
                 _ => format!("{output} has no schedule"),
             })
+            .with_code(ErrorCode::NotFound)
         })
     }
 
@@ -83,4 +85,5 @@ impl OutputKey {
 
 pub(super) fn conflict() -> CliError {
     CliError::other("another client has just changed this automation. Check it, and try again")
+        .with_code(ErrorCode::ConditionFailed)
 }

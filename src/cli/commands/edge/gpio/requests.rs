@@ -15,7 +15,7 @@ use solder_control::device::{Action, Command, DeviceName, DeviceState, Overview}
 
 use super::response::CommandResponse;
 use super::{compat, require_current_server};
-use crate::{CliError, CliResult, Session, store};
+use crate::{CliError, CliResult, ErrorCode, Session, store};
 
 /// The timeout of a device command. It is long because a device can be an external program.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
@@ -89,7 +89,7 @@ pub(super) async fn overview(session: &Session) -> CliResult<Overview> {
         Ok(body) => serde_json::from_str(&body)
             .map_err(|error| CliError::other(format!("the server's response is invalid: {error}"))),
         Err(error) if lacks_device_api(&error) => compat::overview(session).await,
-        Err(error) => Err(error.into()),
+        Err(error) => Err(CliError::from(error).of_read()),
     }
 }
 
@@ -117,7 +117,8 @@ pub(super) async fn send_command(
         Err(error) if command.is_timed() && lacks_timed_commands(&error) => Err(CliError::other(
             "the server runs an older version of Solder, which has no timed commands or pulses. \
              Upgrade it first",
-        )),
+        )
+        .with_code(ErrorCode::Unsupported)),
         Err(error) if command.is_keep_or_auto() && is_not_understood(&error) => {
             require_current_server(&overview(session).await?, "--keep or auto")?;
             Err(error.into())
@@ -142,7 +143,8 @@ pub(super) async fn cancel(session: &Session, name: &str) -> CliResult<String> {
     match request(session, "DELETE", name, "", COMMAND_TIMEOUT).await {
         Ok(response) => Ok(response.device),
         Err(error) if lacks_device_api(&error) => {
-            Err(CliError::other("the server's version of Solder cannot cancel commands"))
+            Err(CliError::other("the server's version of Solder cannot cancel commands")
+                .with_code(ErrorCode::Unsupported))
         }
         Err(error) => Err(error.into()),
     }

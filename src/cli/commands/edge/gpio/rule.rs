@@ -10,8 +10,8 @@ use solder_control::device::{
 };
 
 use super::output_key::OutputKey;
-use super::{combine, conditions, lookup, lookup_stored, output_state};
-use crate::{CliError, CliResult, Format, Output, Report, Session, store};
+use super::{combine, conditions, lookup, lookup_stored, output_state, rejected};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, store};
 
 #[derive(Args)]
 #[group(id = "change", multiple = false)]
@@ -88,6 +88,7 @@ impl Report for RuleReport<'_> {
 pub(super) fn stored(key: &OutputKey) -> CliResult<Automation> {
     Automation::parse(&key.part, key.require_value()?).map_err(|error| {
         CliError::other(format!("the stored automation is invalid and must be removed: {error}"))
+            .with_code(ErrorCode::InvalidInput)
     })
 }
 
@@ -170,7 +171,7 @@ fn validate(key: &OutputKey, automation: &Automation, overview: &Overview) -> Cl
 
     // The boards will parse the stored text, so it must pass their checks.
     Automation::parse(&key.part, &automation.to_string()).map_err(CliError::usage)?;
-    overview.check_automation(output, &key.part, automation)?;
+    overview.check_automation(output, &key.part, automation).map_err(rejected)?;
 
     if let Rule::Wire(wire) = automation.rule
         && wire.if_unknown.is_some()
@@ -178,7 +179,8 @@ fn validate(key: &OutputKey, automation: &Automation, overview: &Overview) -> Cl
     {
         return Err(CliError::other(format!(
             "{output} is momentary, so only presses switch it. Leave out --if-unknown"
-        )));
+        ))
+        .with_code(ErrorCode::Rejected));
     }
     Ok(())
 }

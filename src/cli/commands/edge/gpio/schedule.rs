@@ -9,7 +9,7 @@ use super::conditions::ConditionArgs;
 use super::output_key::OutputKey;
 use super::requests;
 use super::rule::{self, ChangeArgs};
-use crate::{CliError, CliResult, Session};
+use crate::{CliError, CliResult, ErrorCode, Session};
 
 #[derive(Args)]
 pub(crate) struct ScheduleArgs {
@@ -54,7 +54,8 @@ impl ScheduleArgs {
             *stored == Window { days: self.days.unwrap_or(stored.days), ..window }
         };
         let Some(index) = windows.iter().position(matches) else {
-            return Err(CliError::other(format!("{} has no window {window}", self.output)));
+            return Err(CliError::other(format!("{} has no window {window}", self.output))
+                .with_code(ErrorCode::NotFound));
         };
         windows.remove(index);
         Ok(())

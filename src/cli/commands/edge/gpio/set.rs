@@ -7,7 +7,7 @@ use clap::Args;
 use super::lookup;
 use super::requests::{self, UserCommand};
 use super::response::CommandReport;
-use crate::{CliError, CliResult, Session, values};
+use crate::{CliError, CliResult, ErrorCode, Session, values};
 
 #[derive(Args)]
 pub(crate) struct SetArgs {
@@ -84,19 +84,23 @@ async fn set_several(
     }
 
     let mut failed = Vec::new();
+    let mut codes = Vec::new();
     for (output, result) in outputs.into_iter().zip(results) {
         match result {
             Ok(response) => session.printer().print(&CommandReport::new(command, &response))?,
             Err(error) => {
-                errln!("{}", error.line());
+                codes.push(error.print().code());
                 failed.push(output);
             }
         }
     }
 
-    if failed.is_empty() {
-        Ok(())
-    } else {
-        Err(CliError::other(format!("the command did not succeed for {}", failed.join(", "))))
-    }
+    codes.dedup();
+    let code = match codes[..] {
+        [] => return Ok(()),
+        [common] => common,
+        _ => ErrorCode::Failed,
+    };
+    let message = format!("the command did not succeed for {}", failed.join(", "));
+    Err(CliError::other(message).with_code(code))
 }

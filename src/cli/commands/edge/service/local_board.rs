@@ -1,18 +1,20 @@
 //! The HTTP requests that register a service with the board on which this command runs.
 
+use std::error::Error as _;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+use std::{io, iter};
 
 use async_io::Timer;
 use serde_json::json;
 use solder_base::input::percent_encode;
 use solder_base::system::is_own_address;
-use solder_client::client::{Endpoint, PlainRequest, send_plain};
+use solder_client::client::{Endpoint, ErrorKind, PlainError, PlainRequest, send_plain};
 use solder_edge::services::{Instance, InstanceId};
 
 use super::description::Description;
 use crate::support::systemd::server_down;
-use crate::{CliError, CliResult, Session};
+use crate::{CliError, CliResult, ErrorCode, Session};
 
 /// How long a command waits for the first check.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(8);
@@ -71,7 +73,8 @@ impl LocalBoard<'_> {
             return Err(CliError::other(format!(
                 "{} does not support {feature}. Upgrade it to Solder 0.3 or later",
                 self.endpoint
-            )));
+            ))
+            .with_code(ErrorCode::Unsupported));
         }
         Ok(())
     }
@@ -151,8 +154,9 @@ impl LocalBoard<'_> {
             404 if text.starts_with("404") => Err(CliError::other(format!(
                 "{} runs a version of Solder without services",
                 self.endpoint
-            ))),
-            _ => Err(CliError::other(text)),
+            ))
+            .with_code(ErrorCode::Unsupported)),
+            _ => Err(CliError::other(&text).with_code(error_code(status, &text))),
         }
     }
 
@@ -160,14 +164,49 @@ impl LocalBoard<'_> {
     async fn exchange(&self, method: &str, path: &str, body: &str) -> CliResult<(u16, String)> {
         let request = PlainRequest { method, path, content_type: "application/json", body };
         let response = send_plain(self.endpoint, request, self.timeout).await.map_err(|error| {
-            if error.kind().is_server_certificate() {
-                return CliError::other(error);
-            }
-            let advice = server_down([&*self.endpoint.to_string()]);
-            CliError::other(format!("{error}: {advice}"))
+            let message = if error.kind().is_server_certificate() {
+                error.to_string()
+            } else {
+                format!("{error}: {}", server_down([&*self.endpoint.to_string()]))
+            };
+            let failure = CliError::other(message).with_code(connection_error_code(&error));
+            if method == "GET" { failure.of_read() } else { failure }
         })?;
 
         let text = String::from_utf8_lossy(&response.body).trim_end().to_owned();
         Ok((response.status, text))
+    }
+}
+
+/// Classifies a failed request. These routes respond with plain text, and not with a gRPC code.
+fn error_code(status: u16, text: &str) -> ErrorCode {
+    if let Some(code) = ErrorCode::of_kind(ErrorKind::of_message(text)) {
+        return code;
+    }
+
+    match status {
+        400 => ErrorCode::Rejected,
+        401 => ErrorCode::LoginRequired,
+        403 => ErrorCode::PermissionDenied,
+        404 => ErrorCode::NotFound,
+        429 => ErrorCode::LimitReached,
+        501 => ErrorCode::Unsupported,
+        503 => ErrorCode::Unavailable,
+        504 => ErrorCode::OutcomeUnknown,
+        _ => ErrorCode::Failed,
+    }
+}
+
+/// Classifies a request without a response. Unless it was never sent, it may have taken effect.
+fn connection_error_code(error: &PlainError) -> ErrorCode {
+    let mut causes = iter::successors(error.source(), |&cause| cause.source());
+    let io_error = causes.find_map(|cause| cause.downcast_ref::<io::Error>());
+
+    if error.kind().is_server_certificate() || error.kind().is_client_certificate() {
+        ErrorCode::Certificate
+    } else if io_error.is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
+        ErrorCode::Unreachable
+    } else {
+        ErrorCode::OutcomeUnknown
     }
 }

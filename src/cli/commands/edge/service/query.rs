@@ -12,7 +12,7 @@ use super::instance::{InstanceEntry, address_text};
 use super::listing::{
     ServiceListing, Services, from_keys, instances, key_range, label, parse_json,
 };
-use crate::{CliError, CliResult, Format, Output, Report, Session, store};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, store};
 
 #[derive(Serialize)]
 #[serde(transparent)]
@@ -149,7 +149,8 @@ pub(super) async fn watch(service: Option<&str>, session: &Session) -> CliResult
             return Err(CliError::other(format!(
                 "the watch has ended: {}",
                 response.cancel_reason
-            )));
+            ))
+            .with_code(ErrorCode::Interrupted));
         }
 
         for event in response.events {

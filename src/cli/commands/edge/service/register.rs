@@ -7,7 +7,7 @@ use super::InstanceArgs;
 use super::description::ServiceArgs;
 use super::instance::{InstanceEntry, address_text};
 use super::local_board::LocalBoard;
-use crate::{CliError, CliResult, Format, Output, Report, Session};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 
 #[derive(Serialize)]
 struct AddReport<'a> {
@@ -68,7 +68,9 @@ impl Report for HealthReport<'_> {
 
 pub(super) async fn add(args: &ServiceArgs, session: &Session) -> CliResult {
     validate_name(&args.service).map_err(CliError::usage)?;
-    let description = args.describe(&[])?;
+    let description = args
+        .describe(&[])
+        .map_err(|error| CliError::other(error).with_code(ErrorCode::InvalidInput))?;
 
     let board = LocalBoard::find(session).await?;
     board.add(&description).await?;

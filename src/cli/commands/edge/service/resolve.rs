@@ -18,7 +18,7 @@ use super::description::split_tag;
 use super::instance::{InstanceEntry, address_text};
 use super::listing::{self, ServiceListing};
 use crate::support::values;
-use crate::{CliError, CliResult, Format, Output, Report, Session};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -82,7 +82,8 @@ async fn wait_until_healthy(
 
     let Some(timeout) = timeout else { return polling.await };
     within(timeout, polling).await.unwrap_or_else(|| {
-        Err(CliError::other(format!("timed out after {}: {last_error}", write_duration(timeout))))
+        Err(CliError::other(format!("timed out after {}: {last_error}", write_duration(timeout)))
+            .with_code(ErrorCode::Timeout))
     })
 }
 
@@ -107,7 +108,8 @@ fn healthy_instances<'a>(
     if instances.is_empty() {
         return Err(CliError::other(format!(
             "no board serves {service}. See `solder service list`"
-        )));
+        ))
+        .with_code(ErrorCode::NotFound));
     }
 
     for tag in &args.tags {
@@ -127,12 +129,12 @@ fn healthy_instances<'a>(
     let tags = args.tags.join(" and ");
     let subject =
         if tags.is_empty() { service.clone() } else { format!("{service} with the tag {tags}") };
-    let problem = if instances.is_empty() {
-        format!("no board serves {subject}")
+    let (code, problem) = if instances.is_empty() {
+        (ErrorCode::NotFound, format!("no board serves {subject}"))
     } else if instances.iter().all(|(_, _, instance)| instance.drained.is_some()) {
-        format!("every instance of {subject} is drained")
+        (ErrorCode::NoHealthyInstance, format!("every instance of {subject} is drained"))
     } else {
-        format!("no instance of {subject} is healthy")
+        (ErrorCode::NoHealthyInstance, format!("no instance of {subject} is healthy"))
     };
-    Err(CliError::other(format!("{problem}. See `solder service list {service}`")))
+    Err(CliError::other(format!("{problem}. See `solder service list {service}`")).with_code(code))
 }

@@ -81,10 +81,12 @@ async fn keep_registered<T>(board: &LocalBoard<'_>, description: &Description) -
         if !is_added {
             match board.add(description).await {
                 Ok(()) => is_added = true,
-                Err(error) if error.line() == last_printed => {}
+                Err(error) if error.to_string() == last_printed => {}
                 Err(error) => {
-                    last_printed = error.line();
-                    errln!("{last_printed}. The command keeps running");
+                    last_printed = error.to_string();
+                    error
+                        .map_message(|message| format!("{message}. The command keeps running"))
+                        .print();
                 }
             }
         }

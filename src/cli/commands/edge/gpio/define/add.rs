@@ -17,7 +17,7 @@ use super::files::{DeviceFile, ServiceFiles};
 use super::local_server::LocalServer;
 use super::parse_name;
 use crate::commands::edge::gpio::{numeric_value, with_unit};
-use crate::{CliError, CliResult, Format, Output, Progress, Report, Session};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Progress, Report, Session};
 
 /// Longer than the default time limit of a device's program.
 const FIRST_STATE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -87,7 +87,7 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
     let mut files = ServiceFiles::lock("gpio add")?;
     let file = match files.find(&name)? {
         Some(file) => file,
-        None => files.new_file(name)?,
+        None => files.new_file(name).map_err(DefineError::coded)?,
     };
 
     // The old definition may be invalid, which is a reason to replace it.
@@ -95,7 +95,7 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
     files.stage(&file, Some(&args.settings.to_toml(&file.name)));
     let new = files.settings().map_err(|error| explain_invalid(error, &file))?;
     let server = LocalServer::find(session, &files.unit, &new, board).await?;
-    let devices = new.devices.as_ref().ok_or(DefineError::GpioOff)?;
+    let devices = new.devices.as_ref().ok_or_else(|| DefineError::GpioOff.coded())?;
 
     let old_device = old.as_ref().and_then(|old| old.devices.as_ref()?.devices.get(&file.name));
     let changed = old_device.is_none() || old_device != devices.devices.get(&file.name);
@@ -103,7 +103,7 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
         // An earlier command may have been interrupted before its reload.
         files.reload()?;
     } else if file.path.exists() && !args.replace {
-        return Err(DefineError::AlreadyDefined { name: file.name, path: file.path }.into());
+        return Err(DefineError::AlreadyDefined { name: file.name, path: file.path }.coded());
     } else {
         check_line(&file.name, devices)?;
         files.commit(&file)?;
@@ -129,7 +129,7 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
     session.printer().print(&report)?;
     match report.failure() {
         Some(reason) => {
-            Err(DefineError::DeviceFailed { name: file.name, reason: reason.to_owned() }.into())
+            Err(DefineError::DeviceFailed { name: file.name, reason: reason.to_owned() }.coded())
         }
         None => Ok(()),
     }
@@ -139,7 +139,7 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
 fn explain_invalid(error: ConfigError, file: &DeviceFile) -> CliError {
     match error {
         ConfigError::Table { path, table, source, .. } if path == file.path => {
-            CliError::other(format!("{table}: {source}"))
+            CliError::other(format!("{table}: {source}")).with_code(ErrorCode::InvalidConfig)
         }
         error => error.into(),
     }
@@ -150,7 +150,7 @@ fn explain_invalid(error: ConfigError, file: &DeviceFile) -> CliError {
 fn check_line(name: &str, settings: &DeviceSettings) -> CliResult {
     let Some(device) = settings.devices.get(name) else { return Ok(()) };
     let taken_by = |other: &str| {
-        CliError::from(DefineError::LineTaken { line: device.line.clone(), other: other.into() })
+        DefineError::LineTaken { line: device.line.clone(), other: other.into() }.coded()
     };
 
     for (other_name, other) in &settings.devices {
@@ -166,7 +166,7 @@ fn check_line(name: &str, settings: &DeviceSettings) -> CliResult {
             HardwareProblem::LinesUnavailable { error: HardwareError::NoChips, .. }
                 if device.has_line() =>
             {
-                DefineError::NoChips.into()
+                DefineError::NoChips.coded()
             }
             HardwareProblem::Device { name: failed, error }
                 if failed == name && is_unknown_line(&error) =>

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use crate::{CliError, ErrorCode};
+
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DefineError {
     #[error(
@@ -65,4 +67,25 @@ pub(super) enum DefineError {
         shlex::try_quote(name).unwrap_or_default()
     )]
     DeviceFailed { name: String, reason: String },
+}
+
+impl DefineError {
+    /// Like the conversion that `?` makes, but with the error's code.
+    pub(super) fn coded(self) -> CliError {
+        let code = match self {
+            Self::NoService | Self::NoDropIns | Self::GpioOff | Self::NoChips => {
+                ErrorCode::Unsupported
+            }
+            Self::OtherServer { .. } | Self::OtherBoard { .. } | Self::HiddenName { .. } => {
+                ErrorCode::Usage
+            }
+            Self::SharedFile { .. } | Self::LinkedFile { .. } => ErrorCode::Rejected,
+            Self::FileExists { .. } | Self::AlreadyDefined { .. } | Self::LineTaken { .. } => {
+                ErrorCode::AlreadyExists
+            }
+            Self::NotDefined { .. } => ErrorCode::NotFound,
+            Self::NotServing { .. } | Self::DeviceFailed { .. } => ErrorCode::Unavailable,
+        };
+        CliError::other(self).with_code(code)
+    }
 }

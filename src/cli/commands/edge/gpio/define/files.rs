@@ -33,15 +33,17 @@ pub(super) struct ServiceFiles {
 impl ServiceFiles {
     /// Waits for other commands to finish, and reads the files.
     pub(super) fn lock(command: &'static str) -> CliResult<ServiceFiles> {
-        let unit = Unit::find().ok_or(DefineError::NoService)?;
+        let unit = Unit::find().ok_or_else(|| DefineError::NoService.coded())?;
         require_permission(&unit.config_dir().join("conf.d"), command)?;
 
-        let directory = read_sources(&unit)?.drop_in_directory().ok_or(DefineError::NoDropIns)?;
+        let directory = read_sources(&unit)?
+            .drop_in_directory()
+            .ok_or_else(|| DefineError::NoDropIns.coded())?;
         let lock =
             lock_directory(&directory).map_err(|error| CliError::file(&directory, &error))?;
 
         // The service and its files may have changed while this command waited.
-        let unit = Unit::find().ok_or(DefineError::NoService)?;
+        let unit = Unit::find().ok_or_else(|| DefineError::NoService.coded())?;
         let sources = read_sources(&unit)?;
         Ok(ServiceFiles { unit, sources, directory, _lock: lock })
     }
@@ -60,10 +62,10 @@ impl ServiceFiles {
         let name = table.name;
         let items_in_file = definitions.iter().filter(|other| other.path == path).count();
         if items_in_file > 1 || !path.starts_with(&self.directory) {
-            return Err(DefineError::SharedFile { name, path, line }.into());
+            return Err(DefineError::SharedFile { name, path, line }.coded());
         }
         if path.is_symlink() {
-            return Err(DefineError::LinkedFile { name, path }.into());
+            return Err(DefineError::LinkedFile { name, path }.coded());
         }
         Ok(Some(DeviceFile { name, path }))
     }
@@ -108,7 +110,7 @@ impl ServiceFiles {
         // A service that cannot start cannot reload either, and this change may be what repairs it.
         let state = self.unit.poll_state(&Restart::default());
         if matches!(state, Ok(UnitState::Starting(_) | UnitState::Failed(_))) {
-            return Err(DefineError::NotServing { path: file.path.clone() }.into());
+            return Err(DefineError::NotServing { path: file.path.clone() }.coded());
         }
 
         let outcome = match edit.undo() {

@@ -28,7 +28,7 @@ impl LocalServer {
         settings: &Settings,
         named_board: Option<&str>,
     ) -> CliResult<LocalServer> {
-        let endpoint = local_endpoint(session, unit, settings).await?;
+        let endpoint = local_endpoint(session, unit, settings).await.map_err(DefineError::coded)?;
         let options = Options { endpoints: vec![endpoint], ..session.client.options().clone() };
         let client = Client::new(options);
 
@@ -43,7 +43,7 @@ impl LocalServer {
         if let Some(named) = named_board
             && named.to_lowercase() != board.to_lowercase()
         {
-            return Err(DefineError::OtherBoard { own: board, named: named.to_owned() }.into());
+            return Err(DefineError::OtherBoard { own: board, named: named.to_owned() }.coded());
         }
         Ok(LocalServer { client, board })
     }

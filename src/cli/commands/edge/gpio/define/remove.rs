@@ -38,7 +38,7 @@ impl Report for RemoveReport {
 pub(crate) async fn run(name: &str, session: &Session) -> CliResult {
     let (board, name) = parse_name(name)?;
     let mut files = ServiceFiles::lock("gpio remove")?;
-    let file = files.find(&name)?.ok_or(DefineError::NotDefined { name })?;
+    let file = files.find(&name)?.ok_or_else(|| DefineError::NotDefined { name }.coded())?;
 
     files.stage(&file, None);
     let settings = files.settings()?;

@@ -5,7 +5,7 @@ use solder_edge::devices::{HardwareKind, SensorSource};
 use solder_edge::programs::{self, Program, alert};
 use solder_server::config::ProgramSettings;
 
-use crate::{CliError, CliResult};
+use crate::{CliError, CliResult, ErrorCode};
 
 /// The prefix that distinguishes a service from a device of the same name.
 const SERVICE_PREFIX: &str = "service/";
@@ -57,10 +57,9 @@ impl Job {
 
 /// Sends the alert in `json`, or else a test alert.
 fn alert_job(settings: &ProgramSettings, json: Option<&str>) -> CliResult<Job> {
-    let program = settings
-        .on_alert
-        .as_ref()
-        .ok_or_else(|| CliError::other("this board's config file has no `on-alert`"))?;
+    let program = settings.on_alert.as_ref().ok_or_else(|| {
+        CliError::other("this board's config file has no `on-alert`").with_code(ErrorCode::NotFound)
+    })?;
 
     let test = serde_json::json!({
         "code": "test",
@@ -79,7 +78,8 @@ fn health_check_job(settings: &ProgramSettings, name: &str) -> CliResult<Job> {
         Some(program) => Ok(Job { program: program.clone(), input: Input::HealthCheck }),
         None => Err(CliError::other(format!(
             "this board's config file has no service {name:?} with a check-command"
-        ))),
+        ))
+        .with_code(ErrorCode::NotFound)),
     }
 }
 
@@ -89,6 +89,7 @@ fn device_job(settings: &ProgramSettings, name: &str, argument: Option<&str>) ->
     let device = devices.and_then(|devices| devices.get(name));
     let device = device.ok_or_else(|| {
         CliError::other(format!("this board's config file has no device {name:?}"))
+            .with_code(ErrorCode::NotFound)
     })?;
 
     let (program, input) = match (&device.kind, argument) {

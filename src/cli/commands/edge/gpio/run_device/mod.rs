@@ -11,14 +11,14 @@ mod unit;
 use clap::Args;
 use rustix::process::geteuid;
 use serde::Serialize;
-use solder_edge::programs::ProgramRunner;
+use solder_edge::programs::{ProgramError, ProgramRunner};
 use solder_server::config::{self, Flags, HostInfo, ProgramSettings, Sources};
 
 use self::job::Job;
 use super::lenient_printer;
 use crate::commands::edge::server_settings;
 use crate::support::systemd::Unit;
-use crate::{CliResult, Format, GlobalArgs, Output, Report};
+use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Report};
 
 #[derive(Args)]
 pub(crate) struct RunDeviceArgs {
@@ -97,7 +97,7 @@ fn run_like_service(args: &RunDeviceArgs, settings: &ProgramSettings) -> CliResu
     // A request is one line, but an alert's JSON may have several.
     let argument = args.level.as_ref().map(|argument| argument.replace('\n', " "));
     let runner = ProgramRunner(Some(socket));
-    Ok(smol::block_on(runner.run(name, job.program.clone(), argument))?)
+    smol::block_on(runner.run(name, job.program.clone(), argument)).map_err(program_failed)
 }
 
 fn run_directly(args: &RunDeviceArgs, settings: &ProgramSettings) -> CliResult<String> {
@@ -105,5 +105,9 @@ fn run_directly(args: &RunDeviceArgs, settings: &ProgramSettings) -> CliResult<S
 
     let user = if geteuid().is_root() { "root" } else { "your user" };
     errln!("Note: running the program as {user}. The server may have other permissions.");
-    Ok(job.run()?)
+    job.run().map_err(program_failed)
+}
+
+fn program_failed(error: ProgramError) -> CliError {
+    CliError::other(error).with_code(ErrorCode::CommandFailed)
 }
