@@ -346,9 +346,9 @@ fn run(args: Cli, dialect: Dialect, printer: Printer) -> CliResult {
             check_config::run(args, dialect, printer).map_err(CliError::daemon)
         }
         #[cfg(feature = "gpio")]
-        Command::RunDevice(device_args) => run_device::run(&device_args, &args.globals),
+        Command::RunDevice(args) => run_device::run(&args, printer),
         #[cfg(feature = "gpio")]
-        Command::FailSafe(fail_safe_args) => fail_safe::run(&fail_safe_args, &args.globals),
+        Command::FailSafe(args) => fail_safe::run(&args, printer),
         Command::Singleton(args) => singleton::run(&args),
         Command::Demo(args) => demo::run(args, printer).map_err(CliError::daemon),
         Command::Discovery(command) => discovery::run(command, args.globals),

@@ -15,12 +15,11 @@ use solder_edge::devices::{
 use solder_node::board::is_in_use;
 use solder_server::config::{Flags, ProgramSettings};
 
-use super::lenient_printer;
 use crate::commands::edge::{guards, server_settings};
 use crate::commands::server::crash;
 use crate::support::systemd::config_copy::{self, ConfigCopy};
 use crate::support::systemd::next_start;
-use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Report};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
 
 #[derive(Args)]
 pub(crate) struct FailSafeArgs {
@@ -86,8 +85,7 @@ impl Report for SafeOutput {
     }
 }
 
-pub(crate) fn run(args: &FailSafeArgs, globals: &GlobalArgs) -> CliResult {
-    let printer = lenient_printer(globals);
+pub(crate) fn run(args: &FailSafeArgs, printer: Printer) -> CliResult {
     match args.mode() {
         Mode::AfterExit => drive_after_exit(&args.flags(), printer),
         Mode::DuringCrash { signal } => {

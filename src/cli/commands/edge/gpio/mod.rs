@@ -37,7 +37,7 @@ use solder_edge::devices::{parse_device_name, resolve_device};
 
 use self::automations::{ListArgs, RulesCommand, WiresCommand};
 use self::response::{CancelReport, PressReport};
-use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Printer, Session, values};
+use crate::{CliError, CliResult, ErrorCode, Session, values};
 
 #[derive(Subcommand)]
 pub(crate) enum GpioCommand {
@@ -177,12 +177,6 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
             automations::run(command.unwrap_or(RulesCommand::List(list)), session).await
         }
     }
-}
-
-/// The printer for the commands that systemd runs. They must work in any environment, so an
-/// unknown output format means text.
-fn lenient_printer(globals: &GlobalArgs) -> Printer {
-    Printer::new(globals.style().map_or(Format::Simple, |style| style.format))
 }
 
 /// Servers before version 0.3 report no protocol. They also omit limits and overrides.

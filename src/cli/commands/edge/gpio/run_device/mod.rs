@@ -15,10 +15,9 @@ use solder_edge::programs::{ProgramError, ProgramRunner};
 use solder_server::config::{self, Flags, HostInfo, ProgramSettings, Sources};
 
 use self::job::Job;
-use super::lenient_printer;
 use crate::commands::edge::server_settings;
 use crate::support::systemd::Unit;
-use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Report};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
 
 #[derive(Args)]
 pub(crate) struct RunDeviceArgs {
@@ -53,7 +52,7 @@ impl Report for ProgramReport<'_> {
     }
 }
 
-pub(crate) fn run(args: &RunDeviceArgs, globals: &GlobalArgs) -> CliResult {
+pub(crate) fn run(args: &RunDeviceArgs, printer: Printer) -> CliResult {
     // The server reads this response, so the output format does not apply.
     if args.device == "-" {
         return unit::serve_request(args);
@@ -65,7 +64,7 @@ pub(crate) fn run(args: &RunDeviceArgs, globals: &GlobalArgs) -> CliResult {
         Some(settings) => run_like_service(args, &settings)?,
         None => run_directly(args, &server_settings::from_flags(&flags, None)?)?,
     };
-    lenient_printer(globals).print(&ProgramReport { device: &args.device, output: &output })
+    printer.print(&ProgramReport { device: &args.device, output: &output })
 }
 
 /// Returns the settings in the service's config files. Returns `None` if there is no service, if
