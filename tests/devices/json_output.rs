@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::commands::lists;
+use super::commands::{assert_sets, lists};
 use crate::cli::board::{Board, assert_fields, last_error_code};
 use crate::cluster::members::commands::run_at;
 use crate::support::cluster::Cluster;
@@ -218,6 +218,7 @@ fn a_command_for_an_offline_board_is_pending_and_has_no_state() {
         cluster.start(member);
     }
     lists(&cluster, &["m0"]);
+    assert_sets(&cluster, &["m0/GPIO6", "off"], "m0/GPIO6 is off\n");
     cluster.kill(0);
     cluster.leader();
 
