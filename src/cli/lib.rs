@@ -48,7 +48,7 @@ use self::commands::tools::demo;
 use self::output::print::{Format, Response};
 use self::output::printer::{Printer, Report, print_aside};
 use self::output::progress::Progress;
-use self::output::{Output, error_format, go, help, print_line, progress};
+use self::output::{Output, error_format, go, help, progress};
 use self::support::error::{CliError, CliResult, Status};
 use self::support::error_code::ErrorCode;
 pub use self::support::error_code::error_codes;
