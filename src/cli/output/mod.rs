@@ -26,7 +26,7 @@ use std::borrow::Cow;
 use std::fmt::{self, Display, Write as _};
 use std::io::{self, BufWriter, IsTerminal as _, Write};
 
-use crate::{CliError, CliResult, ErrorCode, Format};
+use crate::{CliError, ErrorCode, Format};
 
 /// Buffered standard output. A write error exits the process with status 1, silently if the reader
 /// closed the pipe.
@@ -83,12 +83,6 @@ impl Output {
             exit_on_write_error(&error);
         }
     }
-}
-
-/// Prints the last line of a command, and returns success.
-pub(crate) fn print_line(line: impl Display) -> CliResult {
-    Output::new().line(line);
-    Ok(())
 }
 
 /// The width of each column, in characters.
