@@ -230,12 +230,12 @@ fn parse_and_run() -> CliResult {
     set_error_format(&args);
 
     if as_etcdctl {
-        let parsed: EtcdctlCli = parse(command, &args, Status::Error)?;
+        let (parsed, _): (EtcdctlCli, _) = parse(command, &args, Status::Error)?;
         return client::run(parsed.command, parsed.globals, as_etcdctl);
     }
 
     // `BadConnection` is used only for its value, exit status 2.
-    let parsed: Cli = parse(command, &args, Status::BadConnection)?;
+    let (parsed, leaf_name): (Cli, _) = parse(command, &args, Status::BadConnection)?;
     let format = if parsed.command.writes_server_log() {
         error_format::requested(&args, None)
     } else {
@@ -243,8 +243,32 @@ fn parse_and_run() -> CliResult {
         parsed.globals.style().map_or(Format::Simple, |style| style.format)
     };
     error_format::set(format);
-    run(parsed, dialect, Printer::new(format))
+
+    let result = run(parsed, dialect, Printer::new(format));
+    if READING_COMMANDS.contains(&&*leaf_name) { result.map_err(CliError::of_read) } else { result }
 }
+
+/// The last words of the commands that change nothing in the cluster. If any other command gets no
+/// response, its outcome is unknown.
+const READING_COMMANDS: &[&str] = &[
+    "automations",
+    "backup",
+    "export",
+    "get",
+    "hashkv",
+    "health",
+    "list",
+    "login",
+    "ls",
+    "render",
+    "resolve",
+    "save",
+    "status",
+    "timetolive",
+    "watch",
+    "why",
+    "wires",
+];
 
 fn command(as_etcdctl: bool) -> clap::Command {
     if as_etcdctl {
@@ -359,17 +383,17 @@ fn run(args: Cli, dialect: Dialect, printer: Printer) -> CliResult {
     }
 }
 
-/// Parses the arguments. For `--help` and `--version`, prints the text and exits successfully. For
-/// invalid arguments, reports the error and fails with `status`.
+/// Parses the arguments, and also returns the last word of the command's name. For `--help` and
+/// `--version`, prints the text and exits successfully. For invalid arguments, fails with `status`.
 fn parse<T: clap::FromArgMatches>(
     command: clap::Command,
     args: &[OsString],
     status: Status,
-) -> CliResult<T> {
+) -> CliResult<(T, String)> {
     let name = OsString::from(command.get_name());
     let matches = command.try_get_matches_from(std::iter::once(&name).chain(args));
 
-    match matches.and_then(|matches| T::from_arg_matches(&matches)) {
+    match matches.and_then(|matches| Ok((T::from_arg_matches(&matches)?, leaf_name(&matches)))) {
         Ok(parsed) => Ok(parsed),
         Err(error) if error.use_stderr() => {
             Err(usage_error(error, status).with_code(ErrorCode::Usage))
@@ -379,6 +403,14 @@ fn parse<T: clap::FromArgMatches>(
             let _ = help.print();
             std::process::exit(0)
         }
+    }
+}
+
+fn leaf_name(matches: &clap::ArgMatches) -> String {
+    match matches.subcommand() {
+        Some((_, inner)) if inner.subcommand().is_some() => leaf_name(inner),
+        Some((name, _)) => name.to_owned(),
+        None => String::new(),
     }
 }
 

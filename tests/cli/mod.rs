@@ -18,6 +18,7 @@ mod hanging;
 mod held;
 mod help;
 mod join;
+mod json;
 mod lamp;
 mod leases;
 mod lists;

@@ -9,7 +9,7 @@ use super::keys::export::{self, import};
 use super::keys::trace::Traceable;
 use super::keys::{del, elect, get, lease, lock, ls, put, txn, watch};
 use super::tools::{mirror, queue, render};
-use crate::{CliError, CliResult, GlobalArgs, Session};
+use crate::{CliResult, GlobalArgs, Session};
 
 #[derive(Subcommand)]
 pub(crate) enum ClientCommand {
@@ -144,56 +144,14 @@ impl ClientCommand {
             _ => true,
         }
     }
-
-    /// Whether the command changes nothing in the cluster, even if its request times out.
-    fn only_reads(&self) -> bool {
-        use lease::LeaseCommand as Lease;
-        use service::ServiceCommand as Service;
-        use users::{RoleCommand as Role, UserCommand as User};
-
-        #[cfg(feature = "gpio")]
-        if let ClientCommand::Gpio(command) = self {
-            use super::edge::gpio::GpioCommand as Gpio;
-            return matches!(
-                command,
-                Gpio::Get { .. }
-                    | Gpio::List { .. }
-                    | Gpio::Why { .. }
-                    | Gpio::Automations { command: None, .. }
-            );
-        }
-
-        matches!(
-            self,
-            ClientCommand::Status
-                | ClientCommand::Get(_)
-                | ClientCommand::Ls(_)
-                | ClientCommand::Export(_)
-                | ClientCommand::Watch(_)
-                | ClientCommand::Render(_)
-                | ClientCommand::Endpoint(_)
-                | ClientCommand::Snapshot(_)
-                | ClientCommand::Lease(Lease::List | Lease::Timetolive { .. })
-                | ClientCommand::Queue(queue::QueueCommand::List { .. })
-                | ClientCommand::Alarm(admin::AlarmCommand::List)
-                | ClientCommand::Member(member::MemberCommand::List { .. })
-                | ClientCommand::Access(access::AccessCommand::List)
-                | ClientCommand::Auth(users::AuthCommand::Status)
-                | ClientCommand::User(User::List | User::Get { .. })
-                | ClientCommand::Role(Role::List | Role::Get { .. })
-                | ClientCommand::Service(Service::List { .. } | Service::Resolve { .. })
-        )
-    }
 }
 
 pub(crate) fn run(command: ClientCommand, globals: GlobalArgs, as_etcdctl: bool) -> CliResult {
     let session = Session::new(globals, command.needs_server(), as_etcdctl)?;
-    let only_reads = command.only_reads();
 
     async_io::block_on(async {
         // The future is as large as the largest command, so keep it off the stack.
         let done = session.run_diagnosed(Box::pin(dispatch(command, &session))).await;
-        let done = if only_reads { done.map_err(CliError::of_read) } else { done };
         done.map_err(|error| session.add_login_hint(error))?;
         session.refresh_login().await;
         Ok(())

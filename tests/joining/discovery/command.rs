@@ -49,13 +49,13 @@ fn a_url_that_others_can_use() {
             .unwrap_or_else(|| panic!("{url}: not {outside}"));
         let size = get(outside, &format!("{path}/_config/size")).text().to_owned();
         assert!(size.contains("\"value\":\"5\""), "{size}");
-        assert!(!errors.contains("warning"), "{errors}");
+        assert!(!errors.contains("Warning"), "{errors}");
     } else {
         skip::unsupported("this machine has only a loopback address");
     }
     assert!(errors.contains("on 5 boards.") && errors.contains("in 7 days"), "{errors}");
     let (_, again, _) = run(&[], &server.address().to_string());
-    assert_ne!(parts(&again), parts(&output), "each has its own token and secret");
+    assert_ne!(parts(&again), parts(&line), "each has its own token and secret");
 }
 
 #[test]

@@ -141,10 +141,14 @@ pub(crate) async fn defrag(args: DefragArgs, session: &Session) -> CliResult {
     }
 
     let mut results = Vec::new();
+    let mut failed = None;
     for target in targets::find(args.cluster, session).await? {
         let Outcome { label, result } = defragment(&target, session).await;
         if let Err(reason) = &result {
             target.print_error(format_args!("defragment etcd member[{label}]"), reason);
+            if let TargetError::Failed(error) | TargetError::Relayed(error) = reason {
+                failed = Some(error.clone());
+            }
         }
 
         let error = result.err().map(|reason| target.describe(&reason));
@@ -153,7 +157,16 @@ pub(crate) async fn defrag(args: DefragArgs, session: &Session) -> CliResult {
 
     let has_failed = results.iter().any(|item| item.error.is_some());
     session.etcdctl_text_printer().print(&DefragReport(results))?;
-    if has_failed { Err(CliError::silent(Status::Error)) } else { Ok(()) }
+    if has_failed { Err(partial_failure(failed)) } else { Ok(()) }
+}
+
+/// The error of a command that has already printed each endpoint's failure. `failed` is the last
+/// error of a request. Without it, a member's URL does not lead to the member.
+fn partial_failure(failed: Option<ClientError>) -> CliError {
+    match failed {
+        Some(error) => CliError::other(&error).caused_by(error).json_only(),
+        None => CliError::silent(Status::Error).with_code(ErrorCode::Unreachable),
+    }
 }
 
 async fn defragment(target: &Target, session: &Session) -> Outcome<()> {
@@ -360,7 +373,7 @@ async fn query_hash(target: &Target, revision: i64, session: &Session) -> Outcom
 
 async fn status(targets: &[Target], session: &Session) -> CliResult {
     let query = async |target: &Target| query_status(target, session).await;
-    let (results, _) = query_each(targets, "status", query).await;
+    let (results, failed) = query_each(targets, "status", query).await;
     session.print(&Response::Status(&results))?;
 
     let shows_wear =
@@ -374,7 +387,7 @@ async fn status(targets: &[Target], session: &Session) -> CliResult {
         }
     }
 
-    if results.len() == targets.len() { Ok(()) } else { Err(CliError::silent(Status::Error)) }
+    if results.len() == targets.len() { Ok(()) } else { Err(partial_failure(failed)) }
 }
 
 async fn hash(targets: &[Target], revision: i64, session: &Session) -> CliResult {
@@ -384,7 +397,7 @@ async fn hash(targets: &[Target], revision: i64, session: &Session) -> CliResult
 
     match failed {
         Some(error) => Err(error.into()),
-        None if results.len() < targets.len() => Err(CliError::silent(Status::Error)),
+        None if results.len() < targets.len() => Err(partial_failure(None)),
         None => Ok(()),
     }
 }

@@ -85,7 +85,8 @@ pub(crate) async fn run(args: InviteArgs, session: &Session) -> CliResult {
     match command {
         InviteCommand::Add(args) => add(args, session).await,
         InviteCommand::List => {
-            let list = session.client.invites().await?;
+            let list =
+                session.client.invites().await.map_err(|error| CliError::from(error).of_read())?;
             session.hint_if(
                 list.invites.is_empty(),
                 "There are no invitations. To create one, run `solder invite`",

@@ -91,7 +91,8 @@ pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs, printer: Printer) -> Cl
 
     let prompt = "Login URL (run `solder access new` on a board)";
     let given = prompt::secret_url(args.url, prompt, |text| AccessUrl::parse(text).is_ok())?;
-    let url = AccessUrl::parse(&given)?;
+    let url = AccessUrl::parse(&given)
+        .map_err(|error| CliError::other(error).with_code(ErrorCode::InvalidInput))?;
 
     let (list, ca) = async_io::block_on(fetch_cluster(&url, globals))?;
     let login = Login::new(&url, &given).with_members(&list);

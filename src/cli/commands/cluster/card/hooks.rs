@@ -12,7 +12,7 @@ use std::path::Path;
 
 use super::image::has_any;
 use super::read_if_exists;
-use crate::{CliError, CliResult};
+use crate::{CliError, CliResult, ErrorCode};
 
 const VENDOR_DATA: &str = include_str!("vendor-data");
 const FIRSTRUN: &str = include_str!("firstrun.sh");
@@ -33,7 +33,8 @@ pub(super) fn plan(card: &Path) -> CliResult<HookFiles> {
         let fix = "Omit --package, or flash the card again";
         return Err(CliError::other(format!(
             "the card has already booted with Solder installed. {fix}"
-        )));
+        ))
+        .with_code(ErrorCode::Rejected));
     }
 
     let uses_cloud_init = has_any(card, &["user-data"]);
@@ -75,9 +76,13 @@ fn firstrun_hook(card: &Path) -> CliResult<HookFiles> {
 
 fn read_text(card: &Path, name: &str) -> CliResult<Option<String>> {
     let text = read_if_exists(&card.join(name))?.map(String::from_utf8).transpose();
-    text.map_err(|_| CliError::other(format!("{name} on the card is not UTF-8. Save it as UTF-8")))
+    text.map_err(|_| {
+        CliError::other(format!("{name} on the card is not UTF-8. Save it as UTF-8"))
+            .with_code(ErrorCode::InvalidInput)
+    })
 }
 
 fn unsupported(problem: &str) -> CliError {
     CliError::other(format!("{problem}. Install Solder in the image yourself, and omit --package"))
+        .with_code(ErrorCode::Unsupported)
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use super::read_if_exists;
-use crate::{CliError, CliResult};
+use crate::{CliError, CliResult, ErrorCode};
 
 /// The first bytes of a `.deb` file.
 const DEB_MAGIC: &[u8] = b"!<arch>\ndebian-binary";
@@ -22,13 +22,15 @@ pub(super) fn check_boot_partition(card: &Path) -> CliResult {
     } else {
         return Ok(());
     };
-    Err(CliError::other(format!("{} {problem}", card.display())))
+    Err(CliError::other(format!("{} {problem}", card.display())).with_code(ErrorCode::InvalidInput))
 }
 
 /// Reads the package, and checks that the image can use it.
 pub(super) fn read_package(path: &Path, card: &Path) -> CliResult<Vec<u8>> {
     let package = fs::read(path).map_err(|error| CliError::file(path, &error))?;
-    let error = |problem: &str| CliError::other(format!("{} {problem}", path.display()));
+    let error = |problem: &str| {
+        CliError::other(format!("{} {problem}", path.display())).with_code(ErrorCode::InvalidInput)
+    };
 
     let is_usable = may_have_import_unit(path);
     if !package.starts_with(DEB_MAGIC) || !is_usable {

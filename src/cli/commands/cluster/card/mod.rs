@@ -211,5 +211,6 @@ fn write(card: &Path, name: &str, content: &[u8]) -> CliResult {
         let _ = fs::remove_file(&temporary);
         let advice = "Check that the card is writable and has free space";
         CliError::other(format!("cannot write {}: {error}. {advice}", path.display()))
+            .with_code(ErrorCode::of_io(&error))
     })
 }

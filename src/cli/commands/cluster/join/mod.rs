@@ -71,7 +71,8 @@ pub(crate) fn run(args: JoinArgs, printer: Printer) -> CliResult {
 
     let prompt = "Invite URL (run `solder invite` on a member)";
     let url = prompt::secret_url(url_arg, prompt, |text| JoinUrl::parse(text).is_ok())?;
-    let parsed = JoinUrl::parse(&url)?;
+    let parsed = JoinUrl::parse(&url)
+        .map_err(|error| CliError::other(error).with_code(ErrorCode::InvalidInput))?;
     if parsed.discovery == Discovery::AnnounceOnly {
         return Err(CliError::other(
             "`mdns` does not identify a cluster. Run `solder invite` on a member, and use the URL \

@@ -130,10 +130,13 @@ fn start_and_probe(unit: &Unit, prober: &Prober) -> CliResult<ClusterProbe> {
 fn confirm_boards_are_off() -> CliResult {
     match prompt::confirm("Are all other boards powered off, or permanently lost?") {
         Some(true) => Ok(()),
-        Some(false) => Err(CliError::other("nothing was changed")),
+        Some(false) => {
+            Err(CliError::other("nothing was changed").with_code(ErrorCode::Interrupted))
+        }
         None => Err(CliError::other(
             "nothing was changed. Power off the other boards, then confirm that with --yes",
-        )),
+        )
+        .with_code(ErrorCode::Usage)),
     }
 }
 
@@ -150,7 +153,8 @@ fn check_recoverable(probe: &ClusterProbe, is_unattended: bool) -> CliResult {
         return Err(CliError::other(format!(
             "{name} has been recovered already. Run `solder invite` there, then `sudo solder join \
              --fresh` here"
-        )));
+        ))
+        .with_code(ErrorCode::Rejected));
     }
 
     let voters = usize::from(*is_voter) + others.iter().filter(|board| board.is_voter).count();
@@ -161,7 +165,8 @@ fn check_recoverable(probe: &ClusterProbe, is_unattended: bool) -> CliResult {
         return Err(CliError::other(
             "the cluster still has a quorum of online voters. Run `solder status` to see what to \
              do. If it reports rolled-back storage, stop the other boards and try again",
-        ));
+        )
+        .with_code(ErrorCode::Rejected));
     }
 
     // `memory.last` is the position of a board's last Raft log entry.
@@ -170,7 +175,8 @@ fn check_recoverable(probe: &ClusterProbe, is_unattended: bool) -> CliResult {
         return Err(CliError::other(format!(
             "{} is running and has newer data. Run `sudo solder recover` there instead",
             board.name
-        )));
+        ))
+        .with_code(ErrorCode::Rejected));
     }
     Ok(())
 }

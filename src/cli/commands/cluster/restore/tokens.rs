@@ -4,7 +4,7 @@ use solder_base::input;
 use solder_client::client::Client;
 
 use crate::support::prompt;
-use crate::{CliError, CliResult};
+use crate::{CliError, CliResult, ErrorCode};
 
 /// Prompts before the service is stopped, if the running server can list the tokens and
 /// `--accesses` is not `given`. Returns the choice, if there is one yet. Fails on a name that
@@ -49,7 +49,8 @@ pub(super) fn parse_choice(choice: &str, tokens: &[String]) -> CliResult<Vec<Str
         Some(name) => Err(CliError::other(format!(
             "unknown access token {name}. The tokens are: {}",
             tokens.join(", ")
-        ))),
+        ))
+        .with_code(ErrorCode::NotFound)),
         None => Ok(names),
     }
 }

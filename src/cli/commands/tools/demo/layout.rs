@@ -13,7 +13,7 @@ use std::{env, io};
 use super::house;
 use crate::commands::server::serve::PARENT_PID_VAR;
 use crate::commands::tools::render::quote;
-use crate::{CliError, CliResult};
+use crate::{CliError, CliResult, ErrorCode};
 
 /// A file in the directory with the ports, so that a later demo with the same data uses the same
 /// ones.
@@ -80,14 +80,16 @@ impl DemoLayout {
 
         let dir = self.dir.display();
         let Some(ports) = parse_ports(&text) else {
-            return Err(CliError::other(format!("{} is corrupt. Remove {dir}", path.display())));
+            return Err(CliError::other(format!("{} is corrupt. Remove {dir}", path.display()))
+                .with_code(ErrorCode::Corrupt));
         };
 
         let size = ports.len();
         if size != members {
             return Err(CliError::other(format!(
                 "{dir} holds a demo of a different size. Pass --size {size}, or another --dir"
-            )));
+            ))
+            .with_code(ErrorCode::Usage));
         }
         Ok(ports)
     }
@@ -99,7 +101,8 @@ impl DemoLayout {
         let is_empty = fs::read_dir(&self.dir).map_err(file_error)?.next().is_none();
         if !is_empty {
             let dir = self.dir.display();
-            return Err(CliError::other(format!("{dir} is not empty. Choose another --dir")));
+            return Err(CliError::other(format!("{dir} is not empty. Choose another --dir"))
+                .with_code(ErrorCode::AlreadyExists));
         }
 
         let ports = free_ports(members)
