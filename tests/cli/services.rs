@@ -65,6 +65,9 @@ fn a_service_outlives_its_board() {
     assert!(status != 0 && errors.contains("no service web"), "{errors}");
     board.0.kill();
     assert!(board.condition("server-down").is_some());
+    let (_, down, _) = board.run(&["status", "-w", "json"]);
+    let down: Value = serde_json::from_str(&down).expect("JSON");
+    assert_eq!((&down["isHealthy"], &down["boards"]), (&json!(false), &json!([])), "{down}");
     assert!(board.refused(&["service", "add", "web"]).contains("`solder serve`"));
 }
 

@@ -27,6 +27,21 @@ fn ready() -> Board {
 }
 
 #[test]
+fn the_status_says_when_permissions_may_hide_problems() {
+    let board = ready();
+    board.ok(&["auth", "enable"]);
+
+    for (user, is_partial) in [("alice:a", true), ("root:r", false)] {
+        let json = board.ok(&["--user", user, "status", "-w", "json"]);
+        let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
+        assert_eq!(json["isPartial"], is_partial, "{user}: {json}");
+
+        let text = board.ok(&["--user", user, "status"]);
+        assert_eq!(text.contains("are not checked"), is_partial, "{user}: {text}");
+    }
+}
+
+#[test]
 fn a_user_sees_what_its_roles_permit() {
     let board = ready();
     let (status, output, errors) = board.run(&["auth", "enable"]);

@@ -16,5 +16,6 @@ mod pigpio;
 mod recipes;
 pub(crate) mod reload;
 mod safety;
+mod status;
 mod views;
 mod voltage;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Browser, Server, board, call, put, url};
+use super::{Browser, Server, board, call, hall, put, url};
 use crate::support::cluster::Cluster;
 use crate::support::wait::until;
 
@@ -27,6 +27,28 @@ fn the_headline_says_healthy_only_without_problems() {
     let overview = call(&server, "GET", "/page/overview", "");
     let overview: Value = serde_json::from_str(overview.text()).expect("JSON");
     assert_eq!(overview["isHealthy"], false, "{overview}");
+    assert_eq!(browser.errors, [""; 0]);
+}
+
+#[test]
+fn a_problem_names_its_board_and_predicts_no_failure() {
+    let Some(mut browser) = Browser::start() else { return };
+    let cluster = Cluster::of(3);
+    browser.open(&url(cluster.server(0), "boards"));
+    browser.until(&format!("{TITLE} === 'Healthy: 1 board may fail'"));
+
+    let report = json!({
+        "state": "off", "direction": "output", "line": "/bin/blinds", "wanted": "on",
+        "error": "no motor",
+    });
+    hall(cluster.server(0), &["blinds"]);
+    put(cluster.server(0), "devices/hall/blinds/info", &report.to_string());
+
+    browser.until(&format!("{TITLE} === 'Needs attention: 3 of 3 boards online'"));
+    browser.until(&format!("{STATUS}.startsWith('Blinds on hall failed')"));
+    assert_eq!(browser.value("document.body.innerText.includes('may fail')"), false);
+    let overview = browser.value("fetch('/page/overview').then(response => response.json())");
+    assert_eq!(overview["summary"], "Needs attention: 3 boards, one spare voter");
     assert_eq!(browser.errors, [""; 0]);
 }
 
@@ -146,6 +168,13 @@ fn a_client_with_limits_sees_only_the_tabs_that_it_may_use() {
         assert_eq!(browser.value(&log_in), 200, "{name}");
         browser.open(&format!("http://{}/?{name}", server.address()));
         assert_tabs(&mut browser, name, tabs);
+
+        // Only the viewer may read everything.
+        let is_partial = name != "viewer";
+        let has_note = "Boolean(document.querySelector('#status .partial')?.offsetParent)";
+        assert_eq!(browser.value(has_note), is_partial, "{name}");
+        let overview = browser.value("fetch('/page/overview').then(response => response.json())");
+        assert_eq!(overview["isPartial"], is_partial, "{name}: {overview}");
     }
     assert_eq!(browser.errors, [""; 0]);
 }

@@ -7,7 +7,7 @@ import { failoverTargets } from "./failover.js";
 import { capitalize, formatTimestamp, plural } from "./format.js";
 import { listFilter } from "./search.js";
 import { writeKey } from "./server.js";
-import { allBoards, allDevices, clusterConditions, hasQuorum, model, quorum, verdict } from "./state.js";
+import { allBoards, allDevices, boardNames, clusterConditions, hasQuorum, model, quorum, verdict } from "./state.js";
 
 const ROLE_DESCRIPTIONS = {
   leader: "Leader: holds all data and orders all writes",
@@ -37,6 +37,8 @@ function quorumBars() {
   return el("ol", { class: "quorum" }, group(0, needed, `Quorum: ${needed}`), voters > needed && group(needed, voters, `Spare: ${Math.max(spare, 0)}`));
 }
 
+const onlineBoardCount = () => boardNames("good").length + boardNames("warning").length;
+
 /** Returns the title and the text of the section's summary. */
 function toleranceSummary() {
   const all = allBoards();
@@ -46,7 +48,9 @@ function toleranceSummary() {
   if (!hasQuorum() && all.length > 1) return ["Writes are blocked", `${rule} Writes resume automatically when the quorum is back.`];
   const titled = (tolerance, text) => [[`${verdict()}: `, tolerance], text];
   if (all.length === 1) return titled("no other board has a copy of the data", "Add a second board to keep a copy. With three boards, the cluster keeps working if one fails.");
-  if (spare) return titled(`${plural(spare, online < voters ? "more board" : "board")} may fail`, `${rule} Every board holds all data.`);
+  if (spare && verdict() === "Healthy") return titled(`${plural(spare, "board")} may fail`, `${rule} Every board holds all data.`);
+  // After "Needs attention", "may fail" would read like a prediction.
+  if (spare) return titled(`${onlineBoardCount()} of ${all.length} boards online`, `${rule} The cluster has ${plural(spare, "spare voter")}.`);
   if (online < voters) return titled("writes stop if another voter fails", rule);
   if (all.length > 2) return titled("no failover yet", `${rule} A voter counts only while it is current.`);
   const names = all.filter(({ role }) => role !== "learner").map(({ name }) => name);
@@ -135,7 +139,7 @@ export const boardsSection = {
     const intro = () => sectionIntro(...toleranceSummary(), quorumBars(), canAddBoard() && addButton());
     syncChildren(
       this.intro,
-      this.cached("intro", [names, all.map(({ role }) => role), quorum(), hasQuorum(), verdict(), model.disconnectedAt, canAddBoard()], intro),
+      this.cached("intro", [names, all.map(({ role }) => role), quorum(), hasQuorum(), verdict(), onlineBoardCount(), model.disconnectedAt, canAddBoard()], intro),
       clusterConditions().map((condition, index) => this.cached(`condition ${index}`, condition, () => conditionView(condition))),
       model.taskFailures.map((failure, index) => this.cached(`task ${index}`, failure, () => taskFailureView(failure))),
       typeof demo === "string" && this.cached("demo", [demo, names, all.map(({ state }) => state)], demoPanel),

@@ -5,7 +5,7 @@ import { capitalize, formatTimestamp, withMinus } from "./format.js";
 import { hasSparkline, sparkline } from "./history.js";
 import { describeHold } from "./priorities.js";
 import { apiPost, session } from "./server.js";
-import { describeCause, isOutdated, model, stateLabel, usesPower } from "./state.js";
+import { describeCause, isOffline, isOutdated, model, stateLabel, usesPower } from "./state.js";
 
 /** A board reports a new level shortly after it confirms the command. The slider keeps its position for this long. */
 const REPORT_DELAY_MS = 1000;
@@ -40,7 +40,7 @@ function deviceStatus(device) {
   if (isQueued(device) && isOutdated(device)) return [isKnown && `${labelSince}. `, bidi`Switches to ${wanted.level} when ${board} is back online`];
   if (wanted && !isBusy(device)) return bidi`${label}. Waiting to switch to ${wanted.level}: ${wanted.why}`;
   if (isOutdated(device) && device.kind === "sensor") return `Last known${at ? ` ${at}` : ""}`;
-  if (isOutdated(device)) return isKnown ? `Last known: ${labelSince}` : bidi`Unknown: ${board} is offline`;
+  if (isOutdated(device)) return isKnown ? `Last known: ${labelSince}` : bidi`Unknown: ${board} ${isOffline(board) ? "is offline" : "has not reported"}`;
   if (reason) return isolate(capitalize(reason));
   if (device.throttled) return `${label}. Throttled: it changes too often`;
   const change = joinNodes([labelSince, describeCause(device.by, board)], ", ");
@@ -58,7 +58,7 @@ const isSimulated = ({ board, line }) => model.lines.get(board)?.used.includes(l
 
 /** Everything that a device's element depends on, for `elementCache`. */
 export function renderInputs(device) {
-  return [device, isOutdated(device), isBusy(device), commandErrors.get(device.id), isSimulated(device), canSwitch(device), hasSparkline(device), new Date().toDateString()];
+  return [device, isOutdated(device), isOffline(device.board), isBusy(device), commandErrors.get(device.id), isSimulated(device), canSwitch(device), hasSparkline(device), new Date().toDateString()];
 }
 
 /** Without a quorum, only this board's devices can be switched. */

@@ -51,10 +51,12 @@ function statusParts() {
   const count = allBoards().length;
   const [offline, warned] = [boardNames("away"), boardNames("warning")];
   const { spare } = quorum();
-  const failed = allDevices().filter(({ health }) => health === "failed").map(({ name }) => name);
+  const failed = allDevices().filter(({ health }) => health === "failed").map(({ name, board }) => bidi`${name} on ${board}`);
   const down = downServiceNames().length;
   const tasks = model.taskFailures.length;
-  const tolerance = spare > 0 ? `${spare} may fail` : "no failover";
+  // Next to a problem, "may fail" would read like a prediction.
+  const spareText = verdict() === "Healthy" ? `${spare} may fail` : plural(spare, "spare voter");
+  const tolerance = spare > 0 ? spareText : "no failover";
   const parts = [
     !hasQuorum() && ["error", "No quorum. Writes are blocked", "boards"],
     failed.length && ["error", bidi`${failed.length > 3 ? plural(failed.length, "device") : nameList(failed)} failed`, "home"],
@@ -98,6 +100,9 @@ function clusterNotice() {
   return errorNotice(`No quorum: ${online} of ${voters} voters online`, bidi`Writes are blocked until you start ${missing}. No data is lost, and you can still switch the devices on ${session.board}.`);
 }
 
+/** Whether this browser's permissions may hide problems. */
+const isPartialView = () => Boolean(session.limits.prefix) || session.allowed?.keys === false;
+
 let renderedStatus = "";
 
 function renderStatus() {
@@ -105,12 +110,13 @@ function renderStatus() {
   // A notice replaces the status line.
   const links = notice ? [] : statusParts().map(([state, text, name]) => el("a", { href: `#${name}`, "data-state": state }, icon(state), el("span", {}, text)));
   const identity = el("span", { class: "identity" }, el("span", {}, isolate(session.board), session.limits.access && bidi`, as ${session.limits.access}`));
-  const text = plainText(notice, links, identity);
+  const partial = !notice && isPartialView() && el("span", { class: "partial" }, "Limited access: other devices and services are not checked");
+  const text = plainText(notice, links, partial, identity);
   // Screen readers announce every update, so skip those that change nothing.
   if (renderedStatus === text) return;
   renderedStatus = text;
   setContent(noticeElement, notice);
-  setContent(statusElement, links, identity);
+  setContent(statusElement, links, partial, identity);
 }
 
 /** Renders all changes. If the focused element was rebuilt, its replacement gets the focus. */

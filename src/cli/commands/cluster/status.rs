@@ -33,7 +33,10 @@ impl Report for StatusReport {
 
 /// The result of `status` if no server accepts a connection.
 #[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 struct ServerDownReport {
+    is_healthy: bool,
+    boards: [Value; 0],
     conditions: [Condition; 1],
 }
 
@@ -44,9 +47,11 @@ impl Report for ServerDownReport {
 
 /// The parts of `/page/overview` that the text output shows.
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 struct StatusOverview {
     summary: String,
+    /// Whether the client's permissions may hide problems.
+    is_partial: bool,
     /// The problems that the server has found.
     conditions: Vec<Condition>,
     boards: Vec<BoardStatus>,
@@ -115,24 +120,29 @@ impl StatusOverview {
         });
     }
 
+    /// A board that has joined again shares its name with the offline member that it was before, so
+    /// an online board takes precedence.
+    fn is_board_offline(&self, name: &Value) -> bool {
+        let mut named = self.boards.iter().filter(|board| *name == *board.name).peekable();
+        named.peek().is_some() && named.all(|board| board.state == BoardState::Offline)
+    }
+
     fn write(&self, output: &mut Output) {
         output.single_line(&self.summary);
+        if self.is_partial {
+            output.line("Devices and services outside your permissions are not checked.");
+        }
         output.list(&Vec::from_iter(self.boards.iter().map(BoardStatus::row)), Format::Simple);
 
         // `device` holds the device's state, and is null if the device was removed.
         let devices: Vec<&Value> =
             self.devices.iter().flatten().filter(|item| !item["device"].is_null()).collect();
-        // The last reports of an offline board stay valid for another minute, so also check the
-        // board's state.
-        let is_offline = |item: &Value| {
-            self.boards
-                .iter()
-                .any(|board| board.state == BoardState::Offline && item["board"] == *board.name)
-        };
-        let offline = devices
-            .iter()
-            .filter(|item| is_offline(item) || item["device"]["health"] == "away")
-            .count();
+        // A device's health does not tell whether its board is offline. The last reports of an
+        // offline board stay valid for another minute, and without a quorum even the reports of
+        // online boards are stale.
+        let (offline, others): (Vec<&Value>, Vec<&Value>) =
+            devices.iter().partition(|item| self.is_board_offline(&item["board"]));
+        let unknown = others.iter().filter(|item| item["device"]["health"] == "away").count();
         let kept_off = self.count(conditions::OUTPUT_BLOCKED)
             + self.count(conditions::LIMIT_UNKNOWN)
             + self.count(conditions::LIMIT_BROKEN);
@@ -141,7 +151,8 @@ impl StatusOverview {
             (kept_off, "kept off"),
             (self.count(conditions::LIMIT_IGNORED), "with an ignored limit"),
             (self.count(conditions::DEVICE_THROTTLED), "throttled"),
-            (offline, "on offline boards"),
+            (offline.len(), "on offline boards"),
+            (unknown, "unknown"),
         ];
         print_totals(output, devices.len(), "device", &states);
 
@@ -222,7 +233,8 @@ async fn fetch_overview(session: &Session) -> CliResult<String> {
     }
     if let ClientError::Unreachable(tried) = &error {
         let condition = server_down(tried.iter().map(|(endpoint, _)| endpoint.as_str()));
-        session.printer().print(&ServerDownReport { conditions: [condition] })?;
+        let report = ServerDownReport { is_healthy: false, boards: [], conditions: [condition] };
+        session.printer().print(&report)?;
     }
     Err(error.into())
 }

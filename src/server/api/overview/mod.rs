@@ -28,7 +28,7 @@ use serde_json::{Value, json};
 use solder_base::signal::{Signal, within};
 use solder_base::types::{Bytes, Error, KeyRange, RangeRequest};
 use solder_core::store::RecordRef;
-use solder_edge::services::TASK_ERRORS_PREFIX;
+use solder_edge::services::{SERVICES_PREFIX, TASK_ERRORS_PREFIX};
 use solder_node::auth::Need;
 
 pub use self::alerts::send_alerts;
@@ -40,6 +40,7 @@ use super::codec::text::{self, send_json};
 use super::codec::{ApiError, ApiResult, Code, HandlerResult};
 use super::peers::BoardPoller;
 use super::{Api, devices};
+use crate::api::rest::singletons;
 use crate::http::Exchange;
 
 /// How long the overview waits for the other boards.
@@ -127,9 +128,23 @@ async fn collect(api: &Api, caller: &Caller, polls_peers: bool) -> HandlerResult
     } else {
         Value::Null
     };
+    overview["isPartial"] = (!may_read_all_parts(api, caller).await).into();
 
     summarize(&mut overview);
     Ok(overview)
+}
+
+/// Returns whether the client may read everything that the verdict depends on. The answer depends
+/// only on its permissions, so it reveals nothing about the keys that it may not read.
+async fn may_read_all_parts(api: &Api, caller: &Caller) -> bool {
+    let may_read = async |prefix: &str| {
+        api.require(caller, Need::Read(KeyRange::prefix(prefix.as_bytes()))).await.is_ok()
+    };
+
+    may_read("devices/").await
+        && may_read(SERVICES_PREFIX).await
+        && singletons::authorize(api, caller).await.is_ok()
+        && may_read_task_failures(api, caller).await
 }
 
 /// Returns whether the client may read task failures. Their messages may quote the value of any

@@ -52,10 +52,10 @@ pub fn summarize(overview: &mut Value) {
     let mut found = collect_conditions(overview);
 
     let is_blocked = found.iter().any(Condition::blocks_writes);
-    let (headline, is_healthy) = match fault_tolerance(boards, is_blocked) {
+    let verdict = Verdict::of(boards, &found);
+    let (headline, is_healthy) = match fault_tolerance(boards, is_blocked, verdict) {
         Tolerance::Blocked(reason) => (reason, false),
         Tolerance::Writable(tolerance) => {
-            let verdict = Verdict::of(boards, &found);
             (format!("{verdict}: {tolerance}"), verdict == Verdict::Healthy)
         }
     };
@@ -151,7 +151,7 @@ pub(super) fn conditions_of(part: &Value) -> Vec<Condition> {
 /// Describes how many more boards may fail before writes stop. Only current voters
 /// count: those that are online and not stale. A stale board misses changes although it is online,
 /// for example because its disk is full. `is_blocked`: some condition says that writes are blocked.
-fn fault_tolerance(boards: &[Value], is_blocked: bool) -> Tolerance {
+fn fault_tolerance(boards: &[Value], is_blocked: bool, verdict: Verdict) -> Tolerance {
     let total = boards.len();
     if total == 1 {
         let text = "1 board, no other board has a copy of its data. Add one with `solder invite`";
@@ -185,10 +185,14 @@ fn fault_tolerance(boards: &[Value], is_blocked: bool) -> Tolerance {
         return Tolerance::Blocked(format!("{total} boards: writes are blocked"));
     }
 
+    // After "Needs attention", "may fail" would read like a prediction.
+    let is_healthy = verdict == Verdict::Healthy;
     Tolerance::Writable(match current.len() - quorum {
         0 => no_failover_headline(total, &current),
-        1 => format!("{total} boards, one may fail"),
-        spare => format!("{total} boards, {spare} may fail"),
+        1 if is_healthy => format!("{total} boards, one may fail"),
+        spare if is_healthy => format!("{total} boards, {spare} may fail"),
+        1 => format!("{total} boards, one spare voter"),
+        spare => format!("{total} boards, {spare} spare voters"),
     })
 }
 
@@ -300,7 +304,7 @@ mod tests {
             ("voo", "No quorum: 1 of 3 boards online. Writes are blocked"),
             ("vool", "No quorum: 1 of 3 voters online. Writes are blocked"),
             ("vvvvv", "Healthy: 5 boards, 2 may fail"),
-            ("vvvvs", "Needs attention: 5 boards, one may fail"),
+            ("vvvvs", "Needs attention: 5 boards, one spare voter"),
         ] {
             assert_eq!(summary(boards)["summary"], expected);
         }
@@ -315,7 +319,7 @@ mod tests {
         summarize(&mut overview);
 
         assert_eq!(overview["isHealthy"], false);
-        assert_eq!(overview["summary"], "Needs attention: 3 boards, one may fail");
+        assert_eq!(overview["summary"], "Needs attention: 3 boards, one spare voter");
     }
 
     #[test]
@@ -365,8 +369,8 @@ mod tests {
             [
                 "no-leader cluster",
                 "device-failed a/lamp",
-                "other a",
                 "board-offline b",
+                "other a",
                 "sending-store a"
             ]
         );
