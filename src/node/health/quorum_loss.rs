@@ -154,7 +154,7 @@ impl Health {
                 continue;
             };
 
-            if let Some(unreachable_for) = link.disconnected_for {
+            if let Some(unreachable_for) = link.unreachable_for() {
                 let details = engine.describe_unreachable(link);
                 missing.push(MissingVoter { name, unreachable_for, details });
             } else {
@@ -317,6 +317,18 @@ mod tests {
 
         let second = [3602, 3622].map(|seconds| outage.is_warning_due(true, at(seconds)));
         assert_eq!(second, [false, true]);
+    }
+
+    #[test]
+    fn an_outage_begins_when_the_connection_is_needed() {
+        let link = PeerReachability {
+            id: NodeId(2),
+            disconnected_for: Some(Duration::from_secs(97)),
+            tried_for: Some(Duration::from_secs(7)),
+            attempts: Vec::new(),
+        };
+
+        assert_eq!(describe_unreachable(&link), "for 7 s");
     }
 
     #[test]

@@ -75,8 +75,8 @@ pub(crate) fn describe_unreachable(link: &PeerReachability) -> String {
         }
     }
 
-    let disconnected_for = link.disconnected_for.unwrap_or_default();
-    parts.push(format!("for {}", span(disconnected_for)));
+    let unreachable_for = link.unreachable_for().unwrap_or_default();
+    parts.push(format!("for {}", span(unreachable_for)));
     parts.join(", ")
 }
 

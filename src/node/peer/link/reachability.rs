@@ -28,6 +28,14 @@ pub struct PeerReachability {
     pub attempts: Vec<(Url, Option<String>)>,
 }
 
+impl PeerReachability {
+    /// How long the peer is known to have been unreachable. That can be less than
+    /// `disconnected_for`, because a peer may be online while this board needs no connection to it.
+    pub(crate) fn unreachable_for(&self) -> Option<Duration> {
+        self.tried_for.or(self.disconnected_for)
+    }
+}
+
 /// A failed attempt to connect to one address.
 pub(super) struct FailedAttempt {
     url: Url,
