@@ -437,6 +437,7 @@ fn flags_that_the_pages_name_exist() {
             "--etcd-",
             "k3s",
             "maintenance/run.sh ",
+            "prometheus.sh ",
             "--leader-elect-",
             "--providers.",
         ]

@@ -61,7 +61,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
                 "LARGE_VALUE_BYTES",
             ],
             &["codec"],
-            &["auth"],
+            &["auth", "board_calls"],
             &["calls"],
             &["rest", "discovery"],
             &["devices"],

@@ -39,3 +39,15 @@ message! {
         metrics: String = 6,
     }
 }
+
+impl RelayResponse {
+    /// The names of the metrics in `metrics`.
+    pub const METRICS: &[&str] = &[
+        "etcd_disk_wal_fsync_duration_seconds",
+        "etcd_network_peer_round_trip_time_seconds",
+        "etcd_server_is_leader",
+        "process_resident_memory_bytes",
+        "solder_board_info",
+        "solder_build_info",
+    ];
+}

@@ -1,12 +1,9 @@
-//! The requests that one board's API server sends to another over the peer connections, and their
-//! handlers. Unlike requests to a client URL, they need no access token and no public listener.
-//!
-//! The sender has checked its client's permissions, so the handlers check none.
+//! The requests that one board's API server sends to another over the peer connections. Unlike
+//! requests to a client URL, they need no access token and no public listener.
 //!
 //! A request is a `BoardCall` in JSON, and its response is a `Result<Value, RemoteError>`. Boards of
 //! different versions exchange them, so names and fields must not change.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -15,8 +12,7 @@ use solder_base::types::NodeId;
 use solder_core::replica::BoardCallError;
 use solder_node::member::Member;
 
-use super::codec::{ApiError, ApiResult, Code};
-use super::{Api, calls, devices, overview};
+use super::codec::{ApiError, Code};
 
 /// The codes that an error keeps on its way between boards. Any other code becomes `Unknown`.
 const RELAYED_CODES: [Code; 7] = [
@@ -46,6 +42,12 @@ pub(super) enum BoardCall {
 pub(super) struct RemoteError {
     code: i32,
     message: String,
+}
+
+impl From<ApiError> for RemoteError {
+    fn from(error: ApiError) -> RemoteError {
+        RemoteError { code: error.code as i32, message: error.text().into_owned() }
+    }
 }
 
 /// Why a request to another board has failed.
@@ -98,35 +100,6 @@ pub(super) async fn send(
 
     let result: Result<Value, RemoteError> = serde_json::from_str(&response)?;
     Ok(result?)
-}
-
-/// Serves the other boards' requests for as long as `api` exists.
-pub fn serve_board_calls(api: &Rc<Api>) {
-    let weak_api = Rc::downgrade(api);
-    api.member.board_calls().set_handler(move |body| {
-        let api = weak_api.upgrade()?;
-        Some(Box::pin(async move { respond(&api, &body).await }))
-    });
-}
-
-async fn respond(api: &Api, body: &str) -> String {
-    let result = handle(api, body).await.map_err(|error| {
-        let error = api.explain(error);
-        RemoteError { code: error.code as i32, message: error.text().into_owned() }
-    });
-    serde_json::to_string(&result).expect("a JSON value can be encoded")
-}
-
-async fn handle(api: &Api, body: &str) -> ApiResult<Value> {
-    match serde_json::from_str(body) {
-        Ok(BoardCall::OwnStatus) => Ok(overview::boards::own_status(api)),
-        Ok(BoardCall::DeviceHistory { name, hours }) => {
-            devices::own_history(api, &name, hours).await
-        }
-        Ok(BoardCall::Maintenance(request)) => calls::serve_relayed(api, &request).await,
-        // A newer version has sent the request.
-        Err(_) => Err(unsupported()),
-    }
 }
 
 /// The error for a request that this version does not know.

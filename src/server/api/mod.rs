@@ -17,6 +17,7 @@
 //!
 //!   codec: request decoding and response encoding, shared by all of the above
 //!   board_calls: requests to the other boards over the peer connections
+//!   board_call_handlers: serves those requests
 //!   peers: polls the other boards, and sends requests to their client URLs
 //!   key_rules: the permissions and rewriting for keys with a special meaning
 //! ```
@@ -36,6 +37,7 @@
 #![cfg_attr(not(all(feature = "gpio", feature = "grpc", feature = "page")), allow(unused))]
 
 mod auth;
+mod board_call_handlers;
 mod board_calls;
 mod calls;
 mod codec;
@@ -79,7 +81,7 @@ use solder_edge::services::{Catalog, ServicesHandle};
 use solder_node::member::{self, Applied, Member};
 
 use self::auth::{Caller, PasswordChecker, send_unauthorized};
-pub use self::board_calls::serve_board_calls;
+pub use self::board_call_handlers::serve_board_calls;
 pub use self::calls::watches_max;
 use self::calls::{CallCounters, HashCache, WaiterLimit, WatchLimit};
 pub use self::calls::{CallInfo, calls};

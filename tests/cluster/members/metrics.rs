@@ -71,6 +71,7 @@ fn every_voter_reports_a_dead_learner_until_it_is_removed() {
     }
     let mut cluster = Cluster::of(3);
     let (learner, id) = cluster.join_learner();
+    until("the learner has published its name", || cluster.member_ids(0).contains_key("m3"));
     wait_for_value(&cluster, 0, r#"solder_cluster_boards{state="offline"}"#, 0.0);
     assert_eq!(Page::scrape(&cluster, learner).lines("solder_cluster_"), [""; 0]);
 

@@ -368,7 +368,9 @@ mod tests {
         };
 
         let unknown = error_of(404, r#"{"errorCode":100,"message":"Key not found"}"#);
-        assert!(unknown.contains(&format!("does not know the token {TOKEN}")), "{unknown}");
+        let shown_digits = &TOKEN[..8];
+        assert!(unknown.contains(&format!("does not know the token {shown_digits}")), "{unknown}");
+        assert!(!unknown.contains(TOKEN), "{unknown}");
 
         let other = error_of(404, "404 page not found");
         assert!(other.contains("is not a discovery service"), "{other}");

@@ -4,7 +4,7 @@
 //!   (`fallback_reply`).
 //! - 0.2 and older lack `PeerRequest::HasRetention`. This board replies on the peer's behalf that
 //!   it has none.
-//! - Early 0.3.0 and older lack `PeerRequest::BoardCall`. This board replies on the peer's behalf
+//! - 0.2 and older lack `PeerRequest::BoardCall`. This board replies on the peer's behalf
 //!   that the request is not supported.
 //! - 0.2 and older omit the last fields of the *greeting*, the first message on a connection. This
 //!   board reads them as 0 (`Greeting::decode`).

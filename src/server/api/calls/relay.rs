@@ -15,7 +15,6 @@ use super::{
 };
 use crate::api::board_calls::{self, BoardCall, CallFailure};
 use crate::api::codec::text::bad_request;
-use crate::api::monitoring::metrics;
 
 /// etcdctl's default timeout for a command.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -95,8 +94,13 @@ async fn health_of_older_member(
 }
 
 /// Runs a `RelayRequest` that another member has authorized and sent to this member.
-pub(crate) async fn serve_relayed(api: &Api, request: &str) -> ApiResult<Value> {
-    let response = match run(api, rpc::decode(request.as_bytes())?).await {
+/// `read_metrics` returns the response to `RelayAction::Metrics`.
+pub(crate) async fn serve_relayed(
+    api: &Api,
+    request: &str,
+    read_metrics: fn(&Api) -> String,
+) -> ApiResult<Value> {
+    let response = match run(api, rpc::decode(request.as_bytes())?, read_metrics).await {
         Ok(response) => response,
         Err(HandlerError::Api(error)) => return Err(error),
         Err(HandlerError::Closed) => return Err(ApiError::stopped()),
@@ -104,7 +108,11 @@ pub(crate) async fn serve_relayed(api: &Api, request: &str) -> ApiResult<Value> 
     serde_json::from_slice(&rpc::encode(&response)).map_err(ApiError::unknown)
 }
 
-async fn run(api: &Api, request: RelayRequest) -> HandlerResult<RelayResponse> {
+async fn run(
+    api: &Api,
+    request: RelayRequest,
+    read_metrics: fn(&Api) -> String,
+) -> HandlerResult<RelayResponse> {
     let caller = &Caller::Trusted;
     let mut response = RelayResponse::default();
 
@@ -132,7 +140,7 @@ async fn run(api: &Api, request: RelayRequest) -> HandlerResult<RelayResponse> {
         RelayAction::MoveLeader => {
             rpc::MoveLeaderRequest { target_id: request.target_id }.serve(api, caller).await?;
         }
-        RelayAction::Metrics => response.metrics = metrics::performance_samples(api),
+        RelayAction::Metrics => response.metrics = read_metrics(api),
         RelayAction::None | RelayAction::Unknown(_) => {
             return Err(board_calls::unsupported().into());
         }

@@ -12,6 +12,7 @@ use std::{env, fs};
 use futures_lite::future::zip;
 use solder_base::signal::within;
 use solder_base::types::{KeyRange, NodeId};
+use solder_client::rpc::RelayResponse;
 use solder_node::member::{MemberMetrics, PeerMetrics, Status};
 
 use crate::api::auth::Caller;
@@ -88,15 +89,6 @@ fn is_exported_in_full(labels: MethodLabels, stats: &MethodStats) -> bool {
 /// Returns the samples that `solder check perf` reads, for a request over the peer connections. It
 /// omits buckets and zeros, so that the responses of many boards do not delay heartbeats.
 pub(crate) fn performance_samples(api: &Api) -> String {
-    const PREFIXES: [&str; 6] = [
-        "etcd_disk_wal_fsync_duration_seconds",
-        "etcd_network_peer_round_trip_time_seconds",
-        "etcd_server_is_leader",
-        "process_resident_memory_bytes",
-        "solder_board_info",
-        "solder_build_info",
-    ];
-
     let mut page = MetricsWriter(String::new());
     page.member(&api.member.health().metrics());
     page.peers(api.member.id(), &api.member.health().peer_metrics());
@@ -104,7 +96,7 @@ pub(crate) fn performance_samples(api: &Api) -> String {
     page.build_info();
 
     let is_needed = |line: &&str| {
-        let is_listed = PREFIXES.iter().any(|prefix| line.starts_with(prefix));
+        let is_listed = RelayResponse::METRICS.iter().any(|prefix| line.starts_with(prefix));
         is_listed && !line.contains("_bucket{") && !line.ends_with(" 0\n")
     };
     page.0.split_inclusive('\n').filter(is_needed).collect()

@@ -1,0 +1,40 @@
+//! Serves the requests that other boards send over the peer connections (see `board_calls`).
+//!
+//! The sender has checked its client's permissions, so the handlers check none.
+
+use std::rc::Rc;
+
+use serde_json::Value;
+
+use super::board_calls::{BoardCall, RemoteError, unsupported};
+use super::codec::ApiResult;
+use super::monitoring::metrics;
+use super::{Api, calls, devices, overview};
+
+/// Serves the other boards' requests for as long as `api` exists.
+pub fn serve_board_calls(api: &Rc<Api>) {
+    let weak_api = Rc::downgrade(api);
+    api.member.board_calls().set_handler(move |body| {
+        let api = weak_api.upgrade()?;
+        Some(Box::pin(async move { respond(&api, &body).await }))
+    });
+}
+
+async fn respond(api: &Api, body: &str) -> String {
+    let result = handle(api, body).await.map_err(|error| RemoteError::from(api.explain(error)));
+    serde_json::to_string(&result).expect("a JSON value can be encoded")
+}
+
+async fn handle(api: &Api, body: &str) -> ApiResult<Value> {
+    match serde_json::from_str(body) {
+        Ok(BoardCall::OwnStatus) => Ok(overview::boards::own_status(api)),
+        Ok(BoardCall::DeviceHistory { name, hours }) => {
+            devices::own_history(api, &name, hours).await
+        }
+        Ok(BoardCall::Maintenance(request)) => {
+            calls::serve_relayed(api, &request, metrics::performance_samples).await
+        }
+        // A newer version has sent the request.
+        Err(_) => Err(unsupported()),
+    }
+}
