@@ -139,7 +139,14 @@ impl Health {
 
     fn voter_connectivity(&self) -> VoterConnectivity {
         let engine = &self.engine;
-        let links = engine.peer_links();
+        let mut links = engine.peer_links();
+
+        // A learner needs no connection to most voters until it loses its leader.
+        if let Some(since) = self.outage.borrow().since {
+            for link in links.iter_mut().filter(|link| link.tried_for.is_none()) {
+                link.tried_for = link.disconnected_for.map(|time| time.min(since.elapsed()));
+            }
+        }
 
         let mut reachable = Vec::new();
         let mut missing = Vec::new();
