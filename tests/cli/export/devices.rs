@@ -194,3 +194,40 @@ fn a_limit_guards_rules_that_need_several_transactions() {
     assert_eq!(removed.counts(), [0, 0, 201]);
     assert_eq!(removed.report["changes"][200]["key"], LIMIT);
 }
+
+#[test]
+fn rejects_a_label_with_broken_json() {
+    const LABEL: &str = "devices/house/lamp/label";
+    const STORED: &str = r#"{"name":"Lamp","room":"Hall"}"#;
+    let (board, _dir) = house();
+    let import = |label: &str| Import::run(&board, file("devices/", &[(LABEL, label)]), &[]);
+    import(STORED).counts();
+
+    let unclosed = STORED.trim_end_matches('}');
+    for broken in [unclosed, r#" {"name":7}"#, r#"{"name":"Lamp"},"#] {
+        import(broken).failed("invalid-input");
+    }
+    assert_eq!(value(&board, LABEL).as_deref(), Some(STORED));
+    assert_eq!(import("Lamp {old}").counts(), [0, 1, 0]);
+
+    // A broken label that is already stored does not block an import.
+    board.ok(&["put", LABEL, unclosed]);
+    assert_eq!(import(unclosed).counts(), [0, 0, 0]);
+}
+
+#[test]
+fn a_label_for_a_missing_device_needs_the_flag() {
+    let (board, _dir) = house();
+    board.ok(&["put", "devices/house/lamp/label", "Lamp"]);
+    let import = |label: &str, flags: &[&str]| {
+        Import::run(&board, file("devices/", &[("devices/house/lmap/label", label)]), flags)
+    };
+
+    assert!(import("Lamp", &["--prune"]).failed("invalid-input").contains(ALLOW_MISSING));
+    assert_eq!(import("Lamp", &["--prune", ALLOW_MISSING]).counts(), [1, 0, 1]);
+
+    assert_eq!(import("Lamp", &[]).counts(), [0, 0, 0]);
+    import("Changed", &[]).failed("invalid-input");
+    let pruned = Import::run(&board, file::<&str>("devices/", &[]), &["--prune"]);
+    assert_eq!(pruned.counts(), [0, 0, 1]);
+}

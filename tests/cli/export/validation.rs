@@ -118,3 +118,21 @@ fn a_missing_permission_for_the_last_key_stops_the_first() {
     board.ok(&["auth", "disable", "--user", "root:secret"]);
     assert!(stored(&board, "site/").is_empty());
 }
+
+#[test]
+fn suggests_the_nearest_part_for_a_misspelled_device_key() {
+    let board = Board::new();
+    for (path, expected) in [
+        ("hall/lamp/limt", "unknown. Did you mean `limit`"),
+        ("hall/lamp/shedule", "`schedule`"),
+        ("hall/lamp/Lable", "`label`"),
+        ("hall/lamp/wire/button", "`wire/BOARD/INPUT`"),
+        ("hall/lamp/colour", "label, limit, schedule"),
+        ("hall/lamp/info", "live state"),
+        ("hall", "live state"),
+    ] {
+        let import = Import::run(&board, file("", &[(format!("devices/{path}"), "on")]), &[]);
+        let message = import.failed("invalid-input");
+        assert!(message.contains(expected), "{message}");
+    }
+}

@@ -7,7 +7,7 @@
 
 use solder_base::types::PRIVATE_PREFIX;
 use solder_control::device::{
-    Automation, AutomationError, Combine, DEVICES, DeviceName, KeyPart, Limit,
+    Automation, AutomationError, Combine, DEVICES, DeviceName, KeyPart, Label, Limit,
 };
 use solder_edge::programs::alert::ALERTS;
 use solder_edge::services::TASK_ERRORS_PREFIX;
@@ -34,6 +34,18 @@ pub(super) enum Omitted {
     /// Secrets, and data that is valid only in the cluster that wrote it.
     #[display("internal to the cluster")]
     Internal,
+    /// A key under `devices/` that is misspelled, or that only a later version knows.
+    #[display("unknown")]
+    Unknown,
+}
+
+/// Why a board would ignore or misread a value.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SyntaxError {
+    #[error(transparent)]
+    Automation(#[from] AutomationError),
+    #[error("the label starts like JSON, but is not a valid label: {0}")]
+    Label(#[from] serde_json::Error),
 }
 
 const OMITTED_PREFIXES: [(&[u8], Omitted); 8] = [
@@ -80,9 +92,10 @@ impl KeyKind {
     }
 
     fn of_device_key(key: &[u8]) -> KeyKind {
-        // This is a board's list of devices, or a key that only a later version knows.
         let Some((device, part)) = DeviceName::from_key(key) else {
-            return KeyKind::Omitted(Omitted::LiveState);
+            let is_board_list = !key[DEVICES.len()..].contains(&b'/');
+            let reason = if is_board_list { Omitted::LiveState } else { Omitted::Unknown };
+            return KeyKind::Omitted(reason);
         };
 
         match part {
@@ -97,16 +110,28 @@ impl KeyKind {
             }
         }
     }
+}
 
-    /// Checks that a board can parse `value` in a key of this kind.
-    pub(super) fn check_syntax(&self, value: &[u8]) -> Result<(), AutomationError> {
-        let KeyKind::Control(_, part) = self else { return Ok(()) };
+/// Checks that a board can parse `value` in `key`.
+pub(super) fn check_syntax(key: &[u8], value: &[u8]) -> Result<(), SyntaxError> {
+    let Some((_, part)) = DeviceName::from_key(key) else { return Ok(()) };
 
-        let text = String::from_utf8_lossy(value);
-        match part {
-            KeyPart::Limit => Limit::parse(&text).map(drop),
-            KeyPart::Combine => Combine::parse(&text).map(drop),
-            _ => Automation::parse(part, &text).map(drop),
-        }
+    let text = String::from_utf8_lossy(value);
+    match part {
+        KeyPart::Label => check_label(&text)?,
+        KeyPart::Limit => Limit::parse(&text).map(drop)?,
+        KeyPart::Combine => Combine::parse(&text).map(drop)?,
+        KeyPart::Wire(_) | KeyPart::Schedule => Automation::parse(&part, &text).map(drop)?,
+        _ => {}
     }
+    Ok(())
+}
+
+/// A label may be a name in plain text, so a board would show broken JSON as the device's name.
+fn check_label(text: &str) -> Result<(), serde_json::Error> {
+    let text = text.trim_start_matches('\u{feff}').trim();
+    if text.starts_with('{') {
+        serde_json::from_str::<Label>(text)?;
+    }
+    Ok(())
 }

@@ -20,8 +20,9 @@ use clap::Args;
 use solder_base::types::{Bytes, is_private};
 
 use self::file::ExportFile;
-use self::kinds::{KeyKind, Omitted};
+use self::kinds::Omitted;
 use self::source::StoredKeys;
+use crate::commands::cluster::snapshot::reject_stdin;
 use crate::{CliError, CliResult, Session, go, os_bytes};
 
 #[derive(Args)]
@@ -44,14 +45,17 @@ pub(crate) async fn run(args: ExportArgs, session: &Session) -> CliResult {
     }
 
     let stored = match &args.backup {
-        Some(path) => source::read_backup(path, &prefix)?,
+        Some(path) => {
+            reject_stdin(path)?;
+            source::read_backup(path, &prefix)?
+        }
         None => source::read_cluster(&source::bulk_client(session), &prefix).await?,
     };
     let total = stored.len();
     let keys = configuration(stored);
 
     for (key, value) in &keys {
-        if let Err(error) = KeyKind::of(key).check_syntax(value) {
+        if let Err(error) = kinds::check_syntax(key, value) {
             errln!("Warning: {} is invalid, so an import cannot write it: {error}", go::quote(key));
         }
     }

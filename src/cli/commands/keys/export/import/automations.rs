@@ -1,5 +1,5 @@
 //! Checks changed rules, limits and `combine` modes against the cluster's devices and boards, as
-//! the `gpio` commands do.
+//! the `gpio` commands do. A changed label also needs its device.
 //!
 //! Each change is checked as if it were the last one of the import. So two new wires that form a
 //! cycle are rejected, and a wire may replace its reverse.
@@ -11,7 +11,7 @@ use solder_control::device::{
     KeyPart, KeyRow, Limit, Overview, Rule, WiringError,
 };
 
-use super::plan::Plan;
+use super::plan::{Change, Plan};
 use crate::commands::keys::export::kinds::KeyKind;
 use crate::commands::keys::export::source;
 use crate::{CliResult, store};
@@ -45,12 +45,38 @@ impl From<WiringError> for CheckError {
     }
 }
 
-/// Adds the problems of the changed automations to `plan`.
+/// Adds the problems of the changed automations and labels to `plan`.
 pub(super) async fn check(plan: &mut Plan, allows_missing: bool, client: &Client) -> CliResult {
-    if plan.changes.iter().any(|change| matches!(change.kind, KeyKind::Control(..))) {
-        check_changes(plan, allows_missing, read_overview(client).await?);
+    let needs_devices = |change: &Change| {
+        matches!(change.kind, KeyKind::Control(..)) || labeled_device(change).is_some()
+    };
+    if plan.changes.iter().any(needs_devices) {
+        let overview = read_overview(client).await?;
+        check_labels(plan, allows_missing, &overview);
+        check_changes(plan, allows_missing, overview);
     }
     Ok(())
+}
+
+/// Returns the device whose label the change creates or updates.
+fn labeled_device(change: &Change) -> Option<DeviceName> {
+    let (device, part) = DeviceName::from_key(&change.key)?;
+    (part == KeyPart::Label && change.new.is_some()).then_some(device)
+}
+
+fn check_labels(plan: &mut Plan, allows_missing: bool, overview: &Overview) {
+    for change in &plan.changes {
+        let Some(device) = labeled_device(change) else { continue };
+        if state(overview, &device).is_some() {
+            continue;
+        }
+
+        if allows_missing {
+            plan.warnings.push(change.problem(format_args!("{device} is not a device yet")));
+        } else {
+            plan.errors.push(change.problem(CheckError::MissingDevice(device)));
+        }
+    }
 }
 
 async fn read_overview(client: &Client) -> CliResult<Overview> {

@@ -1,7 +1,7 @@
 //! `solder import`: makes the cluster's keys match an export file.
 //!
 //! 1. `plan` validates the entries, and compares them with the stored keys.
-//! 2. `automations` checks the changed rules and limits against the cluster's devices.
+//! 2. `automations` checks the changed rules, limits and labels against the cluster's devices.
 //! 3. `order` sorts the changes, and marks where they may be divided into transactions.
 //! 4. `transactions` has the server check every transaction, and then commits them.
 //!
@@ -12,6 +12,7 @@ mod limits;
 mod order;
 mod plan;
 mod report;
+mod spelling;
 mod transactions;
 
 use std::io::{self, Read as _};

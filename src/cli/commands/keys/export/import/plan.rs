@@ -6,12 +6,12 @@ use std::fmt;
 use solder_base::input::{SizeStyle, format_size};
 use solder_base::types::Bytes;
 use solder_base::types::limits::{KEY_BYTES_MAX, LARGE_COMMAND_BYTES_MAX};
-use solder_control::device::{AutomationError, KeyPart};
+use solder_control::device::KeyPart;
 
-use super::limits;
 use super::order::Boundary;
+use super::{limits, spelling};
 use crate::commands::keys::export::file::{Entry, ParsedFile};
-use crate::commands::keys::export::kinds::{KeyKind, Omitted};
+use crate::commands::keys::export::kinds::{self, KeyKind, Omitted, SyntaxError};
 use crate::commands::keys::export::source::{StoredKey, StoredKeys};
 use crate::go;
 
@@ -60,12 +60,14 @@ enum EntryError {
     OutsidePrefix(Bytes),
     #[error("the key is {0}, not configuration. Remove it from the file")]
     Omitted(Omitted),
+    #[error("the key is unknown. {}", spelling::advice(.0))]
+    Unknown(Bytes),
     #[error("the key has a lease in the cluster. Delete it there, or remove it from the file")]
     Leased,
     #[error("the value is too large ({})", format_size(*.0 as u64, SizeStyle::Etcdctl))]
     ValueTooLarge(usize),
     #[error(transparent)]
-    Syntax(#[from] AutomationError),
+    Syntax(#[from] SyntaxError),
 }
 
 impl Plan {
@@ -120,7 +122,7 @@ impl Plan {
     }
 }
 
-fn check_key(key: &[u8], prefix: &Bytes) -> Result<(), EntryError> {
+fn check_key(key: &Bytes, prefix: &Bytes) -> Result<(), EntryError> {
     if key.is_empty() || key.len() > KEY_BYTES_MAX {
         return Err(EntryError::KeyLength);
     }
@@ -129,6 +131,7 @@ fn check_key(key: &[u8], prefix: &Bytes) -> Result<(), EntryError> {
     }
 
     match KeyKind::of(key) {
+        KeyKind::Omitted(Omitted::Unknown) => Err(EntryError::Unknown(key.clone())),
         KeyKind::Omitted(reason) => Err(EntryError::Omitted(reason)),
         KeyKind::Data | KeyKind::Control(..) => Ok(()),
     }
@@ -139,7 +142,7 @@ fn check_value(entry: &Entry) -> Result<(), EntryError> {
     if entry.value.len() > LARGE_COMMAND_BYTES_MAX {
         return Err(EntryError::ValueTooLarge(entry.value.len()));
     }
-    Ok(KeyKind::of(&entry.key).check_syntax(&entry.value)?)
+    Ok(kinds::check_syntax(&entry.key, &entry.value)?)
 }
 
 impl Change {
