@@ -219,3 +219,39 @@ mod devices {
         assert_eq!(run(&board, "gpio automations list"), "INPUT  OUTPUT  RULE  STATUS\n");
     }
 }
+
+/// The first of the boards `n1`, `n2` and `n10` in each row of a list.
+fn boards_in(list: &str) -> Vec<&str> {
+    let is_board = |word: &&str| ["n1", "n2", "n10"].contains(word);
+    list.lines().filter_map(|row| row.split([' ', ',', '/']).find(is_board)).collect()
+}
+
+#[test]
+fn services_are_listed_in_the_natural_order_of_their_boards() {
+    let board = Board::new();
+    for name in ["n1", "n10", "n2"] {
+        run(&board, &format!("put services/web/{name} 192.0.2.7:80"));
+    }
+
+    assert_eq!(boards_in(&run(&board, "service list")), ["n1", "n2", "n10"]);
+}
+
+#[cfg(feature = "gpio")]
+#[test]
+fn devices_and_lines_are_listed_in_the_natural_order_of_their_boards() {
+    let board = super::access::kitchen();
+    let mut list =
+        serde_json::from_str::<Value>(&run(&board, "get devices/kitchen --print-value-only"))
+            .expect("JSON");
+    list["lines"] = json!([list["lines"][0]]);
+    list["devices"] = json!({ "lamp": { "line": "GPIO17" } });
+    for name in ["n1", "n10", "n2"] {
+        board.ok(&["put", &format!("devices/{name}"), &list.to_string()]);
+    }
+
+    let expected = ["n1", "n2", "n10"].repeat(2);
+    until_ok(TIMEOUT, || {
+        let text = run(&board, "gpio list --all");
+        if boards_in(&text) == expected { Ok(()) } else { Err(text) }
+    });
+}

@@ -3,9 +3,13 @@
 use std::io::{self, IsTerminal as _};
 
 use serde::Serialize;
+use solder_base::input::natural_order;
 use solder_control::device::controller::STARTUP_CAUSE;
-use solder_control::device::{DeviceKind, DeviceName, DeviceState, Health, Overview};
+use solder_control::device::{
+    BoardOverview, DeviceKind, DeviceName, DeviceState, Health, Overview,
+};
 
+use crate::commands::edge::board_order;
 use crate::{CliResult, Format, Output, Report, Session};
 
 #[derive(Serialize)]
@@ -30,7 +34,7 @@ impl Report for DeviceList {
         if !free_lines.is_empty() {
             output.line(format_args!("Free lines: {}. Add --all to list them", free_lines.len()));
         }
-        for (board, info) in overview.boards.iter().filter(|(_, info)| !info.sensors.is_empty()) {
+        for (board, info) in sorted_boards(overview).filter(|(_, info)| !info.sensors.is_empty()) {
             let sensors = info.sensors.join(", ");
             output.single_line(format_args!("Sensors found on {board}: {sensors}"));
         }
@@ -46,7 +50,7 @@ pub(super) fn print(
     all: bool,
     session: &Session,
 ) -> CliResult {
-    let names = Vec::from_iter(overview.boards.keys().map(String::as_str)).join(", ");
+    let names = Vec::from_iter(sorted_boards(overview).map(|(name, _)| name.as_str())).join(", ");
     let overview = filter_board(overview, board);
 
     let hint = if overview.boards.is_empty() && !names.is_empty() {
@@ -89,6 +93,12 @@ pub(super) fn filter_board(overview: &Overview, board: Option<&str>) -> Overview
     overview
 }
 
+fn sorted_boards(overview: &Overview) -> impl Iterator<Item = (&String, &BoardOverview)> {
+    let mut boards = Vec::from_iter(&overview.boards);
+    boards.sort_by(|(left, _), (right, _)| natural_order(left, right));
+    boards.into_iter()
+}
+
 /// The headings, and a row for each device.
 fn device_rows(overview: &Overview) -> Vec<[String; 7]> {
     let mut rows =
@@ -97,6 +107,7 @@ fn device_rows(overview: &Overview) -> Vec<[String; 7]> {
     // A line that is in use but not configured is named after the line. These follow the configured
     // devices.
     let mut devices = Vec::from_iter(&overview.devices);
+    devices.sort_by(|(left, _), (right, _)| board_order(left, right));
     devices.sort_by_key(|(name, state)| {
         name.split_once('/').is_some_and(|(_, name)| name == state.line)
     });
@@ -105,7 +116,7 @@ fn device_rows(overview: &Overview) -> Vec<[String; 7]> {
     }
 
     // Also list the devices under the board's host name, which is the name that users look for.
-    for (board, info) in overview.boards.iter().filter(|(_, info)| !info.host.is_empty()) {
+    for (board, info) in sorted_boards(overview).filter(|(_, info)| !info.host.is_empty()) {
         for (name, state) in &overview.devices {
             if let Some(device) = DeviceName::parse(name).filter(|device| device.board == *board) {
                 let alias = format!("{}/{}", info.host, device.name);
@@ -118,7 +129,7 @@ fn device_rows(overview: &Overview) -> Vec<[String; 7]> {
 
 fn free_line_rows(overview: &Overview) -> Vec<[String; 7]> {
     let mut rows = Vec::new();
-    for (board, info) in &overview.boards {
+    for (board, info) in sorted_boards(overview) {
         // Skip lines that belong to devices, which are already listed.
         let is_own = |name: &str| name.split_once('/').is_some_and(|(of, _)| of == board);
         let own = || overview.devices.iter().filter(|(name, _)| is_own(name));

@@ -12,6 +12,7 @@ use super::instance::{InstanceEntry, address_text};
 use super::listing::{
     ServiceListing, Services, from_keys, instances, key_range, label, parse_json,
 };
+use crate::commands::edge::board_order;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, store};
 
 #[derive(Serialize)]
@@ -27,6 +28,8 @@ impl Report for ServiceList {
     fn write_text(&self, output: &mut Output, format: Format) {
         let mut rows = vec![["SERVICE", "BOARD", "ADDRESS", "TAGS", "STATE"].map(str::to_owned)];
         for (service, instances) in &self.services {
+            let mut instances = Vec::from_iter(instances);
+            instances.sort_by(|(left, _), (right, _)| board_order(left, right));
             for (label, instance) in instances {
                 rows.push(instance_row(service, label, instance));
             }
