@@ -277,3 +277,20 @@ fn the_certificate_warning_clears_after_a_transient_error() {
     fs::rename(&moved, &ca).expect("restore the CA certificate");
     until("the warning clears", || !has_warning());
 }
+
+#[test]
+fn the_json_of_a_login_has_a_bearer_token() {
+    let board = kitchen();
+    let url = new_access(&board, &[]);
+    let home = tempfile::tempdir().expect("a directory");
+
+    let mut login = board.command(&["login", &url, "-w", "json"]);
+    let output = login.env("HOME", home.path()).output().expect("it runs");
+    assert!(output.status.success(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+
+    let (_, fragment) = url.split_once('#').expect("a fragment");
+    let (secret, _pin) = fragment.split_once('.').expect("a secret");
+    let token = report["token"].as_str().expect("a token");
+    assert_eq!(token, format!("guest.{secret}"));
+}

@@ -10,6 +10,8 @@ use super::board::Board;
 use super::moves::solder;
 use super::pty;
 use super::scripted::{Reply, Scripted};
+use crate::support::cluster::Cluster;
+use crate::support::wait::until;
 
 fn run_in(dir: &Path, board: &Board, arguments: &[&str]) -> Output {
     board.command(arguments).current_dir(dir).output().expect("the command runs")
@@ -76,9 +78,12 @@ fn a_truncated_transfer_fails() {
 
 #[test]
 fn commands_that_read_a_snapshot_reject_standard_input() {
-    for command in
-        [&["restore", "-"][..], &["snapshot", "status", "-"], &["snapshot", "restore", "-"]]
-    {
+    for command in [
+        &["restore", "-"][..],
+        &["snapshot", "status", "-"],
+        &["snapshot", "restore", "-"],
+        &["export", "--backup", "-"],
+    ] {
         let output = solder(&["127.0.0.1:9".to_owned()], command).output().expect("it runs");
 
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -104,4 +109,23 @@ fn maintenance_commands_print_json() {
     let restore = json_of(&board, &["snapshot", "restore", &file, "--data-dir", &restored]);
     assert_eq!(restore, json!({ "dataDir": restored, "revision": 2 }));
     assert!(json_of(&board, &["defrag", "--data-dir", &restored])["afterBytes"].is_number());
+}
+
+#[test]
+fn a_backup_without_a_leader_succeeds_with_a_warning() {
+    let mut cluster = Cluster::of(2);
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("saved").display().to_string();
+    let endpoints = [cluster.address(0).to_string()];
+    let warns = |file: &str| {
+        let output = solder(&endpoints, &["backup", file]).output().expect("it runs");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains("local copy")
+    };
+    until("a backup with a leader has no warning", || !warns(&file));
+
+    cluster.kill(1);
+    until("the board has no leader", || cluster.status(0).is_some_and(|status| status.leader == 0));
+    assert!(warns(&file));
+    assert!(warns("-"));
 }

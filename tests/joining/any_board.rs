@@ -159,8 +159,14 @@ fn a_follower_and_a_learner_can_move_the_leader() {
         assert_eq!(leader(&site, asked), Some(new));
     }
 
-    let refused = site.command(LEARNERS[0], &["move-leader", NAMES[LEARNERS[1]]]);
-    assert!(refused.status == 1 && refused.errors.contains("transferee"), "{refused:?}");
+    // The leader gets the request directly, and a learner relays it.
+    for asked in [until_ok(TIMEOUT, || leader(&site, 0).ok_or("no leader")), LEARNERS[0]] {
+        let refused = site.command(asked, &["move-leader", NAMES[LEARNERS[1]]]);
+        assert_eq!(refused.status, 1, "{refused:?}");
+        for text in ["etcdserver: bad leader transferee", "is a learner", "n1, n2, n3\n"] {
+            assert!(refused.errors.contains(text), "{refused:?}");
+        }
+    }
 
     // etcd's call still works only on the leader.
     let url = "http://127.0.0.1:2379/v3/maintenance/transfer-leadership";

@@ -5,6 +5,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use solder_base::input::{self, DurationError};
 use solder_base::types::limits;
+use solder_client::client::ErrorKind;
 use solder_client::rpc::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, ClusterSetRequest,
     CompactionRequest, MemberListRequest, MoveLeaderRequest, RelayAction,
@@ -198,19 +199,51 @@ pub(crate) async fn move_leader(args: MoveLeaderArgs, session: &Session) -> CliR
         }
     };
 
-    let from = match transfer_at_leader_endpoint(to, session).await? {
-        Some(leader) => leader,
-        None if session.as_etcdctl => {
-            let endpoints = session.endpoint_list();
-            return Err(CliError::usage(format!("no leader endpoint given at [{endpoints}]")));
+    let from = match transfer(to, session).await {
+        // etcd's error does not say what is wrong with the target.
+        Err(error) if error.kind() == ErrorKind::OtherEtcd && !session.as_etcdctl => {
+            return Err(explain_learner(error, to, session).await);
         }
-        None => relay_transfer(to, session).await?,
+        result => result?,
     };
 
     if session.as_etcdctl {
         return session.print(&Response::LeaderMoved { from, to });
     }
     session.printer().print(&LeaderMoved { from: format!("{from:x}"), to: format!("{to:x}") })
+}
+
+/// Transfers the leadership, and returns the ID of the previous leader.
+async fn transfer(target_id: u64, session: &Session) -> CliResult<u64> {
+    match transfer_at_leader_endpoint(target_id, session).await? {
+        Some(leader) => Ok(leader),
+        None if session.as_etcdctl => {
+            let endpoints = session.endpoint_list();
+            Err(CliError::usage(format!("no leader endpoint given at [{endpoints}]")))
+        }
+        None => relay_transfer(target_id, session).await,
+    }
+}
+
+/// Adds the voters' names to the error if the target of the transfer is a learner.
+async fn explain_learner(error: CliError, target_id: u64, session: &Session) -> CliError {
+    let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
+    let (learners, voters): (Vec<_>, Vec<_>) =
+        list.members.iter().partition(|member| member.is_learner);
+    let Some(target) = learners.iter().find(|member| member.id == target_id) else { return error };
+
+    // A voter has no name until it has started.
+    let mut names: Vec<&str> = voters.iter().map(|voter| voter.name.as_str()).collect();
+    names.retain(|name| !name.is_empty());
+    names.sort_by(|left, right| input::natural_order(left, right));
+
+    error.map_message(|message| {
+        format!(
+            "{message}. {} is a learner, and only a voter can lead. Choose one of: {}",
+            name_and_id(target),
+            names.join(", ")
+        )
+    })
 }
 
 /// Sends the transfer request to the leader if it is among the endpoints, as etcdctl does. Returns

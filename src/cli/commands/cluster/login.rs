@@ -31,6 +31,8 @@ struct LoginReport<'a> {
     name: &'a str,
     boards: &'a [String],
     ca_file: String,
+    /// The secret for `Authorization: Bearer`. The text report leaves it out.
+    token: &'a str,
 }
 
 impl Report for LoginReport<'_> {
@@ -101,14 +103,19 @@ pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs, printer: Printer) -> Cl
     let board = &login.boards[0];
     let credential = &url.credential;
     let ca_file = ca_path.display().to_string();
-    printer.print(&LoginReport { name: &credential.name, boards: &login.boards, ca_file })?;
+    let token = &credential.to_token();
+    printer.print(&LoginReport {
+        name: &credential.name,
+        boards: &login.boards,
+        ca_file,
+        token,
+    })?;
     errln!(
         "with curl: curl --cacert {} -u {}:{} https://{board}/kv/KEY\nwith other programs: send \
-         the token {} in the Authorization header\nto log out, run `solder logout`",
+         the token {token} in the Authorization header\nto log out, run `solder logout`",
         ca_path.display(),
         credential.name,
-        credential.secret.expose_hex(),
-        credential.to_token()
+        credential.secret.expose_hex()
     );
     Ok(())
 }

@@ -4,11 +4,13 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, IsTerminal as _, Write};
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use ring::digest::{Context, SHA256};
 use serde::Serialize;
 use solder_base::input::{SizeStyle, format_size};
+use solder_base::signal::within;
 use solder_base::system::{create_private, rename_durably, with_suffix};
 use solder_base::types::Bytes;
 use solder_client::rpc::SnapshotResponse;
@@ -219,6 +221,8 @@ async fn receive(
         None => session.client.snapshot().await?,
     };
 
+    let is_local_copy = !session.as_etcdctl && lacks_leader(session).await;
+
     // `tail` holds back the last bytes, which are the checksum if no more follow.
     let mut tail = Vec::new();
     let mut hash = Context::new(&SHA256);
@@ -241,5 +245,23 @@ async fn receive(
             "the snapshot is corrupt or incomplete (checksum mismatch). Try again",
         ));
     }
-    output.flush().map_err(unwritable)
+    output.flush().map_err(unwritable)?;
+
+    drop(progress);
+    if is_local_copy {
+        errln!(
+            "Warning: the board has no leader, so the snapshot is this board's local copy and may \
+             lack recent writes"
+        );
+    }
+    Ok(())
+}
+
+/// Whether the connected board reports that it has no leader. The board responds from its own state
+/// and does not wait for an election. A backup never fails because of this request.
+async fn lacks_leader(session: &Session) -> bool {
+    const TIMEOUT: Duration = Duration::from_secs(1);
+
+    let status = within(TIMEOUT, session.client.status()).await;
+    matches!(status, Some(Ok(status)) if status.leader == 0)
 }
