@@ -44,7 +44,7 @@ pub(crate) struct ImportArgs {
     /// Allow the import to remove or weaken the limits of outputs.
     #[arg(long)]
     remove_limits: bool,
-    /// Allow rules and limits for devices that do not exist yet.
+    /// Allow rules, limits and labels for devices that do not exist yet.
     #[arg(long)]
     allow_missing_devices: bool,
 }
