@@ -95,6 +95,8 @@ on attic sh -c 'echo SOLDER_DNS=127.0.0.1:8600,10.88.0.3:53 >>/etc/default/solde
     fail "the packaged unit cannot use port 53"
 on laptop sh -c 'rm -f /etc/resolv.conf && echo nameserver 10.88.0.3 >/etc/resolv.conf'
 took "laptop resolves the name on port 53 of a board" on laptop getent hosts web.solder.internal
+# nss-mdns asks the DNS server about `.local` first, so it would wait for attic once attic is off.
+on laptop sh -c ': >/etc/resolv.conf'
 
 on kitchen systemctl stop web.socket
 took "a service has ended, and is no longer named" names attic "10.88.0.2:8080 "
