@@ -22,7 +22,7 @@ use solder_edge::services::Query;
 use solder_node::auth::Need;
 
 use super::service_conditions::InstanceState;
-use super::summary::{conditions_of, is_offline, is_on_offline_board, items, text};
+use super::summary::{Voters, conditions_of, is_on_offline_board, items, text};
 use super::{Api, Caller, collect};
 use crate::api::codec::prometheus::{MetricsWriter, escape, metrics};
 
@@ -141,23 +141,8 @@ fn write_boards(page: &mut MetricsWriter, boards: &[Value]) {
     metrics! { page,
         gauges "solder_cluster_board_state" = tally.series(), "1 for each board. The state is 'good', 'warning', 'offline' or 'unknown'.";
         gauges "solder_cluster_boards" = tally.counts(), "The number of boards in each state.";
-        gauge "solder_cluster_spare_voters" = spare_voters(boards), "How many more voters may fail before writes stop. Negative without a quorum.";
+        gauge "solder_cluster_spare_voters" = Voters::of(boards).spare(), "How many more voters may fail before writes stop. Negative without a quorum.";
     }
-}
-
-/// Returns how many more voters than a quorum are online and store changes.
-fn spare_voters(boards: &[Value]) -> i64 {
-    let mut voters = 0;
-    let mut current = 0;
-    for voter in boards.iter().filter(|board| board["role"] != "learner") {
-        voters += 1;
-        if !is_offline(voter) && voter["isStale"] != true {
-            current += 1;
-        }
-    }
-
-    let quorum = voters / 2 + 1;
-    current - quorum
 }
 
 fn write_devices(

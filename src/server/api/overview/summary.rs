@@ -148,6 +148,33 @@ pub(super) fn conditions_of(part: &Value) -> Vec<Condition> {
     found
 }
 
+/// The voters among the boards of an overview.
+pub(super) struct Voters<'a> {
+    count: usize,
+    online: usize,
+    /// The voters that are online and not stale.
+    current: Vec<&'a Value>,
+}
+
+impl<'a> Voters<'a> {
+    pub(super) fn of(boards: &'a [Value]) -> Voters<'a> {
+        let voters = || boards.iter().filter(|board| board["role"] != "learner");
+        let online = || voters().filter(|board| !is_offline(board));
+        let current = online().filter(|board| board["isStale"] != true).collect();
+
+        Voters { count: voters().count(), online: online().count(), current }
+    }
+
+    fn quorum(&self) -> usize {
+        self.count / 2 + 1
+    }
+
+    /// How many more voters may fail before writes stop. Negative without a quorum.
+    pub(super) fn spare(&self) -> i64 {
+        self.current.len() as i64 - self.quorum() as i64
+    }
+}
+
 /// Describes how many more boards may fail before writes stop. Only current voters
 /// count: those that are online and not stale. A stale board misses changes although it is online,
 /// for example because its disk is full. `is_blocked`: some condition says that writes are blocked.
@@ -158,21 +185,17 @@ fn fault_tolerance(boards: &[Value], is_blocked: bool, verdict: Verdict) -> Tole
         return Tolerance::Writable(text.to_owned());
     }
 
-    let voters: Vec<&Value> = boards.iter().filter(|board| board["role"] != "learner").collect();
-    let voter_count = voters.len();
-    let quorum = voter_count / 2 + 1;
+    let voters = Voters::of(boards);
+    let quorum = voters.quorum();
+    let Voters { count: voter_count, online, current } = voters;
 
-    let online: Vec<&Value> = voters.into_iter().filter(|board| !is_offline(board)).collect();
-    if online.len() < quorum {
+    if online < quorum {
         let noun = if voter_count == total { "boards" } else { "voters" };
         return Tolerance::Blocked(format!(
-            "No quorum: {} of {voter_count} {noun} online. Writes are blocked",
-            online.len()
+            "No quorum: {online} of {voter_count} {noun} online. Writes are blocked"
         ));
     }
 
-    let current: Vec<&Value> =
-        online.into_iter().filter(|board| board["isStale"] != true).collect();
     if current.len() < quorum {
         return Tolerance::Blocked(format!(
             "{total} boards: only {} of {voter_count} voters can store changes. Writes are blocked",
