@@ -46,7 +46,7 @@ use self::commands::tools::demo;
 // The other modules import the most common of these items from here, as in
 // `use crate::{Output, Session, go}`.
 use self::output::print::{Format, Response};
-use self::output::printer::{Printer, Report, print_aside};
+use self::output::printer::{Printer, Report, print_notice};
 use self::output::progress::Progress;
 use self::output::{Output, error_format, go, help, progress};
 use self::support::error::{CliError, CliResult, Status};

@@ -66,7 +66,7 @@ fn a_learner_fails_no_request_while_the_voters_restart() {
             })
             .collect();
 
-        // A thread of its own, so that the writers also stop if a restart fails.
+        // A separate thread, so that the writers also stop if a restart fails.
         let restarts = scope.spawn(|| {
             for _ in 0..rounds(2, 4) {
                 restart_voters(&mut cluster);

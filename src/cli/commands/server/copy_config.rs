@@ -196,7 +196,7 @@ fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
         }
 
         match result {
-            Ok(level) => crate::print_aside(format_args!("{name} is {level}")),
+            Ok(level) => crate::print_notice(format_args!("{name} is {level}")),
             Err(error) => {
                 errln!("Warning: {name} was removed or redefined, and may still be on: {error}")
             }

@@ -36,7 +36,7 @@ impl CommandResponse {
         let state = json["state"].as_str().unwrap_or_default().to_owned();
 
         CommandResponse {
-            // Released servers have no field for a waiting command, and say so only in the state.
+            // Released servers have no field for a waiting command, and report it only in the state.
             pending: state.contains(" once "),
             pulsed: json["pulsed"] == true,
             shared: json["shared"] != false,

@@ -115,7 +115,7 @@ enum EventKind {
 }
 
 impl<'a> WatchEvent<'a> {
-    /// `instance` is `None` if the instance is gone.
+    /// `instance` is `None` if the instance was deleted.
     fn new(id: &'a InstanceId, board: &'a str, instance: Option<&'a Instance>) -> Self {
         WatchEvent {
             event: if instance.is_some() { EventKind::Put } else { EventKind::Delete },

@@ -10,7 +10,7 @@ use std::io::BufRead;
 use solder_base::input::{self, Line, LineReader};
 
 use super::words;
-use crate::{CliError, CliResult, print_aside};
+use crate::{CliError, CliResult, print_notice};
 
 pub(super) struct Script<'a> {
     lines: LineReader<Box<dyn BufRead + 'a>>,
@@ -44,7 +44,7 @@ impl<'a> Script<'a> {
         parse: fn(&[u8]) -> CliResult<T>,
     ) -> CliResult<Vec<T>> {
         if self.source.is_interactive {
-            print_aside(prompt);
+            print_notice(prompt);
         }
 
         // The input may end anywhere in the third part. A file may also end in the second, and so

@@ -17,7 +17,7 @@ use solder_client::rpc::{WatchCreateRequest, WatchResponse};
 use self::hook::{Hook, OnFailure};
 use crate::{
     CliError, CliResult, ErrorCode, Response, Session, Status, error_format, go, os_bytes,
-    print_aside, store, values,
+    print_notice, store, values,
 };
 
 /// The arguments that an interactive line also accepts.
@@ -255,7 +255,7 @@ fn print(response: &WatchResponse, session: &Session) -> CliResult {
     } else if response.created {
         return Ok(());
     } else if response.events.is_empty() {
-        print_aside(format_args!("progress notify: {}", store::revision_of(&response.header)));
+        print_notice(format_args!("progress notify: {}", store::revision_of(&response.header)));
     }
     session.print(&Response::Watch(response))
 }
