@@ -2,10 +2,6 @@
 //!
 //! Run it with `cargo bench --bench simulation`.
 
-#[path = "../tests/checkers/mod.rs"]
-pub mod checkers;
-#[path = "../tests/support/sim_disk.rs"]
-pub mod sim_disk;
 #[path = "../tests/simulation/simulator/mod.rs"]
 mod simulator;
 

@@ -16,10 +16,7 @@ use solder_base::types::{
     ProposalId, PutRequest,
 };
 use solder_core::wal::{Options, Record, StoreCheckpoint, Wal, WalDirectory};
-
-#[path = "../tests/support/sim_disk.rs"]
-pub mod sim_disk;
-use sim_disk::SimDisk;
+use test_support::sim_disk::SimDisk;
 
 const RECORD_BYTES: usize = 200;
 const TOGETHER: u64 = 64;

@@ -4,20 +4,20 @@ use std::net::TcpListener;
 
 use serde_json::{Value, json};
 use solder_base::input::percent_encode;
-
-use crate::support::client::{b64, prefix_end};
-use crate::support::cluster::Cluster;
-use crate::support::http::{Answer, Connection};
-use crate::support::server::{Server, skip_on_etcd};
-use crate::support::wait::{TIMEOUT, until};
+use test_support::client::{b64, prefix_end};
+use test_support::cluster::Cluster;
+use test_support::http::{Connection, Response};
+use test_support::program::skip_on_etcd;
+use test_support::server::Server;
+use test_support::wait::{TIMEOUT, until};
 
 const REGISTER: &str = "/v1/agent/service/register";
 
 fn connect(server: &Server) -> Connection {
-    Connection::open_within(server.address(), TIMEOUT).expect("a connection")
+    Connection::open_with_timeout(server.address(), TIMEOUT).expect("a connection")
 }
 
-fn send(server: &Server, method: &str, path: &str, body: &str) -> Answer {
+fn send(server: &Server, method: &str, path: &str, body: &str) -> Response {
     connect(server).send(method, path, &[], body.as_bytes())
 }
 
@@ -33,12 +33,12 @@ fn get(server: &Server, path: &str) -> Value {
 }
 
 #[track_caller]
-fn parse(response: &Answer) -> Value {
+fn parse(response: &Response) -> Value {
     assert_eq!(response.status, 200, "{}", response.text());
     serde_json::from_slice(&response.body).expect("JSON")
 }
 
-fn index(response: &Answer) -> u64 {
+fn index(response: &Response) -> u64 {
     response.header("x-consul-index").expect("an index").parse().expect("a number")
 }
 
@@ -63,7 +63,7 @@ fn a_registered_service_is_checked_and_survives_a_restart() {
     if skip_on_etcd() {
         return;
     }
-    let mut server = Server::fresh();
+    let mut server = Server::new().started();
     // No other test listens at this address, so the port stays closed afterwards.
     let listener = TcpListener::bind("127.0.0.85:0").expect("a free port");
     let check = json!({"TCP": listener.local_addr().expect("bound"), "Interval": "1s"});
@@ -89,7 +89,7 @@ fn a_blocking_query_wakes_only_when_its_result_changes() {
     if skip_on_etcd() {
         return;
     }
-    let server = Server::fresh();
+    let server = Server::new().started();
     put(&server, REGISTER, r#"{"Name": "job", "Check": {"TTL": "1h"}}"#);
     until("the check is published", || get(&server, "/v1/health/checks/job")[0]["Type"] == "ttl");
     let (mut names, _) = start_waiting(&server, "/v1/catalog/services");
@@ -113,7 +113,7 @@ fn removing_the_last_instance_raises_the_index() {
     if skip_on_etcd() {
         return;
     }
-    let server = Server::fresh();
+    let server = Server::new().started();
     put(&server, "/kv/services/web/nas", "127.0.0.1:80");
     let (mut waiter, first_index) = start_waiting(&server, "/v1/catalog/service/web");
 
@@ -129,7 +129,7 @@ fn an_index_from_before_a_restore_does_not_hide_the_result() {
     if skip_on_etcd() {
         return;
     }
-    let server = Server::fresh();
+    let server = Server::new().started();
 
     assert_eq!(get(&server, "/v1/catalog/services?index=999999&wait=10m"), json!({}));
 }
@@ -139,7 +139,7 @@ fn a_large_result_is_sent_in_small_chunks() {
     if skip_on_etcd() {
         return;
     }
-    let server = Server::fresh();
+    let server = Server::new().started();
     for number in 0..50 {
         put(&server, &format!("/kv/services/web/nas-{number}"), "127.0.0.1:80");
     }
@@ -157,7 +157,7 @@ fn an_offline_board_stays_listed_with_a_critical_check() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     put(cluster.server(2), REGISTER, r#"{"Name": "web", "Tags": ["v2"]}"#);
     wait_for_rows(cluster.server(0), "/v1/health/service/web?passing", 1);
     // This call succeeds only after the board has stored the key that outlasts its lease.
@@ -187,7 +187,7 @@ fn a_user_reaches_only_the_services_that_its_role_covers() {
     if skip_on_etcd() {
         return;
     }
-    let server = Server::fresh();
+    let server = Server::new().started();
     put(&server, REGISTER, r#"{"Name": "db", "ID": "db-1", "Check": {"TTL": "1h"}}"#);
     let header = format!("X-Consul-Token: {}", log_in_for_prefix(&server, b"services/web/"));
 
@@ -215,7 +215,7 @@ fn a_user_reaches_only_the_services_that_its_role_covers() {
 
 /// Enables authentication, and returns the token of a user who may use only the keys at `prefix`.
 fn log_in_for_prefix(server: &Server, prefix: &[u8]) -> String {
-    let mut client = server.client().patient_for(TIMEOUT);
+    let mut client = server.client().with_timeout(TIMEOUT);
     let mut call = |path: &str, body| client.call(&format!("/v3/auth/{path}"), &body).expect(path);
 
     for name in ["root", "app"] {
@@ -237,7 +237,7 @@ fn unsupported_calls_and_registrations_are_rejected_with_the_reason() {
     if skip_on_etcd() {
         return;
     }
-    let server = Server::fresh();
+    let server = Server::new().started();
 
     for path in ["kv/a", "session/list", "acl/tokens", "health/connect/web", "catalog/register"] {
         let response = send(&server, "GET", &format!("/v1/{path}"), "");
@@ -264,7 +264,7 @@ fn an_invalid_filter_is_an_error_even_if_the_result_is_empty() {
     if skip_on_etcd() {
         return;
     }
-    let server = Server::fresh();
+    let server = Server::new().started();
 
     for (filter, reason) in [
         ("Service.Prot == 80", "no field Service.Prot"),

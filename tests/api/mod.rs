@@ -3,8 +3,7 @@
 mod conformance;
 mod consul;
 mod differential;
-pub(crate) mod gateway;
-mod http;
 mod openapi;
 mod overload;
 mod security;
+mod singletons;

@@ -13,18 +13,18 @@ use rustix::fs::{CWD, Mode, mkfifoat};
 use rustls::{ServerConnection, StreamOwned};
 use solder_base::tls::{Clock, ServerTlsSettings};
 use solder_node::peer::{HttpsIdentity, TlsIdentity};
+use test_support::server::Server;
+use test_support::wait::until;
 
 use super::board::Board;
-use crate::support::server::Server;
-use crate::support::wait::until;
 
 /// It can be reached by https, and has simulated lines.
 pub(crate) fn kitchen() -> Board {
-    let board = Board(Server::with(&[
-        "--listen-peer-urls=http://127.0.0.1:0",
-        "--name=kitchen",
-        "--gpio=simulated",
-    ]));
+    let board = Board(
+        Server::new()
+            .args(["--listen-peer-urls=http://127.0.0.1:0", "--name=kitchen", "--gpio=simulated"])
+            .started(),
+    );
 
     if cfg!(feature = "gpio") {
         until("the lines are published", || !board.ok(&["get", "devices/kitchen"]).is_empty());
@@ -164,7 +164,9 @@ fn no_error_shows_the_secret_of_an_access() {
 #[test]
 fn one_guest_does_not_fill_the_store() {
     let flags = ["--listen-peer-urls=http://127.0.0.1:0", "--name=kitchen", "--gpio=simulated"];
-    let board = Board(Server::with(&[&flags[..], &["--quota-backend-bytes=33554432"]].concat()));
+    let board = Board(
+        Server::new().args([&flags[..], &["--quota-backend-bytes=33554432"]].concat()).started(),
+    );
     // All keys that begin with it, and the devices.
     let url = new_access(&board, &["--prefix", "d"]);
     let value = vec![b'x'; 1 << 20];

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::process::Output;
 
 use serde_json::{Value, json};
+use test_support::cluster::Cluster;
+use test_support::wait::until;
 
 use super::board::Board;
 use super::moves::solder;
 use super::pty;
 use super::scripted::{Reply, Scripted};
-use crate::support::cluster::Cluster;
-use crate::support::wait::until;
 
 fn run_in(dir: &Path, board: &Board, arguments: &[&str]) -> Output {
     board.command(arguments).current_dir(dir).output().expect("the command runs")
@@ -113,7 +113,7 @@ fn maintenance_commands_print_json() {
 
 #[test]
 fn a_backup_without_a_leader_succeeds_with_a_warning() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = Cluster::with_voters(2);
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("saved").display().to_string();
     let endpoints = [cluster.address(0).to_string()];

@@ -4,9 +4,8 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-
-use crate::support::runner;
-use crate::support::server::Server;
+use test_support::program;
+use test_support::server::Server;
 
 /// Status, standard output, standard error.
 pub(crate) type Ended = (i32, String, String);
@@ -15,11 +14,11 @@ pub(crate) struct Board(pub(crate) Server);
 
 impl Board {
     pub(crate) fn new() -> Board {
-        Board(Server::fresh())
+        Board(Server::new().started())
     }
 
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+        let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
         command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command.env("SOLDER_ENDPOINTS", self.0.address().to_string()).args(arguments);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -8,12 +8,12 @@ use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
+use test_support::skip;
 
 use super::access::kitchen;
 use super::board::{Board, Ended};
 use super::moves::solder;
 use super::scripted::{Reply, Scripted};
-use crate::support::skip;
 
 const CLOUD_INIT: &[(&str, &str)] = &[
     ("kernel8.img", ""),

@@ -1,13 +1,13 @@
 //! `solder check perf`.
 
 use serde_json::{Value, json};
+use test_support::cluster::Cluster;
+use test_support::server::Server;
+use test_support::wait::{TIMEOUT, until, until_ok};
 
 use super::board::Board;
 use super::scripted::{Reply, Scripted};
 use super::trace::{run, spawn, three};
-use crate::support::cluster::Cluster;
-use crate::support::server::Server;
-use crate::support::wait::{TIMEOUT, until, until_ok};
 
 fn report(endpoint: impl ToString, flags: &str) -> (i32, Value) {
     let (status, output, errors) = run(endpoint, &format!("check perf -w json{flags}"));
@@ -24,7 +24,7 @@ fn board<'a>(report: &'a Value, name: &str) -> &'a Value {
 #[test]
 fn every_board_is_reported_even_without_a_quorum() {
     let mut cluster = Cluster::named(&["hall", "attic", "shed"]).bootstrap();
-    cluster.lead(0);
+    cluster.move_leader_to(0);
     let hall = cluster.address("hall");
     until("round trips are measured", || {
         !board(&report(hall, "").1, "hall")["round_trip_ms"]["attic"].is_null()
@@ -136,7 +136,7 @@ fn the_key_of_a_killed_check_has_a_short_lease() {
 
 #[test]
 fn missing_permissions_are_reported() {
-    let board = Board(Server::with(&["--bcrypt-cost=4"]));
+    let board = Board(Server::new().args(["--bcrypt-cost=4"]).started());
     let at = board.0.address();
     for command in [
         "user add root:r",

@@ -4,8 +4,9 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, ChildStdout, Command};
 
+use test_support::server::Server;
+
 use super::board::Board;
-use crate::support::server::Server;
 
 #[test]
 fn conditional_puts() {
@@ -152,7 +153,7 @@ fn a_snapshot_is_saved_whole() {
     let status = board.ok(&["snapshot", "status", name, "-w", "fields"]);
     assert!(status.contains(&format!("\"Revision\" : {}\n", board.revision())), "{status}");
     let home = scratch.path().join("home");
-    let mut other = Server::stopped(&home, &[]);
+    let mut other = Server::in_dir(&home);
     let data_dir = other.data_dir();
     let data_dir = data_dir.to_str().expect("text");
     fs::create_dir(&home).expect("a directory");

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
+use test_support::fault::SmallDisk;
+use test_support::skip;
 
 use super::recover::{board, cluster, invite, recover, wait_for};
 use super::systemd::Service;
-use crate::support::disk::SmallDisk;
-use crate::support::skip;
 
 /// Stands for the service's user.
 const NOBODY: u32 = 65534;

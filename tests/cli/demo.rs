@@ -4,9 +4,10 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
 
+use test_support::server::free_address;
+
 use super::moves::solder;
 use super::pty::OnTerminal;
-use crate::support::server::free_address;
 
 fn demo(dir: &Path, flags: &[&str]) -> OnTerminal {
     let mut command = solder(&[], &["demo", "--dir", dir.to_str().expect("UTF-8")]);
@@ -73,7 +74,7 @@ fn an_address_that_several_boards_share_is_resolved_once() {
             solder(&[endpoints.to_owned()], &["service", verb, "music"]).output().expect("it runs");
         String::from_utf8(output.stdout).expect("UTF-8")
     };
-    crate::support::wait::until("all boards serve music", || {
+    test_support::wait::until("all boards serve music", || {
         run("list").matches("healthy").count() == 3
     });
     assert_eq!(run("resolve").lines().count(), 1);

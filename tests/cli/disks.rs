@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use test_support::fault::SmallDisk;
+use test_support::server::Server;
+use test_support::wait::until;
+
 use super::board::Board;
-use crate::support::disk::SmallDisk;
-use crate::support::server::Server;
-use crate::support::wait::until;
 
 const MIB: u64 = 1 << 20;
 
@@ -123,7 +124,7 @@ fn a_snapshot_that_does_not_fit_makes_no_directory() {
 #[test]
 fn defragmenting_a_full_disk_is_refused_and_changes_nothing() {
     let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
-    let mut board = Board(Server::stopped(disk.path(), &["--wal-segment-bytes=2MiB"]));
+    let mut board = Board(Server::in_dir(disk.path()).args(["--wal-segment-bytes=2MiB"]));
     board.0.start();
     fill(&board);
     // A restart writes the pending changes to the database.
@@ -153,8 +154,8 @@ fn defragmenting_a_full_disk_is_refused_and_changes_nothing() {
 /// deletes and restarts still work.
 #[test]
 fn a_full_disk_that_copies_on_write_stops_nothing() {
-    let Some(disk) = SmallDisk::copying_on_write() else { return };
-    let mut board = Board(Server::stopped(disk.path(), &["--wal-segment-bytes=2MiB"]));
+    let Some(disk) = SmallDisk::mount_btrfs() else { return };
+    let mut board = Board(Server::in_dir(disk.path()).args(["--wal-segment-bytes=2MiB"]));
     board.0.start();
     let value = "v".repeat(50_000);
     (0..20).for_each(|n| drop(board.ok(&["put", &format!("k{n:02}"), &value])));
@@ -180,7 +181,7 @@ fn a_full_disk_that_copies_on_write_stops_nothing() {
 #[test]
 fn a_snapshot_is_saved_from_a_disk_that_is_read_only() {
     let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
-    let mut board = Board(Server::stopped(disk.path(), &["--wal-segment-bytes=2MiB"]));
+    let mut board = Board(Server::in_dir(disk.path()).args(["--wal-segment-bytes=2MiB"]));
     board.0.start();
     board.ok(&["put", "key", "value"]);
     let dir = board.0.data_dir();

@@ -5,11 +5,11 @@ use std::{fs, thread};
 
 use serde_json::{Value, json};
 use solder_server::config::device_keys;
+use test_support::server::free_address;
+use test_support::wait;
 
 use super::board::assert_fields;
 use super::systemd::Service;
-use crate::support::server::free_address;
-use crate::support::wait;
 
 const ADD_LAMP: &str = "gpio add lamp --line GPIO17 --output";
 const LAMP: &str = "[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n";

@@ -9,12 +9,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use test_support::client::{Client, b64};
+use test_support::wait::until;
 
 use super::board::Board;
 use super::locks::Running;
 use super::moves::solder;
-use crate::support::client::{Client, b64};
-use crate::support::wait::until;
 
 /// Passes connections on to a server. From the first request for `path` on, no answer comes back,
 /// but for that of one renewal of the lease.
@@ -89,7 +89,7 @@ fn a_lock_at_a_board_that_hangs_at_any_step() {
     for (path, waiting) in steps.into_iter().zip(&mut waiting) {
         let below = format!("{path}/");
         until("it waits", || {
-            client.prefix(below.as_bytes()).is_ok_and(|found| found.rows.len() == 2)
+            client.prefix(below.as_bytes()).is_ok_and(|found| found.kvs.len() == 2)
         });
         client
             .call("/v3/lock/unlock", &json!({"key": b64(format!("{path}/7").as_bytes())}))

@@ -3,32 +3,31 @@
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-use crate::support::http::{Connection, Request};
-use crate::support::server::{Server, free_address};
+use test_support::http::{Connection, Request};
+use test_support::server::{Server, free_address};
 
 #[test]
 fn a_refused_board_waits_and_says_what_to_do() {
     let [member, other] = [(); 2].map(|()| format!("http://{}", free_address()));
-    let _member = Server::with(&[
-        &format!("--listen-peer-urls={member}"),
-        &format!("--initial-advertise-peer-urls={member}"),
-        &format!("--initial-cluster=default={member}"),
-    ]);
+    let _member = Server::new()
+        .args([
+            &format!("--listen-peer-urls={member}"),
+            &format!("--initial-advertise-peer-urls={member}"),
+            &format!("--initial-cluster=default={member}"),
+        ])
+        .started();
     let home = tempfile::TempDir::new().expect("a temporary directory");
     let socket = UnixDatagram::bind(home.path().join("notify")).expect("a socket");
     socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a time-out");
-    let mut refused = Server::stopped(
-        home.path(),
-        &[
-            "--name=hall",
-            "--initial-cluster-state=existing",
-            &format!("--listen-peer-urls={other}"),
-            &format!("--initial-advertise-peer-urls={other}"),
-            &format!("--initial-cluster=default={member},hall={other}"),
-        ],
-    );
-    refused.set_environment("NOTIFY_SOCKET", &home.path().join("notify").display().to_string());
-    refused.launch();
+    let mut refused = Server::in_dir(home.path()).args([
+        "--name=hall",
+        "--initial-cluster-state=existing",
+        &format!("--listen-peer-urls={other}"),
+        &format!("--initial-advertise-peer-urls={other}"),
+        &format!("--initial-cluster=default={member},hall={other}"),
+    ]);
+    refused.set_env("NOTIFY_SOCKET", &home.path().join("notify").display().to_string());
+    refused.spawn();
     let mut buffer = [0; 2000];
     let told = loop {
         let length = socket.recv(&mut buffer).expect("a message");
@@ -49,7 +48,6 @@ fn a_refused_board_waits_and_says_what_to_do() {
         answer.text()
     );
     assert!(refused.terminate().success());
-    let errors =
-        refused.log_text().lines().filter(|line| line.contains("retries in 1 min")).count();
-    assert_eq!(errors, 1, "{}", refused.log_text());
+    let errors = refused.log().lines().filter(|line| line.contains("retries in 1 min")).count();
+    assert_eq!(errors, 1, "{}", refused.log());
 }

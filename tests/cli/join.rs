@@ -36,7 +36,7 @@ impl Service {
             Service { board: Board::new(), dir: TempDir::new().expect("a temporary directory") };
         let write =
             |name: &str, text: &str| fs::write(service.dir.path().join(name), text).expect("room");
-        crate::support::runner::write_script(&service.dir.path().join("systemctl"), SYSTEMCTL);
+        test_support::program::write_script(&service.dir.path().join("systemctl"), SYSTEMCTL);
         write("restarts", "");
         fs::create_dir(service.dir.path().join("data")).expect("room");
         write("state", state);

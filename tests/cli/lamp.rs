@@ -7,9 +7,10 @@ use std::path::Path;
 use std::process::{Child, Command};
 use std::time::Duration;
 
+use test_support::server::Server;
+use test_support::wait::until;
+
 use super::board::Board;
-use crate::support::server::Server;
-use crate::support::wait::until;
 
 /// Much longer than any step here takes.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -53,7 +54,7 @@ fn the_present_value_comes_first_and_then_each_change() {
 #[test]
 fn a_watch_waits_for_its_server_and_its_key() {
     let scratch = tempfile::tempdir().expect("a directory");
-    let mut board = Board(Server::stopped(scratch.path(), &[]));
+    let mut board = Board(Server::in_dir(scratch.path()));
     let script = "echo \">$SOLDER_WATCH_EVENT $SOLDER_WATCH_VALUE\"";
     let (_watch, mut told) =
         Watch::new(board.command(&["watch", "lamp", "--now", "--", "sh", "-c", script]));

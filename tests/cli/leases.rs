@@ -5,11 +5,11 @@ use std::time::{Duration, Instant, SystemTime};
 use std::{fs, thread};
 
 use serde_json::json;
+use test_support::server::Server;
+use test_support::wait::{TIMEOUT, until, until_ok};
 
 use super::board::Board;
 use super::settings::metric;
-use crate::support::server::Server;
-use crate::support::wait::{TIMEOUT, until, until_ok};
 
 /// Every file with its size and modification time.
 fn state(dir: &Path) -> Vec<(PathBuf, u64, SystemTime)> {
@@ -47,7 +47,7 @@ fn left_s(board: &Board, id: &str) -> i64 {
 /// Short leases are never recorded either.
 #[test]
 fn keep_alives_write_nothing() {
-    let board = Board(Server::with(&["--flush-interval=1s"]));
+    let board = Board(Server::new().args(["--flush-interval=1s"]).started());
     let mut client = board.0.client();
     for (id, ttl) in [("1", "400"), ("2", "100")] {
         client.call("/v3/lease/grant", &json!({"ID": id, "TTL": ttl})).expect("a lease");

@@ -3,12 +3,12 @@
 use std::os::unix::fs::symlink;
 
 use serde_json::{Value, json};
+use test_support::program;
+use test_support::server::Server;
+use test_support::wait::{TIMEOUT, until_ok};
 
 use super::board::Board;
 use super::verbs::command_tree;
-use crate::support::runner;
-use crate::support::server::Server;
-use crate::support::wait::{TIMEOUT, until_ok};
 
 /// A list command, the JSON pointer of its items, and a command that adds an item.
 const LISTS: [(&str, &str, &str); 9] = [
@@ -73,7 +73,7 @@ fn every_list_command_is_tested_here() {
 
 #[test]
 fn lists_print_tables_and_json() {
-    let board = Board(Server::with(&["--no-mdns"]));
+    let board = Board(Server::new().args(["--no-mdns"]).started());
     for (list, pointer, add) in LISTS {
         assert_eq!(count(&board, list, pointer), (0, 0), "{list}");
         run(&board, add);
@@ -96,10 +96,10 @@ fn lists_print_tables_and_json() {
 #[test]
 fn etcdctl_mode_has_only_the_tables_of_etcdctl() {
     let board = Board::new();
-    let etcdctl = board.0.home().join("etcdctl");
+    let etcdctl = board.0.dir().join("etcdctl");
     symlink(env!("CARGO_BIN_EXE_solder"), &etcdctl).expect("a link");
     for group in ["lease", "alarm", "user", "role"] {
-        let mut command = runner::command(&etcdctl);
+        let mut command = program::command(&etcdctl);
         command.args([group, "list", "-w", "table", "--endpoints", &board.0.address().to_string()]);
         assert_eq!(command.output().expect("it runs").status.code(), Some(4), "{group}");
     }
@@ -136,7 +136,8 @@ mod devices {
         let devices = "[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n[devices.button]\nline = 'GPIO27'\n";
         std::fs::write(&config, devices).expect("a writable file");
         let config = format!("--config-file={}", config.path().display());
-        let board = Board(Server::with(&["--name=hall", "--gpio=simulated", &config]));
+        let board =
+            Board(Server::new().args(["--name=hall", "--gpio=simulated", &config]).started());
         until_ok(TIMEOUT, || match run(&board, "device ls") {
             list if ["hall/button ", "hall/lamp ", "hall/GPIO5 "]
                 .iter()

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
+use test_support::client::{Client, b64};
+use test_support::cluster::Cluster;
+use test_support::program;
+use test_support::wait::until;
 
 use super::board::{Board, Ended};
 use super::moves::solder;
-use crate::support::client::{Client, b64};
-use crate::support::cluster::Cluster;
-use crate::support::runner;
-use crate::support::wait::until;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -165,7 +165,7 @@ fn under_the_name_etcdctl_the_output_is_its_own() {
     let etcdctl = scratch.path().join("etcdctl");
     symlink(env!("CARGO_BIN_EXE_solder"), &etcdctl).expect("a link");
     let run = |arguments: &[&str]| {
-        let mut command = runner::command(&etcdctl);
+        let mut command = program::command(&etcdctl);
         command.env_clear().env("ETCDCTL_ENDPOINTS", board.0.address().to_string()).args(arguments);
         Running::start(command)
     };
@@ -299,14 +299,14 @@ fn candidates_and_observers() {
 /// A paused board accepts connections, and never answers. The other two go on.
 #[test]
 fn a_command_that_waits_at_a_board_that_hangs() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_voters(3);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let mut client: Client = cluster.client(leader);
     client.call("/v3/lease/grant", &json!({"ID": "7", "TTL": "1000"})).expect("a lease");
     client.call("/v3/lock/lock", &json!({"name": b64(b"door"), "lease": "7"})).expect("the lock");
     let endpoints = [follower, leader].map(|place| cluster.address(place).to_string());
     let mut waiting = Running::start(solder(&endpoints, &["lock", "--ttl", "9s", "door"]));
-    until("it waits", || client.prefix(b"door/").is_ok_and(|found| found.rows.len() == 2));
+    until("it waits", || client.prefix(b"door/").is_ok_and(|found| found.kvs.len() == 2));
     cluster.signal(follower, Signal::STOP);
     client.call("/v3/lock/unlock", &json!({"key": b64(b"door/7")})).expect("an answer");
     let begun = Instant::now();

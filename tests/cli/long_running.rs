@@ -6,10 +6,10 @@ use std::process::Command;
 use rustix::process::Signal;
 use solder_client::client::{Client, ClientError, Options};
 use solder_client::rpc::WatchCreateRequest;
+use test_support::server::Server;
 
 use super::board::Board;
 use super::running::Running;
-use crate::support::server::Server;
 
 #[test]
 fn an_ignored_signal_stays_ignored() {
@@ -100,7 +100,8 @@ fn watchers_notice_a_restore() {
 
 #[test]
 fn the_rust_client_reports_another_cluster() {
-    let (mut first, other) = (Server::fresh(), Server::with(&["--initial-cluster-token=other"]));
+    let (mut first, other) =
+        (Server::new().started(), Server::new().args(["--initial-cluster-token=other"]).started());
     let endpoints = [first.address().to_string(), other.address().to_string()];
     let client = Client::new(Options::new(
         endpoints.iter().map(|endpoint| endpoint.parse().expect("an address")).collect(),

@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
 use serde_json::{Value, json};
+use test_support::client::{Client, b64};
+use test_support::fault::Network;
+use test_support::random::env_number;
+use test_support::server::Server;
+use test_support::skip;
 
 use super::access::{kitchen, new_access};
 use super::board::Board;
 use super::running::{Running, assert_has};
-use crate::support::client::{Client, b64};
-use crate::support::net::Net;
-use crate::support::rounds::env_number;
-use crate::support::server::Server;
-use crate::support::skip;
 
 fn url(board: &Board) -> String {
     format!("http://{}", board.0.address())
@@ -27,7 +27,7 @@ fn url(board: &Board) -> String {
 type Keys = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
 
 fn keys(board: &Board) -> Option<Keys> {
-    let rows = board.0.client().prefix(b"s/").ok()?.rows;
+    let rows = board.0.client().prefix(b"s/").ok()?.kvs;
     Some(rows.into_iter().map(|row| (row.key, (row.value, row.version))).collect())
 }
 
@@ -74,7 +74,7 @@ fn a_mirror_continues_and_after_a_compaction_sends_what_differs() {
                 .0
                 .client()
                 .get(b"s/a")
-                .is_ok_and(|found| found.rows.iter().any(|row| row.value == [b'0' + round]))
+                .is_ok_and(|found| found.kvs.iter().any(|row| row.value == [b'0' + round]))
         });
         target.0.client().put(b"other", b"").expect("it serves");
     }
@@ -169,8 +169,8 @@ fn an_access_to_the_prefix_is_enough_in_both_directions() {
 /// With `ETCD=path/to/etcd` that is the source. `ROUNDS=1000` moves 100 000 keys.
 #[test]
 fn a_store_moves_in_with_its_leases_while_it_is_written_to() {
-    let source =
-        env::var_os("ETCD").map_or_else(Board::new, |etcd| Board(Server::of(etcd.into(), &[])));
+    let source = env::var_os("ETCD")
+        .map_or_else(Board::new, |etcd| Board(Server::new().binary(etcd.into()).started()));
     if env::var_os("ETCD").is_none() {
         skip::missing("ETCD=/path/to/etcd. Another Solder stands in as the source");
     }
@@ -218,10 +218,14 @@ fn a_store_moves_in_with_its_leases_while_it_is_written_to() {
 /// `ROUNDS=200` takes ten minutes.
 #[test]
 fn kills_and_partitions_of_both_sides() {
-    let Some(net) = Net::lay(2) else { return };
+    let Some(net) = Network::create(2) else { return };
     let homes = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
     let mut sides = [0, 1].map(|side| {
-        Board(Server::elsewhere(homes[side].path(), net.address(side, 2379), net.runner(side), &[]))
+        Board(
+            Server::in_dir(homes[side].path())
+                .listen_at(net.address(side, 2379))
+                .wrapper(net.wrapper(side)),
+        )
     });
     sides.iter_mut().for_each(|side| side.0.start());
     let mut running = mirror(&sides[0], &sides[1]);
@@ -230,7 +234,7 @@ fn kills_and_partitions_of_both_sides() {
     let mut chance = fastrand::Rng::with_seed(1);
     for round in 0..env_number("ROUNDS").unwrap_or(6) {
         let (mut client, mut dice) =
-            (sides[0].0.client().patient_for(Duration::from_secs(1)), chance.fork());
+            (sides[0].0.client().with_timeout(Duration::from_secs(1)), chance.fork());
         let ends = Instant::now() + Duration::from_secs(1);
         // Writes may fail: the source is compared as it is.
         let writer = thread::spawn(move || {
@@ -309,9 +313,9 @@ fn transactions_stay_whole_while_a_mirror_catches_up() {
     running.until(|| !target.ok(&["get", "s/19/99"]).is_empty());
     for part in 0..20 {
         let rows =
-            target.0.client().prefix(format!("s/{part}/").as_bytes()).expect("it serves").rows;
+            target.0.client().prefix(format!("s/{part}/").as_bytes()).expect("it serves").kvs;
         assert!(
-            rows.len() == 100 && rows.iter().all(|row| row.modified == rows[0].modified),
+            rows.len() == 100 && rows.iter().all(|row| row.mod_revision == rows[0].mod_revision),
             "transaction {part}"
         );
     }
@@ -319,10 +323,14 @@ fn transactions_stay_whole_while_a_mirror_catches_up() {
 
 #[test]
 fn large_values_cross_a_slow_link_in_both_directions() {
-    let Some(net) = Net::lay(2) else { return };
+    let Some(net) = Network::create(2) else { return };
     let homes = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
     let mut sides = [0, 1].map(|side| {
-        Board(Server::elsewhere(homes[side].path(), net.address(side, 2379), net.runner(side), &[]))
+        Board(
+            Server::in_dir(homes[side].path())
+                .listen_at(net.address(side, 2379))
+                .wrapper(net.wrapper(side)),
+        )
     });
     sides.iter_mut().for_each(|side| side.0.start());
     for key in 0..4 {
@@ -332,7 +340,7 @@ fn large_values_cross_a_slow_link_in_both_directions() {
             .put(format!("s/{key}").as_bytes(), &vec![b'x'; 400_000])
             .expect("it fits");
     }
-    if !net.narrow(0, "4mbit") {
+    if !net.limit_bandwidth(0, "4mbit") {
         return skip::unsupported("the kernel cannot limit a link's rate");
     }
     // The four values take more than four seconds. At the source, the mirror sends them over the
@@ -341,7 +349,7 @@ fn large_values_cross_a_slow_link_in_both_directions() {
         sides[1].ok(&["del", "--prefix", ""]);
         let mut command =
             sides[1].command(&["mirror", &url(&sides[0]), "--once", "--command-timeout=2s"]);
-        let output = net.at_home(side, || command.output()).expect("it starts");
+        let output = net.run_inside(side, || command.output()).expect("it starts");
         assert!(String::from_utf8_lossy(&output.stdout).contains("4 written"), "{output:?}");
     }
 }

@@ -1,10 +1,10 @@
 //! `solder mirror --once` keeps the order of leased keys, which decides who holds a lock.
 
 use serde_json::json;
+use test_support::client::{b64, number};
 
 use super::board::Board;
 use super::running::assert_has;
-use crate::support::client::{b64, number};
 
 /// Joins the lock's queue with a new lease.
 fn enqueue(board: &Board, lease: i64) {

@@ -3,12 +3,13 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Output, Stdio};
 
+use test_support::program;
+use test_support::server::free_address;
+
 use super::scripted::{Reply, Scripted};
-use crate::support::runner;
-use crate::support::server::free_address;
 
 pub(crate) fn solder(endpoints: &[String], arguments: &[&str]) -> Command {
-    let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+    let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
     command.env("SOLDER_ENDPOINTS", endpoints.join(",")).args(arguments).stdin(Stdio::null());
     command

@@ -4,11 +4,11 @@ use std::fs;
 use std::process::Command;
 
 use rustix::process::Signal;
+use test_support::wait::until;
 
 use super::board::Board;
 use super::pty::OnTerminal;
 use super::running::Running;
-use crate::support::wait::until;
 
 const ERASE: &str = "\r\x1b[K";
 
@@ -26,18 +26,18 @@ esac
 "#;
 
 fn path(board: &Board, name: &str) -> String {
-    board.0.home().join(name).display().to_string()
+    board.0.dir().join(name).display().to_string()
 }
 
 /// A command that sees the service of `SYSTEMCTL`. Its data directory has only the file `marker`.
 fn with_stuck_service(board: &Board, arguments: &[&str]) -> Command {
-    let dir = board.0.home().join("service");
+    let dir = board.0.dir().join("service");
     fs::create_dir_all(dir.join("data")).expect("a directory");
     let config = format!("listen-client-urls = 'http://{}'\n", board.0.address());
     for (name, text) in [("restarts", ""), ("data/marker", ""), ("solder.toml", &config)] {
         fs::write(dir.join(name), text).expect("a writable directory");
     }
-    crate::support::runner::write_script(&dir.join("systemctl"), SYSTEMCTL);
+    test_support::program::write_script(&dir.join("systemctl"), SYSTEMCTL);
     let mut command = board.command(arguments);
     command.env("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap_or_default()));
     command.env("CONFIGURATION_DIRECTORY", &dir).env("STATE_DIRECTORY", dir.join("data"));
@@ -133,7 +133,7 @@ fn a_waiting_restore_survives_a_hangup_and_rolls_back_on_ctrl_c() {
     let file = path(&board, "backup.db");
     board.ok(&["snapshot", "save", &file]);
     let restore = Running::start(&mut with_stuck_service(&board, &["restore", &file]));
-    let dir = board.0.home().join("service");
+    let dir = board.0.dir().join("service");
     let calls = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default().lines().count();
     restore.until(|| calls("restarts") == 1);
 

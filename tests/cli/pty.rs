@@ -8,8 +8,7 @@ use std::thread::{self, JoinHandle};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
-
-use crate::support::wait::{TIMEOUT, until, until_ok};
+use test_support::wait::{TIMEOUT, until, until_ok};
 
 /// Opens a pseudo-terminal. Returns the test's end, and the program's end.
 pub(super) fn terminal() -> (File, File) {

@@ -6,10 +6,10 @@ use std::process::Command;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use test_support::skip;
 
 use super::board::Board;
 use super::running::{Running, assert_has};
-use crate::support::skip;
 
 /// Value, state and tries of each job.
 fn jobs(board: &Board) -> Value {
@@ -106,7 +106,7 @@ fn a_job_at_the_limits_does_not_stop_the_workers() {
     };
     worker("[ \"$SOLDER_JOB_VALUE\" = good ]").until(|| states() == ["failed"; 6]);
     assert_eq!(
-        client.get(b"queues/q/failed/2").expect("it serves").rows[0].value.len(),
+        client.get(b"queues/q/failed/2").expect("it serves").kvs[0].value.len(),
         largest - 10
     );
     assert_eq!(board.ok(&["queue", "retry", "q"]), "6 jobs are back in q\n");
@@ -170,7 +170,7 @@ fn a_worker_that_dies_while_it_starts_a_command_leaves_no_process() {
 
 #[test]
 fn ten_takers_are_killed_at_random() {
-    let count = crate::support::rounds::env_number("ROUNDS").unwrap_or(6) * 20;
+    let count = test_support::random::env_number("ROUNDS").unwrap_or(6) * 20;
     let (board, log) = (Board::new(), tempfile::NamedTempFile::new().expect("a file"));
     let mut client = board.0.client();
     for job in 0..count {

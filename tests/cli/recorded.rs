@@ -10,8 +10,9 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Stdio;
 
+use test_support::program;
+
 use super::scripted::{Asked, Reply, Scripted};
-use crate::support::runner;
 
 #[derive(Default)]
 struct Case {
@@ -77,7 +78,7 @@ fn words(line: &str) -> Vec<String> {
 
 fn check(etcdctl: &Path, case: &Case) {
     let server = Scripted::new(case.replies.clone());
-    let mut child = runner::command(etcdctl)
+    let mut child = program::command(etcdctl)
         .env_clear()
         .env("PATH", std::env::var_os("PATH").unwrap_or_default())
         .env("ETCDCTL_ENDPOINTS", server.address.to_string())

@@ -5,10 +5,10 @@ use std::fs;
 use std::path::PathBuf;
 
 use serde_json::Value;
+use test_support::server::free_address;
+use test_support::wait::{TIMEOUT, until, until_ok};
 
 use super::systemd::Service;
-use crate::support::server::free_address;
-use crate::support::wait::{TIMEOUT, until, until_ok};
 
 pub(super) fn board(name: &str, config: &str) -> Service {
     let peer = free_address();

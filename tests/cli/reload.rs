@@ -5,14 +5,14 @@ use std::io::Read as _;
 use std::net::{TcpListener, TcpStream};
 
 use rustix::process::Signal;
+use test_support::program::write_script;
+use test_support::wait::{TIMEOUT, until, until_ok};
 
 use crate::cluster::members::commands::{ok, run_at};
 use crate::devices::reload::{
     LAMP, PUMP, lines_of, reload, reload_count, remove_file, request_reload, start, switch_on,
     wait_for_state, wait_until_held, write_file,
 };
-use crate::support::runner::write_script;
-use crate::support::wait::{TIMEOUT, until, until_ok};
 
 #[test]
 fn an_invalid_file_changes_nothing_and_every_board_reports_it() {
@@ -121,7 +121,7 @@ fn a_crash_switches_off_an_output_that_a_reload_has_added() {
     switch_on(&cluster, "pump", &[]);
 
     let descriptors =
-        fs::read_dir(format!("/proc/{}/fd", cluster.server(0).id())).expect("it runs");
+        fs::read_dir(format!("/proc/{}/fd", cluster.server(0).pid())).expect("it runs");
     let targets = descriptors.flatten().filter_map(|entry| fs::read_link(entry.path()).ok());
     let copies = targets.filter(|target| target.to_string_lossy().contains("memfd:solder-config"));
     assert_eq!(copies.count(), 1);
@@ -157,7 +157,7 @@ fn a_new_alert_program_continues_where_the_old_program_stopped() {
     let Some(cluster) = start(1, "") else { return };
     let script =
         "#!/bin/sh\n[ $SOLDER_ALERT_CODE != config-invalid ] || echo $SOLDER_ALERT_STATE >>$1\n";
-    write_script(&cluster.home(0).join("notify"), script);
+    write_script(&cluster.dir(0).join("notify"), script);
 
     reload(&cluster, "on-alert = 'HOME/notify HOME/old'");
     request_reload(&cluster, "[devices");

@@ -8,12 +8,12 @@ use std::process::Command;
 
 use serde_json::json;
 use tempfile::TempDir;
+use test_support::client::b64;
+use test_support::server::Server;
+use test_support::skip;
 
 use super::board::Board;
 use super::running::{Running, assert_has};
-use crate::support::client::b64;
-use crate::support::server::Server;
-use crate::support::skip;
 
 mod untrusted;
 
@@ -35,7 +35,7 @@ struct Site {
 impl Site {
     fn new(template: &str) -> Site {
         let site = Site {
-            board: Board(Server::with(&["--name=kitchen"])),
+            board: Board(Server::new().args(["--name=kitchen"]).started()),
             folder: TempDir::new().expect("a directory"),
         };
         site.write("in.j2", template);

@@ -3,11 +3,11 @@
 use std::fs;
 
 use serde_json::Value;
+use test_support::server::free_address;
+use test_support::wait::until;
 
 use super::recover::{board, refused};
 use super::systemd::Service;
-use crate::support::server::free_address;
-use crate::support::wait::until;
 
 const AS_ROOT: &str = "--user=root:pw";
 

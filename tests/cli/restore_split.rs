@@ -1,8 +1,9 @@
 //! Restoring one board while the rest of its cluster is running.
 
+use test_support::wait::until;
+
 use super::recover::{cluster, healthy_status, invite, wait_for};
 use super::restore_access::{backup, replace_card, restore};
-use crate::support::wait::until;
 
 #[test]
 fn both_sides_report_the_split_until_the_restored_board_returns() {

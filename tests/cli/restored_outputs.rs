@@ -3,11 +3,11 @@
 use std::fs;
 
 use tempfile::TempDir;
+use test_support::program::write_script;
+use test_support::wait::until;
 
 use super::recover::{board, invite};
 use super::systemd::Service;
-use crate::support::runner::write_script;
-use crate::support::wait::until;
 
 const SAFE_OUTPUTS: [&str; 3] = ["pump", "plug", "valve"];
 

@@ -5,9 +5,9 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
+use test_support::wait::until_ok;
 
 use super::lamp::PATIENCE;
-use crate::support::wait::until_ok;
 
 pub(crate) struct Running {
     child: Child,

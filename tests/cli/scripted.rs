@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::{thread, vec};
 
-use crate::support::wait::until;
+use test_support::wait::until;
 
 /// The reaction to a request.
 #[derive(Clone, Debug)]

@@ -13,12 +13,13 @@ use serde_json::json;
 use solder_client::client::Options;
 use solder_client::rpc::{AccessNewResponse, AuthenticateRequest};
 use tempfile::TempDir;
+use test_support::program;
+use test_support::program::{server_binary, write_script};
+use test_support::server::{Server, free_address};
+use test_support::wait::{TIMEOUT, until, until_ok};
 
 use super::board::Board;
 use super::service_checks::{put, reload, send, wait_for_error};
-use crate::support::runner::{self, write_script};
-use crate::support::server::{Server, binary, free_address};
-use crate::support::wait::{TIMEOUT, until, until_ok};
 
 const MARKER: &str = "hunter2";
 
@@ -45,7 +46,7 @@ fn urls_with_logins(scheme: &str) -> Vec<String> {
 }
 
 fn command(program: &Path, arguments: &[&str]) -> Command {
-    let mut command = runner::command(program);
+    let mut command = program::command(program);
     command.env_clear().env("SOLDER_ENDPOINTS", "127.0.0.1:1").args(arguments).stdin(Stdio::null());
     command
 }
@@ -57,7 +58,7 @@ fn output_of(command: &mut Command) -> String {
 }
 
 fn printed(arguments: &[&str]) -> String {
-    output_of(&mut command(&binary(), arguments))
+    output_of(&mut command(&server_binary(), arguments))
 }
 
 #[track_caller]
@@ -73,7 +74,7 @@ fn start(home: &Path, config: &str) -> Board {
 
     let flag = format!("--config-file={}", file.display());
     let flags = ["--name=hall", "--no-mdns", "--dns=off", "--log-level=debug", &flag];
-    let mut server = Server::stopped(home, &flags);
+    let mut server = Server::in_dir(home).args(&flags);
     server.start();
     Board(server)
 }
@@ -120,14 +121,14 @@ fn assert_lists_hide_secrets(board: &Board) {
         assert_eq!(response.status, 200, "{path}");
         assert_hidden(response.text());
     }
-    assert_hidden(&board.0.log_text());
+    assert_hidden(&board.0.log());
 }
 
 #[test]
 fn help_and_man_pages_omit_the_values_of_variables() {
     let scratch = TempDir::new().unwrap();
     let etcdctl = scratch.path().join("etcdctl");
-    std::os::unix::fs::symlink(binary(), &etcdctl).unwrap();
+    std::os::unix::fs::symlink(server_binary(), &etcdctl).unwrap();
 
     let run = |program: &Path, arguments: &[&str]| {
         let mut command = command(program, arguments);
@@ -141,14 +142,14 @@ fn help_and_man_pages_omit_the_values_of_variables() {
     for arguments in
         [&["--help"][..], &["get", "-h"], &["member", "add", "--help"], &["help", "put"]]
     {
-        assert_hidden(&run(&binary(), arguments));
+        assert_hidden(&run(&server_binary(), arguments));
         assert_hidden(&run(&etcdctl, arguments));
     }
-    assert_hidden(&run(&binary(), &["serve", "--help"]));
-    assert_hidden(&run(&binary(), &["mirror", "--help"]));
+    assert_hidden(&run(&server_binary(), &["serve", "--help"]));
+    assert_hidden(&run(&server_binary(), &["mirror", "--help"]));
 
     let pages = scratch.path().join("man");
-    let mut man = command(&binary(), &["man", pages.to_str().unwrap()]);
+    let mut man = command(&server_binary(), &["man", pages.to_str().unwrap()]);
     assert!(man.env("SOLDER_ENDPOINTS", &credentials()[2]).status().unwrap().success());
     for page in fs::read_dir(pages).unwrap() {
         assert_hidden(&fs::read_to_string(page.unwrap().path()).unwrap());
@@ -168,7 +169,9 @@ fn errors_of_commands_hide_the_login_of_a_url() {
         ] {
             assert_hidden(&printed(&[command, &[&url]].concat()));
         }
-        assert_hidden(&output_of(command(&binary(), &["status"]).env("SOLDER_ENDPOINTS", &url)));
+        assert_hidden(&output_of(
+            command(&server_binary(), &["status"]).env("SOLDER_ENDPOINTS", &url),
+        ));
     }
 
     assert_hidden(&printed(&["service", "add", "web", "--check", &format!("/?t=a {MARKER}")]));
@@ -267,7 +270,7 @@ fn checks_send_their_secrets_but_nothing_shows_them() {
     requests.try_iter().for_each(drop);
     board.0.start();
     wait_for_requests(&requests, &expected);
-    assert_hidden(&board.0.log_text());
+    assert_hidden(&board.0.log());
 }
 
 #[test]

@@ -8,29 +8,29 @@ use std::{fs, thread};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use test_support::fault::Network;
+use test_support::http::{Connection, Response};
+use test_support::program::write_script;
+use test_support::server::Server;
+use test_support::wait::{TIMEOUT, until, until_ok};
 
 use super::board::Board;
-use crate::support::http::{Answer, Connection};
-use crate::support::net::Net;
-use crate::support::runner::write_script;
-use crate::support::server::Server;
-use crate::support::wait::{TIMEOUT, until, until_ok};
 
 fn start(home: &Path, config: &str) -> Board {
     let file = home.join("solder.toml");
     fs::write(&file, config).unwrap();
 
     let flag = format!("--config-file={}", file.display());
-    let mut server = Server::stopped(home, &["--name=hall", "--no-mdns", "--dns=off", &flag]);
+    let mut server = Server::in_dir(home).args(["--name=hall", "--no-mdns", "--dns=off", &flag]);
     server.start();
     Board(server)
 }
 
 pub(super) fn reload(board: &Board, config: &str) {
-    let reloads = || board.0.log_text().matches("reloaded the configuration").count();
+    let reloads = || board.0.log().matches("reloaded the configuration").count();
     let before = reloads();
 
-    fs::write(board.0.home().join("solder.toml"), config).unwrap();
+    fs::write(board.0.dir().join("solder.toml"), config).unwrap();
     board.0.signal(Signal::HUP);
     until("the reload has finished", || reloads() > before);
 }
@@ -41,7 +41,7 @@ fn restart_with_saved(board: &mut Board, content: &[u8]) {
     board.0.start();
 }
 
-pub(super) fn send(board: &Board, method: &str, path: &str, body: &str) -> Answer {
+pub(super) fn send(board: &Board, method: &str, path: &str, body: &str) -> Response {
     Connection::open(board.0.address()).unwrap().send(method, path, &[], body.as_bytes())
 }
 
@@ -83,7 +83,7 @@ fn serve_http(address: &str) {
 
 #[test]
 fn a_path_is_checked_at_the_address_that_clients_get() {
-    let Some(mut net) = Net::lay(2) else { return };
+    let Some(mut net) = Network::create(2) else { return };
     let home = TempDir::new().unwrap();
     let config = "
         [service]
@@ -91,9 +91,9 @@ fn a_path_is_checked_at_the_address_that_clients_get() {
         lan = {port = 9001, check = '/health', interval = 1}
         nas = {address = '10.77.0.2', port = 9002, check = '/health'}
         dead-nas = {address = '10.77.0.2', port = 9000, check = '/health?key=secret'}";
-    net.at_home(1, || serve_http("10.77.0.2:9002"));
+    net.run_inside(1, || serve_http("10.77.0.2:9002"));
 
-    let board = net.at_home(0, || {
+    let board = net.run_inside(0, || {
         serve_http("127.0.0.1:9000");
         serve_http("10.77.0.1:9001");
         let board = start(home.path(), config);
@@ -106,8 +106,8 @@ fn a_path_is_checked_at_the_address_that_clients_get() {
     });
 
     // The checks follow the board to its new address.
-    net.renumber(0, Ipv4Addr::new(10, 77, 0, 9));
-    net.at_home(0, || {
+    net.change_address(0, Ipv4Addr::new(10, 77, 0, 9));
+    net.run_inside(0, || {
         serve_http("10.77.0.9:9000");
         assert_eq!(wait_until_healthy(&board, "loopback/hall")["addresses"][0], "10.77.0.9");
     });
@@ -115,12 +115,12 @@ fn a_path_is_checked_at_the_address_that_clients_get() {
 
 #[test]
 fn a_request_can_check_only_the_networks_that_the_config_file_allows() {
-    let Some(net) = Net::lay(2) else { return };
+    let Some(net) = Network::create(2) else { return };
     let home = TempDir::new().unwrap();
-    let container = net.at_home(1, || TcpListener::bind("10.77.0.2:80").unwrap());
+    let container = net.run_inside(1, || TcpListener::bind("10.77.0.2:80").unwrap());
     container.set_nonblocking(true).unwrap();
 
-    net.at_home(0, || {
+    net.run_inside(0, || {
         let board = start(home.path(), "");
         for definition in [
             "check=http://10.77.0.2/",

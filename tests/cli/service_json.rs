@@ -4,13 +4,13 @@ use std::fs;
 
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
+use test_support::server::Server;
 
 use super::board::{Board, assert_fields};
 use super::running::Running;
-use crate::support::server::Server;
 
 fn hall() -> Board {
-    Board(Server::with(&["--name=hall", "--no-mdns"]))
+    Board(Server::new().args(["--name=hall", "--no-mdns"]).started())
 }
 
 #[test]

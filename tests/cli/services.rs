@@ -6,14 +6,14 @@ use std::net::TcpListener;
 use std::process::Stdio;
 
 use serde_json::{Value, json};
+use test_support::server::{Server, free_address};
+use test_support::wait::{until, until_ok};
 
 use super::board::Board;
 use super::lamp::PATIENCE;
-use crate::support::server::{Server, free_address};
-use crate::support::wait::{until, until_ok};
 
 fn board() -> Board {
-    Board(Server::with(&["--no-mdns"]))
+    Board(Server::new().args(["--no-mdns"]).started())
 }
 
 /// Waits until a command ends as wanted, and returns its output.
@@ -255,7 +255,7 @@ fn resolve_waits_for_the_server_and_then_for_the_service() {
 
 #[test]
 fn drains_select_an_instance_a_service_or_a_board_and_survive_a_restart() {
-    let mut board = Board(Server::with(&["--no-mdns", "--name=hall"]));
+    let mut board = Board(Server::new().args(["--no-mdns", "--name=hall"]).started());
     add_web(&board, "web", &["--port=81"]);
     add_web(&board, "web-2", &["--port=82"]);
     wait_for_ports(&board, &[], &["81", "82"]);
@@ -283,7 +283,7 @@ fn drains_select_an_instance_a_service_or_a_board_and_survive_a_restart() {
 
 #[test]
 fn the_list_shows_a_singleton_that_runs_nowhere() {
-    let board = Board(Server::with(&["--no-mdns", "--name=hall"]));
+    let board = Board(Server::new().args(["--no-mdns", "--name=hall"]).started());
     board.ok(&["put", "singleton/.boards/pihole.service/hall", "the check failed"]);
 
     wait_for_output(&board, &["service", "list", "pihole"], |_, output| {

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use test_support::http::{Connection, Request};
+use test_support::server::Server;
+use test_support::wait::until;
+
 use super::board::Board;
-use crate::support::http::{Connection, Request};
-use crate::support::server::Server;
-use crate::support::wait::until;
 
 pub(super) fn metric(board: &Board, name: &str) -> f64 {
     let mut connection = Connection::open(board.0.address()).expect("it accepts");
@@ -20,7 +21,7 @@ pub(super) fn metric(board: &Board, name: &str) -> f64 {
 #[test]
 fn history_is_compacted_automatically() {
     let flags = ["--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"];
-    let board = Board(Server::with(&flags));
+    let board = Board(Server::new().args(&flags).started());
     board.ok(&["put", "k", "1"]);
     let begun = Instant::now();
     board.ok(&["put", "k", "2"]);
@@ -37,7 +38,7 @@ fn history_is_compacted_automatically() {
 /// The log is on a slow card.
 #[test]
 fn slow_requests_are_logged_with_limited_rate() {
-    let board = Board(Server::with(&["--warning-unary-request-duration=1us"]));
+    let board = Board(Server::new().args(["--warning-unary-request-duration=1us"]).started());
     let mut client = board.0.client();
     let begun = Instant::now();
     for n in 0..100 {
@@ -53,7 +54,7 @@ fn slow_requests_are_logged_with_limited_rate() {
 
 #[test]
 fn a_board_uses_its_profile() {
-    let board = Board(Server::with(&["--board=rpi-zero-w"]));
+    let board = Board(Server::new().args(["--board=rpi-zero-w"]).started());
     board.ok(&["put", "k", "1"]);
     assert_eq!(metric(&board, "etcd_server_quota_backend_bytes"), 128.0 * 1024.0 * 1024.0);
     let checked = board.ok(&["check-config", "--board=rpi-zero-w"]);
@@ -109,7 +110,7 @@ fn a_snapshot_is_restored_under_another_name() {
     let segment = std::fs::metadata(dir.join("wal/00.seg")).expect("a log").len();
     assert_eq!(segment, 2 << 20, "as the board's profile says");
     std::fs::rename(dir, home.join("data")).expect("the name that the server expects");
-    let mut other = Board(Server::stopped(&home, &["--name=m1", "--board=rpi-zero-w"]));
+    let mut other = Board(Server::in_dir(&home).args(["--name=m1", "--board=rpi-zero-w"]));
     other.0.start();
     assert_eq!(other.ok(&["get", "k"]), "k\nv\n");
     assert!(other.ok(&["member", "list"]).contains(", started, m1, "));

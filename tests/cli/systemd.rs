@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use tempfile::TempDir;
+use test_support::program;
+use test_support::server::free_address;
 
 use super::board::Ended;
-use crate::support::runner;
-use crate::support::server::free_address;
 
 /// With a file `broken`, the next start and each reload fail. A reload does not wait for the
 /// server.
@@ -63,7 +63,7 @@ impl Service {
             address: free_address().to_string(),
         };
         let write = |name: &str, text: &str| fs::write(service.path(name), text).expect("room");
-        runner::write_script(&service.path("systemctl"), SYSTEMCTL);
+        program::write_script(&service.path("systemctl"), SYSTEMCTL);
         write("restarts", "");
         write("pid", "0");
         write(
@@ -80,7 +80,7 @@ impl Service {
     }
 
     fn set(&self, command: &mut std::process::Command) {
-        let solder = runner::command(env!("CARGO_BIN_EXE_solder"));
+        let solder = program::command(env!("CARGO_BIN_EXE_solder"));
         let words: Vec<String> = std::iter::once(solder.get_program())
             .chain(solder.get_args())
             .map(|word| word.to_string_lossy().into_owned())
@@ -100,7 +100,7 @@ impl Service {
     }
 
     pub(super) fn command(&self, arguments: &[&str]) -> std::process::Command {
-        let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+        let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
         self.set(&mut command);
         // The first command also waits for the server to start.
         command.env("SOLDER_COMMAND_TIMEOUT", "60s");
@@ -116,7 +116,7 @@ impl Service {
 
     /// Runs a command that must abort at the crash point `step`.
     pub(super) fn crash_at(&self, step: &str, arguments: &[&str]) {
-        let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+        let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
         self.set(&mut command);
         command.current_dir(self.dir.path()).env("SOLDER_TEST_DIE_AT", step);
         let output = command.args(arguments).stdin(Stdio::null()).output().expect("it runs");

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use rustix::termios::{LocalModes, tcgetattr};
+use test_support::program;
 
 use super::board::Board;
 use super::moves::solder;
 use super::pty::terminal;
 use super::scripted::{Reply, Scripted};
-use crate::support::runner;
 
 /// A snapshot with a wrong checksum. Its last piece arrives once `may_finish` is set.
 fn slow_snapshot(may_finish: Arc<AtomicBool>) -> Scripted {
@@ -73,7 +73,7 @@ fn a_password_is_hidden_once_it_is_asked_for() {
     let board = Board::new();
     for _ in 0..5 {
         let (mut ours, theirs) = terminal();
-        let solder = runner::command(env!("CARGO_BIN_EXE_solder"));
+        let solder = program::command(env!("CARGO_BIN_EXE_solder"));
         let mut command = Command::new("setsid");
         command.args(["--ctty", "--wait"]).arg(solder.get_program()).args(solder.get_args());
         command.args(["--user", "alice", "get", "k"]);
@@ -92,7 +92,7 @@ fn a_password_is_hidden_once_it_is_asked_for() {
 /// Runs a command with a terminal of its own, types `answers`, and returns what the terminal shows.
 fn on_terminal(board: &Board, arguments: &[&str], answers: &str) -> String {
     let (mut ours, theirs) = terminal();
-    let solder = runner::command(env!("CARGO_BIN_EXE_solder"));
+    let solder = program::command(env!("CARGO_BIN_EXE_solder"));
     let mut command = Command::new("setsid");
     command
         .args(["--ctty", "--wait"])

@@ -6,21 +6,21 @@ use std::thread;
 use std::time::Duration;
 
 use rustix::process::Signal;
+use test_support::cluster::Cluster;
+use test_support::fault::Hold;
+use test_support::http::{Connection, Request};
+use test_support::program;
+use test_support::server::Server;
+use test_support::wait::until;
 
 use super::board::{Board, Ended};
 use super::scripted::{Reply, Scripted};
-use crate::support::cluster::Cluster;
-use crate::support::hold::Hold;
-use crate::support::http::{Connection, Request};
-use crate::support::runner;
-use crate::support::server::Server;
-use crate::support::wait::until;
 
 /// How long a slow disk takes to sync. It is far above the delays of a busy machine.
 const SLOW_SYNC: Duration = Duration::from_secs(2);
 
 pub(super) fn spawn(endpoint: impl ToString, command: &str) -> Child {
-    let mut solder = runner::command(env!("CARGO_BIN_EXE_solder"));
+    let mut solder = program::command(env!("CARGO_BIN_EXE_solder"));
     solder.env_clear().env("SOLDER_ENDPOINTS", endpoint.to_string()).args(command.split(' '));
     solder
         .stdin(Stdio::piped())
@@ -60,10 +60,9 @@ fn assert_slowest(trace: &str, stage: &str) {
 pub(super) fn three(held: &str) -> (Cluster, Hold) {
     let mut cluster = Cluster::named(&["hall", "attic", "shed"]);
     cluster.flags.push("--warning-unary-request-duration=1900ms".to_owned());
-    let dir = cluster.scratch.path().to_owned();
-    let hold = Hold::new(cluster.server_mut(held), "WAL sync", &dir);
+    let hold = Hold::new(cluster.server_mut(held), "WAL sync");
     let cluster = cluster.bootstrap();
-    cluster.lead(0);
+    cluster.move_leader_to(0);
     cluster.all().into_iter().for_each(|member| cluster.put(member, "first", "1"));
     (cluster, hold)
 }
@@ -163,7 +162,7 @@ fn three_with_a_frozen_leader() -> Cluster {
         ["--warning-unary-request-duration=1900ms", "--election-timeout=5000"].map(str::to_owned),
     );
     let cluster = cluster.bootstrap();
-    cluster.lead(0);
+    cluster.move_leader_to(0);
     cluster.put(1, "first", "1");
     cluster.signal("hall", Signal::STOP);
     cluster
@@ -353,7 +352,7 @@ fn a_large_response_has_a_trace() {
 
 #[test]
 fn member_names_need_a_credential() {
-    let board = Board(Server::with(&["--bcrypt-cost=4", "--name=cellar"]));
+    let board = Board(Server::new().args(["--bcrypt-cost=4", "--name=cellar"]).started());
     for command in
         ["user add root:r", "user grant-role root root", "user add alice:a", "auth enable"]
     {

@@ -1,12 +1,13 @@
 //! Users, roles and passwords, with a running server.
 
+use test_support::http::{Connection, Request};
+use test_support::server::Server;
+
 use super::board::Board;
-use crate::support::http::{Connection, Request};
-use crate::support::server::Server;
 
 /// Cheap hashes keep commands within their timeout on a busy machine.
 fn empty() -> Board {
-    Board(Server::with(&["--bcrypt-cost=4"]))
+    Board(Server::new().args(["--bcrypt-cost=4"]).started())
 }
 
 fn ready() -> Board {

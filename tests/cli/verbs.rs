@@ -3,8 +3,9 @@
 
 use std::os::unix::fs::symlink;
 
+use test_support::program;
+
 use super::board::Board;
-use crate::support::runner;
 
 /// Words that name an operation, and the verbs that a group with such an operation must accept.
 const OPERATIONS: [(&[&str], &[&str]); 3] = [
@@ -15,7 +16,7 @@ const OPERATIONS: [(&[&str], &[&str]); 3] = [
 
 /// The output of `solder PATH -h`.
 fn help(path: &str) -> String {
-    let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+    let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
     let output = command.args(path.split_whitespace()).arg("-h").output().expect("solder runs");
     assert!(output.status.success(), "solder {path}: {output:?}");
     String::from_utf8(output.stdout).expect("UTF-8")
@@ -112,7 +113,7 @@ fn top_level_commands_and_etcdctl_get_no_aliases() {
         (etcdctl.as_path(), "backup"),
     ] {
         let output =
-            runner::command(program).args(path.split(' ')).arg("-h").output().expect("it runs");
+            program::command(program).args(path.split(' ')).arg("-h").output().expect("it runs");
         assert!(
             String::from_utf8_lossy(&output.stderr).contains("unrecognized subcommand"),
             "{output:?}"
@@ -148,7 +149,7 @@ fn invitations_are_managed_with_verbs_or_flags() {
 fn backup_saves_a_snapshot() {
     let board = Board::new();
     board.ok(&["put", "k", "v"]);
-    let file = board.0.home().join("backup.db").display().to_string();
+    let file = board.0.dir().join("backup.db").display().to_string();
     assert_eq!(
         board.run(&["backup", &file]),
         (0, format!("Snapshot saved at {file}\n"), String::new())
@@ -161,8 +162,8 @@ fn backup_saves_a_snapshot() {
 fn backup_skips_an_unreachable_endpoint_and_names_the_given_file() {
     let board = Board::new();
     let endpoints =
-        format!("--endpoints={},{}", crate::support::server::free_address(), board.0.address());
-    let file = board.0.home().join("backup.db").display().to_string();
+        format!("--endpoints={},{}", test_support::server::free_address(), board.0.address());
+    let file = board.0.dir().join("backup.db").display().to_string();
     board.ok(&["backup", &file, &endpoints]);
     assert_eq!(board.run(&["snapshot", "save", &file, &endpoints]).0, 128);
     let (status, _, errors) = board.run(&["backup", &format!("{file}.missing/x.db")]);
@@ -188,7 +189,7 @@ fn a_mistaken_verb_gets_a_tip() {
     let mut cases = vec![("rm foo", "'solder del'"), ("list", "'solder ls'")];
     cases.extend(cfg!(feature = "gpio").then_some(("device add foo", "--line")));
     for (line, tip) in cases {
-        let output = runner::command(env!("CARGO_BIN_EXE_solder"))
+        let output = program::command(env!("CARGO_BIN_EXE_solder"))
             .args(line.split(' '))
             .output()
             .expect("it runs");

@@ -3,12 +3,13 @@
 
 use std::os::unix::fs::symlink;
 
+use test_support::http::{Connection, Request};
+use test_support::server::Server;
+use test_support::{program, skip};
+
 use super::board::Board;
 use super::moves::solder;
 use super::scripted::{Reply, Scripted};
-use crate::support::http::{Connection, Request};
-use crate::support::server::Server;
-use crate::support::{runner, skip};
 
 fn written(server: &Server) -> Option<u64> {
     let page = Connection::open(server.address())
@@ -23,7 +24,7 @@ fn written(server: &Server) -> Option<u64> {
 #[test]
 fn blocks_are_counted() {
     const PUTS: u64 = 200;
-    let server = Server::fresh();
+    let server = Server::new().started();
     let Some(before) = written(&server) else {
         let board = Board(server);
         assert!(board.condition("storage-unsafe").is_some(), "{}", board.0.log_tail());
@@ -56,7 +57,7 @@ fn only_people_are_told_of_it() {
         let arguments = ["endpoint", "status", "-w", format];
         let output = if as_etcdctl {
             let endpoints = format!("--endpoints={}", server.address);
-            runner::command(&etcdctl).arg(endpoints).args(arguments).output()
+            program::command(&etcdctl).arg(endpoints).args(arguments).output()
         } else {
             solder(&[server.address.to_string()], &arguments).output()
         };

@@ -4,11 +4,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-
-use crate::support::client::{Trouble, b64};
-use crate::support::cluster::Cluster;
-use crate::support::server::skip_on_etcd;
-use crate::support::wait::until;
+use test_support::client::{CallError, b64};
+use test_support::cluster::Cluster;
+use test_support::program::skip_on_etcd;
+use test_support::wait::until;
 
 const RETENTION: &str = "SOLDER_AUTO_COMPACTION_RETENTION";
 const OUT_OF_RANGE: i64 = 11;
@@ -16,14 +15,14 @@ const OUT_OF_RANGE: i64 = 11;
 /// Writes a key twice, and returns a revision before the second write.
 fn write_history(cluster: &Cluster) -> i64 {
     cluster.put(0, "key", "old");
-    let revision = cluster.status_in_time(0).revision;
+    let revision = cluster.wait_for_status(0).revision;
     cluster.put(0, "key", "new");
     revision
 }
 
 fn is_compacted(cluster: &Cluster, revision: i64) -> bool {
     let response = cluster.client(0).range(&json!({"key": b64(b"key"), "revision": revision}));
-    matches!(response, Err(Trouble::Refused { code: OUT_OF_RANGE, .. }))
+    matches!(response, Err(CallError::Rejected { code: OUT_OF_RANGE, .. }))
 }
 
 #[test]
@@ -32,21 +31,21 @@ fn a_follower_compacts_only_if_the_leader_has_no_setting() {
         return;
     }
     // A learner never leads, so an election cannot change whose setting applies.
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_voters(1);
     let (learner, _) = cluster.join_learner();
-    cluster.set_environment(learner, RETENTION, "1s");
+    cluster.set_env(learner, RETENTION, "1s");
     cluster.stop(learner);
-    cluster.start(learner);
+    cluster.spawn(learner);
     let revision = write_history(&cluster);
     until("the learner has compacted", || is_compacted(&cluster, revision));
 
     for retention in ["0", "1h"] {
-        cluster.set_environment(0, RETENTION, retention);
+        cluster.set_env(0, RETENTION, retention);
         cluster.stop(0);
-        cluster.start(0);
+        cluster.spawn(0);
         let revision = write_history(&cluster);
         until("the learner has the history", || {
-            cluster.status_in_time(learner).revision > revision
+            cluster.wait_for_status(learner).revision > revision
         });
         sleep(Duration::from_secs(3));
         assert!(!is_compacted(&cluster, revision), "the leader's retention is {retention}");
@@ -58,7 +57,7 @@ fn a_board_that_never_runs_for_a_whole_period_compacts() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of_one(&["--auto-compaction-retention=6s"]);
+    let mut cluster = Cluster::single_member(&["--auto-compaction-retention=6s"]);
     let started = Instant::now();
     let revision = write_history(&cluster);
 
@@ -69,7 +68,7 @@ fn a_board_that_never_runs_for_a_whole_period_compacts() {
             return;
         }
         cluster.kill(0);
-        cluster.start(0);
+        cluster.spawn(0);
         cluster.wait_until_serving(0);
     }
     panic!("history was never compacted");

@@ -7,12 +7,12 @@ use std::{fs, thread};
 
 use serde_json::json;
 use tempfile::TempDir;
-
-use crate::support::client::{b64, prefix_end};
-use crate::support::cluster::{Cluster, unsigned};
-use crate::support::http::{Connection, Request};
-use crate::support::server::{Server, skip_on_etcd};
-use crate::support::wait::{TIMEOUT, until, until_ok};
+use test_support::client::{b64, prefix_end};
+use test_support::cluster::{Cluster, unsigned};
+use test_support::http::{Connection, Request};
+use test_support::program::skip_on_etcd;
+use test_support::server::Server;
+use test_support::wait::{TIMEOUT, until, until_ok};
 
 /// Long enough to contain one round of the periodic tasks.
 const SAMPLE: Duration = Duration::from_secs(6);
@@ -25,14 +25,14 @@ fn idle_members_rarely_wake() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     let (learner, _) = cluster.join_learner();
     let members = [cluster.leader(), cluster.follower(), learner];
     // After a burst of requests, the members must return to their idle way of sleeping.
     (0..300).for_each(|number| cluster.put(members[0], "key", &number.to_string()));
     let limits_per_minute = [3000, 2500, 800];
     until_ok(TIMEOUT, || {
-        let wakeups = || members.map(|member| cluster.server(member).wakeups());
+        let wakeups = || members.map(|member| cluster.server(member).usage().wakeups());
         let (start, before) = (Instant::now(), wakeups());
         thread::sleep(SAMPLE);
         let (after, elapsed_ms) = (wakeups(), start.elapsed().as_millis() as u64);
@@ -59,9 +59,9 @@ fn assert_sparse_requests_rarely_wake(server: &Server, mut request: impl FnMut()
         // The server measures its load over 250 ms. This pause keeps the samples in separate
         // measurements.
         thread::sleep(Duration::from_millis(600));
-        let before = server.wakeups();
+        let before = server.usage().wakeups();
         (0..5).for_each(|_| request());
-        server.wakeups().saturating_sub(before)
+        server.usage().wakeups().saturating_sub(before)
     });
     // A busy machine may stretch one sample over many ticks.
     assert!(
@@ -75,7 +75,7 @@ fn requests_to_an_idle_member_need_few_wake_ups() {
     if skip_on_etcd() {
         return;
     }
-    let server = Server::fresh();
+    let server = Server::new().started();
     let mut connection = Connection::open(server.address()).expect("a connection");
     assert_sparse_requests_rarely_wake(&server, || {
         assert_eq!(connection.call(&Request::get("/version")).expect("a response").status, 200);
@@ -88,7 +88,7 @@ fn http2_frames_to_an_idle_member_need_few_wake_ups() {
     if skip_on_etcd() {
         return;
     }
-    let server = Server::fresh();
+    let server = Server::new().started();
     let mut connection = Connection::open(server.address()).expect("a connection");
     // The preface and an empty SETTINGS frame.
     connection.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0");
@@ -118,7 +118,8 @@ fn checks_that_change_nothing_rebuild_no_keys() {
     let file = folder.path().join("solder.toml");
     fs::write(&file, config).expect("a file");
     let config_flag = format!("--config-file={}", file.display());
-    let server = Server::with(&["--no-mdns", "--dns=off", "--log-level=debug", &config_flag]);
+    let server =
+        Server::new().args(["--no-mdns", "--dns=off", "--log-level=debug", &config_flag]).started();
     let accept_checks = || listener.incoming().map_while(Result::ok).count();
     let range = json!({"key": b64(b"services/"), "range_end": b64(&prefix_end(b"services/")), "count_only": true});
     until("all services are published", || {
@@ -127,7 +128,7 @@ fn checks_that_change_nothing_rebuild_no_keys() {
             super::members::post(server.address(), "/v3/kv/range", &range.to_string());
         unsigned(&answer["count"]) == SERVICES as u64
     });
-    let rebuilds = || server.log_text().matches("rebuilding the keys").count();
+    let rebuilds = || server.log().matches("rebuilding the keys").count();
     let (before, mut checks) = (rebuilds(), 0);
     assert!(before > 0, "the log reports rebuilds");
     until("every service is checked three more times", || {

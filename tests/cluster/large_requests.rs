@@ -4,12 +4,12 @@ use std::fs;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-
-use crate::support::client::{Trouble, b64, revision};
-use crate::support::cluster::Cluster;
-use crate::support::runner;
-use crate::support::server::{Server, skip_on_etcd};
-use crate::support::wait::{until, until_ok};
+use test_support::client::{CallError, b64, revision};
+use test_support::cluster::Cluster;
+use test_support::program;
+use test_support::program::skip_on_etcd;
+use test_support::server::Server;
+use test_support::wait::{until, until_ok};
 
 const HIGH_LIMITS: [&str; 2] = ["--max-request-bytes=10485760", "--max-txn-ops=20000"];
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -22,12 +22,12 @@ fn puts(count: usize) -> Vec<Value> {
     (0..count).map(put).collect()
 }
 
-fn txn(server: &Server, ops: &[Value]) -> Result<Value, Trouble> {
-    server.client().patient_for(TIMEOUT).call("/v3/kv/txn", &json!({"success": ops}))
+fn txn(server: &Server, ops: &[Value]) -> Result<Value, CallError> {
+    server.client().with_timeout(TIMEOUT).call("/v3/kv/txn", &json!({"success": ops}))
 }
 
-fn is_refused<T>(result: &Result<T, Trouble>, text: &str) -> bool {
-    matches!(result, Err(Trouble::Refused { message, .. }) if message.contains(text))
+fn is_refused<T>(result: &Result<T, CallError>, text: &str) -> bool {
+    matches!(result, Err(CallError::Rejected { message, .. }) if message.contains(text))
 }
 
 fn forbids_downgrade(server: &Server) -> bool {
@@ -37,12 +37,12 @@ fn forbids_downgrade(server: &Server) -> bool {
 
 /// Gives the next start of a member the feature level of version 0.2, or the current level.
 fn set_old_version(cluster: &mut Cluster, member: usize, is_old: bool) {
-    cluster.set_environment(member, "SOLDER_TEST_LEVEL", if is_old { "1" } else { "2" });
+    cluster.set_env(member, "SOLDER_TEST_LEVEL", if is_old { "1" } else { "2" });
 }
 
 /// The entries of a member's WAL in which members have published their rows.
 fn published_rows(server: &Server) -> Vec<String> {
-    let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+    let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
     let output = command.args(["wal", "dump"]).arg(server.data_dir()).output().expect("solder");
 
     let dump = String::from_utf8_lossy(&output.stdout);
@@ -50,7 +50,8 @@ fn published_rows(server: &Server) -> Vec<String> {
 }
 
 fn run_solder(args: &[&str]) {
-    let output = runner::command(env!("CARGO_BIN_EXE_solder")).args(args).output().expect("solder");
+    let output =
+        program::command(env!("CARGO_BIN_EXE_solder")).args(args).output().expect("solder");
     assert!(output.status.success(), "{output:?}");
 }
 
@@ -63,7 +64,7 @@ fn large_requests_wait_until_all_members_are_upgraded() {
     cluster.configure(0, &[0, 1], &HIGH_LIMITS);
     cluster.configure(1, &[0, 1], &[]);
     set_old_version(&mut cluster, 1, true);
-    cluster.launch_all();
+    cluster.start_all();
 
     until("the large transaction is refused", || {
         let result = txn(cluster.server(0), &puts(129));
@@ -73,7 +74,7 @@ fn large_requests_wait_until_all_members_are_upgraded() {
 
     cluster.terminate(1);
     set_old_version(&mut cluster, 1, false);
-    cluster.launch_all();
+    cluster.start_all();
     until_ok(TIMEOUT, || txn(cluster.server(0), &puts(128)));
     assert!(!forbids_downgrade(cluster.server(0)), "the settings alone change nothing");
 
@@ -84,7 +85,7 @@ fn large_requests_wait_until_all_members_are_upgraded() {
 
     cluster.terminate(1);
     set_old_version(&mut cluster, 1, true);
-    cluster.start(1);
+    cluster.spawn(1);
     let message = cluster.exit_message(1);
     assert!(message.contains("Install the version"), "{message}");
 }
@@ -94,28 +95,28 @@ fn a_large_value_survives_a_crash_a_transfer_and_a_restore() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of_one(&HIGH_LIMITS);
+    let mut cluster = Cluster::single_member(&HIGH_LIMITS);
     let value = vec![b'x'; LARGE_BYTES];
-    until_ok(TIMEOUT, || cluster.client(0).patient_for(TIMEOUT).put(b"large", &value));
+    until_ok(TIMEOUT, || cluster.client(0).with_timeout(TIMEOUT).put(b"large", &value));
     cluster.kill(0);
-    cluster.launch_all();
+    cluster.start_all();
 
     let (learner, _) = cluster.join_learner();
     let request = json!({"key": b64(b"large"), "serializable": true, "keys_only": true});
     until("the learner has the key", || {
-        cluster.client(learner).range(&request).is_ok_and(|found| found.rows.len() == 1)
+        cluster.client(learner).range(&request).is_ok_and(|found| found.kvs.len() == 1)
     });
 
     let home = tempfile::tempdir().expect("a directory");
     let snapshot = home.path().join("snapshot").display().to_string();
-    let mut restored = Server::stopped(home.path(), &[]);
+    let mut restored = Server::in_dir(home.path());
     run_solder(&["snapshot", "save", &snapshot, &format!("--endpoints={}", cluster.address(0))]);
     let data_dir = format!("--data-dir={}", restored.data_dir().display());
     run_solder(&["snapshot", "restore", &snapshot, &data_dir]);
     restored.start();
 
-    let found = until_ok(TIMEOUT, || restored.client().patient_for(TIMEOUT).get(b"large"));
-    assert!(found.rows[0].value == value);
+    let found = until_ok(TIMEOUT, || restored.client().with_timeout(TIMEOUT).get(b"large"));
+    assert!(found.kvs[0].value == value);
     until("the restored member records the level", || forbids_downgrade(&restored));
 }
 
@@ -129,7 +130,7 @@ fn members_with_default_limits_publish_a_level_that_older_versions_support() {
     let mut cluster = Cluster::named(&names);
     cluster.configure(0, &[0, 1], &[]);
     cluster.configure(1, &[0, 1], &[]);
-    cluster.launch_all();
+    cluster.start_all();
 
     until("both members have published their rows", || {
         let rows = published_rows(cluster.server(0));
@@ -143,7 +144,7 @@ fn default_limits_never_rule_out_a_downgrade() {
     if skip_on_etcd() {
         return;
     }
-    let server = Server::fresh();
+    let server = Server::new().started();
 
     // Skipping the hidden keys adds two operations to this transaction.
     let mut ops = puts(127);

@@ -5,7 +5,6 @@ mod faults;
 mod idle;
 mod large_requests;
 pub(crate) mod members;
-mod peer;
 mod real_time;
 mod service_catalog;
 mod service_detection;

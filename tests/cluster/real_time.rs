@@ -7,19 +7,18 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-
-use crate::support::client::{b64, prefix_end};
-use crate::support::cluster::Cluster;
-use crate::support::server::skip_on_etcd;
-use crate::support::wait::{TIMEOUT, until_ok};
+use test_support::client::{b64, prefix_end};
+use test_support::cluster::Cluster;
+use test_support::program::skip_on_etcd;
+use test_support::wait::{TIMEOUT, until_ok};
 
 /// Three members, of which `c` has this config file.
 fn cluster_with(config: &str) -> Cluster {
     let mut cluster = Cluster::named(&["a", "b", "c"]);
     cluster.boards.iter_mut().for_each(|board| board.use_real_time());
-    let file = cluster.home("c").join("solder.toml");
+    let file = cluster.dir("c").join("solder.toml");
     fs::write(&file, config).expect("a file");
-    cluster.set_environment("c", "SOLDER_CONFIG_FILE", file.to_str().expect("text"));
+    cluster.set_env("c", "SOLDER_CONFIG_FILE", file.to_str().expect("text"));
     cluster.bootstrap()
 }
 
@@ -45,7 +44,7 @@ fn a_voter_can_be_added_after_5_s_of_stable_connections() {
     let start = Instant::now();
     let mut cluster = cluster_with("");
     let fourth = cluster.add_board("d");
-    cluster.add("a", fourth, false);
+    cluster.add_member("a", fourth, false);
     assert!(start.elapsed() >= Duration::from_secs(5), "added after {:?}", start.elapsed());
 }
 

@@ -1,12 +1,12 @@
 //! How the service catalog follows the store: fresh reads, hidden keys, members and its size limit.
 
 use serde_json::{Value, json};
-
-use crate::support::client::b64;
-use crate::support::cluster::Cluster;
-use crate::support::http::{Answer, Connection};
-use crate::support::server::{Server, skip_on_etcd};
-use crate::support::wait::until;
+use test_support::client::b64;
+use test_support::cluster::Cluster;
+use test_support::http::{Connection, Response};
+use test_support::program::skip_on_etcd;
+use test_support::server::Server;
+use test_support::wait::until;
 
 const ADDRESS: &str = "127.0.0.1:9000";
 
@@ -14,7 +14,7 @@ fn connect(server: &Server) -> Connection {
     Connection::open(server.address()).expect("the server runs")
 }
 
-fn send(server: &Server, method: &str, path: &str) -> Answer {
+fn send(server: &Server, method: &str, path: &str) -> Response {
     let response = connect(server).send(method, path, &[], b"");
     assert!(response.status < 300, "{method} {path}: {}", response.text());
     response
@@ -34,7 +34,7 @@ fn a_lookup_sees_the_last_write_and_a_restart_does_not_lower_its_index() {
     if skip_on_etcd() {
         return;
     }
-    let mut server = Server::fresh();
+    let mut server = Server::new().started();
     let mut client = server.client();
     assert_eq!(get(&server, "/services"), json!({}));
 
@@ -61,7 +61,7 @@ fn a_client_that_watches_all_keys_does_not_see_drains() {
     if skip_on_etcd() {
         return;
     }
-    let server = Server::with(&["--name=hall"]);
+    let server = Server::new().args(["--name=hall"]).started();
     let mut watch = connect(&server);
     let request = json!({"create_request": {"key": b64(b"\0"), "range_end": b64(b"\0")}});
     watch.request("POST", "/v3/watch", &[], request.to_string().as_bytes());
@@ -107,7 +107,7 @@ fn lookups_stay_correct_with_too_many_instances_for_the_cache() {
     if skip_on_etcd() {
         return;
     }
-    let server = Server::fresh();
+    let server = Server::new().started();
     let mut client = server.client();
     let first_index = index_of_web(&server);
 
@@ -119,7 +119,7 @@ fn lookups_stay_correct_with_too_many_instances_for_the_cache() {
         let puts: Vec<_> = (0..100).map(put).collect();
         client.call("/v3/kv/txn", &json!({"success": puts})).expect("a transaction");
     }
-    until("the cache is dropped", || server.log_text().contains("more than 4000 instances"));
+    until("the cache is dropped", || server.log().contains("more than 4000 instances"));
 
     let index = index_of_web(&server);
     assert!(index >= first_index);

@@ -1,11 +1,12 @@
 //! The lease that removes a dead board's instances. `benches/discovery.py` measures the times.
 
 use serde_json::json;
+use test_support::client::b64;
+use test_support::program::skip_on_etcd;
+use test_support::server::Server;
+use test_support::wait::until;
 
 use crate::cli::board::Board;
-use crate::support::client::b64;
-use crate::support::server::{Server, skip_on_etcd};
-use crate::support::wait::until;
 
 /// The TTL of the lease that `web` is attached to, in seconds.
 fn granted_ttl(server: &Server) -> Option<u64> {
@@ -23,7 +24,7 @@ fn the_lease_follows_the_clusters_election_timeout() {
         return;
     }
     let home = tempfile::tempdir().expect("a directory");
-    let mut board = Board(Server::stopped(home.path(), &["--no-mdns", "--name=hall"]));
+    let mut board = Board(Server::in_dir(home.path()).args(["--no-mdns", "--name=hall"]));
     board.0.use_real_time();
     board.0.start();
 

@@ -6,10 +6,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-
-use crate::support::http::{Answer, Connection, cut};
-use crate::support::server::{Server, skip_on_etcd};
-use crate::support::wait::{TIMEOUT, until};
+use test_support::http::{Connection, Response, cut};
+use test_support::program::skip_on_etcd;
+use test_support::server::Server;
+use test_support::wait::{TIMEOUT, until};
 
 const SERVICES: usize = 50;
 const INSTANCES: usize = 1000;
@@ -23,10 +23,10 @@ const GROWTH_BYTES_MAX: u64 = 8_500_000;
 const IDLE_PERIOD: Duration = Duration::from_secs(6);
 
 fn connect(server: &Server) -> Connection {
-    Connection::open_within(server.address(), TIMEOUT).expect("the server runs").unchecked()
+    Connection::open_with_timeout(server.address(), TIMEOUT).expect("the server runs").unchecked()
 }
 
-fn send(server: &Server, method: &str, path: &str) -> Answer {
+fn send(server: &Server, method: &str, path: &str) -> Response {
     let response = connect(server).send(method, path, &[], b"");
     assert_eq!(response.status, 200, "{method} {path}: {}", response.text());
     response
@@ -63,7 +63,7 @@ fn start_blocking_query(server: &Server, service: usize) -> Connection {
 }
 
 fn anonymous_bytes(server: &Server) -> u64 {
-    server.memory().anonymous_bytes().expect("the server runs")
+    server.usage().anonymous_bytes().expect("the server runs")
 }
 
 #[track_caller]
@@ -81,7 +81,7 @@ fn a_thousand_instances_with_blocking_queries_need_little_memory_and_no_writes()
     // The long election timeout gives a lease that does not expire on a busy machine.
     let flags = ["--no-mdns", "--name=hall", "--heartbeat-interval=500", "--election-timeout=5000"];
     let home = tempfile::tempdir().expect("a directory");
-    let mut server = Server::stopped(home.path(), &flags);
+    let mut server = Server::in_dir(home.path()).args(&flags);
     server.use_real_time();
     server.start();
     let idle_bytes = anonymous_bytes(&server);
@@ -91,9 +91,9 @@ fn a_thousand_instances_with_blocking_queries_need_little_memory_and_no_writes()
         (0..WAITERS).map(|number| start_blocking_query(&server, number % SERVICES)).collect();
 
     until("the WAL is no longer written", || {
-        let before = server.wal_bytes();
+        let before = server.usage().wal_bytes();
         thread::sleep(IDLE_PERIOD);
-        server.wal_bytes() == before
+        server.usage().wal_bytes() == before
     });
     assert_memory_is_bounded(&server, idle_bytes);
 
@@ -109,7 +109,7 @@ fn a_client_that_pipelines_without_a_pause_does_not_block_other_clients() {
     if skip_on_etcd() {
         return;
     }
-    let server = Server::fresh();
+    let server = Server::new().started();
     let socket = TcpStream::connect(server.address()).expect("the server runs");
     socket.set_read_timeout(Some(TIMEOUT)).expect("a socket");
     let requests = "OPTIONS / HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(1000);

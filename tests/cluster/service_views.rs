@@ -11,12 +11,11 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use domain::base::{Message, MessageBuilder, Name, Rtype};
 use domain::rdata::Srv;
 use serde_json::{Value, json};
-
-use crate::support::cluster::{Cluster, name};
-use crate::support::http::{Connection, Request};
-use crate::support::seeds;
-use crate::support::server::skip_on_etcd;
-use crate::support::wait::{TIMEOUT, until_ok};
+use test_support::cluster::{Cluster, name};
+use test_support::http::{Connection, Request};
+use test_support::program::skip_on_etcd;
+use test_support::random;
+use test_support::wait::{TIMEOUT, until_ok};
 
 const BOARDS: usize = 3;
 const SERVICES: [&str; 2] = ["web", "node_exporter"];
@@ -41,7 +40,7 @@ fn every_view_agrees_with_the_instances_that_respond() {
         return;
     }
 
-    for seed in seeds::asked_for(0..3) {
+    for seed in random::seed_range(0..3) {
         eprintln!("to repeat: SEED={seed} cargo test service_views");
         let Some(mut scenario) = Scenario::start(seed) else { return };
 
@@ -219,8 +218,8 @@ impl Scenario {
 
     fn bring_board_back(&mut self) {
         self.offline = None;
-        self.cluster.net().mend_all();
-        self.cluster.launch_all();
+        self.cluster.net().heal_all();
+        self.cluster.start_all();
     }
 
     fn listen(&self, board: usize, port: u16) -> TcpListener {
@@ -228,7 +227,7 @@ impl Scenario {
         let address = net.address(board, port);
 
         // A process that another test is starting may briefly hold a copy of the previous socket.
-        let listener = until_ok(TIMEOUT, || net.at_home(board, || TcpListener::bind(address)));
+        let listener = until_ok(TIMEOUT, || net.run_inside(board, || TcpListener::bind(address)));
         listener.set_nonblocking(true).expect("a socket option");
         listener
     }

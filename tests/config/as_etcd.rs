@@ -8,12 +8,13 @@ use std::process::Child;
 use serde_json::json;
 use solder_server::config::{self, Dialect, Settings};
 use tempfile::TempDir;
+use test_support::client::Client;
+use test_support::program;
+use test_support::program::server_binary;
+use test_support::server::{Server, free_address};
+use test_support::wait::{TIMEOUT, until_ok};
 
 use super::{file, flags, machine, resolve};
-use crate::support::client::Client;
-use crate::support::runner;
-use crate::support::server::{Server, binary, free_address};
-use crate::support::wait::{TIMEOUT, until_ok};
 
 fn as_etcd(line: &str, variables: &str) -> Settings {
     config::resolve(&flags(line).with_dialect(Dialect::Etcd), &machine(variables)).unwrap()
@@ -21,7 +22,7 @@ fn as_etcd(line: &str, variables: &str) -> Settings {
 
 fn link_as_etcd(directory: &TempDir) -> PathBuf {
     let path = directory.path().join("etcd");
-    symlink(binary().canonicalize().unwrap(), &path).unwrap();
+    symlink(server_binary().canonicalize().unwrap(), &path).unwrap();
     path
 }
 
@@ -40,7 +41,7 @@ fn starts_without_arguments_from_etcds_variables() {
     let log = directory.path().join("log");
     let address = free_address();
 
-    let mut command = runner::command(link_as_etcd(&directory));
+    let mut command = program::command(link_as_etcd(&directory));
     command
         .current_dir(directory.path())
         .env("ETCD_NAME", "hall")
@@ -54,7 +55,7 @@ fn starts_without_arguments_from_etcds_variables() {
     });
 
     let mut client = Client::new(address);
-    let list = client.until(TIMEOUT, |client| client.call("/v3/cluster/member/list", &json!({})));
+    let list = client.retry(TIMEOUT, |client| client.call("/v3/cluster/member/list", &json!({})));
     assert_eq!(list["members"][0]["name"], "hall");
     assert!(directory.path().join("hall.etcd/db").is_dir());
 }
@@ -62,7 +63,7 @@ fn starts_without_arguments_from_etcds_variables() {
 #[test]
 fn prints_etcds_version_first() {
     let directory = TempDir::new().unwrap();
-    let output = runner::command(link_as_etcd(&directory)).arg("--version").output().unwrap();
+    let output = program::command(link_as_etcd(&directory)).arg("--version").output().unwrap();
 
     assert!(output.status.success());
     assert!(output.stdout.starts_with(b"etcd Version: 3.5."), "{output:?}");
@@ -134,25 +135,25 @@ fn only_membership_storage_and_security_variables_count_as_dropped() {
 fn dropped_variables_prevent_a_new_cluster_but_not_a_restart() {
     const MEMBERS: &str = "a=http://127.0.0.1:1,b=http://127.0.0.1:2";
     let directory = TempDir::new().unwrap();
-    let mut server = Server::stopped(directory.path(), &[]);
+    let mut server = Server::in_dir(directory.path());
 
-    server.set_environment("ETCD_INITIAL_CLUSTER", MEMBERS);
+    server.set_env("ETCD_INITIAL_CLUSTER", MEMBERS);
     let error = server.try_start().unwrap_err();
     assert!(error.contains("would ignore ETCD_INITIAL_CLUSTER"), "{error}");
     assert!(!server.data_dir().exists());
 
-    server.set_environment("ETCD_INITIAL_CLUSTER", "");
+    server.set_env("ETCD_INITIAL_CLUSTER", "");
     server.start();
     server.terminate();
 
-    server.set_environment("ETCD_INITIAL_CLUSTER", MEMBERS);
+    server.set_env("ETCD_INITIAL_CLUSTER", MEMBERS);
     server.start();
 }
 
 #[test]
 fn refuses_etcds_data_directory_and_prints_the_import_command() {
     let directory = TempDir::new().unwrap();
-    let mut server = Server::stopped(directory.path(), &["--name=hall"]);
+    let mut server = Server::in_dir(directory.path()).args(["--name=hall"]);
     let data_dir = server.data_dir();
     fs::create_dir_all(data_dir.join("member/snap")).unwrap();
 

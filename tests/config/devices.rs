@@ -8,7 +8,7 @@ use solder_edge::mqtt::Tls;
 use solder_server::config;
 use tempfile::TempDir;
 
-use super::{file, flags, machine, refusal, resolve, runner, settings};
+use super::{file, flags, machine, program, refusal, resolve, settings};
 
 #[test]
 fn a_device_has_a_table_in_the_file() {
@@ -182,7 +182,7 @@ fn an_interlock_group_shares_its_pause_and_ignores_letter_case() {
 fn check_config_tells_what_this_machine_does_not_have() {
     let directory = TempDir::new().expect("a temporary directory");
     let check = |text: &str| {
-        let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+        let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
         let output =
             command.args(["check-config", "--config-file", &file(&directory, text)]).output();
         let output = output.expect("solder runs");

@@ -6,9 +6,9 @@ use std::os::unix::fs::{chown, symlink};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use solder_server::config::{ConfigError, DropIn, Flags, Sources};
 use tempfile::TempDir;
+use test_support::skip;
 
-use super::{flags, machine, runner};
-use crate::support::skip;
+use super::{flags, machine, program};
 
 const WEB: &str = "[service.web]\nport = 80\n";
 
@@ -44,7 +44,7 @@ fn error(dir: &TempDir) -> String {
 
 /// Runs `solder check-config FILE` in `dir`. Returns its output, or its error message.
 fn check_config(dir: &TempDir, file: &str) -> Result<String, String> {
-    let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+    let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
     let output = command.current_dir(dir).args(["check-config", file]).output().unwrap();
 
     if output.status.success() {

@@ -9,8 +9,7 @@ use solder_base::logging;
 use solder_node::board::AutoCompaction;
 use solder_server::config::{self, DiskSpace, Flags, HostInfo, Profile, Settings};
 use tempfile::TempDir;
-
-use crate::support::{golden, runner};
+use test_support::{golden, program};
 
 mod as_etcd;
 mod devices;
@@ -714,7 +713,7 @@ fn every_profile_resolves() {
             assert_eq!(told, expected, "{report}");
         }
     }
-    golden::check(
+    golden::assert_file(
         "tests/config/boards.golden",
         &lines,
         "UPDATE_GOLDENFILES=1 cargo test --test integration config::",
@@ -762,7 +761,7 @@ fn check_config_reports_all_settings_and_their_sources() {
     told += &config::check(&Flags::default(), &machine("")).expect("defaults");
     told += "\n$ SOLDER_ELECTION_TIMEOUT=3000 SOLDER_CORS=* solder check-config --config-file FILE --board auto --snapshot-count 5 --max-txn-ops 64\n";
     told += &config::check(&flags(&line), &small_disk).expect("a board").replace(&path, "FILE");
-    golden::check(
+    golden::assert_file(
         "tests/config/checked.golden",
         &told,
         "UPDATE_GOLDENFILES=1 cargo test --test integration config::",
@@ -774,7 +773,7 @@ fn check_config_reports_all_settings_and_their_sources() {
 fn check_config_as_a_command() {
     let directory = TempDir::new().expect("a temporary directory");
     let run = |line: &str| {
-        let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+        let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
         command.arg("check-config").args(line.split_whitespace()).current_dir(&directory);
         let output = command.output().expect("solder runs");
         let text = |bytes| String::from_utf8(bytes).expect("UTF-8");

@@ -10,9 +10,9 @@ use std::time::Duration;
 use solder_base::logging;
 use solder_daemon::notify;
 use tempfile::TempDir;
+use test_support::skip;
 
-use super::{file, runner, settings};
-use crate::support::skip;
+use super::{file, program, settings};
 
 #[test]
 fn the_example_is_a_valid_configuration_file() {
@@ -73,7 +73,7 @@ fn the_units_are_valid() {
 fn manual_and_completions() {
     let directory = TempDir::new().expect("a temporary directory");
     let run = |words: &[&str]| {
-        let output = runner::command(env!("CARGO_BIN_EXE_solder"))
+        let output = program::command(env!("CARGO_BIN_EXE_solder"))
             .args(words)
             .output()
             .expect("solder runs");
@@ -94,7 +94,7 @@ fn what_the_service_manager_hears() {
     let path = directory.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket");
     socket.set_read_timeout(Some(Duration::from_secs(10))).expect("a time-out");
-    let mut process = runner::command(std::env::current_exe().expect("this test"));
+    let mut process = program::command(std::env::current_exe().expect("this test"));
     process.args([
         "--ignored",
         "--exact",

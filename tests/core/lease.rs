@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use solder_base::types::{Command, LeaseId, LeaseRemaining, Outcome, Revision, Term};
 use solder_core::lease::{self, LeaseChange, Lessor, Options, Renewal};
-
-use crate::support::seeds;
+use test_support::random;
 
 const TERM: Term = Term(3);
 
@@ -240,7 +239,7 @@ fn the_effects_of_commands_on_leases() {
 #[test]
 fn random() {
     let mut seen = Seen::default();
-    for seed in seeds::asked_for(0..300) {
+    for seed in random::seed_range(0..300) {
         let run = std::panic::catch_unwind(|| {
             let mut board = Board::new(seed);
             (0..1500).for_each(|_| board.step());

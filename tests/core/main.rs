@@ -1,6 +1,5 @@
 //! Tests of `solder-core` without sockets or servers. They are compiled with optimizations.
 
-mod devices;
 mod lease;
 mod raft;
 mod released;
@@ -9,15 +8,3 @@ mod store;
 mod types;
 mod wal;
 mod watch;
-
-/// The parts of `tests/support` that need no server.
-#[path = "../support"]
-pub mod support {
-    pub mod bugs;
-    pub mod disk;
-    pub mod golden;
-    pub mod runner;
-    pub mod seeds;
-    pub mod sim_disk;
-    pub mod skip;
-}

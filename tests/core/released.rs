@@ -12,8 +12,7 @@ use std::{env, fs};
 use solder_base::types::*;
 use solder_core::store::*;
 use tempfile::TempDir;
-
-use crate::support::skip;
+use test_support::skip;
 
 /// Samples by the word size of the board that wrote them. The page size is 4096 bytes.
 const SAMPLES: [(u32, &str); 2] =

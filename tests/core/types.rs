@@ -9,8 +9,7 @@ use solder_base::types::{
     DeleteRangeRequest, KeyRange, LeaseId, LeaseRemaining, NodeId, PutRequest, RangeRequest,
     Revision, SortOrder, SortTarget, Term, TxnOp, TxnRequest, limits,
 };
-
-use crate::support::golden;
+use test_support::golden;
 
 /// Few and short keys, so that equal keys and neighbours are common.
 fn key(u: &mut Unstructured<'_>) -> Result<Vec<u8>> {
@@ -284,13 +283,13 @@ fn the_encoding_of_every_command_stays_the_same() {
     }
     let advice = "bytes of a released format never change: make a new version in types/command.rs, and a new \
                   file beside this one";
-    golden::released("../../tests/data/0.1.0/commands.golden", &golden, advice);
+    golden::assert_released_file("../../tests/data/0.1.0/commands.golden", &golden, advice);
 }
 
 #[test]
 fn every_earlier_encoding_is_decoded() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/0.1.0/commands.golden");
-    let golden = std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{path}: {error}"));
+    let path = test_support::repo_path("tests/data/0.1.0/commands.golden");
+    let golden = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path:?}: {error}"));
     assert_eq!(golden.lines().count(), samples().len());
     for (line, sample) in golden.lines().zip(samples()) {
         let hex = line.split(' ').next_back().unwrap_or_default();

@@ -4,10 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::support::cluster::Cluster;
-use crate::support::runner::write_script;
-use crate::support::server::skip_on_etcd;
-use crate::support::wait::until_ok;
+use test_support::cluster::Cluster;
+use test_support::program::{skip_on_etcd, write_script};
+use test_support::wait::until_ok;
 
 const SENDER: &str = "solder/alerts/sender";
 
@@ -22,11 +21,11 @@ struct Site {
 impl Site {
     /// The program fails on a board that has a file `broken`.
     fn start() -> Site {
-        let mut cluster = Cluster::of(3);
-        let log = cluster.home(0).join("alerts");
+        let mut cluster = Cluster::with_voters(3);
+        let log = cluster.dir(0).join("alerts");
         for at in cluster.all() {
             let (program, broken) =
-                (cluster.home(at).join("notify"), cluster.home(at).join("broken"));
+                (cluster.dir(at).join("notify"), cluster.dir(at).join("broken"));
             let line = "$SOLDER_ALERT_STATE $SOLDER_ALERT_CODE $SOLDER_ALERT_SUBJECT from $SOLDER_ALERT_BOARD";
             write_script(
                 &program,
@@ -36,9 +35,9 @@ impl Site {
                     log.display()
                 ),
             );
-            cluster.set_environment(at, "SOLDER_ON_ALERT", &program.display().to_string());
+            cluster.set_env(at, "SOLDER_ON_ALERT", &program.display().to_string());
             cluster.stop(at);
-            cluster.start(at);
+            cluster.spawn(at);
             cluster.wait_until_serving(at);
         }
         Site { cluster, log }
@@ -51,7 +50,7 @@ impl Site {
                 .client(ask)
                 .get(SENDER.as_bytes())
                 .map_err(|error| format!("{error:?}"))?
-                .rows;
+                .kvs;
             rows.first()
                 .map(|row| usize::from(row.value[1] - b'0'))
                 .ok_or("there is no sender".to_owned())
@@ -84,8 +83,8 @@ fn each_alert_is_sent_once_although_its_sender_fails() {
     assert_eq!(fired, [format!("firing {about}from m{second}")]);
 
     // The board that has sent the alert cannot send its end.
-    fs::write(site.cluster.home(second).join("broken"), "").expect("free space");
-    site.cluster.start(first);
+    fs::write(site.cluster.dir(second).join("broken"), "").expect("free space");
+    site.cluster.spawn(first);
     let both = site.alerts(&about, 2);
     assert!(
         both.len() == 2
@@ -105,7 +104,7 @@ fn a_board_without_a_quorum_reports_that_itself() {
     let alone = (site.sender(0) + 1) % 3;
     site.cluster.all_but(alone).into_iter().for_each(|at| site.cluster.kill(at));
     assert_eq!(site.alerts("no-quorum", 1), [format!("firing no-quorum cluster from m{alone}")]);
-    site.cluster.all_but(alone).into_iter().for_each(|at| site.cluster.start(at));
+    site.cluster.all_but(alone).into_iter().for_each(|at| site.cluster.spawn(at));
     assert_eq!(
         site.alerts("no-quorum", 2)[1..],
         [format!("resolved no-quorum cluster from m{alone}")]
@@ -119,13 +118,13 @@ fn an_alert_stays_open_while_the_board_of_its_device_is_offline() {
     }
     let mut site = Site::start();
     let board = (site.sender(0) + 1) % 3;
-    let sensor = site.cluster.home(board).join("temperature");
-    let config_file = site.cluster.home(board).join("solder.toml");
+    let sensor = site.cluster.dir(board).join("temperature");
+    let config_file = site.cluster.dir(board).join("solder.toml");
     let config = format!("[devices.temp]\nsensor = '{}'\ninterval = '1s'\n", sensor.display());
     fs::write(&config_file, config).expect("free space");
-    site.cluster.set_environment(board, "SOLDER_CONFIG_FILE", &config_file.display().to_string());
+    site.cluster.set_env(board, "SOLDER_CONFIG_FILE", &config_file.display().to_string());
     site.cluster.stop(board);
-    site.cluster.start(board);
+    site.cluster.spawn(board);
     let fired = site.alerts("device-failed", 1);
 
     // A new alert takes longer than a resolution, so a false resolution would arrive first.
@@ -136,6 +135,6 @@ fn an_alert_stays_open_while_the_board_of_its_device_is_offline() {
     assert_eq!(site.alerts("device-failed", 1), fired);
 
     fs::write(&sensor, "20").expect("free space");
-    site.cluster.start(board);
+    site.cluster.spawn(board);
     site.alerts("resolved device-failed", 1);
 }

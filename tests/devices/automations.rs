@@ -3,12 +3,13 @@
 use std::net::TcpStream;
 
 use serde_json::{Value, json};
+use test_support::http::{Connection, RESPONSE_TIMEOUT, Request};
+use test_support::program::skip_on_etcd;
+use test_support::server::free_address;
+use test_support::wait::until_ok;
 
 use super::commands::pigpio;
 use super::recipes::Board;
-use crate::support::http::{Connection, PATIENCE, Request};
-use crate::support::server::{free_address, skip_on_etcd};
-use crate::support::wait::until_ok;
 
 const HALL: &str = "[devices.temp]\nsensor = \"28-0316a2790dd1\"\noffset = -0.5\nunit = '\"°C'\n[devices.button]\nline = \"GPIO5\"\n\
                     [devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n";
@@ -143,7 +144,7 @@ fn a_count_survives_a_crash_and_a_rename() {
         &format!("pigpio = \"{lines}\"\n[devices.meter]\nline = \"GPIO27\"\ncounter = true\n"),
         0,
     );
-    let config = board.server.home().join("solder.toml").display().to_string();
+    let config = board.server.dir().join("solder.toml").display().to_string();
     let restart = |board: &mut Board, name: &str| {
         board.server.set_args(&[
             "--name",
@@ -157,7 +158,7 @@ fn a_count_survives_a_crash_and_a_rename() {
     board.server.terminate();
     restart(&mut board, "hall");
     board.is("hall/meter", "0");
-    let mut cable = until_ok(PATIENCE, || TcpStream::connect(lines));
+    let mut cable = until_ok(RESPONSE_TIMEOUT, || TcpStream::connect(lines));
     (0..2 * PULSES).for_each(|edge| assert_eq!(pigpio(&mut cable, 4, 22, 1 - edge % 2), 0));
     let live = board.server.data_dir().join("devices.live").display().to_string();
     board.shows(&format!("head -n 1 {live}"), &format!(r#""count":{PULSES}"#));

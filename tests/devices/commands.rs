@@ -7,24 +7,25 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use serde_json::Value;
+use test_support::cluster::Cluster;
+use test_support::http::{Connection, RESPONSE_TIMEOUT, Request};
+use test_support::program::skip_on_etcd;
+use test_support::server::free_address;
+use test_support::wait::until;
 
 use crate::cluster::members::commands::{ok, run_at};
-use crate::support::cluster::Cluster;
-use crate::support::http::{Connection, PATIENCE, Request};
-use crate::support::server::{free_address, skip_on_etcd};
-use crate::support::wait::until;
 
 const LAMP: &str = "devices/m0/GPIO6";
 
 fn boards() -> Cluster {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     for place in 0..3 {
-        cluster.set_environment(place, "SOLDER_GPIO", "simulated");
+        cluster.set_env(place, "SOLDER_GPIO", "simulated");
         cluster.stop(place);
-        cluster.start(place);
+        cluster.spawn(place);
         // Without a majority, a board's first report would fail, and hold back the next one for a
         // second.
-        cluster.client(place).until(PATIENCE, |client| client.put(b"started", b""));
+        cluster.client(place).retry(RESPONSE_TIMEOUT, |client| client.put(b"started", b""));
     }
     cluster
 }
@@ -42,7 +43,7 @@ pub(super) fn lists(cluster: &Cluster, boards: &[&str]) {
 
 pub(super) fn value(cluster: &Cluster, key: &str) -> String {
     let rows = (0..cluster.size()).find_map(|place| cluster.client(place).get(key.as_bytes()).ok());
-    let row = rows.and_then(|mut rows| rows.rows.pop());
+    let row = rows.and_then(|mut rows| rows.kvs.pop());
     row.map(|row| String::from_utf8(row.value).expect("text")).unwrap_or_default()
 }
 
@@ -73,7 +74,7 @@ fn command(cluster: &Cluster, place: usize, value: &str) -> (u16, String) {
     let Ok(mut connection) = Connection::open(cluster.address(place)) else {
         return (0, String::new());
     };
-    connection.set_patience(PATIENCE).expect("a socket");
+    connection.set_timeout(RESPONSE_TIMEOUT).expect("a socket");
     let answer = connection.call(&request).expect("an answer");
     (answer.status, answer.text().to_owned())
 }
@@ -110,7 +111,7 @@ fn a_button_of_one_board_switches_a_lamp_of_another() {
     until("the press is reported", || {
         value(&cluster, "devices/m1/GPIO5/info").contains("\"presses\":2")
     });
-    cluster.start(0);
+    cluster.spawn(0);
     until("the lamp is reported again", || {
         value(&cluster, &format!("{LAMP}/info")).contains("\"changes\":0")
     });
@@ -149,7 +150,7 @@ fn after_a_withdrawn_command_a_board_starts_with_the_one_before() {
     until("the command is pending", is_pending);
     assert_eq!(run_at(&cluster, 1..3, &["gpio", "cancel", "m0/GPIO6"]).0, 0);
     assert!(!is_pending(), "the canceled command is still pending");
-    cluster.start(0);
+    cluster.spawn(0);
     let get = || run_at(&cluster, 0..1, &["gpio", "get", "m0/GPIO6"]).1;
     until("it is on, as before", || get() == "on\n");
 }
@@ -197,9 +198,9 @@ fn a_board_without_the_majority_obeys_its_own_commands() {
     assert!(status == 400 && text.contains("is not a valid level"), "{status} {text}");
     // The command survives a power cut, and is shared once the others are back.
     cluster.kill(0);
-    cluster.start(0);
-    cluster.start(1);
-    cluster.start(2);
+    cluster.spawn(0);
+    cluster.spawn(1);
+    cluster.spawn(2);
     is(&cluster, &set, "on");
     is(&cluster, LAMP, "on");
 
@@ -208,10 +209,10 @@ fn a_board_without_the_majority_obeys_its_own_commands() {
     cluster.kill(2);
     until("the board is cut off", || command(&cluster, 0, "off").0 == 202);
     cluster.kill(0);
-    cluster.start(1);
-    cluster.start(2);
+    cluster.spawn(1);
+    cluster.spawn(2);
     until("the cluster serves", || command(&cluster, 1, "on").0 == 200);
-    cluster.start(0);
+    cluster.spawn(0);
     until("the lamp is reported again", || {
         value(&cluster, &format!("{LAMP}/info")).contains("\"changes\":")
     });
@@ -245,18 +246,18 @@ fn programs_for_pigpio_use_the_lines_of_any_board() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     let (here, there) = (free_address(), free_address());
     for (place, pigpio) in [(0, format!("{here},{there}=m1")), (1, String::new())] {
-        cluster.set_environment(place, "SOLDER_GPIO", "simulated:GPIO22=GPIO27");
-        cluster.set_environment(place, "SOLDER_PIGPIO", &pigpio);
+        cluster.set_env(place, "SOLDER_GPIO", "simulated:GPIO22=GPIO27");
+        cluster.set_env(place, "SOLDER_PIGPIO", &pigpio);
         cluster.stop(place);
-        cluster.start(place);
+        cluster.spawn(place);
     }
     let connect = |address| {
         until("pigpio's protocol is served", || TcpStream::connect(address).is_ok());
         let stream = TcpStream::connect(address).expect("it was there");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a socket");
         stream
     };
     let (mut program, mut reports) = (connect(here), connect(here));
@@ -304,7 +305,7 @@ fn programs_for_pigpio_use_the_lines_of_any_board() {
     });
     is(&cluster, "devices/m1/GPIO5", "on");
     cluster.kill(1);
-    cluster.start(1);
+    cluster.spawn(1);
     until("the cluster serves", || pigpio(&mut program, write, 5, 0) == 0);
     is(&cluster, "devices/m1/GPIO5", "off");
     assert_eq!(pigpio(&mut program, read, 5, 0), 0);
@@ -316,7 +317,7 @@ fn programs_are_devices() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     let folder = tempfile::TempDir::new().expect("a temporary directory");
     let file = |name: &str| folder.path().join(name).display().to_string();
     let blinds = format!(
@@ -324,7 +325,7 @@ fn programs_are_devices() {
         file("log")
     );
     for (name, script) in [("blinds", &*blinds), ("level", "#!/bin/sh\necho 1250\n")] {
-        crate::support::runner::write_script(file(name).as_ref(), script);
+        test_support::program::write_script(file(name).as_ref(), script);
     }
     let settings = format!(
         "[devices.blinds]\ncommand = \"{} left\"\n[devices.level]\nsensor-command = \"{}\"\nscale = 0.001\nunit = \"m\"\n",
@@ -332,9 +333,9 @@ fn programs_are_devices() {
         file("level")
     );
     fs::write(file("solder.toml"), settings).expect("room");
-    cluster.set_environment(0, "SOLDER_CONFIG_FILE", &file("solder.toml"));
+    cluster.set_env(0, "SOLDER_CONFIG_FILE", &file("solder.toml"));
     cluster.stop(0);
-    cluster.start(0);
+    cluster.spawn(0);
     is(&cluster, "devices/m0/level", "1.25");
     is(&cluster, "devices/m0/blinds", "off");
     let stdout = ok(&cluster, &["gpio", "set", "m0/blinds", "on"]);

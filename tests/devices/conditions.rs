@@ -1,10 +1,10 @@
 //! What `solder status` reports about outputs that do not follow their rules or their limit.
 
 use serde_json::Value;
+use test_support::program::skip_on_etcd;
+use test_support::wait::until;
 
 use super::recipes::Board;
-use crate::support::server::skip_on_etcd;
-use crate::support::wait::until;
 
 /// Both thermometers start at 22 degrees. `Board::set_degrees` changes `floor`.
 const CONFIG: &str = r#"

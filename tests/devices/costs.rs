@@ -14,12 +14,12 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use tempfile::TempDir;
+use test_support::cluster::Cluster;
+use test_support::http::{Connection, RESPONSE_TIMEOUT, Request};
+use test_support::server::free_address;
+use test_support::wait::until;
 
 use super::commands::{is, pigpio, reported};
-use crate::support::cluster::Cluster;
-use crate::support::http::{Connection, PATIENCE, Request};
-use crate::support::server::free_address;
-use crate::support::wait::until;
 
 const DEVICES: usize = 10;
 const COMMANDS: usize = 300;
@@ -39,9 +39,9 @@ impl Use {
         let members = (0..3).map(|place| cluster.server(place));
         let zero = Use { memory: 0, wakeups: 0, written: 0 };
         members.fold(zero, |sum, member| Use {
-            memory: sum.memory + member.memory().anonymous_bytes().expect("it runs"),
-            wakeups: sum.wakeups + member.wakeups(),
-            written: sum.written + member.written_bytes(),
+            memory: sum.memory + member.usage().anonymous_bytes().expect("it runs"),
+            wakeups: sum.wakeups + member.usage().wakeups(),
+            written: sum.written + member.usage().written_bytes(),
         })
     }
 }
@@ -53,16 +53,16 @@ fn idle(
     keys: &[(String, &str)],
 ) -> (Cluster, TempDir, std::net::SocketAddr) {
     let (mut cluster, folder, lines) =
-        (Cluster::of(3), TempDir::new().expect("a temporary directory"), free_address());
+        (Cluster::with_voters(3), TempDir::new().expect("a temporary directory"), free_address());
     let file = folder.path().join("solder.toml");
     fs::write(&file, settings).expect("room");
     for place in 0..3 {
-        cluster.set_environment(place, "SOLDER_CONFIG_FILE", &file.display().to_string());
+        cluster.set_env(place, "SOLDER_CONFIG_FILE", &file.display().to_string());
         if place == 0 && !settings.is_empty() {
-            cluster.set_environment(place, "SOLDER_PIGPIO", &lines.to_string());
+            cluster.set_env(place, "SOLDER_PIGPIO", &lines.to_string());
         }
         cluster.stop(place);
-        cluster.start(place);
+        cluster.spawn(place);
     }
     keys.iter().for_each(|(key, value)| cluster.put(cluster.leader(), key, value));
     cluster.leader();
@@ -110,12 +110,12 @@ fn what_devices_cost() {
 
     until("pigpio's protocol is served", || TcpStream::connect(lines).is_ok());
     let mut edges = TcpStream::connect(lines).expect("it listens");
-    edges.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    edges.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a socket");
     let handle = u32::try_from(pigpio(&mut edges, 99, 0, 0)).expect("a handle");
     let mut control = TcpStream::connect(lines).expect("it listens");
     assert_eq!(pigpio(&mut control, 19, handle, 1), 0);
     let mut client = Connection::open(cluster.address(1)).expect("it listens");
-    client.set_patience(PATIENCE).expect("a socket");
+    client.set_timeout(RESPONSE_TIMEOUT).expect("a socket");
     let mut times: Vec<Duration> = (0..COMMANDS)
         .map(|number| {
             let value: &[u8] = if number % 2 == 0 { b"on" } else { b"off" };

@@ -4,11 +4,11 @@ use std::process::Command;
 use std::{env, fs};
 
 use tempfile::TempDir;
-
-use crate::support::http::{Connection, PATIENCE};
-use crate::support::server::{Server, free_address, skip_on_etcd};
-use crate::support::skip;
-use crate::support::wait::until_ok;
+use test_support::http::{Connection, RESPONSE_TIMEOUT};
+use test_support::program::skip_on_etcd;
+use test_support::server::Server;
+use test_support::skip;
+use test_support::wait::until_ok;
 
 const BUTTON: &str = "[devices.button]\nline = 'mcp23017:4'\ndebounce = '20ms'\n";
 
@@ -70,14 +70,14 @@ fn start(root: &TempDir, config: &str) -> Server {
     let runner = ["unshare", "--mount", "sh", "-c", WITH_FAKE_DRIVERS, &dir].map(String::from);
     let flags = ["--name", "shed", "--config-file", &format!("{dir}/solder.toml")];
 
-    let mut server = Server::elsewhere(root.path(), free_address(), runner.to_vec(), &flags);
+    let mut server = Server::in_dir(root.path()).wrapper(runner).args(flags);
     server.start();
     server
 }
 
 /// Waits until the JSON description of a device contains this text.
 fn wait_for(server: &Server, device: &str, expected: &str) {
-    until_ok(PATIENCE, || {
+    until_ok(RESPONSE_TIMEOUT, || {
         let mut connection = Connection::open(server.address()).expect("a running server");
         let response = connection.send("GET", &format!("/devices/shed/{device}"), &[], b"");
         let text = response.text();
@@ -117,7 +117,7 @@ fn an_input_whose_interrupt_is_not_connected_works_with_one_warning() {
     remove(&root, "dev/pressed");
     wait_for(&server, "button", OFF);
 
-    assert_eq!(server.log_text().matches("changed without an interrupt").count(), 1);
+    assert_eq!(server.log().matches("changed without an interrupt").count(), 1);
 }
 
 #[test]

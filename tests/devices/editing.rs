@@ -1,11 +1,11 @@
 //! Edits and inspects rules, limits and overrides through the CLI and HTTP.
 
 use serde_json::{Value, json};
+use test_support::http::{Connection, Response};
+use test_support::program::skip_on_etcd;
 
 use super::commands::without_delay_note;
 use super::recipes::Board;
-use crate::support::http::{Answer, Connection};
-use crate::support::server::skip_on_etcd;
 
 const CONFIG: &str = r#"
 bcrypt-cost = 4
@@ -61,7 +61,7 @@ impl House {
         assert!(error.contains(expected), "{args}: {error}");
     }
 
-    fn http(&self, method: &str, path: &str, body: &str) -> Answer {
+    fn http(&self, method: &str, path: &str, body: &str) -> Response {
         let mut connection = Connection::open(self.0.server.address()).expect("a connection");
         connection.send(method, path, &["Content-Type: application/json"], body.as_bytes())
     }

@@ -7,11 +7,11 @@ use std::process::{Command, Output};
 
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-use crate::support::cluster::Cluster;
-use crate::support::runner::{self, write_script};
-use crate::support::server::{Server, binary, skip_on_etcd};
-use crate::support::wait::until;
+use test_support::cluster::Cluster;
+use test_support::program;
+use test_support::program::{server_binary, skip_on_etcd, write_script};
+use test_support::server::Server;
+use test_support::wait::until;
 
 const OUTPUTS: [&str; 3] = ["heater", "pump", "lamp"];
 
@@ -20,23 +20,23 @@ const SAFE: [&str; 3] = ["off", "off", "on"];
 
 /// Gives the server outputs whose program records each call, from its next start on.
 fn configure(server: &mut Server) {
-    let home = server.home().display().to_string();
-    write_script(&server.home().join("relay"), &format!("#!/bin/sh\necho $2 >> {home}/$1\n"));
+    let home = server.dir().display().to_string();
+    write_script(&server.dir().join("relay"), &format!("#!/bin/sh\necho $2 >> {home}/$1\n"));
 
     let device = |name| format!("[devices.{name}]\ncommand = \"{home}/relay {name}\"\n");
     let config = device("lamp") + &device("pump") + &device("heater") + "failsafe = \"off\"\n";
     let path = format!("{home}/solder.toml");
     fs::write(&path, config).expect("the config file is writable");
-    server.set_environment("SOLDER_CONFIG_FILE", &path);
+    server.set_env("SOLDER_CONFIG_FILE", &path);
 }
 
 fn solder(server: &Server, arguments: &[&str]) -> Output {
     let endpoints = format!("--endpoints={}", server.address());
-    runner::command(binary()).arg(endpoints).args(arguments).output().expect("solder runs")
+    program::command(server_binary()).arg(endpoints).args(arguments).output().expect("solder runs")
 }
 
 fn calls(server: &Server) -> [String; 3] {
-    OUTPUTS.map(|output| fs::read_to_string(server.home().join(output)).unwrap_or_default())
+    OUTPUTS.map(|output| fs::read_to_string(server.dir().join(output)).unwrap_or_default())
 }
 
 fn levels(server: &Server) -> [String; 3] {
@@ -65,7 +65,7 @@ fn start_with_outputs_on(server: &mut Server) {
 fn with_board(test: impl FnOnce(&mut Server)) {
     if !skip_on_etcd() {
         let home = TempDir::new().expect("a temporary directory");
-        test(&mut Server::stopped(home.path(), &["--name=m0", "--wal-segment-bytes=2MiB"]));
+        test(&mut Server::in_dir(home.path()).args(["--name=m0", "--wal-segment-bytes=2MiB"]));
     }
 }
 
@@ -77,7 +77,7 @@ fn every_terminating_signal_is_a_clean_stop() {
         {
             start_with_outputs_on(server);
             let kill = Command::new("bash")
-                .args(["-c", &format!("kill -{signal} {}", server.id())])
+                .args(["-c", &format!("kill -{signal} {}", server.pid())])
                 .status();
             assert!(kill.is_ok_and(|status| status.success()));
 
@@ -101,7 +101,7 @@ fn a_crash_switches_outputs_off_despite_a_typo_in_the_config_file() {
             Signal::TRAP,
         ] {
             start_with_outputs_on(server);
-            fs::write(server.home().join("solder.toml"), "[devices")
+            fs::write(server.dir().join("solder.toml"), "[devices")
                 .expect("the config file is writable");
             server.signal(signal);
 
@@ -115,15 +115,15 @@ fn a_crash_switches_outputs_off_despite_a_typo_in_the_config_file() {
 fn a_panic_switches_outputs_off() {
     with_board(|server| {
         // A pause point panics if it cannot create `FILE.reached`.
-        let hold = server.home().join("hold");
+        let hold = server.dir().join("hold");
         fs::create_dir(hold.with_extension("reached")).expect("the directory is writable");
-        server.set_environment("SOLDER_TEST_HOLD_AT", &format!("WAL sync={}", hold.display()));
+        server.set_env("SOLDER_TEST_HOLD_AT", &format!("WAL sync={}", hold.display()));
         start_with_outputs_on(server);
 
         fs::write(hold, "").expect("the directory is writable");
         solder(server, &["put", "key", "value"]);
         let status = server.wait_for_exit();
-        assert!(server.log_text().contains("panicked"));
+        assert!(server.log().contains("panicked"));
         assert_eq!(levels(server), SAFE);
         assert_eq!(status.signal(), Some(Signal::ABORT.as_raw()));
     });
@@ -138,7 +138,7 @@ fn a_crash_report_leads_to_the_interrupted_function() {
         // The main thread blocks signals while it starts a thread, and a busy stack can be deeper
         // than a backtrace. So let it finish its startup work.
         assert!(solder(server, &["put", "key", "value"]).status.success());
-        let stat = format!("/proc/{}/stat", server.id());
+        let stat = format!("/proc/{}/stat", server.pid());
         until("the main thread sleeps", || {
             fs::read_to_string(&stat).is_ok_and(|stat| stat.contains(") S "))
         });
@@ -146,11 +146,11 @@ fn a_crash_report_leads_to_the_interrupted_function() {
         server.signal(Signal::SEGV);
         assert_eq!(server.wait_for_exit().signal(), Some(Signal::SEGV.as_raw()));
 
-        let log = server.log_text();
+        let log = server.log();
         let frames = log.lines().filter_map(|line| line.split_once("solder(+")?.1.split_once(')'));
         let functions = Command::new("addr2line")
             .arg("-Cfie")
-            .arg(binary())
+            .arg(server_binary())
             .args(frames.map(|(offset, _)| offset))
             .output()
             .expect("addr2line comes with the C compiler");
@@ -176,7 +176,7 @@ fn sighup_does_not_stop_the_server() {
 fn a_failed_disk_switches_outputs_off() {
     with_board(|server| {
         start_with_outputs_on(server);
-        fs::rename(server.data_dir(), server.home().join("unplugged"))
+        fs::rename(server.data_dir(), server.dir().join("unplugged"))
             .expect("the directory exists");
 
         let value = "x".repeat(120_000);
@@ -198,7 +198,7 @@ fn a_startup_error_after_a_power_cut_switches_outputs_off_once() {
 
         let occupied = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let url = format!("http://{}", occupied.local_addr().expect("it is bound"));
-        server.set_environment("SOLDER_LISTEN_METRICS_URLS", &url);
+        server.set_env("SOLDER_LISTEN_METRICS_URLS", &url);
         server.try_start().expect_err("the port is in use");
         assert_eq!(levels(server), SAFE);
 
@@ -212,7 +212,7 @@ fn a_startup_error_after_a_power_cut_switches_outputs_off_once() {
 fn a_second_server_leaves_the_outputs_of_the_first_alone() {
     with_board(|server| {
         start_with_outputs_on(server);
-        let mut second = Server::stopped(server.home(), &[]);
+        let mut second = Server::in_dir(server.dir());
         configure(&mut second);
 
         second.try_start().expect_err("the data directory is in use");
@@ -225,7 +225,7 @@ fn a_removed_board_switches_off_and_never_on_again() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     cluster.stop(0);
     start_with_outputs_on(cluster.server_mut(0));
 
@@ -237,14 +237,14 @@ fn a_removed_board_switches_off_and_never_on_again() {
     assert_eq!(levels(cluster.server(0)), SAFE);
     let before = calls(cluster.server(0));
 
-    cluster.start(0);
+    cluster.spawn(0);
     assert!(cluster.exit_message(0).contains("was removed"));
     assert_eq!(calls(cluster.server(0)), before);
 
     // Now no other board can tell it again.
     cluster.kill(1);
     cluster.kill(2);
-    cluster.start(0);
+    cluster.spawn(0);
     until("the board reports its removal", || {
         String::from_utf8_lossy(&solder(cluster.server(0), &["get", "key"]).stderr)
             .contains("was removed")
@@ -253,6 +253,6 @@ fn a_removed_board_switches_off_and_never_on_again() {
 
     // As a separate cluster, the board controls its outputs again.
     cluster.kill(0);
-    cluster.set_environment(0, "SOLDER_FORCE_NEW_CLUSTER", "true");
+    cluster.set_env(0, "SOLDER_FORCE_NEW_CLUSTER", "true");
     start_with_outputs_on(cluster.server_mut(0));
 }

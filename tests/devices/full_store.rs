@@ -4,13 +4,13 @@
 use std::fs;
 
 use serde_json::json;
+use test_support::cluster::Cluster;
+use test_support::http::Connection;
+use test_support::program::skip_on_etcd;
+use test_support::wait::until;
 
 use super::commands::is;
 use crate::cluster::members::commands::{ok, run_at};
-use crate::support::cluster::Cluster;
-use crate::support::http::Connection;
-use crate::support::server::skip_on_etcd;
-use crate::support::wait::until;
 
 const OUTPUTS: &str = r#"
 [devices.heater]
@@ -34,7 +34,7 @@ pub(super) fn start_cluster() -> Cluster {
     for (member, devices) in [OUTPUTS, &sensor].into_iter().enumerate() {
         let file = cluster.scratch.path().join(format!("m{member}.toml"));
         fs::write(&file, format!("gpio = \"simulated\"\n{devices}")).expect("free space");
-        cluster.set_environment(member, "SOLDER_CONFIG_FILE", file.to_str().expect("UTF-8"));
+        cluster.set_env(member, "SOLDER_CONFIG_FILE", file.to_str().expect("UTF-8"));
     }
 
     let cluster = cluster.bootstrap();
@@ -49,7 +49,7 @@ pub(super) fn fill(cluster: &Cluster) {
         is_rejected && ok(cluster, &["alarm", "list"]).contains("NOSPACE")
     });
     for member in cluster.all() {
-        until("the member has applied the alarm", || cluster.serves(member));
+        until("the member has applied the alarm", || cluster.can_read(member));
     }
 }
 
@@ -57,10 +57,10 @@ fn free_space(cluster: &Cluster) {
     let (revision, _) = cluster.client(0).delete(b"filler").expect("deletes are allowed");
     cluster.call(0, "/v3/kv/compaction", &json!({"revision": revision, "physical": true}));
     for member in cluster.all() {
-        until("the member has applied the compaction", || cluster.serves(member));
+        until("the member has applied the compaction", || cluster.can_read(member));
         cluster.call(member, "/v3/maintenance/defragment", &json!({}));
     }
-    cluster.disarm();
+    cluster.disarm_alarms();
 }
 
 /// Runs `solder gpio` on one member. Returns its output, or its error.
@@ -99,14 +99,14 @@ fn remote_readings_are_unknown_during_a_corrupt_alarm() {
     gpio(&cluster, 0, "wire m1/temp m0/heater --below 20 --until 21").expect("a threshold");
     is(&cluster, "devices/m0/heater", "on");
 
-    cluster.lead(0);
+    cluster.move_leader_to(0);
     let alarm =
         json!({"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": cluster.id(2).to_string()});
     cluster.call(0, "/v3/maintenance/alarm", &alarm);
     until("the heater is off", || gpio(&cluster, 0, "get m0/heater").as_deref() == Ok("off"));
     assert!(gpio(&cluster, 0, "get m1/temp").is_err_and(|error| error.contains("CORRUPT")));
 
-    cluster.disarm();
+    cluster.disarm_alarms();
     until("the heater is on", || gpio(&cluster, 0, "get m0/heater").as_deref() == Ok("on"));
 }
 
@@ -134,23 +134,23 @@ fn other_boards_can_command_only_the_safe_level() {
     }
 
     // After a restart, the board has no lease for its reports.
-    cluster.lead(1);
+    cluster.move_leader_to(1);
     cluster.stop(0);
     assert!(
         gpio(&cluster, 2, "set m0/heater off")
             .is_err_and(|error| error.contains("outcome is unknown"))
     );
-    cluster.start(0);
-    until("the board serves", || cluster.serves(0));
+    cluster.spawn(0);
+    until("the board serves", || cluster.can_read(0));
     is(&cluster, "devices/m0/pump", "unknown");
     gpio(&cluster, 0, "set m0/pump on").expect("a local command");
     assert_eq!(gpio(&cluster, 2, "set m0/pump off").as_deref(), Ok("m0/pump is off"));
     assert_eq!(gpio(&cluster, 0, "get m0/pump").as_deref(), Ok("off"));
-    cluster.assert_equal_at(cluster.status_in_time(2).revision);
+    cluster.assert_equal_at(cluster.wait_for_status(2).revision);
 
     free_space(&cluster);
     is(&cluster, "devices/m0/pump", "off");
-    until("m2 has applied the report", || cluster.serves(2));
+    until("m2 has applied the report", || cluster.can_read(2));
     assert_eq!(gpio(&cluster, 2, "set m0/pump on").as_deref(), Ok("m0/pump is on"));
 }
 

@@ -5,12 +5,14 @@ use std::net::TcpStream;
 use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
+use test_support::cluster::Cluster;
+use test_support::program;
+use test_support::program::{server_binary, skip_on_etcd, write_script};
+use test_support::server::free_address;
+use test_support::wait::{TIMEOUT, until, until_ok};
+
 use super::commands::{is, pigpio};
 use crate::cluster::members::commands::{ok, run_at};
-use crate::support::cluster::Cluster;
-use crate::support::runner::{self, write_script};
-use crate::support::server::{binary, free_address, skip_on_etcd};
-use crate::support::wait::{TIMEOUT, until, until_ok};
 
 const PIGPIO_SET_MODE: u32 = 0;
 const PIGPIO_SET_PULL: u32 = 2;
@@ -21,21 +23,21 @@ const PIGPIO_NOT_PERMITTED: i32 = -41;
 
 /// Restarts a board with this config file. `HOME` in it stands for the board's directory.
 fn restart_with(cluster: &mut Cluster, board: usize, config: &str) {
-    let home = cluster.home(board).display().to_string();
+    let home = cluster.dir(board).display().to_string();
     let path = format!("{home}/solder.toml");
     fs::write(&path, config.replace("HOME", &home)).expect("the config file is writable");
 
-    cluster.set_environment(board, "SOLDER_CONFIG_FILE", &path);
+    cluster.set_env(board, "SOLDER_CONFIG_FILE", &path);
     cluster.stop(board);
-    cluster.start(board);
+    cluster.spawn(board);
     cluster.wait_until_serving(board);
 }
 
 /// Runs `solder fail-safe` for the first board, and returns its output.
 fn fail_safe(cluster: &Cluster, flags: &[&str]) -> String {
-    let output = runner::command(binary())
+    let output = program::command(server_binary())
         .arg("fail-safe")
-        .arg(format!("--config-file={}/solder.toml", cluster.home(0).display()))
+        .arg(format!("--config-file={}/solder.toml", cluster.dir(0).display()))
         .arg(format!("--data-dir={}", cluster.data_dir(0).display()))
         .args(flags)
         .output()
@@ -59,8 +61,8 @@ fn fail_safe_switches_guarded_outputs_off_after_a_power_cut() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(1);
-    write_script(&cluster.home(0).join("relay"), "#!/bin/sh\necho $2 >$0.$1\n");
+    let mut cluster = Cluster::with_voters(1);
+    write_script(&cluster.dir(0).join("relay"), "#!/bin/sh\necho $2 >$0.$1\n");
     let config = "[devices.holiday]\nvirtual = true\n\
                   [devices.heater]\ncommand = 'HOME/relay heater'\nrun-at-startup = false\n\
                   [devices.pump]\ncommand = 'HOME/relay pump'\nfailsafe = 'on'\n\
@@ -76,7 +78,7 @@ fn fail_safe_switches_guarded_outputs_off_after_a_power_cut() {
     fs::remove_file(cluster.data_dir(0).join("devices.live")).expect("the file exists");
 
     assert_eq!(fail_safe(&cluster, &[]), "heater is off\npump is off\nvent is on\n");
-    let heater = fs::read_to_string(cluster.home(0).join("relay.heater")).expect("the relay ran");
+    let heater = fs::read_to_string(cluster.dir(0).join("relay.heater")).expect("the relay ran");
     assert_eq!(heater, "off\n");
 }
 
@@ -85,7 +87,7 @@ fn guards_and_conditions_follow_swapped_names() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_voters(1);
     restart_with(&mut cluster, 0, &outputs(&["a", "b", "valve"]));
     is(&cluster, "devices/m0/valve", "off");
     ok(&cluster, &["gpio", "limit", "m0/a", "--while", "m0/valve on"]);
@@ -111,7 +113,7 @@ fn pigpio_clients_on_any_board_cannot_override_a_limit() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(2);
+    let mut cluster = Cluster::with_voters(2);
     let local = free_address();
     let remote = free_address();
     restart_with(&mut cluster, 0, &format!("pigpio = '{local}'\n{}", outputs(&["pump", "valve"])));
@@ -144,8 +146,8 @@ fn a_sensor_file_expires_even_if_the_clock_is_behind() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(1);
-    let home = cluster.home(0);
+    let mut cluster = Cluster::with_voters(1);
+    let home = cluster.dir(0);
     let write = |name: &str, modified| {
         fs::write(home.join(name), "15").expect("the directory is writable");
         File::open(home.join(name)).and_then(|file| file.set_modified(modified)).expect("a file");
@@ -186,7 +188,7 @@ fn fail_safe_keeps_a_renamed_output_off() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_voters(1);
     let config = |name| outputs(&[name]) + "failsafe = 'on'\n";
     restart_with(&mut cluster, 0, &config("pump"));
     until("the pump is reported", || cluster.value(0, "devices/m0/pump").is_some());
@@ -194,7 +196,7 @@ fn fail_safe_keeps_a_renamed_output_off() {
 
     cluster.kill(0);
     fs::remove_file(cluster.data_dir(0).join("devices.live")).expect("the file exists");
-    fs::write(cluster.home(0).join("solder.toml"), config("sump")).expect("the file is writable");
+    fs::write(cluster.dir(0).join("solder.toml"), config("sump")).expect("the file is writable");
 
     assert_eq!(fail_safe(&cluster, &[]), "sump is off\n");
 }
@@ -204,8 +206,8 @@ fn fail_safe_does_not_trigger_a_limited_momentary_output() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(1);
-    write_script(&cluster.home(0).join("door"), "#!/bin/sh\necho $1 >>$0.calls\n");
+    let mut cluster = Cluster::with_voters(1);
+    write_script(&cluster.dir(0).join("door"), "#!/bin/sh\necho $1 >>$0.calls\n");
     let config = "[devices.holiday]\nvirtual = true\n\
                   [devices.door]\ncommand = 'HOME/door'\npulse = '50ms'\nrun-at-startup = false\n";
     restart_with(&mut cluster, 0, config);
@@ -216,7 +218,7 @@ fn fail_safe_does_not_trigger_a_limited_momentary_output() {
     cluster.kill(0);
 
     assert_eq!(fail_safe(&cluster, &[]), "");
-    assert!(!cluster.home(0).join("door.calls").exists());
+    assert!(!cluster.dir(0).join("door.calls").exists());
 }
 
 #[test]
@@ -224,7 +226,7 @@ fn pigpio_line_settings_do_not_end_an_override() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_voters(1);
     let address = free_address();
     restart_with(&mut cluster, 0, &format!("pigpio = '{address}'\n{}", outputs(&[])));
     let mut client = until_ok(TIMEOUT, || TcpStream::connect(address));
@@ -250,7 +252,7 @@ fn a_rename_that_cannot_move_a_limit_says_what_to_do() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_voters(1);
     restart_with(&mut cluster, 0, &outputs(&["a", "valve"]));
     is(&cluster, "devices/m0/valve", "off");
     ok(&cluster, &["gpio", "limit", "m0/a", "--while", "m0/valve on"]);
@@ -274,7 +276,7 @@ fn concurrent_clients_all_add_their_conditions() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_voters(1);
     let names = ["pump", "a", "b", "c", "d", "e", "f"];
     restart_with(&mut cluster, 0, &outputs(&names));
     for name in names {
@@ -283,7 +285,7 @@ fn concurrent_clients_all_add_their_conditions() {
 
     let mut clients = Vec::new();
     for name in &names[1..] {
-        let client = runner::command(binary())
+        let client = program::command(server_binary())
             .arg(format!("--endpoints=http://{}", cluster.address(0)))
             .args(["gpio", "limit", "m0/pump", "--while", &format!("m0/{name} off")])
             .stdout(Stdio::null())
@@ -303,7 +305,7 @@ fn a_limited_free_line_goes_off_when_its_script_exits() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_voters(1);
     let address = free_address();
     restart_with(&mut cluster, 0, &format!("pigpio = '{address}'\n{}", outputs(&["valve"])));
     let mut client = until_ok(TIMEOUT, || TcpStream::connect(address));
@@ -324,8 +326,8 @@ fn guards_follow_renamed_outputs_that_share_a_program() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(1);
-    write_script(&cluster.home(0).join("relay"), "#!/bin/sh\n");
+    let mut cluster = Cluster::with_voters(1);
+    write_script(&cluster.dir(0).join("relay"), "#!/bin/sh\n");
     let config = |outputs: [(&str, u32); 3]| {
         let tables = outputs
             .map(|(name, channel)| format!("[devices.{name}]\ncommand = 'HOME/relay {channel}'\n"));

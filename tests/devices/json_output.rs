@@ -5,15 +5,15 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use test_support::cluster::Cluster;
+use test_support::http::RESPONSE_TIMEOUT;
+use test_support::program::{skip_on_etcd, write_script};
+use test_support::server::Server;
+use test_support::wait::{until, until_ok};
 
 use super::commands::{assert_sets, lists};
 use crate::cli::board::{Board, assert_fields, last_error_code};
 use crate::cluster::members::commands::run_at;
-use crate::support::cluster::Cluster;
-use crate::support::http::PATIENCE;
-use crate::support::runner::write_script;
-use crate::support::server::{Server, skip_on_etcd};
-use crate::support::wait::{until, until_ok};
 
 const DEVICES: &str = r#"
 gpio = "simulated"
@@ -51,7 +51,7 @@ fn hall(home: &Path) -> Board {
     write_script(&home.join("pump"), "#!/bin/sh\necho \"switched $1\"\n");
 
     let flags = ["--name=hall", "--trust-clock", "--config-file", config.to_str().unwrap()];
-    let mut board = Board(Server::stopped(home, &flags));
+    let mut board = Board(Server::in_dir(home).args(&flags));
     board.0.start();
     for device in ["hall/lamp", "hall/door", "hall/button", "hall/temp", "hall/pump"] {
         until("the device has a state", || board.run(&["gpio", "get", device]).0 == 0);
@@ -75,14 +75,14 @@ fn commands_report_the_state_and_the_end_of_an_override() {
     assert_fields(&board.json("gpio why hall/lamp"), &on);
 
     // The first timed command makes the board check its clock.
-    until_ok(PATIENCE, || {
+    until_ok(RESPONSE_TIMEOUT, || {
         let timed = board.json("gpio set hall/lamp on --for 1h");
         assert_eq!(timed["duration_ms"], 3_600_000);
         if timed["until_time"].is_string() { Ok(()) } else { Err(timed) }
     });
 
     board.json("gpio wire hall/button hall/lamp");
-    until_ok(PATIENCE, || {
+    until_ok(RESPONSE_TIMEOUT, || {
         let kept = board.json("gpio set hall/lamp on --keep");
         let is_override = kept["control"]["decided_by"] == "override" && kept["until"].is_string();
         if is_override { Ok(()) } else { Err(kept) }
@@ -211,11 +211,11 @@ fn a_command_for_an_offline_board_is_pending_and_has_no_state() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     for member in cluster.all() {
-        cluster.set_environment(member, "SOLDER_GPIO", "simulated");
+        cluster.set_env(member, "SOLDER_GPIO", "simulated");
         cluster.stop(member);
-        cluster.start(member);
+        cluster.spawn(member);
     }
     lists(&cluster, &["m0"]);
     assert_sets(&cluster, &["m0/GPIO6", "off"], "m0/GPIO6 is off\n");

@@ -10,15 +10,15 @@ use std::{fs, thread};
 use rustls::{ServerConnection, StreamOwned};
 use serde_json::Value;
 use solder_base::tls::{self, Clock};
+use test_support::certificates::certify;
+use test_support::cluster::Cluster;
+use test_support::http::{Connection, RESPONSE_TIMEOUT};
+use test_support::program::skip_on_etcd;
+use test_support::wait::until;
 
 use super::commands::{is, lists, value};
 use super::full_store;
 use crate::cluster::members::commands::{ok, run_at};
-use crate::support::certificates::certify;
-use crate::support::cluster::Cluster;
-use crate::support::http::{Connection, PATIENCE};
-use crate::support::server::skip_on_etcd;
-use crate::support::wait::until;
 
 const CONNECT: u8 = 1;
 const PUBLISH: u8 = 3;
@@ -241,10 +241,10 @@ impl Broker {
 }
 
 fn publisher(cluster: &mut Cluster, place: usize, url: &str) {
-    cluster.set_environment(place, "SOLDER_GPIO", "simulated");
-    cluster.set_environment(place, "SOLDER_MQTT", url);
+    cluster.set_env(place, "SOLDER_GPIO", "simulated");
+    cluster.set_env(place, "SOLDER_MQTT", url);
     cluster.stop(place);
-    cluster.start(place);
+    cluster.spawn(place);
 }
 
 #[test]
@@ -271,7 +271,7 @@ fn the_auto_button_returns_an_output_to_its_rules() {
     }
     let broker = Broker::start();
     let url = format!("mqtt://{}", broker.address);
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_voters(1);
     publisher(&mut cluster, 0, &url);
     lists(&cluster, &["m0"]);
     ok(&cluster, &["gpio", "set", "m0/GPIO5", "m0/GPIO6", "on"]);
@@ -319,7 +319,7 @@ fn the_broker_is_corrected_and_its_commands_are_obeyed() {
     ] {
         broker.publish(topic, text, true);
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     publisher(&mut cluster, 1, "");
     lists(&cluster, &["m1"]);
     ok(&cluster, &["gpio", "set", "m1/GPIO6", "off"]);
@@ -396,12 +396,12 @@ fn a_lock_obeys_no_other_machine_while_its_board_is_cut_off() {
         return;
     }
     let broker = Broker::start();
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     let settings =
         "gpio = \"simulated\"\n[devices.lock]\nline = \"GPIO6\"\nwhen-cut-off = \"Wires-only\"\n";
-    let file = cluster.home(0).join("solder.toml");
+    let file = cluster.dir(0).join("solder.toml");
     fs::write(&file, settings).expect("room");
-    cluster.set_environment(0, "SOLDER_CONFIG_FILE", file.to_str().expect("text"));
+    cluster.set_env(0, "SOLDER_CONFIG_FILE", file.to_str().expect("text"));
     publisher(&mut cluster, 0, &format!("mqtt://{}", broker.address));
     broker.keeps("solder/m0/lock", "off");
     broker.publish("solder/m0/lock/set", "on", false);
@@ -417,7 +417,7 @@ fn a_lock_obeys_no_other_machine_while_its_board_is_cut_off() {
     });
     broker.keeps("solder/m0/lock", "off");
     broker.publish("solder/m0/lock/set", "on", false);
-    until("the command is refused", || cluster.server(0).log_text().contains("`when-cut-off`"));
+    until("the command is refused", || cluster.server(0).log().contains("`when-cut-off`"));
     assert_eq!(broker.text("solder/m0/lock"), "off");
     let (status, output, errors) = run_at(&cluster, 0..1, &["gpio", "set", "m0/lock", "on"]);
     assert!(status == 0 && output.contains("cut off"), "{status}: {output}{errors}");
@@ -481,7 +481,7 @@ fn devices_are_published_by_tls() {
     let broker = thread::spawn(move || {
         // The board connects once to look for a publisher, and then again to publish.
         for socket in listener.incoming().take(2).flatten() {
-            socket.set_read_timeout(Some(PATIENCE)).expect("a socket");
+            socket.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a socket");
             let mut stream =
                 StreamOwned::new(ServerConnection::new(config.clone()).expect("a session"), socket);
             while let Some((kind, body)) = packet(&mut stream) {
@@ -502,7 +502,7 @@ fn devices_are_published_by_tls() {
 
 /// Free lines can be switched only after the board has published them.
 fn simulated_board(flags: &[&str]) -> Cluster {
-    let cluster = Cluster::of_one(&[&["--gpio=simulated"], flags].concat());
+    let cluster = Cluster::single_member(&[&["--gpio=simulated"], flags].concat());
     until("its lines are published", || cluster.value(0, "devices/m0").is_some());
     cluster
 }

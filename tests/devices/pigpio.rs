@@ -5,13 +5,14 @@ use std::fs;
 use std::net::TcpStream;
 
 use tempfile::TempDir;
+use test_support::cluster::Cluster;
+use test_support::http::RESPONSE_TIMEOUT;
+use test_support::program::skip_on_etcd;
+use test_support::server::free_address;
+use test_support::wait::until;
 
 use super::commands::{is, pigpio, reported};
 use crate::cluster::members::commands::ok;
-use crate::support::cluster::Cluster;
-use crate::support::http::PATIENCE;
-use crate::support::server::{free_address, skip_on_etcd};
-use crate::support::wait::until;
 
 const MODE: u32 = 0;
 const GET_MODE: u32 = 1;
@@ -46,11 +47,11 @@ fn board() -> (Cluster, TempDir, impl Fn() -> TcpStream) {
     let (folder, address) = (TempDir::new().expect("a temporary directory"), free_address());
     let file = folder.path().join("solder.toml");
     fs::write(&file, format!("pigpio = \"{address}\"\n{SETTINGS}")).expect("room");
-    let cluster = Cluster::of_one(&[&format!("--config-file={}", file.display())]);
+    let cluster = Cluster::single_member(&[&format!("--config-file={}", file.display())]);
     let connect = move || {
         until("pigpio's protocol is served", || TcpStream::connect(address).is_ok());
         let stream = TcpStream::connect(address).expect("it was there");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a socket");
         stream
     };
     (cluster, folder, connect)

@@ -6,10 +6,9 @@ use std::time::SystemTime;
 use std::{env, fs};
 
 use tempfile::TempDir;
-
-use crate::support::runner::write_script;
-use crate::support::server::{Server, binary, skip_on_etcd};
-use crate::support::wait::{until, until_ok};
+use test_support::program::{server_binary, skip_on_etcd, write_script};
+use test_support::server::Server;
+use test_support::wait::{until, until_ok};
 
 const PAGES: &str = concat!(
     include_str!("../../docs/use/automations.md"),
@@ -73,8 +72,8 @@ impl Board {
             "--config-file",
             &path("solder.toml"),
         ];
-        let mut board = Board { server: Server::stopped(folder.path(), &flags), folder };
-        board.server.set_environment("TZ", &zone);
+        let mut board = Board { server: Server::in_dir(folder.path()).args(&flags), folder };
+        board.server.set_env("TZ", &zone);
         board.server.start();
         until("the board lists its lines", || {
             board.try_run("solder gpio list").is_ok_and(|list| list.contains("/GPIO1 "))
@@ -102,7 +101,7 @@ impl Board {
     /// Runs a line in a shell, and returns its output or its error.
     pub(super) fn try_run(&self, line: &str) -> Result<String, String> {
         let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("solder() {{ \"$0\" \"$@\"; }}; {line}")]).arg(binary());
+        shell.args(["-c", &format!("solder() {{ \"$0\" \"$@\"; }}; {line}")]).arg(server_binary());
         let ran = shell
             .env("SOLDER_ENDPOINTS", self.server.address().to_string())
             .output()
@@ -116,7 +115,7 @@ impl Board {
     }
 
     pub(super) fn shows(&self, line: &str, expected: &str) {
-        until_ok(crate::support::http::PATIENCE, || match self.try_run(line) {
+        until_ok(test_support::http::RESPONSE_TIMEOUT, || match self.try_run(line) {
             Ok(output) if output.contains(expected) => Ok(()),
             other => Err((line, expected, other)),
         });

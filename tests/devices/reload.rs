@@ -4,13 +4,13 @@ use std::fs;
 use std::net::TcpStream;
 
 use rustix::process::Signal;
+use test_support::cluster::Cluster;
+use test_support::program::{skip_on_etcd, write_script};
+use test_support::server::free_address;
+use test_support::wait::until;
 
 use super::commands::{is, pigpio};
 use crate::cluster::members::commands::{ok, run_at};
-use crate::support::cluster::Cluster;
-use crate::support::runner::write_script;
-use crate::support::server::{free_address, skip_on_etcd};
-use crate::support::wait::until;
 
 /// `relay NAME LEVEL` appends the level to the file `NAME`. It waits while `NAME.hold` exists, and
 /// fails while `NAME.broken` exists.
@@ -32,31 +32,31 @@ pub(crate) fn start(size: usize, config: &str) -> Option<Cluster> {
         return None;
     }
 
-    let mut cluster = Cluster::of(size);
-    write_script(&cluster.home(0).join("relay"), RELAY);
+    let mut cluster = Cluster::with_voters(size);
+    write_script(&cluster.dir(0).join("relay"), RELAY);
     write_file(&cluster, "solder.toml", config);
 
-    let path = cluster.home(0).join("solder.toml");
-    cluster.set_environment(0, "SOLDER_CONFIG_FILE", &path.display().to_string());
+    let path = cluster.dir(0).join("solder.toml");
+    cluster.set_env(0, "SOLDER_CONFIG_FILE", &path.display().to_string());
     cluster.stop(0);
-    cluster.start(0);
+    cluster.spawn(0);
     cluster.wait_until_serving(0);
     Some(cluster)
 }
 
 /// Writes a file in the directory of `m0`. `HOME` in the text stands for that directory.
 pub(crate) fn write_file(cluster: &Cluster, name: &str, text: &str) {
-    let home = cluster.home(0);
+    let home = cluster.dir(0);
     let text = text.replace("HOME", &home.display().to_string());
     fs::write(home.join(name), text).expect("the directory is writable");
 }
 
 pub(crate) fn remove_file(cluster: &Cluster, name: &str) {
-    fs::remove_file(cluster.home(0).join(name)).expect("the file exists");
+    fs::remove_file(cluster.dir(0).join(name)).expect("the file exists");
 }
 
 pub(crate) fn lines_of(cluster: &Cluster, name: &str) -> Vec<String> {
-    let text = fs::read_to_string(cluster.home(0).join(name)).unwrap_or_default();
+    let text = fs::read_to_string(cluster.dir(0).join(name)).unwrap_or_default();
     text.lines().map(str::to_owned).collect()
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn wait_for_state(cluster: &Cluster, name: &str, state: &str) {
 }
 
 pub(crate) fn wait_until_held(cluster: &Cluster, name: &str) {
-    until("the program is running", || cluster.home(0).join(format!("{name}.held")).exists());
+    until("the program is running", || cluster.dir(0).join(format!("{name}.held")).exists());
 }
 
 fn output(name: &str, line: u32) -> String {
@@ -233,7 +233,7 @@ fn a_limit_follows_two_renames_without_a_quorum() {
     let (_, _, stderr) = run_at(&cluster, 0..1, &["gpio", "set", "m0/third", "on"]);
     assert!(stderr.contains("m0/door"), "{stderr}");
 
-    cluster.launch_all();
+    cluster.start_all();
     is(&cluster, "devices/m0/third/limit", "while m0/door on");
     assert_eq!(cluster.value(0, "devices/m0/first/limit"), None);
 }
@@ -258,7 +258,7 @@ fn a_late_read_of_a_redefined_sensor_is_discarded() {
         |command| format!("[devices.tank]\nsensor-command = '{command}'\ninterval = '1h'\n");
     let Some(cluster) = start(1, "") else { return };
     let script = "#!/bin/sh\n\"$(dirname \"$0\")/relay\" tank $$\necho 1\n";
-    write_script(&cluster.home(0).join("slow"), script);
+    write_script(&cluster.dir(0).join("slow"), script);
     write_file(&cluster, "tank.hold", "");
     reload(&cluster, &sensor("HOME/slow"));
     wait_until_held(&cluster, "tank");

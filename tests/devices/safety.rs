@@ -4,12 +4,12 @@
 use std::fs;
 use std::path::PathBuf;
 
+use test_support::cluster::Cluster;
+use test_support::program::{skip_on_etcd, write_script};
+use test_support::wait::until;
+
 use super::commands::{assert_sets, is};
 use crate::cluster::members::commands::{ok, run_at};
-use crate::support::cluster::Cluster;
-use crate::support::runner::write_script;
-use crate::support::server::skip_on_etcd;
-use crate::support::wait::until;
 
 /// Three boards. The first has outputs that programs switch.
 struct Shed {
@@ -19,8 +19,8 @@ struct Shed {
 
 impl Shed {
     fn start() -> Shed {
-        let mut cluster = Cluster::of(3);
-        let folder = cluster.home(0);
+        let mut cluster = Cluster::with_voters(3);
+        let folder = cluster.dir(0);
         let relay = folder.join("relay");
         write_script(&relay, &format!("#!/bin/sh\necho $2 >> {}/$1\n", folder.display()));
         let outputs = [
@@ -34,9 +34,9 @@ impl Shed {
         });
         let file = folder.join("solder.toml");
         fs::write(&file, config.concat()).expect("free space");
-        cluster.set_environment(0, "SOLDER_CONFIG_FILE", file.to_str().expect("UTF-8"));
+        cluster.set_env(0, "SOLDER_CONFIG_FILE", file.to_str().expect("UTF-8"));
         cluster.stop(0);
-        cluster.start(0);
+        cluster.spawn(0);
         outputs.iter().for_each(|(name, _)| is(&cluster, &format!("devices/m0/{name}"), "off"));
         // Member 1 also receives commands, and resolves their devices from its own store.
         cluster.wait_until_serving(1);
@@ -61,7 +61,7 @@ impl Shed {
             ["lamp", "pump", "valve"].map(|output| self.calls(output)),
             ["off on", "off on off", "off on off"]
         );
-        self.cluster.start(0);
+        self.cluster.spawn(0);
         until("the programs have run at startup", || {
             self.calls("lamp") != "off on" && self.calls("pump") != "off on off"
         });
@@ -74,7 +74,7 @@ impl Shed {
     fn fail_safe(&self) {
         let [config, data] = [self.folder.join("solder.toml"), self.cluster.data_dir(0)]
             .map(|path| path.display().to_string());
-        let mut command = std::process::Command::new(crate::support::server::binary());
+        let mut command = std::process::Command::new(test_support::program::server_binary());
         let ran = command
             .args(["fail-safe", "--config-file", &config, "--data-dir", &data])
             .output()

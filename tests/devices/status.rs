@@ -2,11 +2,12 @@
 
 use std::fs;
 
+use test_support::cluster::Cluster;
+use test_support::program::skip_on_etcd;
+use test_support::wait::{TIMEOUT, until_ok};
+
 use super::commands::is;
 use crate::cluster::members::commands::run_at;
-use crate::support::cluster::Cluster;
-use crate::support::server::skip_on_etcd;
-use crate::support::wait::{TIMEOUT, until_ok};
 
 const CONFIG: &str = "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n";
 
@@ -15,13 +16,13 @@ fn without_a_quorum_the_devices_of_online_boards_are_unknown() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(4);
+    let mut cluster = Cluster::with_voters(4);
     for board in [1, 2] {
-        let path = cluster.home(board).join("solder.toml");
+        let path = cluster.dir(board).join("solder.toml");
         fs::write(&path, CONFIG).expect("the config file is writable");
-        cluster.set_environment(board, "SOLDER_CONFIG_FILE", &path.display().to_string());
+        cluster.set_env(board, "SOLDER_CONFIG_FILE", &path.display().to_string());
         cluster.stop(board);
-        cluster.start(board);
+        cluster.spawn(board);
         cluster.wait_until_serving(board);
         is(&cluster, &format!("devices/m{board}/lamp"), "off");
     }

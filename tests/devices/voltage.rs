@@ -3,9 +3,9 @@
 use std::fs;
 
 use tempfile::TempDir;
-
-use crate::support::server::{Server, free_address, skip_on_etcd};
-use crate::support::skip;
+use test_support::program::skip_on_etcd;
+use test_support::server::Server;
+use test_support::skip;
 
 #[test]
 fn a_drop_of_the_supply_voltage_is_a_warning() {
@@ -26,7 +26,7 @@ fn a_drop_of_the_supply_voltage_is_a_warning() {
 
     let script = format!("mount --bind {} /sys/class && exec \"$@\"", classes.display());
     let runner = ["unshare", "--mount", "sh", "-c", &script, "sh"].map(str::to_owned);
-    let mut server = Server::elsewhere(home.path(), free_address(), runner.into(), &[]);
+    let mut server = Server::in_dir(home.path()).wrapper(runner);
     server.start();
     assert!(server.conditions("under-voltage").is_empty());
 

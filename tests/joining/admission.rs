@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use rustix::process::Signal;
+use test_support::cluster::name;
+use test_support::wait::{TIMEOUT, until};
 
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster};
 use super::losses::is_voter;
 use super::refused::how_it_ended;
 use super::site::Site;
-use crate::support::cluster::name;
-use crate::support::wait::{TIMEOUT, until};
 
 /// Waits for each of these boards, and gives those that serve, and the last log lines of those that
 /// have ended.
@@ -21,13 +21,12 @@ fn what_became(site: &mut Site, who: &[usize]) -> (Vec<usize>, Vec<String>) {
     let (mut serve, mut words) = (Vec::new(), Vec::new());
     for place in who {
         until(&format!("{} serves or exits", name(*place)), || {
-            site.boards[*place].ended().is_some() || site.serves(*place)
+            site.boards[*place].exit_status().is_some() || site.can_read(*place)
         });
-        if site.boards[*place].runs() {
+        if site.boards[*place].is_running() {
             serve.push(*place);
         } else {
-            words
-                .push(site.boards[*place].log_text().lines().last().unwrap_or_default().to_owned());
+            words.push(site.boards[*place].log().lines().last().unwrap_or_default().to_owned());
         }
     }
     (serve, words)
@@ -76,7 +75,9 @@ fn boards_that_ask_at_once_get_different_names() {
 #[test]
 fn identical_boards_found_a_cluster_together() {
     let Some(mut site) = Site::with_hosts(3, |_| "same".to_owned()) else { return };
-    site.all().iter().for_each(|place| site.net().add_card(*place, "00:11:22:33:44:55"));
+    site.all()
+        .iter()
+        .for_each(|place| site.net().add_interface_with_mac(*place, "00:11:22:33:44:55"));
     site.start_service();
     let url = site.new_token(3);
     site.all().iter().for_each(|place| site.serve(*place, &["--discovery", &url]));
@@ -164,14 +165,14 @@ fn a_forced_new_cluster_without_the_ca_key_gets_a_new_ca() {
     let said = site.command(0, &["member", "add", "x", "--peer-urls=https://10.77.0.9:2380"]);
     assert!(said.status != 0 && said.errors.contains("solder invite"), "{said:?}");
     assert_eq!(site.members_in_time(0).len(), 2);
-    let was = site.status_in_time(1).cluster;
+    let was = site.wait_for_status(1).cluster;
     site.boards[0].kill();
     // A learner can apply entries before it has written them. A clean stop saves them.
     site.stop(1);
     site.serve(1, &["--force-new-cluster"]);
     site.wait_until_serving(1);
     site.wait_for_log(1, "creating a new CA");
-    assert_ne!(site.status_in_time(1).cluster, was);
+    assert_ne!(site.wait_for_status(1).cluster, was);
     let url = site.invite(1, &[]);
     site.join(2, &url);
     // A URL that the old cluster has printed is of no use in the new one.

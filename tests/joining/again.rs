@@ -2,17 +2,18 @@
 //! its key, but a member that has forgotten its votes must not continue as this member. The board
 //! is refused, and the log line says what to do.
 
+use test_support::cluster::unsigned;
+
 use super::invited::{first_board, listed_with};
 use super::judge::{Book, is_one_cluster};
 use super::losses::{REPLACE_AFTER, id_of};
 use super::refused::how_it_ended;
 use super::site::Site;
-use crate::support::cluster::unsigned;
 
 /// Starts the board twice. Each time it must end with a line that has all these words.
 fn ends_with(site: &mut Site, place: usize, words: &[&str]) {
     for _ in 0..2 {
-        site.boards[place].launch();
+        site.boards[place].spawn();
         let line = how_it_ended(site, place);
         assert!(words.iter().all(|word| line.contains(word)), "{line:?} lacks some of {words:?}");
     }

@@ -3,9 +3,9 @@
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use test_support::wait::{TIMEOUT, until, until_ok};
 
 use super::site::Site;
-use crate::support::wait::{TIMEOUT, until, until_ok};
 
 /// In natural order, which differs from the order of their bytes. The last two are learners.
 const NAMES: [&str; 5] = ["n1", "n2", "n3", "n10", "n11"];

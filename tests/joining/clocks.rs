@@ -7,11 +7,11 @@ use std::{env, fs};
 
 use serde_json::{Value, json};
 use solder_base::logging::format_utc;
+use test_support::cluster::unsigned;
+use test_support::skip;
+use test_support::wait::until;
 
 use super::site::Site;
-use crate::support::cluster::unsigned;
-use crate::support::skip;
-use crate::support::wait::until;
 
 /// Longer than any test takes, and much shorter than the corrections.
 const TOLERANCE_S: u64 = 1800;
@@ -73,7 +73,7 @@ fn boards<const N: usize>(offsets: [&str; N]) -> Option<(Site, [FakeClock; N])> 
             ("RUNTIME_DIRECTORY", &format!("{root}/run")),
             ("SOLDER_TEST_CLOCK_ROOT", &root),
         ] {
-            site.boards[board].set_environment(name, value);
+            site.boards[board].set_env(name, value);
         }
         clock
     });
@@ -203,7 +203,7 @@ fn a_token_expires_for_good_without_ntp_or_a_quorum() {
 
     site.boards[1].terminate();
     clocks[1].boot("-3d");
-    site.boards[1].launch();
+    site.boards[1].spawn();
     until("the learner has loaded its tokens", || accepts(&site, 1, &lasting));
     assert!(!accepts(&site, 1, &brief));
 }

@@ -3,12 +3,13 @@
 
 use std::time::Instant;
 
+use test_support::skip::print_uncaptured;
+use test_support::wait::TIMEOUT;
+
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster, voters_of};
 use super::site::Site;
 use super::together::VOTERS_MAX;
-use crate::support::skip::print_uncaptured;
-use crate::support::wait::TIMEOUT;
 
 #[test]
 fn twenty_boards_join_ten_at_a_time() {

@@ -3,16 +3,17 @@
 use std::fs;
 use std::net::Ipv4Addr;
 
+use test_support::wait::until;
+
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster};
 use super::nearby::Avahi;
 use super::site::Site;
-use crate::support::wait::until;
 
 /// Gives each board the address with this last byte. Board 0 starts with 1.
 fn renumber(site: &mut Site, last_bytes: &[u8]) {
     for (board, last) in last_bytes.iter().enumerate() {
-        site.net_mut().renumber(board, Ipv4Addr::new(10, 77, 0, *last));
+        site.net_mut().change_address(board, Ipv4Addr::new(10, 77, 0, *last));
     }
 }
 
@@ -59,7 +60,7 @@ fn joins_after_all_voters_moved_during_a_power_cut() {
     }
     renumber(&mut site, &[51, 52, 53, 1]);
     for board in 0..3 {
-        site.boards[board].launch();
+        site.boards[board].spawn();
     }
     site.join(3, &url);
     is_one_cluster(&site, &site.all(), 3, &history);
@@ -69,7 +70,7 @@ fn joins_after_all_voters_moved_during_a_power_cut() {
 fn stops_announcing_when_the_invitation_is_used_up() {
     let Some(mut site) = Site::build(2) else { return };
     let has_mdns_socket = |site: &Site| {
-        let sockets = site.net().at_home(0, || fs::read_to_string("/proc/thread-self/net/udp"));
+        let sockets = site.net().run_inside(0, || fs::read_to_string("/proc/thread-self/net/udp"));
         sockets.expect("the socket table").contains(":14E9 ")
     };
     site.serve(0, &[]);

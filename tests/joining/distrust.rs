@@ -30,7 +30,7 @@ fn hosts_of_another_cluster_do_not_end_the_search() {
     site.net().unplug(0);
     site.serve(3, &["--discovery", &mixed]);
     site.wait_for_log(3, "waiting to join the cluster");
-    assert!(site.boards[3].ended().is_none(), "{}", site.boards[3].log_tail());
+    assert!(site.boards[3].exit_status().is_none(), "{}", site.boards[3].log_tail());
     site.net().plug(0);
     is_one_cluster(&site, &[0, 3], 1, &book);
 }

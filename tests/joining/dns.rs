@@ -5,10 +5,10 @@ use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use domain::base::{Message, MessageBuilder, Name, Rtype};
+use test_support::wait::{TIMEOUT, until, until_ok};
 
 use super::nearby::{Avahi, ask};
 use super::site::Site;
-use crate::support::wait::{TIMEOUT, until, until_ok};
 
 const ZONE: &str = "solder.internal";
 
@@ -20,7 +20,7 @@ fn query(name: &str, rtype: Rtype) -> Vec<u8> {
 
 /// Queries the first board from 127.0.0.1. Accepts a response only from the queried address.
 fn exchange(site: &Site, server: &str, query: &[u8]) -> Message<Vec<u8>> {
-    let socket = site.net().at_home(0, || UdpSocket::bind("127.0.0.1:0").expect("a free port"));
+    let socket = site.net().run_inside(0, || UdpSocket::bind("127.0.0.1:0").expect("a free port"));
     socket.connect(server).expect("a route");
     socket.set_read_timeout(Some(Duration::from_secs(1))).expect("a valid timeout");
 
@@ -49,7 +49,7 @@ fn serves_an_address_that_appears_later() {
     serve_dns(&mut site, "172.17.0.1:53");
     site.boards[0].wait_for_condition("address-missing");
 
-    site.net().add_network(0, "docker0", Ipv4Addr::new(172, 17, 0, 1));
+    site.net().add_isolated_interface(0, "docker0", Ipv4Addr::new(172, 17, 0, 1));
 
     assert!(exchange(&site, "172.17.0.1:53", &query(ZONE, Rtype::SOA)).no_error());
 }
@@ -69,7 +69,7 @@ fn an_empty_tcp_frame_closes_the_connection() {
     let Some(mut site) = Site::build(1) else { return };
     serve_dns(&mut site, "127.0.0.1:8600");
     let connect = || TcpStream::connect("127.0.0.1:8600").expect("the server listens");
-    let mut stream = site.net().at_home(0, connect);
+    let mut stream = site.net().run_inside(0, connect);
 
     stream.write_all(&[0, 0]).expect("an open connection");
 

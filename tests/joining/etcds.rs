@@ -9,11 +9,11 @@ use std::{env, thread};
 
 use serde_json::json;
 use tempfile::TempDir;
+use test_support::skip;
+use test_support::wait::{TIMEOUT, until_ok};
 
 use super::judge::{Book, is_one_cluster};
 use super::site::Site;
-use crate::support::skip;
-use crate::support::wait::{TIMEOUT, until_ok};
 
 struct Etcds(Vec<Child>);
 
@@ -29,7 +29,7 @@ impl Drop for Etcds {
 /// Starts an etcd with the flags that a member of a cluster of several needs.
 fn etcd(site: &Site, place: usize, binary: &PathBuf, url: &str, home: &TempDir) -> Child {
     let (words, host) =
-        (site.net().runner_of_board(place, "etcd"), site.net().address(place, 0).ip());
+        (site.net().board_wrapper(place, "etcd"), site.net().address(place, 0).ip());
     let log = File::create(home.path().join(format!("log{place}"))).expect("a file");
     let flags = [
         format!("--name=e{place}"),

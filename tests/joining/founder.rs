@@ -5,12 +5,13 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use test_support::cluster::name;
+use test_support::wait::{TIMEOUT, until};
+
 use super::judge::{Book, is_one_cluster};
 use super::moves::{move_to, tell_names};
 use super::refused::how_it_ended;
 use super::site::Site;
-use crate::support::cluster::name;
-use crate::support::wait::{TIMEOUT, until};
 
 /// Kills the founder as soon as `is_there` holds. The others start meanwhile, and then the founder
 /// comes back.
@@ -27,12 +28,10 @@ fn dies(is_there: impl Fn(&Site, &str) -> bool) {
     thread::sleep(Duration::from_millis(500));
     let put = site.client(1, Duration::from_millis(200), |client| client.put(b"early", b""));
     assert!(put.is_err(), "boards that wait for their founder have accepted a write");
-    site.boards[0].launch();
+    site.boards[0].spawn();
     is_one_cluster(&site, &site.all(), 3, &Book::new());
     assert!(
-        [1, 2]
-            .iter()
-            .all(|place| !site.boards[*place].log_text().contains("is creating the cluster"))
+        [1, 2].iter().all(|place| !site.boards[*place].log().contains("is creating the cluster"))
     );
 }
 
@@ -43,7 +42,7 @@ fn the_founder_dies_after_it_has_registered() {
 
 #[test]
 fn the_founder_dies_after_it_has_founded_the_cluster() {
-    dies(|site, _| site.boards[0].log_text().contains("is creating the cluster"));
+    dies(|site, _| site.boards[0].log().contains("is creating the cluster"));
 }
 
 #[test]
@@ -63,10 +62,10 @@ fn the_founder_dies_after_it_has_admitted_all() {
     let url = site.new_token(3);
     site.all().into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
     is_one_cluster(&site, &site.all(), 3, &Book::new());
-    let founds = |place: &usize| site.boards[*place].log_text().contains("is creating the cluster");
+    let founds = |place: &usize| site.boards[*place].log().contains("is creating the cluster");
     let founder = site.all().into_iter().find(founds).expect("one has founded it");
     let (other, third) = ((founder + 1) % 3, (founder + 2) % 3);
-    let id = site.status_in_time(third).id;
+    let id = site.wait_for_status(third).id;
     let deadline = Instant::now() + TIMEOUT;
     // The command fails at first, because members that have only just connected do not count as
     // healthy, as in etcd.
@@ -83,7 +82,7 @@ fn the_founder_dies_after_it_has_admitted_all() {
     assert!(!kept.exists(), "the file of a finished formation still exists");
     let text = format!("token = {token:?}\nsecret = {secret:?}\nsize = 3\n");
     fs::write(&kept, text).expect("room");
-    site.boards[founder].launch();
+    site.boards[founder].spawn();
     // Autopilot leaves an even number of voters as it is until one of them is unreachable for a
     // long time.
     is_one_cluster(&site, &[founder, other], 2, &Book::new());
@@ -125,13 +124,13 @@ fn the_founder_loses_its_disk() {
     site.wipe(0);
     site.serve(1, &["--discovery", &url]);
     site.wait_for_log(1, "waiting for board n1");
-    site.boards[0].launch();
+    site.boards[0].spawn();
     site.wait_for_log(0, "this board's address and a different key");
     site.serve(2, &["--discovery", &url]);
     site.wait_for_log(2, "If its data is lost, run `solder discovery new`");
     for place in site.all() {
-        assert!(site.boards[place].ended().is_none(), "{}", site.log_tails());
-        let founded = site.boards[place].log_text().matches("is creating the cluster").count();
+        assert!(site.boards[place].exit_status().is_none(), "{}", site.log_tails());
+        let founded = site.boards[place].log().matches("is creating the cluster").count();
         assert_eq!(founded, usize::from(place == 0), "{}", site.log_tails());
     }
     let anew = site.new_token(3);
@@ -156,7 +155,7 @@ fn without_the_third(boards: usize) -> Option<(Site, String)> {
         is_registered(&site, &url, place + 1);
     }
     site.boards[2].kill();
-    site.boards[0].launch();
+    site.boards[0].spawn();
     site.wait_for_log(1, "admitted by");
     site.wait_for_log(0, "waiting for 1 more of 3 boards");
     let put = site.client(0, Duration::from_millis(200), |client| client.put(b"early", b""));
@@ -170,7 +169,7 @@ fn another_board_replaces_an_absent_one() {
     site.serve(3, &["--discovery", &url]);
     is_one_cluster(&site, &[0, 1, 3], 3, &Book::new());
     // The third board can still join later.
-    site.boards[2].launch();
+    site.boards[2].spawn();
     is_one_cluster(&site, &site.all(), 3, &Book::new());
 }
 
@@ -233,7 +232,7 @@ fn a_copied_card_gets_a_key_of_its_own() {
     site.all().into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
     is_one_cluster(&site, &site.all(), 3, &Book::new());
     for place in site.all() {
-        let is_another = site.boards[place].log_text().contains("was copied from another board");
+        let is_another = site.boards[place].log().contains("was copied from another board");
         assert_eq!(is_another, place > 0, "{}", site.log_tails());
     }
     // If a member's card is put into another board, this board continues as the member. It logs a
@@ -242,7 +241,7 @@ fn a_copied_card_gets_a_key_of_its_own() {
     site.wipe(2);
     site.boards[1].kill();
     copy_card(&site, 1, 2);
-    site.boards[2].launch();
+    site.boards[2].spawn();
     site.wait_for_log(2, "this board has the data of a member that ran on another board");
     site.wait_until_serving(2);
 }
@@ -267,6 +266,6 @@ fn a_copied_key_is_refused() {
     let line = how_it_ended(&mut site, 1);
     assert!(line.contains("copy of that board's disk") && line.contains(&name(0)), "{line}");
     site.wipe(1);
-    site.boards[1].launch();
+    site.boards[1].spawn();
     is_one_cluster(&site, &site.all(), 1, &Book::new());
 }

@@ -4,12 +4,12 @@
 use std::net::SocketAddr;
 
 use serde_json::Value;
+use test_support::cluster::name;
+use test_support::http::{Connection, Request};
 
 use super::judge::{Book, is_one_cluster};
 use super::refused::how_it_ended;
 use super::site::Site;
-use crate::support::cluster::name;
-use crate::support::http::{Connection, Request};
 
 /// Makes a member serve clients on all its addresses, so that other boards can reach it.
 const EVERYWHERE: &str = "--listen-client-urls=http://0.0.0.0:2379";
@@ -59,7 +59,7 @@ fn register(site: &Site, url: &str, id: &str) {
         body: Some(b"value=x%3Dhttps%3A%2F%2F10.77.0.99%3A2380"),
     };
     let call = || Connection::open(here)?.call(&request);
-    let answer = site.net().at_home(site.service_place(), call).expect("it serves");
+    let answer = site.net().run_inside(site.service_place(), call).expect("it serves");
     assert_eq!(answer.status, 201, "{}", answer.text());
 }
 

@@ -4,12 +4,13 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use test_support::cluster::{name, unsigned};
+use test_support::wait::{TIMEOUT, until, until_ok};
+
 use super::judge::{Book, is_one_cluster, voters_of};
 use super::losses::is_voter;
 use super::site::Site;
 use super::together::VOTERS_MAX;
-use crate::support::cluster::{name, unsigned};
-use crate::support::wait::{TIMEOUT, until, until_ok};
 
 /// Starts the first board alone, and writes a key that must not get lost later.
 pub(crate) fn alone(site: &mut Site, flags: &[&str], book: &mut Book) {
@@ -67,7 +68,7 @@ fn boards_come(boards: usize, together: bool) {
     // again, and the first board never had one.
     for board in &mut site.boards {
         board.kill();
-        board.launch();
+        board.spawn();
     }
     is_one_cluster(&site, &site.all(), voters_of(boards, VOTERS_MAX), &book);
     // Any member can invite, voter or learner.
@@ -95,7 +96,7 @@ fn boards_come(boards: usize, together: bool) {
 /// Only voters have the CA's key, and no file with a key is readable for other users.
 fn assert_keys_are_where_they_belong(site: &Site) {
     for place in site.all() {
-        let id = site.status_in_time(place).id;
+        let id = site.wait_for_status(place).id;
         let members = site.members_in_time(place);
         let votes = members.iter().any(|member| unsigned(&member["ID"]) == id && is_voter(member));
         let folder = site.boards[place].data_dir().join("tls");

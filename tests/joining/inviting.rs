@@ -5,12 +5,12 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
 use serde_json::json;
+use test_support::client::CallError;
+use test_support::wait::TIMEOUT;
 
 use super::invited::alone;
 use super::judge::{Book, is_one_cluster};
 use super::site::Site;
-use crate::support::client::Trouble;
-use crate::support::wait::TIMEOUT;
 
 /// The line that a board logs when it begins to serve peers on the network.
 const OPENED: &str = "listening for peers at";
@@ -39,12 +39,12 @@ fn simultaneous_invitations_share_one_ca() {
         urls.iter().all(|url| pin(url) == pin(&urls[0])),
         "the invitations name different CAs: {urls:?}"
     );
-    let said = site.boards[0].log_text();
+    let said = site.boards[0].log();
     assert_eq!(said.matches(OPENED).count(), 1, "{said}");
     (1..4).for_each(|place| site.join(place, &urls[place - 1]));
     // After a restart, the board uses the keys on its disk.
     site.boards[0].kill();
-    site.boards[0].launch();
+    site.boards[0].spawn();
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
@@ -56,7 +56,7 @@ fn an_invitation_fails_cleanly_if_the_port_is_taken() {
     let mut book = Book::new();
     alone(&mut site, &[], &mut book);
     let outside = site.net().address(0, 2380);
-    let other = site.net().at_home(0, || TcpListener::bind(outside).expect("the port is free"));
+    let other = site.net().run_inside(0, || TcpListener::bind(outside).expect("the port is free"));
     for _ in 0..2 {
         let said = site.command(0, &["invite"]);
         assert!(said.status != 0 && said.output.is_empty(), "{said:?}");
@@ -70,14 +70,14 @@ fn an_invitation_fails_cleanly_if_the_port_is_taken() {
         assert!(!site.boards[0].data_dir().join("tls").exists());
         assert_eq!(site.command(0, &["invite", "--list"]).output.trim(), "");
         assert!(
-            site.net().at_home(0, || TcpStream::connect(INSIDE).is_ok()),
+            site.net().run_inside(0, || TcpStream::connect(INSIDE).is_ok()),
             "{}",
             site.log_tails()
         );
         let urls = site.members_in_time(0)[0]["peerURLs"].clone();
         assert!(urls[0].as_str().is_some_and(|url| url.starts_with("http://")), "{urls}");
     }
-    let said = site.boards[0].log_text();
+    let said = site.boards[0].log();
     assert!(!said.contains(OPENED) && !said.contains("no longer listening for peers"), "{said}");
     drop(other);
     let url = site.invite(0, &[]);
@@ -101,7 +101,7 @@ fn the_number_of_invitations_is_limited() {
             assert!(made.len() <= 1000, "the number of invitations is not limited");
         }
     });
-    let Trouble::Refused { message, .. } = &refused else { panic!("{refused:?}") };
+    let CallError::Rejected { message, .. } = &refused else { panic!("{refused:?}") };
     assert!(
         made.len() == 1000 && message.contains("solder invite remove"),
         "{} {message}",

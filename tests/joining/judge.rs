@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use test_support::cluster::{name, unsigned};
+use test_support::wait::{TIMEOUT, until_ok};
 
 use super::site::Site;
-use crate::support::cluster::{name, unsigned};
-use crate::support::wait::{TIMEOUT, until_ok};
 
 /// Forming a cluster takes many steps in a row. A learner that stalls on a busy machine must also
 /// become stable and test its connections again before it is promoted.
@@ -94,14 +94,14 @@ fn knows_all(
 fn write(site: &Site, place: usize) -> i64 {
     let key = format!("judged/{}", name(place));
     site.client(place, TIMEOUT, |client| {
-        client.until(TIMEOUT, |client| client.put(key.as_bytes(), b""))
+        client.retry(TIMEOUT, |client| client.put(key.as_bytes(), b""))
     })
 }
 
 fn hash(site: &Site, place: usize, revision: i64) -> Value {
     let ask = json!({"revision": revision.to_string()});
     let answer = site.client(place, TIMEOUT, |client| {
-        client.until(TIMEOUT, |client| {
+        client.retry(TIMEOUT, |client| {
             // After a linearizable read, the board has applied everything up to then.
             client.get(b"alive")?;
             client.call("/v3/maintenance/hashkv", &ask)
@@ -112,7 +112,7 @@ fn hash(site: &Site, place: usize, revision: i64) -> Value {
 
 fn assert_holds(site: &Site, place: usize, book: &Book) {
     let held: Book = site.client(place, TIMEOUT, |client| {
-        let rows = client.until(TIMEOUT, |client| client.prefix(b"book/")).rows.into_iter();
+        let rows = client.retry(TIMEOUT, |client| client.prefix(b"book/")).kvs.into_iter();
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("it was text");
         rows.map(|row| (text(row.key), text(row.value))).collect()
     });

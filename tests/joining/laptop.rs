@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use test_support::cluster::name;
+use test_support::wait::{TIMEOUT, until};
 
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster};
 use super::site::Site;
-use crate::support::cluster::name;
-use crate::support::wait::{TIMEOUT, until};
 
 const LAPTOP: usize = 3;
 

@@ -5,6 +5,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use test_support::cluster::{name, unsigned};
+use test_support::skip::print_uncaptured;
+use test_support::wait::until;
 
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster};
@@ -12,9 +15,6 @@ use super::refused::how_it_ended;
 use super::seeds;
 use super::site::Site;
 use super::writer::{FOR_ALL, meanwhile};
-use crate::support::cluster::{name, unsigned};
-use crate::support::skip::print_uncaptured;
-use crate::support::wait::until;
 
 pub(crate) const REPLACE_AFTER: &str = "--replace-after=5s";
 
@@ -36,7 +36,7 @@ pub(crate) fn is_voter(member: &Value) -> bool {
 }
 
 pub(crate) fn id_of(site: &Site, place: usize) -> u64 {
-    site.status_in_time(place).id
+    site.wait_for_status(place).id
 }
 
 fn votes(site: &Site, at: usize, id: u64) -> bool {
@@ -64,7 +64,7 @@ fn is_replaced(site: &mut Site, lost: usize) {
         took >= Duration::from_secs(5),
         "replaced after {took:?} already: that may have been a restart"
     );
-    site.boards[lost].launch();
+    site.boards[lost].spawn();
     site.wait_until_serving(lost);
     site.wait_for_log(lost, "this board is a learner now");
     assert_eq!(id_of(site, lost), id, "a board with its old data must keep its id");
@@ -112,7 +112,7 @@ fn a_board_that_lost_its_disk_comes_back_by_itself() {
             let id = id_of(site, place);
             site.boards[place].kill();
             site.wipe(place);
-            site.boards[place].launch();
+            site.boards[place].spawn();
             site.wait_until_serving(place);
             let new = id_of(site, place);
             assert_ne!(new, id, "a board without its old votes must get a new id");
@@ -131,7 +131,7 @@ fn a_board_that_lost_its_disk_comes_back_by_itself() {
     is_one_cluster(&site, &site.all(), 3, &book);
     // A wrong attempt to connect under the old id must not cause any trouble.
     for place in [2, 3] {
-        let said = site.boards[place].log_text();
+        let said = site.boards[place].log();
         assert!(!said.contains("peer handshake with"), "{said}");
     }
 }
@@ -153,7 +153,7 @@ fn a_leader_that_lost_its_disk_is_replaced_soon() {
     let (id, other) = (id_of(&site, leader), site.all_but(leader)[0]);
     site.boards[leader].kill();
     site.wipe(leader);
-    site.boards[leader].launch();
+    site.boards[leader].spawn();
     let began = Instant::now();
     wait(&site, "the old leader is removed", |site| {
         let members = site.members(other);
@@ -171,15 +171,13 @@ fn a_leader_that_lost_its_disk_is_replaced_soon() {
 fn an_absent_board_is_not_taken_for_its_twin() {
     let Some(mut site) = Site::build(4) else { return };
     let twins = [2, 3];
-    twins.iter().for_each(|place| site.net().add_card(*place, "00:11:22:33:44:55"));
+    twins.iter().for_each(|place| site.net().add_interface_with_mac(*place, "00:11:22:33:44:55"));
     let mut book = Book::new();
     let url = first_board(&mut site, &["--voters=3", REPLACE_AFTER, FOR_ALL], &mut book);
     (1..4).for_each(|place| site.serve(place, &["--discovery", &url, FOR_ALL]));
     is_one_cluster(&site, &site.all(), 3, &book);
     wait(&site, "a board logs that the twins are different boards", |site| {
-        site.boards
-            .iter()
-            .any(|board| board.log_text().contains("are different boards with the same"))
+        site.boards.iter().any(|board| board.log().contains("are different boards with the same"))
     });
     let leader = site.leader_among(&site.all());
     let away = *twins.iter().find(|place| **place != leader).expect("one leads");
@@ -189,7 +187,7 @@ fn an_absent_board_is_not_taken_for_its_twin() {
     // nor as a follower that remembers.
     for place in site.all_but(away) {
         site.boards[place].kill();
-        site.boards[place].launch();
+        site.boards[place].spawn();
         site.wait_until_serving(place);
     }
     let began = Instant::now();
@@ -200,7 +198,7 @@ fn an_absent_board_is_not_taken_for_its_twin() {
         assert!(is_in, "the absent board was taken for its twin\n{}", site.log_tails());
         thread::sleep(Duration::from_millis(200));
     }
-    site.boards[away].launch();
+    site.boards[away].spawn();
     site.wait_until_serving(away);
     assert_eq!(id_of(&site, away), id);
     is_one_cluster(&site, &site.all(), 3, &book);
@@ -227,12 +225,12 @@ fn a_board_comes_back_after_the_others_have_changed() {
     let lost = *others.iter().find(|place| **place != off).expect("four boards");
     site.boards[lost].kill();
     site.wipe(lost);
-    site.boards[lost].launch();
+    site.boards[lost].spawn();
     site.wait_until_serving(lost);
     site.boards[leader].kill();
-    site.boards[leader].launch();
+    site.boards[leader].spawn();
     site.wait_until_serving(leader);
-    site.boards[off].launch();
+    site.boards[off].spawn();
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
@@ -253,10 +251,10 @@ fn the_founder_that_lost_its_disk_comes_back_by_the_same_url() {
         .for_each(|place| site.wait_for_log(place, "it can admit boards from now on"));
     site.boards[0].kill();
     site.wipe(0);
-    site.boards[0].launch();
+    site.boards[0].spawn();
     is_one_cluster(&site, &site.all(), 3, &Book::new());
     assert_eq!(
-        site.boards[0].log_text().matches("is creating the cluster").count(),
+        site.boards[0].log().matches("is creating the cluster").count(),
         1,
         "the board has founded a second cluster"
     );
@@ -292,7 +290,7 @@ fn a_removed_board_can_join_again_without_its_data() {
     assert_eq!(said.status, 0, "{said:?}");
     let line = how_it_ended(&mut site, 1);
     assert!(line.contains("removed"), "{line}");
-    site.boards[1].launch();
+    site.boards[1].spawn();
     let line = how_it_ended(&mut site, 1);
     assert!(line.contains("removed"), "{line}");
     site.wipe(1);
@@ -354,6 +352,6 @@ fn a_member_that_no_other_contacts_says_so() {
         1,
         "this board was admitted to the cluster, but no member has connected to it",
     );
-    site.boards[0].launch();
+    site.boards[0].spawn();
     site.wait_until_serving(1);
 }

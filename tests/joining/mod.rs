@@ -71,7 +71,6 @@ mod restored;
 mod rolling_restarts;
 mod scale;
 mod services;
-mod simulation;
 mod site;
 mod sources;
 mod together;
@@ -80,8 +79,8 @@ mod voters;
 mod waiting;
 mod writer;
 
-use crate::support::rounds::{env_number, seed};
-use crate::support::skip::print_uncaptured;
+use test_support::random::{env_number, seed};
+use test_support::skip::print_uncaptured;
 
 /// The seeds of a randomized test. Before each one is used, the command that repeats it is printed.
 fn seeds(test: &str, rounds: u64) -> impl Iterator<Item = u64> {

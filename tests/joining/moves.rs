@@ -5,14 +5,15 @@ use std::net::Ipv4Addr;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use test_support::cluster::{name, unsigned};
+use test_support::skip::print_uncaptured;
+use test_support::wait::{TIMEOUT, until, until_ok};
+
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster};
 use super::losses::id_of;
 use super::seeds;
 use super::site::Site;
-use crate::support::cluster::{name, unsigned};
-use crate::support::skip::print_uncaptured;
-use crate::support::wait::{TIMEOUT, until, until_ok};
 
 /// A cluster of boards that can resolve each other's host names, with a URL that contains these
 /// names.
@@ -36,12 +37,12 @@ pub(crate) fn tell_names(site: &Site) {
         writeln!(hosts, "{} {}", site.net().address(place, 0).ip(), name(place))
             .expect("a String takes it");
     }
-    site.all().into_iter().for_each(|place| site.net().name_hosts(place, &hosts));
+    site.all().into_iter().for_each(|place| site.net().set_hosts_file(place, &hosts));
 }
 
 pub(crate) fn move_to(site: &mut Site, place: usize, address: Ipv4Addr) {
-    site.net_mut().renumber(place, address);
-    site.net().route_by_default(place);
+    site.net_mut().change_address(place, address);
+    site.net().add_default_route(place);
 }
 
 /// Waits until the cluster accepts writes again, and every member knows the addresses of all.
@@ -68,7 +69,7 @@ fn members_move_one_after_the_other() {
     let Some(mut site) = by_names(4, &mut book) else { return };
     let leader = site.leader_among(&site.all());
     let is_learner = |place: &usize| {
-        let status = site.status_in_time(*place);
+        let status = site.wait_for_status(*place);
         let members = site.members_in_time(leader);
         let own = members
             .iter()
@@ -91,7 +92,7 @@ fn members_move_one_after_the_other() {
     // After a restart, the members find each other at their current addresses.
     for board in &mut site.boards {
         board.kill();
-        board.launch();
+        board.spawn();
     }
     settle(&site, &book, "all restarted");
 }
@@ -120,7 +121,7 @@ fn all_members_move_while_they_are_off() {
         move_to(&mut site, place, Ipv4Addr::new(10, 79, 0, last));
     }
     tell_names(&site);
-    site.boards.iter_mut().for_each(|board| board.launch());
+    site.boards.iter_mut().for_each(|board| board.spawn());
     settle(&site, &book, "all move while they are off");
 }
 
@@ -135,8 +136,8 @@ fn all_members_move_and_their_name_server_is_gone() {
         move_to(&mut site, place, Ipv4Addr::new(10, 80, 0, last));
     }
     tell_names(&site);
-    site.all().into_iter().for_each(|place| site.net().lose_name_server(place));
-    site.boards.iter_mut().for_each(|board| board.launch());
+    site.all().into_iter().for_each(|place| site.net().break_name_server(place));
+    site.boards.iter_mut().for_each(|board| board.spawn());
     settle(&site, &book, "all move, and their name server is gone");
 }
 
@@ -165,7 +166,7 @@ fn random_members_move() {
             }
             tell_names(&site);
             if off {
-                who.iter().for_each(|place| site.boards[*place].launch());
+                who.iter().for_each(|place| site.boards[*place].spawn());
             }
             settle(
                 &site,

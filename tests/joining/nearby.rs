@@ -9,20 +9,20 @@ use std::time::{Duration, Instant};
 use domain::base::{Message, MessageBuilder, Name, ParsedRecord, Rtype};
 use domain::rdata::{A, Aaaa, Ptr, Srv};
 use rustix::net::sockopt::set_ip_multicast_if;
+use test_support::cluster::name;
+use test_support::skip;
+use test_support::wait::{TIMEOUT, until};
 
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster};
 use super::moves::settle;
 use super::site::Site;
-use crate::support::cluster::name;
-use crate::support::skip;
-use crate::support::wait::{TIMEOUT, until};
 
 #[test]
 fn boards_find_each_other_by_multicast() {
     let Some(mut site) = Site::build(4) else { return };
     // Two boards have a default route, as behind a router. The other two have none, as on a switch.
-    [0, 1].into_iter().for_each(|place| site.net().route_by_default(place));
+    [0, 1].into_iter().for_each(|place| site.net().add_default_route(place));
     let mut book = Book::new();
     let url = first_board(&mut site, &["--no-mdns"], &mut book);
     let (_, rest) = url.split_once("/join/").expect("an invitation");
@@ -79,18 +79,18 @@ fn members_without_names_find_each_other_after_a_move() {
     is_one_cluster(&site, &site.all(), 3, &book);
     for place in site.all() {
         let last = u8::try_from(70 - place).expect("few boards");
-        site.net_mut().renumber(place, Ipv4Addr::new(10, 78, 0, last));
+        site.net_mut().change_address(place, Ipv4Addr::new(10, 78, 0, last));
     }
     // One board has a default route that leads nowhere, as some routers give it.
-    site.net().route_by_default(1);
+    site.net().add_default_route(1);
     settle(&site, &book, "all move, and have no names");
     // The same while the boards are off.
     site.boards.iter_mut().for_each(|board| board.kill());
     for place in site.all() {
         let last = u8::try_from(80 - place).expect("few boards");
-        site.net_mut().renumber(place, Ipv4Addr::new(10, 79, 0, last));
+        site.net_mut().change_address(place, Ipv4Addr::new(10, 79, 0, last));
     }
-    site.boards.iter_mut().for_each(|board| board.launch());
+    site.boards.iter_mut().for_each(|board| board.spawn());
     settle(&site, &book, "all move while they are off, and have no names");
 }
 
@@ -113,15 +113,15 @@ fn a_board_that_starts_alone_names_the_cluster_nearby() {
     // The line is logged only at the first start, when the user can still change the choice without
     // losing data.
     site.boards[1].kill();
-    site.boards[1].launch();
+    site.boards[1].spawn();
     site.wait_until_serving(1);
-    assert_eq!(site.boards[1].log_text().matches(details).count(), 1, "{}", site.log_tails());
+    assert_eq!(site.boards[1].log().matches(details).count(), 1, "{}", site.log_tails());
 }
 
 #[test]
 fn boards_find_each_other_by_ipv6_alone() {
     let Some(mut site) = Site::build(2) else { return };
-    if !site.all().into_iter().all(|place| site.net_mut().renumber_to_v6(place)) {
+    if !site.all().into_iter().all(|place| site.net_mut().switch_to_ipv6(place)) {
         return skip::unsupported("the kernel has no IPv6");
     }
     let mut book = Book::new();
@@ -162,7 +162,7 @@ pub(crate) fn ask_from(
     }
     let packet = packet.finish();
     let deadline = Instant::now() + TIMEOUT;
-    site.net().at_home(site.boards.len() - 1, || {
+    site.net().run_inside(site.boards.len() - 1, || {
         let socket = UdpSocket::bind((from, 0)).expect("it is its address");
         socket.set_read_timeout(Some(Duration::from_millis(200))).expect("it has a length");
         let group = match from {
@@ -228,7 +228,7 @@ fn a_member_answers_mdns_queries_without_avahi() {
     let _ = first_board(&mut site, &["--discovery", "mdns", "--name", "n2"], &mut book);
     let answer = ask(&site, 0, &[SERVICE], "_solder._tcp.local PTR n2._solder._tcp.local");
     assert_eq!((answer.id, answer.questions), (0x1234, vec![SERVICE.0.to_owned()]));
-    let host = format!("solder-{:016x}.local", site.status_in_time(0).id);
+    let host = format!("solder-{:016x}.local", site.wait_for_status(0).id);
     for record in [format!("n2._solder._tcp.local SRV {host} 2380"), format!("{host} A 10.77.0.1")]
     {
         assert!(answer.records.contains(&record), "{:?} lacks {record:?}", answer.records);
@@ -261,7 +261,7 @@ impl Avahi {
             "<busconfig><listen>{address}</listen><auth>EXTERNAL</auth><policy context='default'>{allowed}</policy></busconfig>"
         );
         fs::write(&config, text).expect("it can be written");
-        site.boards[place].set_environment("DBUS_SYSTEM_BUS_ADDRESS", &address);
+        site.boards[place].set_env("DBUS_SYSTEM_BUS_ADDRESS", &address);
         let config = format!("--config-file={}", config.display());
         let bus =
             on_board(site, place, &address, &["dbus-daemon", "--nofork", "--nopidfile", &config]);
@@ -296,7 +296,7 @@ fn avahi_daemon(site: &Site, place: usize, bus: &str) -> Child {
 }
 
 fn on_board(site: &Site, place: usize, bus: &str, command: &[&str]) -> Child {
-    let words = site.net().runner_of_board(place, &name(place));
+    let words = site.net().board_wrapper(place, &name(place));
     let mut board = Command::new(&words[0]);
     board.args(&words[1..]).args(command).env("DBUS_SYSTEM_BUS_ADDRESS", bus);
     board
@@ -326,7 +326,7 @@ fn avahi_answers_for_its_board() {
     // this port.
     let sockets = site
         .net()
-        .at_home(0, || fs::read_to_string("/proc/thread-self/net/udp").expect("it is there"));
+        .run_inside(0, || fs::read_to_string("/proc/thread-self/net/udp").expect("it is there"));
     assert_eq!(sockets.matches(":14E9 ").count(), 1, "{sockets}");
     avahi.restart(&site, 0);
     let place = "n1._solder._tcp.local SRV n1.local 2380";

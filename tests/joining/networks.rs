@@ -3,6 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use domain::base::Rtype;
+use test_support::skip;
+use test_support::wait::until;
 
 use super::invited::{alone, first_board};
 use super::judge::{Book, is_one_cluster, voters_of};
@@ -10,14 +12,12 @@ use super::moves::move_to;
 use super::nearby::{Avahi, ask, ask_from};
 use super::site::Site;
 use super::together::VOTERS_MAX;
-use crate::support::skip;
-use crate::support::wait::until;
 
 /// There is no router, and so no default route.
 #[test]
 fn boards_join_over_ipv6_alone() {
     let Some(mut site) = Site::build(2) else { return };
-    if !site.all().into_iter().all(|place| site.net_mut().renumber_to_v6(place)) {
+    if !site.all().into_iter().all(|place| site.net_mut().switch_to_ipv6(place)) {
         return skip::unsupported("the kernel has no IPv6");
     }
     let mut book = Book::new();
@@ -27,7 +27,7 @@ fn boards_join_over_ipv6_alone() {
     is_one_cluster(&site, &site.all(), voters_of(2, VOTERS_MAX), &book);
     for board in &mut site.boards {
         board.kill();
-        board.launch();
+        board.spawn();
     }
     is_one_cluster(&site, &site.all(), voters_of(2, VOTERS_MAX), &book);
 }
@@ -37,9 +37,9 @@ fn boards_join_over_ipv6_alone() {
 #[test]
 fn an_invitation_names_the_board_in_each_network() {
     let Some(mut site) = Site::build(2) else { return };
-    site.net().add_network(0, "card0", Ipv4Addr::new(10, 99, 0, 7));
-    site.net().add_network(0, "docker0", Ipv4Addr::new(172, 17, 0, 1));
-    site.net().route_by_default(0);
+    site.net().add_isolated_interface(0, "card0", Ipv4Addr::new(10, 99, 0, 7));
+    site.net().add_isolated_interface(0, "docker0", Ipv4Addr::new(172, 17, 0, 1));
+    site.net().add_default_route(0);
     let mut book = Book::new();
     alone(&mut site, &[], &mut book);
     let url = site.invite(0, &[]);
@@ -67,8 +67,8 @@ fn a_service_is_found_in_each_network() {
     for has_avahi in [false, true] {
         let Some(mut site) = Site::build(2) else { return };
         let addresses = [Ipv4Addr::new(10, 99, 0, 1), Ipv4Addr::new(10, 99, 0, 9)];
-        site.net().join_by_wire([0, 1], "wlan0", addresses);
-        site.net().route_by_default(0);
+        site.net().link_directly([0, 1], "wlan0", addresses);
+        site.net().add_default_route(0);
         let _avahi = match has_avahi.then(|| Avahi::start(&mut site, 0)) {
             Some(None) => return,
             avahi => avahi,
@@ -100,7 +100,7 @@ fn a_service_is_found_in_each_network() {
 fn a_service_is_found_over_ipv6_alone() {
     for has_avahi in [false, true] {
         let Some(mut site) = Site::build(2) else { return };
-        if !site.all().into_iter().all(|place| site.net_mut().renumber_to_v6(place)) {
+        if !site.all().into_iter().all(|place| site.net_mut().switch_to_ipv6(place)) {
             return skip::unsupported("the kernel has no IPv6");
         }
         let _avahi = match has_avahi.then(|| Avahi::start(&mut site, 0)) {
@@ -124,14 +124,14 @@ fn boards_with_many_interfaces_serve_https() {
     };
     for board in site.all() {
         for network in 0..40 {
-            site.net().add_network(
+            site.net().add_isolated_interface(
                 board,
                 &format!("vlan{network}"),
                 Ipv4Addr::new(10, 10, network, 7),
             );
         }
     }
-    site.net().route_by_default(0);
+    site.net().add_default_route(0);
     let url = first_board(&mut site, &[], &mut Book::new());
     site.join(1, &url);
     let token = site.command(0, &["access", "new", "laptop"]);

@@ -4,17 +4,18 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use test_support::cluster::name;
+use test_support::wait::{TIMEOUT, until};
+
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster};
 use super::site::Site;
-use crate::support::cluster::name;
-use crate::support::wait::{TIMEOUT, until};
 
 /// Waits until the board has ended, and gives its last log line.
 pub(crate) fn how_it_ended(site: &mut Site, place: usize) -> String {
     let deadline = Instant::now() + TIMEOUT;
     let status = loop {
-        if let Some(status) = site.boards[place].ended() {
+        if let Some(status) = site.boards[place].exit_status() {
             break status;
         }
         assert!(
@@ -25,7 +26,7 @@ pub(crate) fn how_it_ended(site: &mut Site, place: usize) -> String {
         );
         thread::sleep(Duration::from_millis(20));
     };
-    let text = site.boards[place].log_text();
+    let text = site.boards[place].log();
     assert_eq!(status.code(), Some(1), "{status}: {text}");
     text.lines().last().unwrap_or_default().to_owned()
 }
@@ -176,9 +177,9 @@ fn boards_with_equal_names_get_suffixes() {
     assert_eq!(names, ["door", "raspberrypi", "raspberrypi-0003", "raspberrypi-0004"]);
     // The user has not set this name, so the log must not say that a name is ignored.
     site.boards[3].kill();
-    site.boards[3].launch();
+    site.boards[3].spawn();
     site.wait_until_serving(3);
-    let log = site.boards[3].log_text();
+    let log = site.boards[3].log();
     assert!(!log.contains("--name"), "{log}");
 }
 
@@ -191,7 +192,7 @@ fn a_board_waits_for_unreachable_hosts() {
     site.net().unplug(0);
     site.serve(1, &["--discovery", &url]);
     site.wait_for_log(1, "waiting to join the cluster");
-    assert!(site.boards[1].ended().is_none());
+    assert!(site.boards[1].exit_status().is_none());
     site.net().plug(0);
     is_one_cluster(&site, &site.all(), 1, &book);
 }
@@ -241,11 +242,11 @@ fn an_invitation_for_two_boards_admits_two_of_five() {
     (1..6).for_each(|place| site.serve(place, &["--discovery", &url]));
     let mut in_it = site.all();
     until("at most three boards run", || {
-        in_it.retain(|place| site.boards[*place].ended().is_none());
+        in_it.retain(|place| site.boards[*place].exit_status().is_none());
         in_it.len() <= 3
     });
     for place in site.all().into_iter().filter(|place| !in_it.contains(place)) {
-        let said = site.boards[place].log_text();
+        let said = site.boards[place].log();
         assert!(said.contains("is used up."), "{said}");
     }
     is_one_cluster(&site, &in_it, 3, &book);
@@ -284,7 +285,7 @@ fn one_reachable_host_is_enough() {
     let usual = begun.elapsed();
     // For an address in its own network, a board learns quickly that no host has it. For any other
     // address, it has to wait for a timeout.
-    site.net().route_by_default(3);
+    site.net().add_default_route(3);
     let begun = Instant::now();
     site.join(3, &url.replace("10.77.0.200", "192.0.2.7"));
     assert!(
@@ -308,7 +309,7 @@ fn one_reachable_discovery_service_is_enough() {
         .replacen("HTTP", "http", 1);
     let (start, _) = dead.rsplit_once('/').expect("a token");
     let unknown = format!("{start}/{}#{}", "0".repeat(32), "0".repeat(32));
-    site.net().route_by_default(0);
+    site.net().add_default_route(0);
     site.serve(0, &["--discovery", &unknown]);
     site.wait_for_log(0, "cannot reach the discovery service");
     site.boards[0].kill();

@@ -2,8 +2,9 @@
 
 use std::fs;
 
+use test_support::wait::until;
+
 use super::site::Site;
-use crate::support::wait::until;
 
 fn ok(site: &Site, at: usize, arguments: &[&str]) -> String {
     let said = site.command(at, arguments);

@@ -5,13 +5,14 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use test_support::cluster::name;
+use test_support::skip::print_uncaptured;
+use test_support::wait::until;
+
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster};
 use super::site::Site;
 use super::writer::{FOR_ALL, meanwhile};
-use crate::support::cluster::name;
-use crate::support::skip::print_uncaptured;
-use crate::support::wait::until;
 
 const DIE_AT: &str = "SOLDER_TEST_DIE_AT";
 
@@ -54,7 +55,7 @@ fn copy(from: &Path, to: &Path) {
 
 fn restart(site: &mut Site, place: usize) {
     site.boards[place].kill();
-    site.boards[place].launch();
+    site.boards[place].spawn();
     site.wait_until_serving(place);
 }
 
@@ -70,7 +71,7 @@ fn keys_are_renewed_while_clients_write() {
         // more.
         let leader = site.leader_among(&site.all());
         for place in [0, 1, 2, leader] {
-            let status = site.status_in_time(place);
+            let status = site.wait_for_status(place);
             let said = renew(site, place);
             let (id, told) = (format!("{:x}", status.id), "has a new key: SHA-256 ");
             assert!(said.contains(&id) && said.contains(told), "{said}");
@@ -98,27 +99,29 @@ fn keys_are_renewed_while_clients_write() {
     let good = tls.with_file_name("good");
     fs::rename(&tls, &good).expect("room");
     copy(&stolen, &tls);
-    site.boards[1].launch();
+    site.boards[1].spawn();
     let refused = "neither that member's key";
     site.wait_for_log(1, refused);
-    assert!(!site.serves(1));
+    assert!(!site.can_read(1));
     site.boards[1].kill();
     fs::remove_dir_all(&tls).expect("it is there");
     fs::rename(&good, &tls).expect("room");
-    site.boards[1].launch();
+    site.boards[1].spawn();
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
 /// The board dies at this step of its renewal. After a restart, it must continue without help.
 fn dies_at(site: &mut Site, place: usize, step: &str, is_renewed: bool) {
-    site.boards[place].set_environment(DIE_AT, step);
+    site.boards[place].set_env(DIE_AT, step);
     restart(site, place);
     let before = key(site, place);
     let said = site.command(place, &["member", "renew-key"]);
     assert_ne!(said.status, 0, "{step}: {said:?}");
-    until(&format!("{} exits at {step}", name(place)), || site.boards[place].ended().is_some());
-    site.boards[place].set_environment(DIE_AT, "");
-    site.boards[place].launch();
+    until(&format!("{} exits at {step}", name(place)), || {
+        site.boards[place].exit_status().is_some()
+    });
+    site.boards[place].set_env(DIE_AT, "");
+    site.boards[place].spawn();
     site.wait_until_serving(place);
     assert_eq!(key(site, place) != before, is_renewed, "{step}");
     let tls = site.boards[place].data_dir().join("tls");
@@ -170,25 +173,25 @@ fn a_board_that_was_away_learns_the_newest_keys() {
     renew(&site, leader);
     renew(&site, other);
     assert_eq!(site.leader_among(&[leader, other]), leader);
-    site.boards[away].launch();
+    site.boards[away].spawn();
     site.wait_until_serving(away);
     assert_eq!(site.leader_among(&site.all()), leader, "the renewal has changed the leader");
     is_one_cluster(&site, &site.all(), 3, &book);
     // A board may also renew its key while it cannot tell any other board about it.
-    site.boards[other].set_environment(DIE_AT, "renewal: kept");
+    site.boards[other].set_env(DIE_AT, "renewal: kept");
     restart(&mut site, other);
     let said = site.command(other, &["member", "renew-key"]);
     assert_ne!(said.status, 0, "{said:?}");
     site.boards[other].kill();
-    site.boards[other].set_environment(DIE_AT, "");
+    site.boards[other].set_env(DIE_AT, "");
     [leader, away].into_iter().for_each(|place| restart(&mut site, place));
     site.boards[leader].kill();
     // Now two boards run, and one of them has never heard of the other's new key. They must form a
     // majority all the same.
-    site.boards[other].launch();
+    site.boards[other].spawn();
     site.wait_until_serving(other);
     site.wait_for_log(other, "old key revoked");
-    site.boards[leader].launch();
+    site.boards[leader].spawn();
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
@@ -224,6 +227,6 @@ fn a_lone_board_and_a_learner_renew_their_keys() {
     let before = key(&site, 1);
     let said = site.command(1, &["member", "renew-key"]);
     assert!(said.status != 0 && key(&site, 1) == before, "{said:?}");
-    site.boards[0].launch();
+    site.boards[0].spawn();
     is_one_cluster(&site, &site.all(), 1, &book);
 }

@@ -4,13 +4,14 @@
 use std::thread;
 use std::time::Duration;
 
+use test_support::cluster::name;
+use test_support::wait::until;
+
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster};
 use super::losses::{REPLACE_AFTER, id_of};
 use super::refused::how_it_ended;
 use super::site::Site;
-use crate::support::cluster::name;
-use crate::support::wait::until;
 
 const GPIO: &str = "--gpio=simulated";
 
@@ -54,7 +55,7 @@ fn a_new_board_takes_the_place_of_a_dead_one() {
     site.wait_for_log(3, "to replace n2");
     // The power fails meanwhile.
     site.boards[3].kill();
-    site.boards[3].launch();
+    site.boards[3].spawn();
     site.wait_until_serving(3);
     is_one_cluster(&site, &[0, 2, 3], 3, &book);
     assert_eq!(names(&site, 0), ["n1", "n2", "n3"]);
@@ -63,13 +64,13 @@ fn a_new_board_takes_the_place_of_a_dead_one() {
     is(&site, "devices/n2/GPIO17", "off");
 
     // The old board comes back, and disturbs nothing.
-    site.boards[1].launch();
+    site.boards[1].spawn();
     let line = how_it_ended(&mut site, 1);
     assert!(line.contains("was removed from the cluster"), "{line}");
     // The setting stays, and means nothing any more.
     let id = id_of(&site, 3);
     site.boards[3].kill();
-    site.boards[3].launch();
+    site.boards[3].spawn();
     site.wait_until_serving(3);
     assert_eq!((id_of(&site, 3), names(&site, 3)), (id, names(&site, 0)));
     is(&site, "devices/n2/GPIO17", "off");
@@ -106,7 +107,7 @@ fn neither_a_living_board_nor_none_is_replaced() {
     // It was refused for good: the member is not removed when it is away one day.
     site.boards[1].kill();
     site.boards[2].kill();
-    site.boards[2].launch();
+    site.boards[2].spawn();
     site.wait_until_serving(2);
     thread::sleep(Duration::from_secs(7));
     assert_eq!(names(&site, 0), joined, "{} has taken the place of n2", name(2));

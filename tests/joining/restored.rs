@@ -4,11 +4,12 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use test_support::cluster::unsigned;
+
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster};
 use super::refused::how_it_ended;
 use super::site::Site;
-use crate::support::cluster::unsigned;
 
 fn ok(site: &Site, place: usize, arguments: &[&str]) -> String {
     let said = site.command(place, arguments);
@@ -74,7 +75,7 @@ fn a_restored_ca_keeps_old_urls_valid() {
     let pin = url.rsplit('.').next().expect("a pin");
     assert!(said.contains(&format!("CA of the snapshot's cluster: SHA-256 {pin}")), "{said}");
     // All data is lost, except for the card of board 1.
-    let old = site.status_in_time(0);
+    let old = site.wait_for_status(0);
     let old_id = unsigned(&site.members_in_time(0)[0]["ID"]);
     site.boards[0].kill();
     site.boards[1].kill();
@@ -105,7 +106,7 @@ fn a_restored_ca_keeps_old_urls_valid() {
     ok(&site, 0, &[&restore[..], &["--with-authority"]].concat());
     site.serve(0, &[]);
     site.wait_until_serving(0);
-    let new = site.status_in_time(0);
+    let new = site.wait_for_status(0);
     assert!(new.cluster != old.cluster && new.id != old_id, "{new:?} is not another than {old:?}");
     [2, 3].into_iter().for_each(|place| {
         if place == 3 {
@@ -116,8 +117,8 @@ fn a_restored_ca_keeps_old_urls_valid() {
     is_one_cluster(&site, &[0, 2, 3], 3, &book);
     // A member of the old cluster that still has its old data is not a member of the new cluster,
     // and does not disturb it.
-    site.boards[1].launch();
-    assert!(!site.serves(1), "the old member found a majority\n{}", site.log_tails());
+    site.boards[1].spawn();
+    assert!(!site.can_read(1), "the old member found a majority\n{}", site.log_tails());
     is_one_cluster(&site, &[0, 2, 3], 3, &book);
     site.boards[1].kill();
     site.wipe(1);

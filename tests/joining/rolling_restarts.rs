@@ -4,11 +4,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use test_support::client::Client;
+use test_support::cluster::Cluster;
+use test_support::random::{env_number, rounds};
+use test_support::skip::print_uncaptured;
+
 use super::scale::Fleet;
-use crate::support::client::Client;
-use crate::support::cluster::Cluster;
-use crate::support::rounds::{env_number, rounds};
-use crate::support::skip::print_uncaptured;
 
 const VOTERS: usize = 3;
 const WRITERS: usize = 8;
@@ -33,7 +34,7 @@ fn write_and_verify(mut client: Client, key: &str, is_done: &AtomicBool) -> i64 
 }
 
 fn version(client: &mut Client, key: &str) -> i64 {
-    client.get(key.as_bytes()).expect("every get succeeds").rows[0].version
+    client.get(key.as_bytes()).expect("every get succeeds").kvs[0].version
 }
 
 /// Restarts every voter once, beginning with the leader.
@@ -42,7 +43,7 @@ fn restart_voters(cluster: &mut Cluster) {
     for offset in 0..VOTERS {
         let voter = (leader + offset) % VOTERS;
         cluster.terminate(voter);
-        cluster.start(voter);
+        cluster.spawn(voter);
         cluster.wait_until_serving(voter);
     }
 }

@@ -20,13 +20,13 @@ use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
 use serde_json::json;
-
-use crate::support::client::{Client, Trouble, b64};
-use crate::support::cluster::{Cluster, unsigned};
-use crate::support::follower::Follower;
-use crate::support::rounds::env_number;
-use crate::support::server::{Server, binary, free_address};
-use crate::support::skip::print_uncaptured;
+use test_support::client::{CallError, Client, b64};
+use test_support::cluster::{Cluster, unsigned};
+use test_support::program::server_binary;
+use test_support::random::env_number;
+use test_support::server::{Server, free_address};
+use test_support::skip::print_uncaptured;
+use test_support::watch::ResumingWatch;
 
 const CLUSTERS: &str = "3,5,7,3+20,3+50,3+100,3+100+house";
 const CLIENTS: usize = 16;
@@ -56,7 +56,7 @@ fn what_a_cluster_costs() {
     print_uncaptured(&format!(
         "{} of {}, data in {}",
         sizes,
-        binary().display(),
+        server_binary().display(),
         env::temp_dir().display()
     ));
     let rows: Vec<String> = sizes.split(',').map(|size| measure(size).row(size)).collect();
@@ -83,7 +83,7 @@ pub(crate) struct Fleet {
 impl Fleet {
     /// Founds a cluster with a token of a discovery service, which ends once the cluster is formed.
     pub(crate) fn found(voters: usize, is_house: bool) -> Fleet {
-        let service = Server::fresh();
+        let service = Server::new().started();
         let endpoint = service.address().to_string();
         let url =
             solder(&["discovery", "new", "--size", &voters.to_string(), "--endpoints", &endpoint]);
@@ -109,7 +109,7 @@ impl Fleet {
         for _ in 0..count {
             let name = format!("m{}", self.cluster.boards.len());
             let member = self.cluster.add_board(&name);
-            let home = self.cluster.home(member);
+            let home = self.cluster.dir(member);
             let (name, peers) = (
                 format!("--name={name}"),
                 format!("--listen-peer-urls=https://{}", free_address()),
@@ -122,15 +122,15 @@ impl Fleet {
             );
             let all = [&[&name, &peers, &settings, &dns, "--no-mdns"], flags].concat();
             self.cluster.boards[member].set_args(&all);
-            self.cluster.start(member);
+            self.cluster.spawn(member);
         }
     }
 
     /// Waits until all members answer, and the list contains `count` members that have started.
     fn wait_for(&mut self, count: usize) {
         let began = Instant::now();
-        self.cluster.launch_all();
-        self.cluster.boards[0].client().until(PATIENCE, |client| {
+        self.cluster.start_all();
+        self.cluster.boards[0].client().retry(PATIENCE, |client| {
             let list = client.call("/v3/cluster/member/list", &json!({}))?;
             let members = list["members"].as_array().into_iter().flatten();
             let (learners, voters): (Vec<_>, Vec<_>) = members
@@ -138,7 +138,7 @@ impl Fleet {
                 .partition(|member| member["isLearner"] == true);
             match (voters.len() == self.voters, voters.len() + learners.len() == count) {
                 (true, true) => Ok(()),
-                _ => Err(Trouble::Unsent(format!(
+                _ => Err(CallError::NotSent(format!(
                     "{} voters, {} learners",
                     voters.len(),
                     learners.len()
@@ -213,13 +213,13 @@ impl Fleet {
             .cluster
             .boards
             .iter()
-            .map(|member| Follower::new(member.address(), b"spread", first))
+            .map(|member| ResumingWatch::new(member.address(), b"spread", first))
             .collect();
         let mut times = [(); 21].map(|()| {
             thread::sleep(Duration::from_millis(250));
             let (began, revision) =
                 (Instant::now(), client.put(b"spread", b"").expect("it serves"));
-            while watches.iter().any(|watch| watch.last() < revision) {
+            while watches.iter().any(|watch| watch.last_revision() < revision) {
                 assert!(began.elapsed() < PATIENCE, "a member never gets revision {revision}");
                 thread::sleep(Duration::from_micros(500));
             }
@@ -230,15 +230,15 @@ impl Fleet {
     }
 
     fn wait_until_all_have_all(&self, leader: &Server) {
-        let applied = |client: &mut Client| -> Result<u64, Trouble> {
+        let applied = |client: &mut Client| -> Result<u64, CallError> {
             let status = client.call("/v3/maintenance/status", &json!({}))?;
             Ok(unsigned(&status["header"]["revision"]))
         };
         let last = applied(&mut leader.client()).expect("it serves");
         for member in &self.cluster.boards {
-            member.client().until(PATIENCE, |client| match applied(client)? {
+            member.client().retry(PATIENCE, |client| match applied(client)? {
                 revision if revision >= last => Ok(()),
-                revision => Err(Trouble::Unsent(format!("at {revision} of {last}"))),
+                revision => Err(CallError::NotSent(format!("at {revision} of {last}"))),
             });
         }
     }
@@ -248,7 +248,7 @@ impl Fleet {
         let median = |members: &[Server]| {
             let mut bytes: Vec<u64> = members
                 .iter()
-                .map(|member| member.memory().anonymous_bytes().expect("it runs"))
+                .map(|member| member.usage().anonymous_bytes().expect("it runs"))
                 .collect();
             bytes.sort_unstable();
             bytes.get(bytes.len() / 2).copied()
@@ -287,9 +287,9 @@ struct Done {
 impl Look {
     fn at(server: &Server, sockets: &str) -> Look {
         Look {
-            written_bytes: server.written_bytes(),
+            written_bytes: server.usage().written_bytes(),
             cpu: cpu(server),
-            wakeups: server.wakeups(),
+            wakeups: server.usage().wakeups(),
             connections: connections(server, sockets),
         }
     }
@@ -311,7 +311,7 @@ impl Look {
 }
 
 fn cpu(server: &Server) -> Duration {
-    let stat = fs::read_to_string(format!("/proc/{}/stat", server.id())).expect("it runs");
+    let stat = fs::read_to_string(format!("/proc/{}/stat", server.pid())).expect("it runs");
     let (_, fields) = stat.rsplit_once(") ").expect("a name in brackets");
     let ticks =
         fields.split(' ').skip(11).take(2).map(|field| field.parse::<u32>().expect("a number"));
@@ -320,7 +320,7 @@ fn cpu(server: &Server) -> Duration {
 
 /// The connections with peers. Clients use another port.
 fn connections(server: &Server, sockets: &str) -> BTreeMap<String, Traffic> {
-    let (owner, clients) = (format!("pid={},", server.id()), server.address().to_string());
+    let (owner, clients) = (format!("pid={},", server.pid()), server.address().to_string());
     let lines = sockets.lines().filter(|line| line.contains(&owner) && !line.contains(&clients));
     lines.map(connection).collect()
 }
@@ -439,8 +439,11 @@ fn seconds(name: &str, default: u64) -> Duration {
 
 /// Runs a command that must succeed, and gives its output.
 pub(crate) fn solder(arguments: &[&str]) -> String {
-    let ended =
-        Command::new(binary()).args(arguments).stdin(Stdio::null()).output().expect("it runs");
+    let ended = Command::new(server_binary())
+        .args(arguments)
+        .stdin(Stdio::null())
+        .output()
+        .expect("it runs");
     assert!(ended.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&ended.stderr));
     String::from_utf8(ended.stdout).expect("text").trim().to_owned()
 }

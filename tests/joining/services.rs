@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 
 use domain::base::{Message, MessageBuilder, Name, Rtype};
 use domain::rdata::A;
+use test_support::wait::{TIMEOUT, until, until_ok};
 
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster};
 use super::nearby::ask;
 use super::site::Site;
-use crate::support::wait::{TIMEOUT, until, until_ok};
 
 const PORT: u16 = 8080;
 
@@ -27,7 +27,7 @@ impl Service {
         let ends = Arc::new(AtomicBool::new(false));
         let listener = site
             .net()
-            .at_home(place, || TcpListener::bind(("0.0.0.0", PORT)).expect("a free port"));
+            .run_inside(place, || TcpListener::bind(("0.0.0.0", PORT)).expect("a free port"));
         listener.set_nonblocking(true).expect("it is open");
         let until = ends.clone();
         let serving = thread::spawn(move || {
@@ -57,7 +57,7 @@ fn resolved(site: &Site, place: usize) -> Option<BTreeSet<Ipv4Addr>> {
         .push((Name::vec_from_str("web.solder.internal").expect("a name"), Rtype::A))
         .expect("room");
     let query = query.finish();
-    site.net().at_home(place, || {
+    site.net().run_inside(place, || {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
         socket.set_read_timeout(Some(Duration::from_secs(5))).expect("it has a length");
         socket.connect("127.0.0.1:8600").expect("it is here");

@@ -12,13 +12,12 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-
-use crate::support::client::{Client, Trouble};
-use crate::support::cluster::{Cluster, name};
-use crate::support::http::{Answer, Connection, Request};
-use crate::support::runner;
-use crate::support::server::Server;
-use crate::support::wait::{TIMEOUT, until, until_ok};
+use test_support::client::{CallError, Client};
+use test_support::cluster::{Cluster, name};
+use test_support::http::{Connection, Request, Response};
+use test_support::program;
+use test_support::server::Server;
+use test_support::wait::{TIMEOUT, until, until_ok};
 
 const HERE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 2379);
 
@@ -62,7 +61,7 @@ impl Site {
 
     /// The same with these host names.
     pub(crate) fn with_hosts(boards: usize, host: impl Fn(usize) -> String) -> Option<Site> {
-        let cluster = Cluster::of_hosts(&(0..boards).map(host).collect::<Vec<_>>(), 1)?;
+        let cluster = Cluster::with_hosts(&(0..boards).map(host).collect::<Vec<_>>(), 1)?;
         Some(Site { service: cluster.machine(boards, "service"), cluster })
     }
 
@@ -73,7 +72,7 @@ impl Site {
     /// Starts the discovery service and waits until it serves.
     pub(crate) fn start_service(&mut self) {
         self.service.set_args(&["discovery", "serve"]);
-        self.service.launch();
+        self.service.spawn();
         until("the discovery service is healthy", || {
             self.get(self.service_place(), "/health").is_ok_and(|answer| answer.status == 200)
         });
@@ -84,7 +83,7 @@ impl Site {
     }
 
     pub(crate) fn service_runs(&self) -> bool {
-        self.service.runs()
+        self.service.is_running()
     }
 
     /// A new discovery URL of the service.
@@ -112,16 +111,17 @@ impl Site {
         body["node"]["nodes"].as_array().map_or(0, Vec::len)
     }
 
-    pub(crate) fn get(&self, place: usize, path: &str) -> std::io::Result<Answer> {
-        let ask = || Connection::open_within(HERE, RESPONSE_TIMEOUT)?.call(&Request::get(path));
-        self.net().at_home(place, ask)
+    pub(crate) fn get(&self, place: usize, path: &str) -> std::io::Result<Response> {
+        let ask =
+            || Connection::open_with_timeout(HERE, RESPONSE_TIMEOUT)?.call(&Request::get(path));
+        self.net().run_inside(place, ask)
     }
 
     /// Switches a board on, with these flags of `solder serve`.
     pub(crate) fn serve(&mut self, place: usize, flags: &[&str]) {
         let args: Vec<&str> = ["serve"].into_iter().chain(flags.iter().copied()).collect();
         self.boards[place].set_args(&args);
-        self.boards[place].launch();
+        self.boards[place].spawn();
     }
 
     /// Starts a board with this URL, and waits until it serves as a member.
@@ -145,7 +145,7 @@ impl Site {
 
     /// The same with this standard input.
     pub(crate) fn typed(&self, place: usize, input: &str, arguments: &[&str]) -> Said {
-        self.run(place, input, &runner::command(env!("CARGO_BIN_EXE_solder")), arguments)
+        self.run(place, input, &program::command(env!("CARGO_BIN_EXE_solder")), arguments)
     }
 
     /// Asks for a page with curl, which trusts every certificate.
@@ -156,7 +156,7 @@ impl Site {
     }
 
     fn run(&self, place: usize, input: &str, program: &Command, arguments: &[&str]) -> Said {
-        let words = self.net().runner_of_board(place, &name(place));
+        let words = self.net().board_wrapper(place, &name(place));
         let mut command = Command::new(&words[0]);
         // One that never ends is a failed test, not one that hangs.
         command
@@ -182,7 +182,7 @@ impl Site {
     }
 
     /// Makes a call to a board that may not answer.
-    pub(crate) fn ask(&self, place: usize, path: &str, body: &Value) -> Result<Value, Trouble> {
+    pub(crate) fn ask(&self, place: usize, path: &str, body: &Value) -> Result<Value, CallError> {
         self.client(place, RESPONSE_TIMEOUT, |client| client.call(path, body))
     }
 
@@ -192,7 +192,7 @@ impl Site {
         patience: Duration,
         work: impl FnOnce(&mut Client) -> T + Send,
     ) -> T {
-        self.net().at_home(place, || work(&mut Client::new(HERE).patient_for(patience)))
+        self.net().run_inside(place, || work(&mut Client::new(HERE).with_timeout(patience)))
     }
 
     /// The members that this board knows. Empty if it does not answer.
@@ -215,7 +215,7 @@ impl Site {
 
     /// Deletes the data but keeps the keys, as a person may do to repair a damaged store.
     pub(crate) fn lose_data(&mut self, place: usize) {
-        assert!(!self.boards[place].runs(), "{} runs", name(place));
+        assert!(!self.boards[place].is_running(), "{} runs", name(place));
         for entry in fs::read_dir(self.boards[place].data_dir()).expect("it had data") {
             let path = entry.expect("it can be read").path();
             match (path.is_dir(), path.ends_with("tls")) {

@@ -8,22 +8,22 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::json;
+use test_support::client::CallError;
+use test_support::cluster::{Cluster, unsigned};
+use test_support::http::{Connection, Request};
+use test_support::random::env_number;
+use test_support::skip::print_uncaptured;
+use test_support::wait::until_ok;
+use test_support::watch::ResumingWatch;
 
 use super::scale::{Fleet, solder};
-use crate::support::client::Trouble;
-use crate::support::cluster::{Cluster, unsigned};
-use crate::support::follower::Follower;
-use crate::support::http::{Connection, Request};
-use crate::support::rounds::env_number;
-use crate::support::skip::print_uncaptured;
-use crate::support::wait::until_ok;
 
 const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Waits until the leader feeds no learner. Gives the places of the sources, each with the number
 /// of its learners.
 fn sources(cluster: &Cluster, ids: &[u64]) -> BTreeMap<usize, usize> {
-    cluster.boards[3].client().until(PATIENCE, |client| {
+    cluster.boards[3].client().retry(PATIENCE, |client| {
         let answer = client.call("/v3/cluster/positions", &json!({}))?;
         let place = |id| ids.iter().position(|known| *known == unsigned(id));
         let positions = answer["positions"].as_array().into_iter().flatten();
@@ -34,7 +34,7 @@ fn sources(cluster: &Cluster, ids: &[u64]) -> BTreeMap<usize, usize> {
             // Only the leader has no source.
             let source = fed.get(&learner).filter(|source| fed.contains_key(source));
             *sources
-                .entry(*source.ok_or_else(|| Trouble::Unsent(format!("{fed:?}")))?)
+                .entry(*source.ok_or_else(|| CallError::NotSent(format!("{fed:?}")))?)
                 .or_default() += 1;
         }
         Ok(sources)
@@ -53,7 +53,7 @@ fn watches_on_learners_outlive_their_sources() {
     let status = |place: usize| {
         cluster.boards[place]
             .client()
-            .until(PATIENCE, |client| client.call("/v3/maintenance/status", &json!({})))
+            .retry(PATIENCE, |client| client.call("/v3/maintenance/status", &json!({})))
     };
     let ids: Vec<u64> = (0..cluster.boards.len())
         .map(|place| unsigned(&status(place)["header"]["member_id"]))
@@ -67,8 +67,8 @@ fn watches_on_learners_outlive_their_sources() {
     let metrics = Connection::open(learner)
         .and_then(|mut connection| connection.call(&Request::get("/metrics")));
     assert!(metrics.expect("it serves").text().contains("\nsolder_source{source="));
-    let mut watches: Vec<Follower> =
-        cluster.boards.iter().map(|member| Follower::new(member.address(), b"k", 1)).collect();
+    let mut watches: Vec<ResumingWatch> =
+        cluster.boards.iter().map(|member| ResumingWatch::new(member.address(), b"k", 1)).collect();
     let (mut chance, mut events, mut longest) =
         (fastrand::Rng::with_seed(1), 0, [Duration::ZERO; 2]);
     for round in 0..env_number("ROUNDS").unwrap_or(3_usize) {
@@ -85,11 +85,11 @@ fn watches_on_learners_outlive_their_sources() {
         let begun = Instant::now();
         // A stopped process closes no connection, like a board without power.
         cluster.boards[victim].signal(if is_stopped { Signal::STOP } else { Signal::KILL });
-        let revision = client.until(PATIENCE, |client| client.put(b"k", b"after"));
+        let revision = client.retry(PATIENCE, |client| client.put(b"k", b"after"));
         while watches
             .iter()
             .enumerate()
-            .any(|(place, watch)| place != victim && watch.last() < revision)
+            .any(|(place, watch)| place != victim && watch.last_revision() < revision)
         {
             assert!(begun.elapsed() < PATIENCE, "round {round}: a learner is not fed again");
             thread::sleep(Duration::from_millis(5));
@@ -98,8 +98,8 @@ fn watches_on_learners_outlive_their_sources() {
         cluster.boards[victim].kill();
         cluster.boards[victim].start();
         load.join().expect("no panic");
-        let last = client.until(PATIENCE, |client| client.put(b"k", b"last"));
-        let told: Vec<_> = watches.iter_mut().map(|watch| watch.reach(last)).collect();
+        let last = client.retry(PATIENCE, |client| client.put(b"k", b"last"));
+        let told: Vec<_> = watches.iter_mut().map(|watch| watch.wait_for_revision(last)).collect();
         assert!(told[0].is_sorted_by(|one, next| one.revision < next.revision), "round {round}");
         assert!(
             told.iter().all(|changes| *changes == told[0]),

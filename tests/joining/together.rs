@@ -3,14 +3,15 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use test_support::cluster::name;
+use test_support::fault::Network;
+use test_support::random::rounds;
+use test_support::skip::print_uncaptured;
+
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster, voters_of};
 use super::seeds;
 use super::site::Site;
-use crate::support::cluster::name;
-use crate::support::net::Net;
-use crate::support::rounds::rounds;
-use crate::support::skip::print_uncaptured;
 
 /// A put that succeeds is answered within this time. A board that waits for others does not answer
 /// in time.
@@ -153,10 +154,13 @@ impl Beginning {
                 self.site.boards[place].kill();
             }
             Trouble::Restart => {
-                let down =
-                    self.begun.iter().copied().filter(|place| !self.site.boards[*place].runs());
+                let down = self
+                    .begun
+                    .iter()
+                    .copied()
+                    .filter(|place| !self.site.boards[*place].is_running());
                 if let Some(place) = self.rng.choice(down.collect::<Vec<_>>()) {
-                    self.site.boards[place].launch();
+                    self.site.boards[place].spawn();
                 }
             }
             Trouble::Cut | Trouble::CutOneWay => {
@@ -172,7 +176,7 @@ impl Beginning {
                 let place = self.anybody();
                 self.site.net().unplug(place);
             }
-            Trouble::Mend => self.site.net().mend_all(),
+            Trouble::Mend => self.site.net().heal_all(),
             Trouble::KillService => self.site.kill_service(),
             Trouble::RestartService if !self.site.service_runs() => self.site.start_service(),
             Trouble::RestartService => {}
@@ -183,7 +187,7 @@ impl Beginning {
     /// members as the token is for.
     fn write(&mut self) {
         let place = self.any();
-        if !self.site.boards[place].runs() {
+        if !self.site.boards[place].is_running() {
             return;
         }
         self.tried += 1;
@@ -206,8 +210,11 @@ impl Beginning {
 
     fn assert_nobody_ended(&mut self) {
         for place in self.begun.clone() {
-            let ended =
-                if self.site.boards[place].runs() { self.site.boards[place].ended() } else { None };
+            let ended = if self.site.boards[place].is_running() {
+                self.site.boards[place].exit_status()
+            } else {
+                None
+            };
             assert!(
                 ended.is_none(),
                 "{} ended by itself: {ended:?}\n{}",
@@ -218,12 +225,12 @@ impl Beginning {
     }
 
     fn heal(&mut self) {
-        self.site.net().mend_all();
+        self.site.net().heal_all();
         if !self.site.service_runs() {
             self.site.start_service();
         }
-        for board in self.site.boards.iter_mut().filter(|board| !board.runs()) {
-            board.launch();
+        for board in self.site.boards.iter_mut().filter(|board| !board.is_running()) {
+            board.spawn();
         }
     }
 }
@@ -231,7 +238,7 @@ impl Beginning {
 fn built(boards: usize, rng: &mut fastrand::Rng) -> Option<Site> {
     let site = Site::build(boards)?;
     if rng.bool() {
-        (0..=boards).for_each(|place| site.net().route_by_default(place));
+        (0..=boards).for_each(|place| site.net().add_default_route(place));
     }
     Some(site)
 }
@@ -242,7 +249,7 @@ fn sometimes_smaller(boards: usize, rng: &mut fastrand::Rng) -> usize {
 
 /// Runs the tests for all these sizes at the same time, because they wait most of the time.
 fn by_chance(test: &str, sizes: &[usize]) {
-    if !Net::is_available() {
+    if !Network::is_available() {
         return;
     }
     for seed in seeds(test, rounds(1, 3)) {
@@ -275,7 +282,7 @@ fn many_boards_form_a_cluster_under_faults() {
 
 #[test]
 fn invited_boards_join_under_faults() {
-    if !Net::is_available() {
+    if !Network::is_available() {
         return;
     }
     for seed in seeds("invited_boards_join_under_faults", 1) {

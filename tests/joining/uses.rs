@@ -11,12 +11,12 @@ use solder_node::peer::{
     TlsIdentity,
 };
 use tempfile::TempDir;
+use test_support::wait::TIMEOUT;
 
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster};
 use super::refused::{id_in, is_refused};
 use super::site::Site;
-use crate::support::wait::TIMEOUT;
 
 /// The invitation's line in the list, if there is one.
 fn listed(site: &Site, url: &str) -> Option<String> {
@@ -117,7 +117,7 @@ impl Newcomer {
             board: self.board.clone(),
             level: self.level,
         };
-        let joined = site.net().at_home(1, || {
+        let joined = site.net().run_inside(1, || {
             let joiner = JoinClient::new().expect("a thread");
             block_on(async {
                 let reached = joiner.connect(&self.host).await?;

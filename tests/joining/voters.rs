@@ -4,15 +4,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use test_support::cluster::{Status, unsigned};
+use test_support::server::scaled;
+use test_support::skip;
+use test_support::wait::{TIMEOUT, until};
 
 use super::invited::{first_board, listed_with};
 use super::judge::{Book, is_one_cluster};
 use super::losses::is_voter;
 use super::site::Site;
-use crate::support::cluster::{Status, unsigned};
-use crate::support::server::scaled;
-use crate::support::skip;
-use crate::support::wait::{TIMEOUT, until};
 
 /// How long a board has to be a learner before it becomes a voter.
 const STEADY: Duration = Duration::from_secs(5);
@@ -89,13 +89,13 @@ fn a_learner_that_lags_behind_does_not_become_a_voter() {
         let put = site.client(0, TIMEOUT, |client| client.put(key.as_bytes(), &value));
         revision = put.expect("it serves");
     }
-    if !site.net().narrow(0, "4mbit") {
+    if !site.net().limit_bandwidth(0, "4mbit") {
         skip::unsupported("the kernel has no tbf queueing discipline");
         return;
     }
     let said = site.command(0, &["cluster", "set", "--voters", "3"]);
     assert_eq!(said.status, 0, "{said:?}");
-    [1, 2].into_iter().for_each(|place| site.boards[place].launch());
+    [1, 2].into_iter().for_each(|place| site.boards[place].spawn());
     let began = Instant::now();
     loop {
         // The list of voters must be read before the revisions, because revisions only grow.
@@ -122,7 +122,7 @@ fn a_learner_that_lags_behind_does_not_become_a_voter() {
         took > scaled(STEADY),
         "{took:?} is too short to prove anything: the network was too fast"
     );
-    site.net().mend_all();
+    site.net().heal_all();
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
@@ -169,5 +169,5 @@ fn a_voter_that_cannot_reach_another_voter_is_replaced() {
 
 /// How many of these boards are learners.
 fn learners(site: &Site, places: &[usize]) -> usize {
-    places.iter().filter(|place| site.status_in_time(**place).is_learner).count()
+    places.iter().filter(|place| site.wait_for_status(**place).is_learner).count()
 }

@@ -4,12 +4,12 @@ use std::os::unix::net::UnixDatagram;
 
 use serde_json::json;
 use tempfile::TempDir;
+use test_support::wait::TIMEOUT;
 
 use super::invited::first_board;
 use super::judge::{Book, is_one_cluster, voters_of};
 use super::site::Site;
 use super::together::VOTERS_MAX;
-use crate::support::wait::TIMEOUT;
 
 /// The test acts as the service manager.
 #[test]
@@ -27,7 +27,7 @@ fn a_waiting_board_tells_clients_and_the_service_manager() {
     let mut book = Book::new();
     let url = first_board(&mut site, &[], &mut book);
     site.boards[0].kill();
-    site.boards[1].set_environment("NOTIFY_SOCKET", path.to_str().expect("it is text"));
+    site.boards[1].set_env("NOTIFY_SOCKET", path.to_str().expect("it is text"));
     site.serve(1, &["--discovery", &url]);
 
     assert_eq!(hear(), "EXTEND_TIMEOUT_USEC=600000000\n", "before anything else");
@@ -54,7 +54,7 @@ fn a_waiting_board_tells_clients_and_the_service_manager() {
     let refused = site.ask(1, "/v3/kv/range", &json!({"key": "YQ=="})).expect_err("it has nothing");
     assert!(format!("{refused:?}").contains("is waiting to join the cluster"), "{refused:?}");
 
-    site.boards[0].launch();
+    site.boards[0].spawn();
     site.wait_until_serving(1);
     is_one_cluster(&site, &site.all(), voters_of(2, VOTERS_MAX), &book);
     while !hear().starts_with("READY=1\nSTATUS=serving clients") {}

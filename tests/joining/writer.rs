@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use test_support::client::Client;
+
 use super::judge::Book;
 use super::site::Site;
-use crate::support::client::Client;
 
 /// After this time without an answer, the client tries another board.
 const HASTE: Duration = Duration::from_secs(1);
@@ -72,7 +73,7 @@ pub(crate) fn meanwhile(
 fn write(addresses: &[SocketAddr], stop: &AtomicBool, record: &Mutex<Record>) {
     let mut number = 0;
     for address in addresses.iter().cycle() {
-        let mut client = Client::new(*address).patient_for(HASTE);
+        let mut client = Client::new(*address).with_timeout(HASTE);
         loop {
             if stop.load(Ordering::Relaxed) {
                 return;

@@ -6,11 +6,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use test_support::http::{Connection, Request};
+use test_support::server::free_address;
+use test_support::skip;
+use test_support::wait::until;
+
 use crate::devices::commands::without_delay_note;
-use crate::support::http::{Connection, Request};
-use crate::support::server::free_address;
-use crate::support::skip;
-use crate::support::wait::until;
 
 /// A store that was started as in README, in a directory of its own.
 struct Store {

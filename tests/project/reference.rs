@@ -9,19 +9,19 @@ use std::process::{Command, Output};
 use serde_json::json;
 use solder_client::rpc::conditions;
 use solder_server::config::{Handling, KEYS, Key, KeySpec};
+use test_support::cluster::Cluster;
+use test_support::golden;
+use test_support::http::{Connection, Request};
+use test_support::wait::{TIMEOUT, until_ok};
 
 use super::docs::{files, read, root};
-use crate::support::cluster::Cluster;
-use crate::support::golden;
-use crate::support::http::{Connection, Request};
-use crate::support::wait::{TIMEOUT, until_ok};
 
 const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test --test integration project::reference";
 
 fn check_page(name: &str, source: &str, blocks: &[String]) {
     let notice = format!("<!-- Generated from {source}. Do not edit. To update, run: {UPDATE} -->");
     let page = format!("{notice}\n\n{}\n", blocks.join("\n\n"));
-    golden::check(
+    golden::assert_file(
         format!("docs/reference/{name}.md"),
         &page,
         &format!("To update the page, run: {UPDATE}"),

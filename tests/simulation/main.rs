@@ -7,15 +7,7 @@
 //! SEEDS=0..500000 cargo test --profile soak --test simulation seeds   about an hour
 //! ```
 
-#[path = "../support/bugs.rs"]
-pub mod bugs;
 mod checker_tests;
-#[path = "../checkers/mod.rs"]
-pub mod checkers;
-#[path = "../support/seeds.rs"]
-pub mod seeds;
-#[path = "../support/sim_disk.rs"]
-pub mod sim_disk;
 mod simulator;
 
 use std::ops::Range;
@@ -27,6 +19,7 @@ use std::{env, thread};
 use simulator::knobs::Knobs;
 use simulator::{Failure, Report};
 use solder_base::types::{Bug, Bugs};
+use test_support::{bugs, random};
 
 /// The seeds that run if the environment names no others.
 const SEEDS: Range<u64> = 0..400;
@@ -70,7 +63,7 @@ type Run = fn(u64) -> Result<Report, Failure>;
 
 /// Returns the number of seeds that ran, and the sum of their reports.
 fn assert_all_pass(test: &str, usual: Range<u64>, run: Run) -> (u64, Report) {
-    let seeds = seeds::asked_for(usual);
+    let seeds = random::seed_range(usual);
     let (total, failures) = run_all(seeds.clone(), run);
     for Failure { seed, reason } in &failures {
         eprintln!("SEED={seed} cargo test --test simulation {test}\n    {reason}");
@@ -165,7 +158,7 @@ fn assert_tried(total: &Report) {
 
 #[test]
 fn a_seed_always_gives_the_same_run() {
-    for seed in seeds::asked_for(SEEDS).take(12) {
+    for seed in random::seed_range(SEEDS).take(12) {
         let (first, second) = (simulator::run(seed), simulator::run(seed));
         assert_eq!(format!("{first:?}"), format!("{second:?}"), "seed {seed}");
     }
@@ -174,7 +167,7 @@ fn a_seed_always_gives_the_same_run() {
 /// The others go on without boards whose cards are full, and such a board keeps its last room.
 #[test]
 fn writes_go_on_while_a_majority_has_room() {
-    for seed in seeds::asked_for(0..6) {
+    for seed in random::seed_range(0..6) {
         let knobs = Knobs::of_full_cards([3, 5][seed as usize % 2]);
         let report = simulator::run_with(seed, knobs, Bugs::default())
             .unwrap_or_else(|failure| panic!("{failure:?}"));
@@ -213,7 +206,7 @@ fn bugs_are_found() {
 #[test]
 #[ignore = "needs 1000 seeds, and runs in `.ci/run seeds`"]
 fn ordinary_worlds_find_a_rare_bug() {
-    let seeds = seeds::asked_for(0..1000);
+    let seeds = random::seed_range(0..1000);
     let (_, failures) = run_all(seeds.clone(), |seed| {
         simulator::run_ordinary(seed, Bugs::only(Bug::CommitUnmatched))
     });

@@ -1,7 +1,6 @@
 //! Durability of one member with real files: kills, full disks, and large operations.
 
 mod crash;
-mod engine;
 pub(crate) mod history;
 mod large_deletes;
 mod wal_files;

@@ -1,4 +1,4 @@
-//! The deliberate bugs that the simulator of the store must find.
+//! The deliberate bugs that the cluster simulator must find.
 
 use solder_base::types::Bug;
 

@@ -12,12 +12,14 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::certificates::certify;
-use super::client::{Client, Trouble, number};
-use super::http::{Connection, Request};
-use super::net::Net;
-use super::server::{Server, binary, free_address};
-use super::wait::{TIMEOUT, until, until_ok};
+use crate::certificates::certify;
+use crate::cli::Cli;
+use crate::client::{CallError, Client, number};
+use crate::fault::Network;
+use crate::http::{Connection, Request};
+use crate::program::server_binary;
+use crate::server::{Server, free_address};
+use crate::wait::{TIMEOUT, until, until_ok};
 
 /// A member that can answer a status request does so within this time.
 pub const STATUS_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -33,7 +35,7 @@ pub struct Cluster {
     names: Vec<String>,
     peers: Vec<String>,
     binary: PathBuf,
-    net: Option<Net>,
+    net: Option<Network>,
     pub scratch: TempDir,
 }
 
@@ -77,7 +79,7 @@ pub struct Status {
 
 /// Creating clusters.
 impl Cluster {
-    fn empty(binary: PathBuf, net: Option<Net>) -> Cluster {
+    fn empty(binary: PathBuf, net: Option<Network>) -> Cluster {
         let scratch = TempDir::new().expect("a temporary directory");
         let (boards, flags, names, peers) = Default::default();
         Cluster { boards, flags, names, peers, binary, net, scratch }
@@ -85,7 +87,7 @@ impl Cluster {
 
     /// Members with these names, which are not started yet.
     pub fn named(names: &[&str]) -> Cluster {
-        let mut cluster = Cluster::empty(binary(), None);
+        let mut cluster = Cluster::empty(server_binary(), None);
         for name in names {
             cluster.add_board(name);
         }
@@ -93,11 +95,11 @@ impl Cluster {
     }
 
     /// A running cluster of `size` voters, named `m0`, `m1` and so on.
-    pub fn of(size: usize) -> Cluster {
-        Cluster::of_binary(binary(), size)
+    pub fn with_voters(size: usize) -> Cluster {
+        Cluster::with_binary(server_binary(), size)
     }
 
-    pub fn of_binary(binary: PathBuf, size: usize) -> Cluster {
+    pub fn with_binary(binary: PathBuf, size: usize) -> Cluster {
         let mut cluster = Cluster::empty(binary, None);
         for position in 0..size {
             cluster.add_board(&format!("m{position}"));
@@ -106,10 +108,10 @@ impl Cluster {
     }
 
     /// A running cluster of one member with these flags. Others may join it.
-    pub fn of_one(flags: &[&str]) -> Cluster {
+    pub fn single_member(flags: &[&str]) -> Cluster {
         let mut cluster = Cluster::named(&["m0"]);
         cluster.configure(0, &[0], flags);
-        cluster.launch_all();
+        cluster.start_all();
         cluster.leader();
         cluster
     }
@@ -117,7 +119,7 @@ impl Cluster {
     /// Members `n1`, `n2` and so on in network namespaces, which are not started yet. `None` if the
     /// test must be skipped.
     pub fn in_namespaces(size: usize) -> Option<Cluster> {
-        let mut cluster = Cluster::empty(binary(), Some(Net::lay(size)?));
+        let mut cluster = Cluster::empty(server_binary(), Some(Network::create(size)?));
         for position in 0..size {
             cluster.add_board(&name(position));
         }
@@ -127,8 +129,9 @@ impl Cluster {
     /// Like [`Cluster::in_namespaces`], but each board also has its own host name and gets no flags
     /// at all. Requests go to a board's own loopback address, so they work while it is unplugged.
     /// The network has `extra` more machines for [`Cluster::machine`].
-    pub fn of_hosts(hosts: &[String], extra: usize) -> Option<Cluster> {
-        let mut cluster = Cluster::empty(binary(), Some(Net::lay(hosts.len() + extra)?));
+    pub fn with_hosts(hosts: &[String], extra: usize) -> Option<Cluster> {
+        let mut cluster =
+            Cluster::empty(server_binary(), Some(Network::create(hosts.len() + extra)?));
         cluster.names = (0..hosts.len()).map(name).collect();
         cluster.boards = hosts
             .iter()
@@ -141,13 +144,13 @@ impl Cluster {
     /// A stopped server on the machine at this position of the network.
     pub fn machine(&self, position: usize, host: &str) -> Server {
         let net = self.net();
-        net.name_hosts(position, "");
+        net.set_hosts_file(position, "");
         let home = self.scratch.path().join(position.to_string());
         fs::create_dir(&home).expect("a directory");
-        let mut server =
-            Server::bare(&home, net.runner_of_board(position, host), net.namespace(position));
+        let mut server = Server::in_dir(&home)
+            .on_machine(net.board_wrapper(position, host), net.namespace(position));
         // This machine's avahi is in another network, so the boards must not use it.
-        server.set_environment("DBUS_SYSTEM_BUS_ADDRESS", "unix:path=/nonexistent");
+        server.set_env("DBUS_SYSTEM_BUS_ADDRESS", "unix:path=/nonexistent");
         server
     }
 
@@ -160,13 +163,15 @@ impl Cluster {
             Some(net) => (
                 net.address(position, PEER_PORT),
                 net.address(position, CLIENT_PORT),
-                net.runner(position),
+                net.wrapper(position),
             ),
             None => (free_address(), free_address(), Vec::new()),
         };
         self.names.push(name.to_owned());
         self.peers.push(format!("http://{peer}"));
-        self.boards.push(Server::elsewhere(&home, client, runner, &[]).by(self.binary.clone()));
+        self.boards.push(
+            Server::in_dir(&home).listen_at(client).wrapper(runner).binary(self.binary.clone()),
+        );
         position
     }
 
@@ -193,7 +198,7 @@ impl Cluster {
     /// names of all members, and has applied the writes that the cluster makes at startup.
     pub fn bootstrap(mut self) -> Cluster {
         self.configure_all();
-        self.launch_all();
+        self.start_all();
         self.leader();
         // Each member knows its own name before the others do, so all must be asked.
         for member in self.all() {
@@ -261,39 +266,55 @@ impl Cluster {
 /// Starting and stopping members.
 impl Cluster {
     /// Starts a member with its current flags, and does not wait for it.
-    pub fn start(&mut self, member: impl Member) {
-        self.server_mut(member).launch();
+    pub fn spawn(&mut self, member: impl Member) {
+        self.server_mut(member).spawn();
     }
 
     /// Starts a member with this member list. A process that it still has is killed first.
-    pub fn launch(&mut self, member: impl Member, members: &[impl Member], more: &[&str]) {
+    pub fn respawn_with_members(
+        &mut self,
+        member: impl Member,
+        members: &[impl Member],
+        more: &[&str],
+    ) {
         self.kill(member);
         self.configure(member, members, more);
-        self.start(member);
+        self.spawn(member);
     }
 
     /// Like [`Cluster::launch`], without a name or a member list.
-    pub fn launch_with(&mut self, member: impl Member, flags: &[&str]) {
+    pub fn respawn_with_flags(&mut self, member: impl Member, flags: &[&str]) {
         self.kill(member);
         self.set_flags(member, flags);
-        self.start(member);
+        self.spawn(member);
     }
 
     /// Starts the members that do not run, and continues those that are suspended.
     pub fn resume_all(&mut self) {
         for board in &mut self.boards {
-            if board.runs() { board.signal(Signal::CONT) } else { board.launch() }
+            if board.is_running() { board.signal(Signal::CONT) } else { board.spawn() }
         }
     }
 
     /// Like [`Cluster::resume_all`], and waits until all members are healthy.
-    pub fn launch_all(&mut self) {
+    pub fn start_all(&mut self) {
         self.resume_all();
-        self.boards.iter_mut().for_each(|board| board.wait().unwrap_or_else(|why| panic!("{why}")));
+        self.boards
+            .iter_mut()
+            .for_each(|board| board.wait_until_ready().unwrap_or_else(|why| panic!("{why}")));
     }
 
     pub fn signal(&self, member: impl Member, signal: Signal) {
         self.server(member).signal(signal);
+    }
+
+    /// Freezes a member. Its connections stay open.
+    pub fn pause(&self, member: impl Member) {
+        self.server(member).pause();
+    }
+
+    pub fn resume(&self, member: impl Member) {
+        self.server(member).resume();
     }
 
     pub fn kill(&mut self, member: impl Member) {
@@ -322,39 +343,49 @@ impl Cluster {
 
     /// Deletes the whole data directory of a stopped member, as if it got a new SD card.
     pub fn wipe(&self, member: impl Member) {
-        assert!(!self.server(member).runs(), "the member still runs");
+        assert!(!self.server(member).is_running(), "the member still runs");
         fs::remove_dir_all(self.data_dir(member)).expect("it had data");
     }
 
     /// Sets an environment variable for the member's next process.
-    pub fn set_environment(&mut self, member: impl Member, name: &str, value: &str) {
-        self.server_mut(member).set_environment(name, value);
+    pub fn set_env(&mut self, member: impl Member, name: &str, value: &str) {
+        self.server_mut(member).set_env(name, value);
     }
 
     /// Adds `member` to the member list through the member `at`, and returns its id. A new cluster
     /// rejects that in its first seconds.
-    pub fn add(&self, at: impl Member, member: impl Member, is_learner: bool) -> u64 {
+    pub fn add_member(&self, at: impl Member, member: impl Member, is_learner: bool) -> u64 {
         let request = json!({"peerURLs": [self.peer(member)], "isLearner": is_learner});
         id(&self.call(at, "/v3/cluster/member/add", &request)["member"]["ID"])
     }
 
     /// Adds and starts a learner, optionally with its data on this disk. Returns its position and
     /// its id.
-    pub fn launch_learner_on(&mut self, disk: Option<&Path>) -> (usize, u64) {
+    pub fn spawn_learner_on(&mut self, disk: Option<&Path>) -> (usize, u64) {
         let learner = self.add_board(&format!("m{}", self.size()));
-        let id = self.add(0, learner, true);
+        let id = self.add_member(0, learner, true);
         disk.into_iter().for_each(|disk| self.keep_data_on(learner, disk));
-        self.launch(learner, &self.all(), &["--initial-cluster-state=existing"]);
+        self.respawn_with_members(learner, &self.all(), &["--initial-cluster-state=existing"]);
         (learner, id)
     }
 
     /// Adds and starts a learner, and waits until it follows the leader.
     pub fn join_learner(&mut self) -> (usize, u64) {
-        let (learner, id) = self.launch_learner_on(None);
+        let (learner, id) = self.spawn_learner_on(None);
         until("the learner follows", || {
             self.status(learner).is_some_and(|status| status.is_learner && status.leader != 0)
         });
         (learner, id)
+    }
+}
+
+/// Partitions, for a cluster with network namespaces.
+impl Cluster {
+    /// Drops all packets between this member and the others. Clients still reach it.
+    pub fn isolate(&self, member: usize) {
+        for other in self.all_but(member) {
+            self.net().cut_both(member, other);
+        }
     }
 }
 
@@ -372,11 +403,11 @@ impl Cluster {
         (0..self.size()).filter(|other| *other != member).collect()
     }
 
-    pub fn net(&self) -> &Net {
+    pub fn net(&self) -> &Network {
         self.net.as_ref().expect("the members have network namespaces")
     }
 
-    pub fn net_mut(&mut self) -> &mut Net {
+    pub fn net_mut(&mut self) -> &mut Network {
         self.net.as_mut().expect("the members have network namespaces")
     }
 
@@ -407,8 +438,8 @@ impl Cluster {
     }
 
     /// The folder that holds the member's data directory and log.
-    pub fn home(&self, member: impl Member) -> PathBuf {
-        self.server(member).home().to_owned()
+    pub fn dir(&self, member: impl Member) -> PathBuf {
+        self.server(member).dir().to_owned()
     }
 
     pub fn data_dir(&self, member: impl Member) -> PathBuf {
@@ -416,7 +447,7 @@ impl Cluster {
     }
 
     pub fn log(&self, member: impl Member) -> String {
-        self.server(member).log_text()
+        self.server(member).log()
     }
 
     pub fn log_tail(&self, member: impl Member) -> String {
@@ -440,25 +471,30 @@ impl Cluster {
         self.server(member).client()
     }
 
+    /// Runs commands against this member.
+    pub fn cli(&self, member: impl Member) -> Cli {
+        self.server(member).cli()
+    }
+
     /// Repeats a request until it succeeds.
     pub fn call(&self, member: impl Member, path: &str, body: &Value) -> Value {
-        self.client(member).until(TIMEOUT, |client| client.call(path, body))
+        self.client(member).retry(TIMEOUT, |client| client.call(path, body))
     }
 
     /// Repeats a put until it succeeds.
     pub fn put(&self, member: impl Member, key: &str, value: &str) {
-        self.client(member).until(TIMEOUT, |client| client.put(key.as_bytes(), value.as_bytes()));
+        self.client(member).retry(TIMEOUT, |client| client.put(key.as_bytes(), value.as_bytes()));
     }
 
     /// Repeats a linearizable read until it succeeds.
     pub fn value(&self, member: impl Member, key: &str) -> Option<String> {
-        let rows = self.client(member).until(TIMEOUT, |client| client.get(key.as_bytes())).rows;
+        let rows = self.client(member).retry(TIMEOUT, |client| client.get(key.as_bytes())).kvs;
         rows.first().map(|row| String::from_utf8_lossy(&row.value).into_owned())
     }
 
     /// Returns whether the member answers a linearizable read now.
-    pub fn serves(&self, member: impl Member) -> bool {
-        self.client(member).patient_for(STATUS_TIMEOUT).get(b"alive").is_ok()
+    pub fn can_read(&self, member: impl Member) -> bool {
+        self.client(member).with_timeout(STATUS_TIMEOUT).get(b"alive").is_ok()
     }
 
     /// Waits until the member answers a linearizable read. It has a leader then, and is up to date.
@@ -467,16 +503,16 @@ impl Cluster {
     /// this waits for them too.
     pub fn wait_until_serving(&mut self, member: impl Member) {
         until_ok(TIMEOUT, || {
-            let exit = self.server_mut(member).ended();
+            let exit = self.server_mut(member).exit_status();
             assert!(exit.is_none(), "the member exited: {exit:?}\n{}", self.log_tail(member));
-            let mut client = self.client(member).patient_for(STATUS_TIMEOUT);
+            let mut client = self.client(member).with_timeout(STATUS_TIMEOUT);
             client.get(b"alive")?;
             let list = client.call("/v3/cluster/member/list", &json!({}))?;
             let mut members = list["members"].as_array().into_iter().flatten();
             let own = members.find(|listed| listed["ID"] == list["header"]["member_id"]);
             match own.and_then(|own| own["clientURLs"].get(0)) {
                 Some(_) => Ok(()),
-                None => Err(Trouble::Unknown(format!(
+                None => Err(CallError::Unknown(format!(
                     "the member has not published its client URLs: {list}"
                 ))),
             }
@@ -491,8 +527,10 @@ impl Cluster {
 
     /// `None` if the member does not run or does not answer.
     pub fn status(&self, member: impl Member) -> Option<Status> {
-        let mut client =
-            self.server(member).runs().then(|| self.client(member).patient_for(STATUS_TIMEOUT))?;
+        let mut client = self
+            .server(member)
+            .is_running()
+            .then(|| self.client(member).with_timeout(STATUS_TIMEOUT))?;
         let answer = client.call("/v3/maintenance/status", &json!({})).ok()?;
         let header = &answer["header"];
         Some(Status {
@@ -506,12 +544,12 @@ impl Cluster {
     }
 
     /// The status of a member that runs. A busy machine may need several attempts.
-    pub fn status_in_time(&self, member: impl Member) -> Status {
+    pub fn wait_for_status(&self, member: impl Member) -> Status {
         until_ok(TIMEOUT, || self.status(member).ok_or("the member does not report its status"))
     }
 
     pub fn id(&self, member: impl Member) -> u64 {
-        self.status_in_time(member).id
+        self.wait_for_status(member).id
     }
 
     /// The ids of all members by name, from a linearizable read. A member that has never served has
@@ -527,7 +565,7 @@ impl Cluster {
     /// The leader, once all running members agree on it.
     pub fn leader(&self) -> usize {
         let agreed = || {
-            let running = self.all().into_iter().filter(|member| self.boards[*member].runs());
+            let running = self.all().into_iter().filter(|member| self.boards[*member].is_running());
             let statuses: Vec<_> = running
                 .map(|member| Some((member, self.status(member)?)))
                 .collect::<Option<_>>()?;
@@ -561,19 +599,19 @@ impl Cluster {
     }
 
     /// Makes this member the leader.
-    pub fn lead(&self, member: usize) {
+    pub fn move_leader_to(&self, member: usize) {
         let request = json!({"targetID": self.id(member).to_string()});
         until_ok(TIMEOUT, || match self.newest_leader() {
             leader if leader == member => Ok(()),
             leader => {
-                let mut client = self.client(leader).patient_for(Duration::from_secs(2));
+                let mut client = self.client(leader).with_timeout(Duration::from_secs(2));
                 Err(client.call("/v3/maintenance/transfer-leadership", &request))
             }
         });
     }
 
     /// Deactivates all alarms, and returns their number. The next check may raise them again.
-    pub fn disarm(&self) -> usize {
+    pub fn disarm_alarms(&self) -> usize {
         let leader = self.newest_leader();
         let answer = self.call(leader, "/v3/maintenance/alarm", &json!({}));
         let alarms = answer["alarms"].as_array().map_or(&[][..], Vec::as_slice);

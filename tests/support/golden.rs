@@ -1,32 +1,187 @@
-//! Golden files: a test's output is stored beside it, so that changes are visible in the diff.
+//! Compares output with golden files, so that a change of wording is a diff to review and not a
+//! test to edit. `UPDATE_GOLDENFILES=1` rewrites the files.
+//!
+//! The messages that `join.rs` checks are in `join.golden`, each under its test and label:
+//!
+//! ```text
+//! rejects_invalid_urls: no token
+//!     Error: the URL has no token
+//! ```
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::Location;
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 use std::{env, fs};
 
-/// Compares the output with what a released version wrote, which never changes.
-pub fn released(path: impl AsRef<Path>, actual: &str, advice: &str) {
-    compare(&Path::new(env!("CARGO_MANIFEST_DIR")).join(path), actual, advice);
-}
+use crate::{failure, repo_path};
 
-/// Compares the output with the file, or writes the file if `UPDATE_GOLDENFILES=1`. `advice` is
-/// printed if they differ.
-pub fn check(path: impl AsRef<Path>, actual: &str, advice: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
-    if env::var("UPDATE_GOLDENFILES").as_deref() == Ok("1") {
-        return fs::write(&path, actual)
-            .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+const INDENT: &str = "    ";
+
+/// Asserts that a message has the wording in the golden file of the calling source file.
+///
+/// `label` tells apart the messages of one test. Temporary directories and the tests' ports are
+/// replaced with placeholders. The caller must replace anything else that varies.
+#[track_caller]
+pub fn assert_message(label: &str, message: &str) {
+    let path = repo_path(Location::caller().file()).with_extension("golden");
+    let full_name = failure::test_name().expect("only the test's own thread can check a message");
+    let test = full_name.rsplit("::").next().unwrap_or_default();
+    let heading = format!("{test}: {}", redact(label).replace('\n', "\\n"));
+    let heading = heading.trim_end();
+    let actual = redact(message).trim_end().to_owned();
+
+    if should_update() {
+        return update_message(&path, test, heading, actual);
     }
-    compare(&path, actual, advice);
+
+    let expected = read_messages(&path).remove(heading);
+    assert!(
+        expected.as_ref() == Some(&actual),
+        "{heading:?} differs from {}.\nexpected:\n{}\nactual:\n{actual}\n\
+         If the new message is right, run the test with UPDATE_GOLDENFILES=1.",
+        path.display(),
+        expected.as_deref().unwrap_or("(not recorded)"),
+    );
 }
 
-fn compare(path: &Path, actual: &str, advice: &str) {
-    let golden =
-        fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    let missing = golden.lines().filter(|line| !actual.lines().any(|other| other == *line));
-    let added = actual.lines().filter(|line| !golden.lines().any(|other| other == *line));
-    let changes: Vec<String> = missing
-        .map(|line| format!("- {line}"))
-        .chain(added.map(|line| format!("+ {line}")))
-        .collect();
-    assert!(golden == actual, "{} differs:\n{}\n{advice}", path.display(), changes.join("\n"));
+/// Asserts that the output equals a whole file. `advice` is printed if they differ.
+#[track_caller]
+pub fn assert_file(path: impl AsRef<Path>, actual: &str, advice: &str) {
+    if should_update() {
+        return write(&repo_path(path), actual);
+    }
+    assert_released_file(path, actual, advice);
+}
+
+/// Like [`assert_file`], for what a released version wrote. Such a file is never updated.
+#[track_caller]
+pub fn assert_released_file(path: impl AsRef<Path>, actual: &str, advice: &str) {
+    let path = repo_path(path);
+    let expected =
+        fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    assert!(expected == actual, "{} differs:\n{}{advice}", path.display(), diff(&expected, actual));
+}
+
+fn should_update() -> bool {
+    env::var("UPDATE_GOLDENFILES").as_deref() == Ok("1")
+}
+
+/// Lists the lines that only one of the texts has.
+fn diff(expected: &str, actual: &str) -> String {
+    let mut diff = String::new();
+    for (sign, text, other) in [('-', expected, actual), ('+', actual, expected)] {
+        let other_lines: BTreeSet<&str> = other.lines().collect();
+        for line in text.lines().filter(|line| !other_lines.contains(line)) {
+            diff += &format!("{sign} {line}\n");
+        }
+    }
+    diff
+}
+
+/// Replaces what differs between runs: the names of temporary directories, and five-digit ports on
+/// the loopback address.
+fn redact(text: &str) -> String {
+    let temp_prefix = env::temp_dir().join(".tmp").display().to_string();
+    let text = replace_runs(text, &temp_prefix, 6, char::is_ascii_alphanumeric, "<tmp>");
+    replace_runs(&text, "127.0.0.1:", 5, char::is_ascii_digit, "127.0.0.1:<port>")
+}
+
+/// Replaces each `prefix` that is followed by `length` matching characters, together with them.
+fn replace_runs(
+    text: &str,
+    prefix: &str,
+    length: usize,
+    matches: fn(&char) -> bool,
+    replacement: &str,
+) -> String {
+    let mut parts = text.split(prefix);
+    let mut result = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        if part.chars().take_while(matches).count() >= length {
+            result += replacement;
+            result += &part[length..];
+        } else {
+            result += prefix;
+            result += part;
+        }
+    }
+    result
+}
+
+/// Returns the messages in a golden file by their heading.
+fn read_messages(path: &Path) -> BTreeMap<String, String> {
+    let text = fs::read_to_string(path).unwrap_or_default();
+    let mut sections: Vec<(&str, Vec<&str>)> = Vec::new();
+    for line in text.split('\n') {
+        let is_heading = !line.is_empty() && !line.starts_with(INDENT);
+        if is_heading {
+            sections.push((line, Vec::new()));
+        } else if let Some((_, lines)) = sections.last_mut() {
+            lines.push(line.strip_prefix(INDENT).unwrap_or_default());
+        }
+    }
+
+    let mut messages = BTreeMap::new();
+    for (heading, lines) in sections {
+        messages.insert(heading.to_owned(), lines.join("\n").trim_end().to_owned());
+    }
+    messages
+}
+
+fn update_message(path: &Path, test: &str, heading: &str, message: String) {
+    // The lock also keeps two tests from rewriting one file at the same time.
+    static UPDATED_TESTS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut updated_tests = UPDATED_TESTS.lock().unwrap_or_else(PoisonError::into_inner);
+
+    let mut messages = read_messages(path);
+    let is_first_message = updated_tests.insert(format!("{} {test}", path.display()));
+    if is_first_message {
+        messages.retain(|heading, _| !heading.starts_with(&format!("{test}:")));
+    }
+    if let Some(earlier) = messages.insert(heading.to_owned(), message.clone()) {
+        assert_eq!(earlier, message, "{heading:?} is used for two different messages");
+    }
+
+    let mut sections = Vec::new();
+    for (heading, message) in messages {
+        let mut section = format!("{heading}\n");
+        for line in message.split('\n') {
+            section += &if line.is_empty() { "\n".to_owned() } else { format!("{INDENT}{line}\n") };
+        }
+        sections.push(section);
+    }
+    write(path, &sections.join("\n"));
+}
+
+fn write(path: &Path, text: &str) {
+    fs::write(path, text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_the_messages_that_it_wrote() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("example.golden");
+        let table = "NAME  STATE\n\n    indented \r\nlast";
+
+        update_message(&path, "lists", "lists: table", table.to_owned());
+        update_message(&path, "lists", "lists: empty", String::new());
+
+        let messages = read_messages(&path);
+        assert_eq!(messages.len(), 2);
+        assert_eq!(messages["lists: table"], table);
+        assert_eq!(messages["lists: empty"], "");
+    }
+
+    #[test]
+    fn redacts_temporary_directories_and_test_ports() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = format!("{}/data 127.0.0.1:12345 127.0.0.1:2379", dir.path().display());
+
+        assert_eq!(redact(&text), "<tmp>/data 127.0.0.1:<port> 127.0.0.1:2379");
+    }
 }

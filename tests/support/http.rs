@@ -11,10 +11,11 @@ use rustix::net::sockopt::set_socket_recv_buffer_size;
 use rustix::net::{self, AddressFamily, SocketType};
 use serde_json::Value;
 
-use super::openapi_check::{self, ExpectedBody, Operation};
+use crate::openapi;
+use crate::openapi::{ExpectedBody, Operation};
 
 /// Longer than any answer takes, except for one that is meant to wait.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A connection that is kept open for the next request.
 pub struct Connection {
@@ -29,7 +30,7 @@ pub struct Connection {
 }
 
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     /// In order, with names in lower case.
     pub headers: Vec<(String, String)>,
@@ -59,20 +60,20 @@ impl<'a> Request<'a> {
 
 impl Connection {
     pub fn open(address: SocketAddr) -> io::Result<Connection> {
-        Connection::open_within(address, PATIENCE)
+        Connection::open_with_timeout(address, RESPONSE_TIMEOUT)
     }
 
     /// Opens a connection. `patience` limits the time to connect and the time to wait for each
     /// answer.
-    pub fn open_within(address: SocketAddr, patience: Duration) -> io::Result<Connection> {
+    pub fn open_with_timeout(address: SocketAddr, patience: Duration) -> io::Result<Connection> {
         let mut connection = Connection::over(TcpStream::connect_timeout(&address, patience)?)?;
-        connection.set_patience(patience)?;
+        connection.set_timeout(patience)?;
         Ok(connection)
     }
 
     /// Opens a connection with a very small receive buffer, so that the server can soon send
     /// nothing more if the client does not read.
-    pub fn open_narrow(address: SocketAddr) -> io::Result<Connection> {
+    pub fn open_with_small_buffer(address: SocketAddr) -> io::Result<Connection> {
         let socket = net::socket_with(
             AddressFamily::INET,
             SocketType::STREAM,
@@ -88,16 +89,16 @@ impl Connection {
         socket.set_nodelay(true)?;
         let mut connection = Connection {
             reader: BufReader::new(socket),
-            is_checked: openapi_check::is_enabled(),
+            is_checked: openapi::is_enabled(),
             pending: VecDeque::new(),
             expected: None,
         };
-        connection.set_patience(PATIENCE)?;
+        connection.set_timeout(RESPONSE_TIMEOUT)?;
         Ok(connection)
     }
 
     /// Sets how long to wait for the next bytes, and how long until the server takes what is sent.
-    pub fn set_patience(&mut self, patience: Duration) -> io::Result<()> {
+    pub fn set_timeout(&mut self, patience: Duration) -> io::Result<()> {
         self.socket().set_read_timeout(Some(patience))?;
         self.socket().set_write_timeout(Some(patience))
     }
@@ -119,8 +120,7 @@ impl Connection {
 
     fn check_head(&mut self, status: u16, headers: &[(String, String)]) {
         let operation = self.pending.pop_front().flatten();
-        let operation =
-            operation.filter(|_| self.is_checked && !openapi_check::is_from_etcd(headers));
+        let operation = operation.filter(|_| self.is_checked && !openapi::is_from_etcd(headers));
         self.expected =
             operation.and_then(|operation| or_panic(operation.check_head(status, headers)));
     }
@@ -132,7 +132,7 @@ impl Connection {
         }
     }
 
-    pub fn call(&mut self, request: &Request<'_>) -> io::Result<Answer> {
+    pub fn call(&mut self, request: &Request<'_>) -> io::Result<Response> {
         self.write_request(request)?;
         self.read_response(request.method == "HEAD")
     }
@@ -160,9 +160,9 @@ impl Connection {
     }
 
     /// Receives the whole answer to the last request. `bodiless`: the request was a HEAD.
-    pub fn read_response(&mut self, bodiless: bool) -> io::Result<Answer> {
+    pub fn read_response(&mut self, bodiless: bool) -> io::Result<Response> {
         let (status, headers) = self.read_head()?;
-        let mut answer = Answer { status, headers, body: Vec::new(), chunks: Vec::new() };
+        let mut answer = Response { status, headers, body: Vec::new(), chunks: Vec::new() };
         let empty = bodiless || status == 204 || status == 304;
         match answer.framing()? {
             _ if empty => (),
@@ -256,13 +256,13 @@ impl Connection {
         let _ = self.socket().write_all(body);
     }
 
-    pub fn send(&mut self, method: &str, path: &str, headers: &[&str], body: &[u8]) -> Answer {
+    pub fn send(&mut self, method: &str, path: &str, headers: &[&str], body: &[u8]) -> Response {
         self.request(method, path, headers, body);
         self.read_response(method == "HEAD").expect("a response")
     }
 
     /// The response to an earlier request.
-    pub fn receive(&mut self) -> Answer {
+    pub fn receive(&mut self) -> Response {
         self.read_response(false).expect("a response")
     }
 
@@ -309,7 +309,7 @@ impl Connection {
 
     /// Tells whether the connection has ended without the end of a chunked answer, or another
     /// chunk.
-    pub fn is_over(&mut self) -> bool {
+    pub fn is_closed(&mut self) -> bool {
         matches!(self.reader.fill_buf(), Ok([]))
     }
 
@@ -319,7 +319,7 @@ impl Connection {
         let socket = self.reader.get_mut();
         socket.set_read_timeout(Some(Duration::from_millis(150))).unwrap();
         let quiet = socket.peek(&mut [0]).is_err();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(RESPONSE_TIMEOUT)).unwrap();
         quiet
     }
 
@@ -346,7 +346,7 @@ impl Connection {
     }
 
     /// Reads an answer with a Content-Length, head and body.
-    pub fn answer(&mut self) -> String {
+    pub fn read_raw_response(&mut self) -> String {
         let head = self.read_to("\r\n\r\n");
         let length = raw_header(&head, "Content-Length")
             .map_or(0, |length| length.parse().expect("a number"));
@@ -354,7 +354,7 @@ impl Connection {
     }
 
     /// Reads to the end of the connection. A reset counts as an end.
-    pub fn rest(&mut self) -> String {
+    pub fn read_to_end(&mut self) -> String {
         let mut answer = Vec::new();
         let mut piece = [0; 4096];
         loop {
@@ -382,7 +382,7 @@ enum Framing {
     UntilClosed,
 }
 
-impl Answer {
+impl Response {
     pub fn header(&self, name: &str) -> Option<&str> {
         header(&self.headers, name)
     }
@@ -470,12 +470,12 @@ impl Stream {
         self.status
     }
 
-    pub fn set_patience(&mut self, patience: Duration) -> io::Result<()> {
-        self.connection.set_patience(patience)
+    pub fn set_timeout(&mut self, patience: Duration) -> io::Result<()> {
+        self.connection.set_timeout(patience)
     }
 
     /// True if each message so far came in a chunk of its own, together with its newline.
-    pub fn one_message_a_chunk(&self) -> bool {
+    pub fn has_one_message_per_chunk(&self) -> bool {
         self.rest.is_empty() && self.chunks == self.messages
     }
 

@@ -1,11 +1,11 @@
-//! Starts and stops the binary under test.
+//! One server in a separate process.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use rustix::net::sockopt::set_socket_reuseaddr;
@@ -14,275 +14,298 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::client::Client;
-use super::http::{Connection, Request};
-use super::wait::{TIMEOUT, until_ok};
-use super::{runner, skip};
+use crate::cli::{Args, Cli};
+use crate::client::Client;
+use crate::http::{Connection, Request};
+use crate::usage::Usage;
+use crate::wait::{TIMEOUT, until, until_ok};
+use crate::{failure, program};
 
-/// A start takes well under a second; a slow machine, an emulator and a long log may need more.
-const START_MAX: Duration = Duration::from_secs(180);
+/// A start usually takes well under a second. An emulator or a long WAL can need much more.
+const START_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// A server on a busy machine can take seconds to respond.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Servers divide their long waits by this factor: see `solder_base::types::scaled`.
 /// `tests/cluster/real_time.rs` tests the real durations.
 pub const SPEEDUP: u32 = 3;
 const SPEEDUP_VARIABLE: &str = "SOLDER_TEST_SPEEDUP";
 
-/// How long one of those waits takes. Only the binary that Cargo builds for the tests can shorten
-/// it.
+/// Returns how long one of those waits takes. Only the binary that Cargo builds for the tests can
+/// shorten it.
 pub fn scaled(wait: Duration) -> Duration {
     if std::env::var_os("SOLDER_UNDER_TEST").is_some() { wait } else { wait / SPEEDUP }
 }
 
+/// A server that keeps its address and data directory across restarts. Dropping it kills the
+/// process. If the test is failing, that also prints the log.
 pub struct Server {
     binary: PathBuf,
     child: Option<Child>,
     address: SocketAddr,
-    home: PathBuf,
+    dir: PathBuf,
     args: Vec<String>,
-    environment: Vec<(String, String)>,
-    /// The words before the command, if it runs in another network namespace or on another board.
-    runner: Vec<String>,
-    /// Set if `args` are all the arguments, apart from the data directory. Clients then connect
-    /// from inside this network namespace.
+    config_file: Option<PathBuf>,
+    env: Vec<(String, String)>,
+    wrapper: Vec<String>,
+    /// Set if the server has a whole simulated machine: see [`Server::on_machine`].
     namespace: Option<PathBuf>,
-    /// Removed together with the server.
-    _scratch: Option<TempDir>,
+    _temp_dir: Option<TempDir>,
 }
 
-/// The binary under test: Solder's, or the one that `SOLDER_UNDER_TEST` names.
-pub fn binary() -> PathBuf {
-    match std::env::var_os("SOLDER_UNDER_TEST") {
-        Some(path) => path.into(),
-        None => env!("CARGO_BIN_EXE_solder").into(),
+impl Default for Server {
+    fn default() -> Server {
+        Server::new()
     }
 }
 
-/// True if the tests run against etcd, which proves the tests themselves.
-pub fn is_etcd() -> bool {
-    is_etcds(&binary())
-}
-
-/// Returns whether the tests run against etcd, and reports the test as skipped if so.
-pub fn skip_on_etcd() -> bool {
-    if is_etcd() {
-        skip::unsupported("this test is for Solder only");
-    }
-    is_etcd()
-}
-
-fn is_etcds(binary: &Path) -> bool {
-    binary.file_name().is_some_and(|name| name == "etcd")
-}
-
+/// Setting up.
 impl Server {
-    /// Starts a server on an empty directory, which is removed together with it.
-    pub fn fresh() -> Server {
-        Server::with(&[])
-    }
-
-    /// The same with more flags.
-    pub fn with(args: &[&str]) -> Server {
-        Server::of(binary(), args)
-    }
-
-    /// The same with another binary.
-    pub fn of(binary: PathBuf, args: &[&str]) -> Server {
-        let scratch = TempDir::new().expect("a temporary directory");
-        let mut server = Server::stopped(scratch.path(), args);
-        server.binary = binary;
-        server._scratch = Some(scratch);
-        server.start();
+    /// Creates a stopped server with a free port and a temporary directory.
+    pub fn new() -> Server {
+        let temp_dir = TempDir::new().expect("a temporary directory");
+        let mut server = Server::in_dir(temp_dir.path());
+        server._temp_dir = Some(temp_dir);
         server
     }
 
-    /// A server with its files in `home`, which is not removed. It is not started yet.
-    pub fn stopped(home: &Path, args: &[&str]) -> Server {
-        Server::elsewhere(home, free_address(), Vec::new(), args)
-    }
-
-    /// The same, but it serves at `address`, and `runner` is the command that runs it where this
-    /// address exists.
-    pub fn elsewhere(
-        home: &Path,
-        address: SocketAddr,
-        runner: Vec<String>,
-        args: &[&str],
-    ) -> Server {
+    /// Creates a stopped server whose files are in `dir`, which is not removed.
+    pub fn in_dir(dir: &Path) -> Server {
         Server {
-            binary: binary(),
+            binary: program::server_binary(),
             child: None,
-            address,
-            home: home.to_owned(),
-            args: args.iter().map(|arg| (*arg).to_owned()).collect(),
-            environment: vec![(SPEEDUP_VARIABLE.to_owned(), SPEEDUP.to_string())],
-            runner,
+            address: free_address(),
+            dir: dir.to_owned(),
+            args: Vec::new(),
+            config_file: None,
+            env: vec![(SPEEDUP_VARIABLE.to_owned(), SPEEDUP.to_string())],
+            wrapper: Vec::new(),
             namespace: None,
-            _scratch: None,
+            _temp_dir: None,
         }
     }
 
-    /// A server in this network namespace. It gets only the arguments of `set_args`, which begin
-    /// with the command, and a data directory.
-    pub fn bare(home: &Path, runner: Vec<String>, namespace: PathBuf) -> Server {
-        let mut server = Server::elsewhere(home, (Ipv4Addr::LOCALHOST, 2379).into(), runner, &[]);
-        server.namespace = Some(namespace);
-        server
+    /// Adds flags of `solder serve`.
+    pub fn args(mut self, args: impl Args) -> Server {
+        self.args.extend(args.into_words());
+        self
     }
 
-    /// Sets the flags from the next start on.
-    pub fn set_args(&mut self, args: &[&str]) {
-        self.args = args.iter().map(|arg| (*arg).to_owned()).collect();
+    /// Gives the server a config file with this content.
+    pub fn config(mut self, toml: &str) -> Server {
+        self.config_file = Some(self.path("solder.toml"));
+        self.write_config(toml);
+        self
     }
 
-    /// The same with another binary.
-    pub(super) fn by(mut self, binary: PathBuf) -> Server {
+    pub fn env(mut self, name: &str, value: impl AsRef<OsStr>) -> Server {
+        self.set_env(name, &value.as_ref().to_string_lossy());
+        self
+    }
+
+    /// Runs this program instead of the server under test.
+    pub fn binary(mut self, binary: PathBuf) -> Server {
         self.binary = binary;
         self
     }
 
-    /// Starts the server and waits until it serves.
-    pub fn start(&mut self) {
-        self.try_start().unwrap_or_else(|why| panic!("{why}\n{}", self.log_tail()));
+    /// Serves clients at this address instead of a free port.
+    pub fn listen_at(mut self, address: SocketAddr) -> Server {
+        self.address = address;
+        self
     }
 
-    /// Starts the server, and waits until it serves or has ended. The error holds the end of its
-    /// log.
-    pub fn try_start(&mut self) -> Result<(), String> {
-        self.launch();
-        self.wait()
+    /// Puts these words before the program, for example to run it in a network namespace.
+    pub fn wrapper(mut self, words: impl Args) -> Server {
+        self.wrapper = words.into_words();
+        self
     }
 
-    /// Waits until the server serves or has ended. The error holds the end of its log.
-    pub fn wait(&mut self) -> Result<(), String> {
-        until_ok(START_MAX, || match (self.serves(), self.ended()) {
-            (_, Some(status)) => Ok(Err(format!(
-                "{} ended at its start: {status}\n{}",
-                self.binary.display(),
-                self.log_tail()
-            ))),
-            (true, None) => Ok(Ok(())),
-            (false, None) => Err("the server is not ready"),
-        })
+    /// Runs the server with its default addresses, in a network namespace that `wrapper` enters.
+    /// Its arguments must begin with the subcommand. Clients connect from inside the namespace.
+    pub fn on_machine(mut self, wrapper: Vec<String>, namespace: PathBuf) -> Server {
+        self.namespace = Some(namespace);
+        self.wrapper(wrapper).listen_at((Ipv4Addr::LOCALHOST, 2379).into())
     }
 
-    /// etcd's binary always runs without an emulator, because it is built for this machine.
-    fn command(&self) -> Command {
-        let command = if is_etcds(&self.binary) {
-            Command::new(&self.binary)
-        } else {
-            runner::command(&self.binary)
-        };
-        let Some((first, rest)) = self.runner.split_first() else { return command };
-        let mut elsewhere = Command::new(first);
-        elsewhere.args(rest).arg(command.get_program()).args(command.get_args());
-        elsewhere
+    /// Starts the server, and waits until it is healthy.
+    #[track_caller]
+    pub fn started(mut self) -> Server {
+        self.start();
+        self
     }
 
-    fn flags(&self) -> Vec<String> {
-        if self.namespace.is_some() {
-            let data = format!("--data-dir={}", self.data_dir().display());
-            return self.args.iter().cloned().chain([data]).collect();
-        }
-        let url = format!("http://{}", self.address);
-        let mut flags = Vec::new();
-        let has_peers = self.args.iter().any(|arg| arg.starts_with("--listen-peer-urls"));
-        if is_etcds(&self.binary) && has_peers {
-            flags.push("--log-level=error".to_owned());
-        } else if is_etcds(&self.binary) {
-            let peer = format!("http://{}", free_address());
-            flags.push(format!("--listen-peer-urls={peer}"));
-            flags.push(format!("--initial-advertise-peer-urls={peer}"));
-            flags.push(format!("--initial-cluster=default={peer}"));
-            flags.push("--log-level=error".to_owned());
-        } else {
-            flags.push("serve".to_owned());
-            if !has_peers {
-                flags.push("--listen-peer-urls=http://127.0.0.1:0".to_owned());
-            }
-        }
-        flags.push(format!("--data-dir={}", self.data_dir().display()));
-        flags.push(format!("--listen-client-urls={url}"));
-        flags.push(format!("--advertise-client-urls={url}"));
-        flags.extend(self.args.iter().cloned());
-        flags
+    /// Replaces the flags for the next start.
+    pub fn set_args(&mut self, args: &[&str]) {
+        self.args = args.into_words();
     }
 
-    /// True if the server answers that it can read and write. Alarms are excluded from this check.
-    pub fn serves(&self) -> bool {
-        // A server that does not listen refuses at once; one on a busy machine takes seconds to
-        // answer.
-        let ask = || -> std::io::Result<bool> {
-            let mut connection = Connection::open_within(self.address, Duration::from_secs(15))?;
-            let answer =
-                connection.call(&Request::get("/health?exclude=NOSPACE&exclude=CORRUPT"))?;
-            Ok(answer.status == 200)
-        };
-        ask().unwrap_or(false)
-    }
-
-    /// Starts the process, and does not wait until it serves.
-    pub fn launch(&mut self) {
-        assert!(self.child.is_none(), "it runs already");
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.log())
-            .expect("the log can be written");
-        let errors = log.try_clone().expect("a second handle");
-        let mut command = self.command();
-        command.envs(self.environment.iter().cloned());
-        command.args(self.flags()).stdin(Stdio::null()).stdout(log).stderr(errors);
-        self.child = Some(
-            command.spawn().unwrap_or_else(|error| panic!("{}: {error}", self.binary.display())),
-        );
-    }
-
-    /// Sets an environment variable from the next start on.
-    pub fn set_environment(&mut self, name: &str, value: &str) {
-        self.environment.retain(|(known, _)| known != name);
-        self.environment.push((name.to_owned(), value.to_owned()));
+    /// Sets an environment variable for the next start.
+    pub fn set_env(&mut self, name: &str, value: &str) {
+        self.env.retain(|(existing, _)| existing != name);
+        self.env.push((name.to_owned(), value.to_owned()));
     }
 
     /// Makes the next process wait as long as a released binary does.
     pub fn use_real_time(&mut self) {
-        self.set_environment(SPEEDUP_VARIABLE, "1");
+        self.set_env(SPEEDUP_VARIABLE, "1");
     }
 
-    /// The exit status, if the process has ended.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
-        let status = self.child.as_mut()?.try_wait().expect("it is our child")?;
-        self.child = None;
-        Some(status)
+    /// Replaces the file that [`Server::config`] has created. The server does not reload it.
+    pub fn write_config(&self, toml: &str) {
+        let path = self.config_file.as_ref().expect("the server has a config file");
+        fs::write(path, toml).expect("the server's directory is writable");
     }
+}
 
-    /// Kills the process with SIGKILL. Unlike a power cut, this loses nothing that the kernel has
-    /// not written to the disk yet.
-    pub fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().expect("it is our child");
-            child.wait().expect("it is our child");
+/// Starting and stopping.
+impl Server {
+    /// Starts the server, and waits until it is healthy.
+    #[track_caller]
+    pub fn start(&mut self) {
+        if let Err(error) = self.try_start() {
+            panic!("{error}");
         }
     }
 
-    /// Stops the process with SIGTERM, as an operator does, and gives its exit status.
+    /// Starts the server, and waits until it is healthy or has exited. The error includes the end
+    /// of its log.
+    pub fn try_start(&mut self) -> Result<(), String> {
+        self.spawn();
+        self.wait_until_ready()
+    }
+
+    /// Starts the process without waiting for it.
+    pub fn spawn(&mut self) {
+        assert!(self.child.is_none(), "the server is running already");
+        let stdout = File::options().create(true).append(true).open(self.log_path());
+        let stdout = stdout.expect("the server's directory is writable");
+        let stderr = stdout.try_clone().expect("a free descriptor");
+
+        let child = self.command().stdin(Stdio::null()).stdout(stdout).stderr(stderr).spawn();
+        let child = child.unwrap_or_else(|error| panic!("{}: {error}", self.binary.display()));
+        self.child = Some(child);
+    }
+
+    /// Waits until the server is healthy or has exited. The error includes the end of its log.
+    pub fn wait_until_ready(&mut self) -> Result<(), String> {
+        let exit_status =
+            until_ok(START_TIMEOUT, || match (self.is_healthy(), self.exit_status()) {
+                (false, None) => Err("the server is not ready"),
+                (_, exit_status) => Ok(exit_status),
+            });
+        match exit_status {
+            None => Ok(()),
+            Some(status) => Err(format!("the server did not start: {status}\n{}", self.log_tail())),
+        }
+    }
+
+    /// Kills the process with SIGKILL. Unlike a power cut, this keeps the writes that are only in
+    /// the kernel's cache.
+    pub fn kill(&mut self) {
+        if let Some(mut child) = self.child.take() {
+            child.kill().expect("a child of this process");
+            child.wait().expect("a child of this process");
+        }
+    }
+
+    /// Stops the process with SIGTERM, as systemd does.
+    #[track_caller]
     pub fn terminate(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
         self.wait_for_exit()
     }
 
-    pub fn wait_for_exit(&mut self) -> ExitStatus {
-        until_ok(TIMEOUT, || self.ended().ok_or("the server does not exit"))
+    /// Freezes the process. Its connections stay open.
+    pub fn pause(&self) {
+        self.signal(Signal::STOP);
     }
 
-    /// Sends a signal to the process, for example to suspend it or to let it go on.
+    pub fn resume(&self) {
+        self.signal(Signal::CONT);
+    }
+
     pub fn signal(&self, signal: Signal) {
-        kill_process(self.pid(), signal).expect("it runs");
+        let child = self.child.as_ref().expect("the server is running");
+        kill_process(Pid::from_child(child), signal).expect("the server is running");
     }
 
-    pub fn runs(&self) -> bool {
+    #[track_caller]
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
+        until_ok(TIMEOUT, || self.exit_status().ok_or("the server has not exited"))
+    }
+
+    /// Returns the exit status if the process has exited. Only the first such call returns it.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        let status = self.child.as_mut()?.try_wait().expect("a child of this process")?;
+        self.child = None;
+        Some(status)
+    }
+
+    /// Returns whether the server was started, and has not been seen to exit since.
+    pub fn is_running(&self) -> bool {
         self.child.is_some()
     }
 
+    fn command(&self) -> Command {
+        let mut words = self.wrapper.clone();
+        if self.is_etcd() {
+            // etcd is built for this machine, so it never needs an emulator.
+            words.push(self.binary.display().to_string());
+        } else {
+            words.extend(program::emulated(&self.binary));
+        }
+        words.extend(self.all_args());
+
+        let mut command = program::command_from_words(&words);
+        command.envs(self.env.iter().cloned());
+        command
+    }
+
+    fn all_args(&self) -> Vec<String> {
+        let mut paths = vec![format!("--data-dir={}", self.data_dir().display())];
+        if let Some(file) = &self.config_file {
+            paths.push(format!("--config-file={}", file.display()));
+        }
+        if self.namespace.is_some() {
+            return [self.args.clone(), paths].concat();
+        }
+
+        let mut args = Vec::new();
+        args.push(if self.is_etcd() { "--log-level=error" } else { "serve" }.to_owned());
+        args.extend(self.default_peer_args());
+        args.extend(paths);
+        args.push(format!("--listen-client-urls=http://{}", self.address));
+        args.push(format!("--advertise-client-urls=http://{}", self.address));
+        args.extend(self.args.iter().cloned());
+        args
+    }
+
+    /// Keeps a single server off the default peer port, which only one test could use.
+    fn default_peer_args(&self) -> Vec<String> {
+        if self.args.iter().any(|arg| arg.starts_with("--listen-peer-urls")) {
+            return Vec::new();
+        }
+        if !self.is_etcd() {
+            return vec!["--listen-peer-urls=http://127.0.0.1:0".to_owned()];
+        }
+
+        let url = format!("http://{}", free_address());
+        vec![
+            format!("--listen-peer-urls={url}"),
+            format!("--initial-advertise-peer-urls={url}"),
+            format!("--initial-cluster=default={url}"),
+        ]
+    }
+
+    fn is_etcd(&self) -> bool {
+        program::is_etcd_binary(&self.binary)
+    }
+}
+
+/// Using and inspecting the server.
+impl Server {
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -291,16 +314,30 @@ impl Server {
         Client::new(self.address).in_namespace(self.namespace.clone())
     }
 
-    /// The conditions with this code that the server knows of locally. Repeats the request until it
-    /// succeeds.
+    /// Runs commands against this server. If it has a simulated machine, they run there, with the
+    /// server's directory as their home and the default endpoint.
+    pub fn cli(&self) -> Cli {
+        if self.namespace.is_some() {
+            Cli::new().wrapper(&self.wrapper).env("HOME", &self.dir)
+        } else {
+            Cli::new().endpoint(self.address)
+        }
+    }
+
+    /// Returns whether the server reports that it can read and write. Alarms are ignored.
+    pub fn is_healthy(&self) -> bool {
+        is_healthy(self.address)
+    }
+
+    /// Returns the conditions with this code that the server has detected locally. Repeats the
+    /// request until it succeeds.
     #[track_caller]
     pub fn conditions(&self, code: &str) -> Vec<Value> {
-        assert!(
-            solder::rpc::conditions::ALL.iter().any(|(name, _)| *name == code),
-            "unknown code {code}"
-        );
+        let is_defined = solder_client::rpc::conditions::ALL.iter().any(|(name, _)| *name == code);
+        assert!(is_defined, "unknown code {code}");
+
         let path = "/v3/maintenance/conditions";
-        let response = self.client().until(TIMEOUT, |client| client.call(path, &json!({})));
+        let response = self.client().retry(TIMEOUT, |client| client.call(path, &json!({})));
         let all = response["conditions"].as_array().into_iter().flatten();
         all.filter(|condition| condition["code"] == code).cloned().collect()
     }
@@ -313,100 +350,64 @@ impl Server {
         })
     }
 
-    pub fn home(&self) -> &Path {
-        &self.home
+    /// Returns the directory that holds the data directory and the log. Tests may add files to it.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Returns the path of a file in [`Server::dir`].
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.join(name)
     }
 
     pub fn data_dir(&self) -> PathBuf {
-        self.home.join("data")
+        self.path("data")
     }
 
-    fn pid(&self) -> Pid {
-        let child = self.child.as_ref().expect("it runs");
-        Pid::from_child(child)
+    pub fn pid(&self) -> i32 {
+        let child = self.child.as_ref().expect("the server is running");
+        Pid::from_child(child).as_raw_nonzero().get()
     }
 
-    /// The process id.
-    pub fn id(&self) -> i32 {
-        self.pid().as_raw_nonzero().get()
+    pub fn usage(&self) -> Usage {
+        Usage::of(self.pid())
     }
 
-    pub fn memory(&self) -> Memory {
-        Memory { status: format!("/proc/{}/status", self.pid().as_raw_nonzero()).into() }
+    /// Returns the output of all of this server's processes.
+    pub fn log(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.log_path()).unwrap_or_default()).into_owned()
     }
 
-    /// How often its threads have slept.
-    pub fn wakeups(&self) -> u64 {
-        let threads = fs::read_dir(format!("/proc/{}/task", self.id())).expect("it runs");
-        threads
-            .map(|thread| {
-                number(&thread.expect("a thread").path().join("status"), "voluntary_ctxt_switches:")
-            })
-            .sum()
-    }
-
-    /// What it has written to disks, as the kernel counts it: in whole pages.
-    pub fn written_bytes(&self) -> u64 {
-        number(format!("/proc/{}/io", self.id()).as_ref(), "write_bytes:")
-    }
-
-    /// The exact number of bytes written to the WAL. `written_bytes` depends on the page cache,
-    /// because the kernel adds a whole folio of up to 2 MB for one block.
-    pub fn wal_bytes(&self) -> u64 {
-        let threads = fs::read_dir(format!("/proc/{}/task", self.id())).expect("it runs");
-        let mut threads = threads.map(|thread| thread.expect("a thread").path());
-        let wal =
-            threads.find(|thread| fs::read(thread.join("comm")).is_ok_and(|name| name == b"wal\n"));
-        number(&wal.expect("a WAL thread").join("io"), "wchar:")
-    }
-
-    fn log(&self) -> PathBuf {
-        self.home.join("server.log")
-    }
-
-    /// The log of all processes of this server.
-    pub fn log_text(&self) -> String {
-        String::from_utf8_lossy(&fs::read(self.log()).unwrap_or_default()).into_owned()
-    }
-
-    /// The end of the log, for a message.
+    /// Returns the last lines of the log.
     pub fn log_tail(&self) -> String {
-        let text = self.log_text();
-        let lines: Vec<&str> = text.lines().collect();
-        let tail = &lines[lines.len().saturating_sub(20)..];
-        format!("the end of {}:\n    {}", self.log().display(), tail.join("\n    "))
+        failure::tail(&self.log())
     }
-}
 
-/// A number in a file of `/proc`; 0 if it is gone.
-fn number(file: &Path, name: &str) -> u64 {
-    let text = fs::read_to_string(file).unwrap_or_default();
-    let line = text.lines().find_map(|line| line.strip_prefix(name));
-    line.map_or(0, |count| count.trim().parse().expect("a number"))
-}
+    #[track_caller]
+    pub fn wait_for_log(&self, text: &str) {
+        until(&format!("the server at {} logs {text:?}", self.address), || {
+            self.log().contains(text)
+        });
+    }
 
-/// Reads the memory use of a process.
-pub struct Memory {
-    status: PathBuf,
-}
-
-impl Memory {
-    /// The anonymous memory, which no file backs. `None` if the process has ended.
-    pub fn anonymous_bytes(&self) -> Option<u64> {
-        let status = fs::read_to_string(&self.status).ok()?;
-        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
-        let kib: u64 = line.trim().trim_end_matches(" kB").parse().expect("a number of kB");
-        Some(kib * 1024)
+    fn log_path(&self) -> PathBuf {
+        self.path("server.log")
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        if thread::panicking() {
-            eprintln!("{}", self.log_tail());
-        }
         self.kill();
+        let title = format!("the server in {} at {}", self.dir.display(), self.address);
+        failure::report_log(&title, || self.log());
     }
+}
+
+pub(crate) fn is_healthy(address: SocketAddr) -> bool {
+    let request = Request::get("/health?exclude=NOSPACE&exclude=CORRUPT");
+    let connection = Connection::open_with_timeout(address, HEALTH_TIMEOUT);
+    let response = connection.and_then(|mut connection| connection.call(&request));
+    response.is_ok_and(|response| response.status == 200)
 }
 
 /// Finds a free port below the range that the kernel gives to clients, so that no client takes it

@@ -1,10 +1,10 @@
 //! The cluster's headline, many boards on one screen, and the tabs of a client with limits.
 
 use serde_json::{Value, json};
+use test_support::cluster::Cluster;
+use test_support::wait::until;
 
 use super::{Browser, Server, board, call, hall, put, url};
-use crate::support::cluster::Cluster;
-use crate::support::wait::until;
 
 const STATUS: &str = "document.querySelector('#status').innerText";
 const TITLE: &str = "document.querySelector('main .intro h2').innerText";
@@ -33,7 +33,7 @@ fn the_headline_says_healthy_only_without_problems() {
 #[test]
 fn a_problem_names_its_board_and_predicts_no_failure() {
     let Some(mut browser) = Browser::start() else { return };
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_voters(3);
     browser.open(&url(cluster.server(0), "boards"));
     browser.until(&format!("{TITLE} === 'Healthy: 1 board may fail'"));
 
@@ -59,8 +59,12 @@ fn twenty_boards_fit_on_a_laptop_with_problems_first() {
     cluster.call(0, "/v3/cluster/settings/set", &json!({ "maxLearners": 20 }));
     for number in 2..=20 {
         let learner = cluster.add_board(&format!("n{number}"));
-        cluster.add(0, learner, true);
-        cluster.launch(learner, &cluster.all(), &["--initial-cluster-state=existing"]);
+        cluster.add_member(0, learner, true);
+        cluster.respawn_with_members(
+            learner,
+            &cluster.all(),
+            &["--initial-cluster-state=existing"],
+        );
         until("the learner has published its name", || {
             cluster.member_ids(0).contains_key(&format!("n{number}"))
         });
@@ -128,7 +132,7 @@ fn assert_tabs(browser: &mut Browser, client: &str, expected: &str) {
 fn a_client_with_limits_sees_only_the_tabs_that_it_may_use() {
     let Some(mut browser) = Browser::start() else { return };
     let server = board(&["--name=kitchen", "--bcrypt-cost=4"]);
-    let encode = |text: &str| crate::support::client::b64(text.as_bytes());
+    let encode = |text: &str| test_support::client::b64(text.as_bytes());
 
     // The user comes first, because the cookie of a token takes precedence.
     let mut logins = vec![("guest", json!({ "user": "guest", "password": "g" }), "#boards")];

@@ -8,9 +8,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-
-use crate::support::skip;
-use crate::support::wait::until_ok;
+use test_support::skip;
+use test_support::wait::until_ok;
 
 /// Much longer than any step takes on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);

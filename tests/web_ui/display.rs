@@ -1,11 +1,11 @@
 //! How the web UI displays unusual names and cluster states, and how it behaves as a wall display.
 
 use serde_json::json;
+use test_support::cluster::Cluster;
+use test_support::server::free_address;
+use test_support::wait::until;
 
 use super::{Browser, LAMP, MARKUP, Server, board, call, hall, put, report, row, url};
-use crate::support::cluster::Cluster;
-use crate::support::server::free_address;
-use crate::support::wait::until;
 
 const ADD_BOARD: &str = "[...document.querySelectorAll('main button')].some(button => button.innerText === 'Add a board')";
 
@@ -79,7 +79,7 @@ fn an_invalid_command_names_the_valid_commands() {
 #[test]
 fn a_key_of_500_characters_leaves_space_for_its_value() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = Server::fresh();
+    let server = Server::new().started();
     let key = "0123456789".repeat(50);
     put(&server, &key, "hello");
     browser.set_screen(390, false);
@@ -98,7 +98,7 @@ fn a_key_of_500_characters_leaves_space_for_its_value() {
 #[test]
 fn right_to_left_names_keep_their_direction() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = Server::fresh();
+    let server = Server::new().started();
     hall(&server, &["lamp"]);
     report(&server, "lamp", "unknown", "no line");
     put(&server, "devices/hall/lamp/label", r#"{"name":"מנורה 2!","room":"مطبخ"}"#);
@@ -124,7 +124,7 @@ fn right_to_left_names_keep_their_direction() {
 #[test]
 fn adding_a_board_is_not_offered_without_a_quorum() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = Server::with(&["--name=kitchen"]);
+    let server = Server::new().args(["--name=kitchen"]).started();
     browser.open(&url(&server, "boards"));
     browser.until(ADD_BOARD);
     // A second voter that never starts takes the quorum away.
@@ -152,7 +152,7 @@ fn adding_a_board_is_not_offered_without_a_quorum() {
 
 #[test]
 fn a_board_without_a_quorum_explains_it_briefly() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     let address = free_address();
     cluster.put(0, "services/music/m0", &address.to_string());
     cluster.put(0, "demo/cut-off", "");
@@ -187,7 +187,7 @@ fn a_board_without_a_quorum_explains_it_briefly() {
 #[test]
 fn the_message_of_a_failed_task_is_plain_text() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = Server::fresh();
+    let server = Server::new().started();
     let message = format!("run `reboot` {MARKUP}");
     put(&server, "solder/trouble/hall/render site.conf", &message);
     browser.open(&url(&server, "boards"));
@@ -199,7 +199,7 @@ fn the_message_of_a_failed_task_is_plain_text() {
 #[test]
 fn a_board_shows_its_address_and_version() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = Server::with(&["--name=kitchen"]);
+    let server = Server::new().args(["--name=kitchen"]).started();
     let members = call(&server, "POST", "/v3/cluster/member/list", "{}");
     let members: serde_json::Value = serde_json::from_str(members.text()).expect("JSON");
     let peer_url = members["members"][0]["peerURLs"][0].as_str().expect("a URL");

@@ -9,20 +9,21 @@ mod services;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use test_support::skip;
 
 use self::browser::Browser;
-use self::support::certificates::certify;
-use self::support::http::{Answer, Connection, Request, Stream};
-use self::support::server::{Server, binary};
-use self::support::wait::until;
-use crate::support::{self, skip};
+use test_support::Server;
+use test_support::certificates::certify;
+use test_support::http::{Connection, Request, Response, Stream};
+use test_support::program::server_binary;
+use test_support::wait::until;
 
 /// It would add an element and set a variable, if any text were taken for markup.
 const MARKUP: &str = "<img src=x onerror=window.hacked=1><script>window.hacked=1</script>";
 
 const SECTIONS: [&str; 4] = ["home", "boards", "services", "keys"];
 
-fn call(server: &Server, method: &'static str, path: &str, body: &str) -> Answer {
+fn call(server: &Server, method: &'static str, path: &str, body: &str) -> Response {
     let request = Request { method, ..Request::post(path, body.as_bytes()) };
     Connection::open(server.address())
         .and_then(|mut connection| connection.call(&request))
@@ -54,7 +55,7 @@ fn list(server: &Server, board: &str, devices: &[(&str, &str)]) {
 
 /// A board with a simulated lamp and a simulated button.
 fn board(args: &[&str]) -> Server {
-    let server = Server::with(&[&["--gpio=simulated"], args].concat());
+    let server = Server::new().args(&[&["--gpio=simulated"], args].concat()).started();
     put(&server, "devices/kitchen/GPIO17/set", "off");
     put(&server, "devices/kitchen/GPIO27/set", "input");
     // The board creates the devices asynchronously, after it has read these keys.
@@ -103,7 +104,7 @@ fn a_lamp_is_switched_by_keyboard_alone() {
 /// `--cors` is for the API. The page has changes that no other site may ask for.
 #[test]
 fn other_sites_stay_out_whatever_cors_allows() {
-    let server = Server::with(&["--cors=*"]);
+    let server = Server::new().args(["--cors=*"]).started();
     let status = |path: &str, name: &str, value: &str| {
         let headers = [(name.to_owned(), value.to_owned())];
         let request = Request { headers: &headers, ..Request::get(path) };
@@ -136,7 +137,7 @@ fn open_page(server: &Server) -> Stream {
 #[test]
 fn ten_open_pages_take_little_memory() {
     let server = board(&["--name=kitchen"]);
-    let private = || server.memory().anonymous_bytes();
+    let private = || server.usage().anonymous_bytes();
     // The first page needs what the others share.
     drop(open_page(&server));
     let Some(before) = private() else {
@@ -152,7 +153,7 @@ fn ten_open_pages_take_little_memory() {
 #[test]
 fn texts_of_users_stay_text() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = Server::with(&["--name=<img><b>kitchen"]);
+    let server = Server::new().args(["--name=<img><b>kitchen"]).started();
     put(&server, MARKUP, MARKUP);
     put(
         &server,
@@ -255,7 +256,7 @@ fn a_phone_has_large_touch_targets_and_fits_text_of_twice_the_size() {
 #[test]
 fn a_key_is_changed_unless_it_has_changed() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = Server::fresh();
+    let server = Server::new().started();
     put(&server, "greeting", "hello");
     browser.open(&url(&server, "keys"));
     let open = "document.querySelector('.tree .key').click()";
@@ -348,7 +349,7 @@ fn a_device_is_found_among_those_of_fifty_boards() {
 #[test]
 fn no_board_vanishes_while_a_long_list_is_read_again() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = Server::fresh();
+    let server = Server::new().started();
     many_boards(&server, 4000);
     browser.open(&url(&server, ""));
     browser.until("document.querySelectorAll('.room').length === 50");
@@ -406,7 +407,7 @@ fn a_phone_scans_the_code_and_switches_a_lamp() {
     let flags: Vec<String> = ["--name=kitchen".to_owned()].into_iter().chain(files).collect();
     let server = board(&flags.iter().map(String::as_str).collect::<Vec<_>>());
     let endpoint = format!("--endpoints=http://{}", server.address());
-    let made = Command::new(binary())
+    let made = Command::new(server_binary())
         .args([&endpoint, "access", "new", "phone"])
         .output()
         .expect("it runs");
@@ -454,7 +455,8 @@ fn a_phone_scans_the_code_and_switches_a_lamp() {
     browser.until("document.querySelector('main .error')?.innerText");
     browser.open(&format!("https://{}/", server.address()));
     browser.until(is_signed_in);
-    let revoked = Command::new(binary()).args([&endpoint, "access", "revoke", "phone"]).status();
+    let revoked =
+        Command::new(server_binary()).args([&endpoint, "access", "revoke", "phone"]).status();
     assert!(revoked.expect("it runs").success());
     browser.until("document.querySelector('main').innerText.includes('Connect this browser')");
 }
@@ -482,7 +484,7 @@ fn row(name: &str) -> String {
 #[test]
 fn a_command_that_waits_is_there_after_a_reload_and_can_be_cancelled() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = Server::with(&["--name=kitchen"]);
+    let server = Server::new().args(["--name=kitchen"]).started();
     hall(&server, &["lamp"]);
     report(&server, "lamp", "on", "");
     browser.open(&url(&server, ""));
@@ -511,7 +513,7 @@ fn a_command_that_waits_is_there_after_a_reload_and_can_be_cancelled() {
 #[test]
 fn a_removed_device_disappears_while_it_has_the_focus() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = Server::fresh();
+    let server = Server::new().started();
     hall(&server, &["fan", "lamp"]);
     report(&server, "fan", "on", "");
     report(&server, "lamp", "on", "");
@@ -527,7 +529,7 @@ fn a_removed_device_disappears_while_it_has_the_focus() {
 #[test]
 fn a_failed_device_shows_its_reason_and_no_level() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = Server::fresh();
+    let server = Server::new().started();
     hall(&server, &["lamp"]);
     report(&server, "lamp", "on", "");
     browser.open(&url(&server, ""));
@@ -556,7 +558,7 @@ fn a_program_that_failed_is_red_although_its_state_is_signed_in() {
     );
     browser.open(&url(&server, "boards"));
     browser.until("/1 task failed.*Task failed: render site.conf.*the check fails.*on hall/s.test(document.body.innerText)");
-    let status = Command::new(binary())
+    let status = Command::new(server_binary())
         .args(["status", "--endpoints", &server.address().to_string()])
         .output();
     let status = String::from_utf8_lossy(&status.expect("it runs").stdout).into_owned();

@@ -3,9 +3,9 @@
 use std::fs;
 
 use tempfile::TempDir;
+use test_support::wait::until;
 
 use super::{Browser, MARKUP, Server, call, hall, path, put, report, url};
-use crate::support::wait::until;
 
 const THERMOSTAT: &str = "devices/house/heater/wire/house/room";
 const SCHEDULE: &str = "devices/house/heater/schedule";
@@ -39,8 +39,9 @@ impl House {
         fs::write(&config, devices).expect("free space");
 
         let config_flag = format!("--config-file={}", config.display());
-        let server =
-            Server::with(&["--name=house", "--gpio=simulated", "--trust-clock", &config_flag]);
+        let server = Server::new()
+            .args(["--name=house", "--gpio=simulated", "--trust-clock", &config_flag])
+            .started();
         browser.set_screen(360, false);
         browser.open(&url(&server, ""));
 
@@ -267,7 +268,7 @@ fn devices_are_described_by_their_kind_and_class() {
 #[test]
 fn an_older_board_gets_no_new_controls_and_a_warning_about_its_limit() {
     let Some(mut house) = House::start() else { return };
-    house.server = Server::fresh();
+    house.server = Server::new().started();
     hall(&house.server, &["lamp"]);
     report(&house.server, "lamp", "on", "");
     put(&house.server, "devices/hall/lamp/limit", "while 06:00 to 22:00");

@@ -1,10 +1,10 @@
 //! What the page asks of its board, without a browser.
 
 use serde_json::{Value, json};
+use test_support::http::{Connection, Request, Response, Stream};
+use test_support::server::Server;
 
 use super::{board, call, path, put};
-use crate::support::http::{Answer, Connection, Request, Stream};
-use crate::support::server::Server;
 
 /// As a browser sends it: with the cookie that it has, and the token of its page.
 struct Page<'a> {
@@ -34,7 +34,7 @@ impl Page<'_> {
         Page { server, headers }
     }
 
-    fn ask(&self, method: &str, path: &str, body: &Value) -> Answer {
+    fn ask(&self, method: &str, path: &str, body: &Value) -> Response {
         let body = body.to_string();
         let body = (method == "POST").then_some(body.as_bytes());
         let request = Request { method, path, headers: &self.headers, body };
@@ -52,7 +52,7 @@ impl Page<'_> {
     }
 }
 
-fn json_of(answer: &Answer) -> Value {
+fn json_of(answer: &Response) -> Value {
     assert_eq!(answer.status, 200, "{}", answer.text());
     serde_json::from_slice(&answer.body).expect("JSON")
 }
@@ -120,7 +120,7 @@ fn people_name_a_device() {
 
 #[test]
 fn deleted_keys_are_found_and_brought_back() {
-    let server = Server::fresh();
+    let server = Server::new().started();
     for (key, value) in [("a/kept", "1"), ("a/gone", "2"), ("a/again", "3"), ("b/gone", "4")] {
         put(&server, key, value);
     }
@@ -148,7 +148,7 @@ fn deleted_keys_are_found_and_brought_back() {
 /// The page can make each call of the API, with the rights of its browser, and no other page can.
 #[test]
 fn calls_need_the_token_of_the_page() {
-    let server = Server::fresh();
+    let server = Server::new().started();
     let page = Page::open(&server, "");
     let made = page.post("/page/v3/kv/put", &json!({"key": "YQ==", "value": "MQ=="}));
     assert_eq!(made["header"]["revision"], "2", "{made}");
@@ -192,7 +192,7 @@ fn set_cookie_of(page: &Page<'_>, path: &str) -> Option<String> {
 
 #[test]
 fn the_cookie_of_a_user_is_renewed_while_it_is_in_use() {
-    let server = Server::with(&["--bcrypt-cost=4"]);
+    let server = Server::new().args(["--bcrypt-cost=4"]).started();
     assert_eq!(set_cookie_of(&Page::open(&server, ""), "/page/events"), None);
     enable_users(&server);
     let (original, page) = log_in(&server, &json!({"user": "root", "password": "r"}));
@@ -204,7 +204,7 @@ fn the_cookie_of_a_user_is_renewed_while_it_is_in_use() {
 
 #[test]
 fn renewing_a_cookie_does_not_extend_its_access_token() {
-    let server = Server::with(&["--bcrypt-cost=4"]);
+    let server = Server::new().args(["--bcrypt-cost=4"]).started();
     // With users enabled, the web UI checks cookies over plain HTTP too.
     enable_users(&server);
     let (_, root) = log_in(&server, &json!({"user": "root", "password": "r"}));
@@ -228,7 +228,7 @@ fn renewing_a_cookie_does_not_extend_its_access_token() {
 
 #[test]
 fn a_user_signs_in_by_name_and_password() {
-    let server = Server::with(&["--bcrypt-cost=4"]);
+    let server = Server::new().args(["--bcrypt-cost=4"]).started();
     enable_users(&server);
     let stranger = Page { server: &server, headers: Vec::new() };
     assert_eq!(stranger.ask("GET", "/page/keys", &Value::Null).status, 401);
@@ -250,7 +250,7 @@ fn a_user_signs_in_by_name_and_password() {
 
 #[test]
 fn a_backup_is_a_snapshot() {
-    let server = Server::fresh();
+    let server = Server::new().started();
     put(&server, "greeting", "hello");
     let answer = Page::open(&server, "").ask("GET", "/page/backup", &Value::Null);
     assert_eq!(answer.status, 200);
@@ -261,7 +261,7 @@ fn a_backup_is_a_snapshot() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("backup.db");
     std::fs::write(&file, &answer.body).expect("free space");
-    let status = std::process::Command::new(crate::support::server::binary())
+    let status = std::process::Command::new(test_support::program::server_binary())
         .args(["snapshot", "status"])
         .arg(&file)
         .output()
@@ -271,7 +271,7 @@ fn a_backup_is_a_snapshot() {
 
 #[test]
 fn a_code_has_rows_of_modules() {
-    let server = Server::fresh();
+    let server = Server::new().started();
     let page = Page::open(&server, "");
     let code = page.post("/page/qr", &json!({"text": "http://10.0.0.7:2379/"}));
     let rows = code["rows"].as_array().expect("rows");

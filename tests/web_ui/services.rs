@@ -17,7 +17,7 @@ fn wait_for_rows(browser: &mut Browser, texts: &[&str]) {
 #[test]
 fn each_instance_shows_its_own_address_tags_and_health() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = Server::with(&["--name=kitchen"]);
+    let server = Server::new().args(["--name=kitchen"]).started();
     let long_tag = "traefik.http.routers.web.rule=Host(`a-name-that-is-wider-than-a-phone.lan`)";
     let failing = json!({
         "addresses": ["127.0.0.3"], "port": 82, "healthy": false, "error": "refused", "tags": [long_tag],

@@ -72,10 +72,8 @@ mod transfer;
 mod validate;
 // Compiled here because the unit tests of several crates use it.
 #[cfg(feature = "testing")]
-#[path = "../../../tests/support/sim_backend.rs"]
 mod sim_backend;
 #[cfg(feature = "testing")]
-#[path = "../../../tests/support/store_access.rs"]
 mod test_access;
 mod txn;
 mod versions;

@@ -21,11 +21,11 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, thread};
 
 use serde_json::{Value, json};
-
-use crate::support::client::b64;
-use crate::support::cluster::Cluster;
-use crate::support::http::{Connection, Request, Stream};
-use crate::support::server::{Server, is_etcd};
+use test_support::client::b64;
+use test_support::cluster::Cluster;
+use test_support::http::{Connection, Request, Stream};
+use test_support::program::is_etcd;
+use test_support::server::Server;
 
 /// Cases about a board that is alone, which other members change: the reason.
 const ALONE: [(&str, &str); 3] = [
@@ -85,11 +85,15 @@ fn group(group: &str) {
         }
         let report = if case.needs_fresh && case.group() == "auth" {
             // It computes passwords only.
-            play::case(&Server::with(&["--bcrypt-cost=4"]), &case.name, &case.steps)
+            play::case(&Server::new().args(["--bcrypt-cost=4"]).started(), &case.name, &case.steps)
         } else if case.needs_fresh {
-            play::case(&Server::fresh(), &case.name, &case.steps)
+            play::case(&Server::new().started(), &case.name, &case.steps)
         } else {
-            play::case(shared.get_or_insert_with(Server::fresh), &case.name, &case.steps)
+            play::case(
+                shared.get_or_insert_with(|| Server::new().started()),
+                &case.name,
+                &case.steps,
+            )
         };
         passed += report.passed;
         failures.extend(report.failures);
@@ -121,9 +125,9 @@ fn play_at_one_of_three(cases: impl Iterator<Item = Case>, leads: bool) {
         if is_alone || only.as_ref().is_some_and(|only| *only != case.name) {
             continue;
         }
-        let mut fresh = case.needs_fresh.then(|| Cluster::of(3));
+        let mut fresh = case.needs_fresh.then(|| Cluster::with_voters(3));
         let cluster =
-            fresh.as_mut().unwrap_or_else(|| shared.get_or_insert_with(|| Cluster::of(3)));
+            fresh.as_mut().unwrap_or_else(|| shared.get_or_insert_with(|| Cluster::with_voters(3)));
         let is_answered = |step: &&Value| leads || step["path"] != OF_LEADERS;
         let steps: Vec<Value> = case.steps.iter().filter(is_answered).cloned().collect();
         let play = || {
@@ -202,7 +206,7 @@ fn every_case_is_played() {
 /// a chunk, not a line.
 #[test]
 fn a_message_is_one_chunk_with_its_newline() {
-    let server = Server::fresh();
+    let server = Server::new().started();
     let create = json!({"create_request": {"key": b64(b"k")}}).to_string();
     let connection = Connection::open(server.address()).expect("it serves");
     let mut stream = Stream::open(connection, &Request::post("/v3/watch", create.as_bytes()))
@@ -214,8 +218,8 @@ fn a_message_is_one_chunk_with_its_newline() {
     }
     stream.message().expect("a message").expect("the watch goes on");
     if is_etcd() {
-        println!("one message a chunk: {}", stream.one_message_a_chunk());
+        println!("one message a chunk: {}", stream.has_one_message_per_chunk());
     } else {
-        assert!(stream.one_message_a_chunk(), "messages and chunks do not agree");
+        assert!(stream.has_one_message_per_chunk(), "messages and chunks do not agree");
     }
 }

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use serde_json::{Value, json};
+use test_support::client::{Client, b64, prefix_end, revision};
+use test_support::http::{Connection, Request, Response, Stream, cut};
+use test_support::server::Server;
+use test_support::wait::until;
 
 use super::compare::{Compare, at, short, strip_error};
 use super::values::Values;
-use crate::support::client::{Client, b64, prefix_end, revision};
-use crate::support::http::{Answer, Connection, Request, Stream, cut};
-use crate::support::server::Server;
-use crate::support::wait::until;
 
 #[derive(Default)]
 pub(crate) struct Report {
@@ -63,7 +63,7 @@ struct Play {
     address: SocketAddr,
     values: Values,
     streams: BTreeMap<String, Open>,
-    calls: BTreeMap<String, Receiver<io::Result<Answer>>>,
+    calls: BTreeMap<String, Receiver<io::Result<Response>>>,
 }
 
 /// A request that is sent.
@@ -84,7 +84,7 @@ impl Outgoing {
         }
     }
 
-    fn call(&self, address: SocketAddr) -> io::Result<Answer> {
+    fn call(&self, address: SocketAddr) -> io::Result<Response> {
         Connection::open(address)?.call(&self.request())
     }
 }
@@ -185,7 +185,7 @@ impl Play {
         self.calls.insert(text(step, "call"), receiver);
     }
 
-    fn check(&mut self, step: &Value, answer: &Answer) -> Vec<String> {
+    fn check(&mut self, step: &Value, answer: &Response) -> Vec<String> {
         let (kind, body) = match content(step, answer) {
             Ok(content) => content,
             Err(error) => return vec![format!("{error}: {}", short(answer.text()))],
@@ -282,7 +282,7 @@ impl Play {
     }
 }
 
-fn content(step: &Value, answer: &Answer) -> serde_json::Result<(&'static str, Value)> {
+fn content(step: &Value, answer: &Response) -> serde_json::Result<(&'static str, Value)> {
     if step["ndjson"] == Value::Bool(true) {
         let lines =
             answer.body.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
@@ -332,7 +332,7 @@ struct Open {
 impl Open {
     fn new(address: SocketAddr, outgoing: Outgoing) -> io::Result<Open> {
         let mut connection = Connection::open(address)?;
-        connection.set_patience(Duration::from_secs(120))?;
+        connection.set_timeout(Duration::from_secs(120))?;
         let socket = connection.socket().try_clone()?;
         let (sender, lines) = channel();
         thread::spawn(move || {

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
-
-use crate::support::client::{b64, prefix_end};
+use test_support::client::{b64, prefix_end};
 
 /// The variables of one case.
 pub(crate) struct Values {

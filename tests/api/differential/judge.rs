@@ -3,9 +3,9 @@
 use std::fmt;
 
 use serde_json::{Map, Value, json};
+use test_support::http::Response;
 
 use super::caller::Call;
-use crate::support::http::Answer;
 
 /// An answer without everything that differs between clusters.
 pub(crate) struct Said {
@@ -16,7 +16,7 @@ pub(crate) struct Said {
 }
 
 impl Said {
-    pub(crate) fn of(answer: &Answer) -> Said {
+    pub(crate) fn of(answer: &Response) -> Said {
         let text = answer.text();
         let mut body: Value = serde_json::from_str(text)
             // The messages of a stream, or none.

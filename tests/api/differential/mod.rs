@@ -20,14 +20,14 @@ use std::path::{Path, PathBuf};
 use std::{env, io};
 
 use fastrand::Rng;
+use test_support::cluster::Cluster;
+use test_support::http::{Connection, Request};
+use test_support::random::env_number;
+use test_support::server::Server;
+use test_support::skip;
 
 use super::differential::caller::{Call, Caller};
 use super::differential::judge::Said;
-use crate::support::cluster::Cluster;
-use crate::support::http::{Connection, Request};
-use crate::support::rounds::env_number;
-use crate::support::server::Server;
-use crate::support::skip;
 
 mod caller;
 mod document;
@@ -70,7 +70,8 @@ impl Pair {
         let members = env_number("MEMBERS").unwrap_or(1);
         let (mut servers, mut clusters) = (Vec::new(), Vec::new());
         if members == 1 {
-            servers = vec![Server::of(etcd.to_owned(), &[]), Server::fresh()];
+            servers =
+                vec![Server::new().binary(etcd.to_owned()).started(), Server::new().started()];
             let addresses = [servers[0].address(), servers[1].address()];
             return Pair { addresses, _servers: servers, _clusters: clusters };
         }
@@ -81,8 +82,8 @@ impl Pair {
             address
         };
         let addresses = [
-            follower(Cluster::of_binary(etcd.to_owned(), members)),
-            follower(Cluster::of(members)),
+            follower(Cluster::with_binary(etcd.to_owned(), members)),
+            follower(Cluster::with_voters(members)),
         ];
         Pair { addresses, _servers: servers, _clusters: clusters }
     }

@@ -4,8 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::Value;
-
-use crate::support::http::{Connection, PATIENCE, Request, Stream};
+use test_support::http::{Connection, RESPONSE_TIMEOUT, Request, Stream};
 
 /// Usually longer than a store needs for the next message of a short history.
 const QUIET: Duration = Duration::from_millis(250);
@@ -32,8 +31,8 @@ fn history(address: SocketAddr, request: &str, expected_lines: usize) -> Vec<Str
         .expect("an answer");
     let mut seen = vec![stream.status().to_string()];
     loop {
-        let timeout = if seen.len() < expected_lines { PATIENCE } else { QUIET };
-        stream.set_patience(timeout).expect("a socket");
+        let timeout = if seen.len() < expected_lines { RESPONSE_TIMEOUT } else { QUIET };
+        stream.set_timeout(timeout).expect("a socket");
         let Ok(Some(message)) = stream.message() else { break };
 
         let message: Value = serde_json::from_slice(&message).expect("a message is a document");

@@ -8,15 +8,16 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tempfile::TempDir;
+use test_support::client::{b64, prefix_end};
+use test_support::fault::MemoryLimit;
+use test_support::http::{Connection, Request};
+use test_support::program::is_etcd;
+use test_support::server::Server;
+use test_support::skip;
+use test_support::watch::ResumingWatch;
 
 use super::alone;
 use super::witness::Witness;
-use crate::support::cgroup::Cgroup;
-use crate::support::client::{b64, prefix_end};
-use crate::support::follower::Follower;
-use crate::support::http::{Connection, Request};
-use crate::support::server::{Server, free_address, is_etcd};
-use crate::support::skip;
 
 const CLIENTS: usize = 256;
 const VALUE_BYTES: usize = 1_400_000;
@@ -37,23 +38,23 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 struct Board {
     // Dropped first: a control group can only be removed once it is empty.
     server: Server,
-    group: Option<Cgroup>,
+    group: Option<MemoryLimit>,
     _home: TempDir,
 }
 
 impl Board {
     fn start() -> Board {
-        let group = Cgroup::with_memory(GROUP_BYTES);
+        let group = MemoryLimit::new(GROUP_BYTES);
         if group.is_none() && skip::require_root("for a control group") {
             skip::unsupported(
                 "the kernel provides no control group, so only the server's own memory is measured",
             );
         }
         let home = TempDir::new().expect("a temporary directory");
-        let runner = group.as_ref().map(Cgroup::runner).unwrap_or_default();
+        let runner = group.as_ref().map(MemoryLimit::wrapper).unwrap_or_default();
         let args: &[&str] =
             if is_etcd() { &[] } else { &["--max-connections=600", "--pending-bytes-max=4MiB"] };
-        let mut server = Server::elsewhere(home.path(), free_address(), runner, args);
+        let mut server = Server::in_dir(home.path()).wrapper(runner).args(args);
         server.start();
         Board { server, group, _home: home }
     }
@@ -64,7 +65,7 @@ impl Board {
     /// group.
     fn finish(&self, witness: Witness, what: &str) {
         let own = witness.finish(what, MEMORY_BYTES);
-        if let Some(sockets) = self.group.as_ref().and_then(Cgroup::sockets_bytes) {
+        if let Some(sockets) = self.group.as_ref().and_then(MemoryLimit::peak_socket_bytes) {
             println!("{what}: {} KB in buffers of sockets", sockets / 1024);
             assert!(
                 is_etcd() || own + sockets <= GROUP_BYTES,
@@ -199,7 +200,7 @@ fn watchers_that_do_not_read_beside_clients_that_do() {
             connection
         })
         .collect();
-    let mut reader = Follower::new(address, b"l/", start + 1);
+    let mut reader = ResumingWatch::new(address, b"l/", start + 1);
     let value = b64(&vec![b'v'; VALUE_BYTES]);
     let witness = Witness::new(&board.server);
     for number in 0..5 {
@@ -211,8 +212,8 @@ fn watchers_that_do_not_read_beside_clients_that_do() {
         _ => expect(put(address, &format!("other/{number}"), value.as_bytes())?, 1),
     });
     // The witness has made revisions, too.
-    let last = board.server.client().get(b"l/4").expect("a get").rows[0].modified;
-    let changes = reader.reach(last);
+    let last = board.server.client().get(b"l/4").expect("a get").kvs[0].mod_revision;
+    let changes = reader.wait_for_revision(last);
     assert_eq!(changes.len(), 5, "a watcher that reads gets all changes");
     board.finish(witness, "256 watchers of values of 1.4 MB do not read");
     drop(watchers);

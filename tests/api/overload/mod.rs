@@ -12,13 +12,14 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 use serde_json::{Value, json};
+use test_support::client::{b64, prefix_end};
+use test_support::http::{Connection, RESPONSE_TIMEOUT, Request};
+use test_support::program::is_etcd;
+use test_support::server::Server;
+use test_support::skip;
+use test_support::watch::ResumingWatch;
 
 use super::overload::witness::Witness;
-use crate::support::client::{b64, prefix_end};
-use crate::support::follower::Follower;
-use crate::support::http::{Connection, PATIENCE, Request};
-use crate::support::server::{Server, is_etcd};
-use crate::support::skip;
 
 mod large_values;
 mod witness;
@@ -43,8 +44,8 @@ const RANGE_BYTES: u64 = 512 << 10;
 
 fn connect(server: &Server) -> TcpStream {
     let socket = TcpStream::connect(server.address()).expect("it accepts");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a socket");
-    socket.set_write_timeout(Some(PATIENCE)).expect("a socket");
+    socket.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a socket");
+    socket.set_write_timeout(Some(RESPONSE_TIMEOUT)).expect("a socket");
     socket
 }
 
@@ -62,7 +63,7 @@ fn half_open_connections_and_a_byte_a_second() {
     const SLOW: usize = 100;
     const REQUEST: &[u8] =
         b"POST /v3/kv/put HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 900\r\n\r\n{\"key\":";
-    let server = Server::fresh();
+    let server = Server::new().started();
     let witness = Witness::new(&server);
     let mut sockets = Vec::new();
     for number in 0..HALF_OPEN {
@@ -117,7 +118,7 @@ fn bodies_of_a_gigabyte() {
     let _alone = alone();
     const GIGABYTE: usize = 1 << 30;
     const PIECE: usize = 1 << 20;
-    let server = Server::fresh();
+    let server = Server::new().started();
     let witness = Witness::new(&server);
     let piece = vec![b' '; PIECE];
     let chunk = [format!("{PIECE:x}\r\n").as_bytes(), &piece, b"\r\n"].concat();
@@ -151,7 +152,7 @@ fn json_nested_100_000_deep() {
     if is_etcd() {
         return skip::unsupported("etcd exits on such a document");
     }
-    let server = Server::fresh();
+    let server = Server::new().started();
     let witness = Witness::new(&server);
     let nest = |open: &str, inner: &str, close: &str, depth: usize| {
         format!("{}{inner}{}", open.repeat(depth), close.repeat(depth))
@@ -222,7 +223,8 @@ fn watchers_of_large_values_that_do_not_read() {
 fn stuck_watchers(watchers: u64, puts: usize, value_bytes: usize) {
     let watchers = descriptors(watchers);
     let many = format!("--max-connections={}", watchers + 100);
-    let server = if is_etcd() { Server::fresh() } else { Server::with(&[&many]) };
+    let server =
+        if is_etcd() { Server::new().started() } else { Server::new().args([&many]).started() };
     let mut client = server.client();
     let start = client.put(b"w/0", b"").expect("a put");
     let create =
@@ -230,7 +232,8 @@ fn stuck_watchers(watchers: u64, puts: usize, value_bytes: usize) {
             .to_string();
     let mut sockets = Vec::new();
     for _ in 0..watchers {
-        let mut connection = Connection::open_narrow(server.address()).expect("it accepts");
+        let mut connection =
+            Connection::open_with_small_buffer(server.address()).expect("it accepts");
         connection
             .write_request(&Request::post("/v3/watch", create.as_bytes()))
             .expect("room in the socket");
@@ -239,7 +242,7 @@ fn stuck_watchers(watchers: u64, puts: usize, value_bytes: usize) {
     // Once the last watch is created, all are. (The other answers stay unread.)
     let last = sockets.pop().expect("there are some");
     drop(last);
-    let mut reader = Follower::new(server.address(), b"w/", start + 1);
+    let mut reader = ResumingWatch::new(server.address(), b"w/", start + 1);
     let witness = Witness::new(&server);
     let value = vec![b'v'; value_bytes];
     let mut told = start;
@@ -248,7 +251,7 @@ fn stuck_watchers(watchers: u64, puts: usize, value_bytes: usize) {
         told = client.put(format!("w/{number}").as_bytes(), &value).expect("writes go on");
     }
     println!("{puts} puts of {value_bytes} bytes for {watchers} watchers in {:?}", began.elapsed());
-    let changes = reader.reach(told);
+    let changes = reader.wait_for_revision(told);
     assert_eq!(changes.len(), puts, "a client that reads gets all changes");
     // A value is in the log, the store, the hub and an answer at the same time, as bytes and as
     // base64.
@@ -264,7 +267,7 @@ fn slow_readers_of_a_big_range() {
     let _alone = alone();
     const KEYS: usize = 20_000;
     const READERS: usize = 50;
-    let server = Server::fresh();
+    let server = Server::new().started();
     let mut client = server.client();
     for batch in (0..KEYS).collect::<Vec<_>>().chunks(100) {
         let put = |number: &usize| {
@@ -278,7 +281,8 @@ fn slow_readers_of_a_big_range() {
     let witness = Witness::new(&server);
     let mut readers = Vec::new();
     for _ in 0..READERS {
-        let mut connection = Connection::open_narrow(server.address()).expect("it accepts");
+        let mut connection =
+            Connection::open_with_small_buffer(server.address()).expect("it accepts");
         connection
             .write_request(&Request::post("/v3/kv/range", request.as_bytes()))
             .expect("room in the socket");
@@ -294,7 +298,7 @@ fn slow_readers_of_a_big_range() {
         thread::sleep(Duration::from_millis(100));
     }
     let all = client.prefix(b"r/").expect("a client that reads gets all keys");
-    assert_eq!((all.count, all.rows.len()), (KEYS as i64, KEYS));
+    assert_eq!((all.count, all.kvs.len()), (KEYS as i64, KEYS));
     let bound = ITSELF_BYTES + READERS as u64 * RANGE_BYTES;
     witness.finish("50 slow readers of a range of 20 MB", bound);
 }

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crate::support::server::{Memory, Server, is_etcd};
+use test_support::program::is_etcd;
+use test_support::server::Server;
+use test_support::usage::Usage;
 
 /// This is no performance target. It only tells whether clients are served at all, however busy the
 /// machine is.
@@ -30,13 +32,13 @@ impl Witness {
                 let value = format!("{}", times.len()).into_bytes();
                 client.put(b"behaved", &value).expect("a client that behaves is served");
                 let there = client.get(b"behaved").expect("a client that behaves is served");
-                assert_eq!(there.rows[0].value, value);
+                assert_eq!(there.kvs[0].value, value);
                 times.push(start.elapsed() / 2);
                 thread::sleep(Duration::from_millis(10));
             }
             times
         });
-        let (memory, told) = (server.memory(), stop.clone());
+        let (memory, told) = (server.usage(), stop.clone());
         let before = memory.anonymous_bytes().expect("it runs");
         let memory = thread::spawn(move || sample(&memory, &told));
         Witness { stop, behaved, memory, before }
@@ -78,7 +80,7 @@ fn is_judged() -> bool {
 }
 
 /// The highest memory use until `stop` is set. `None`: the process has ended.
-fn sample(memory: &Memory, stop: &AtomicBool) -> Option<u64> {
+fn sample(memory: &Usage, stop: &AtomicBool) -> Option<u64> {
     let mut most = 0;
     while !stop.load(Ordering::Relaxed) {
         most = most.max(memory.anonymous_bytes()?);

@@ -7,12 +7,12 @@ use rcgen::{ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose, date_time_ymd};
 use rustls::version::{TLS12, TLS13};
 use rustls::{CipherSuite, SupportedProtocolVersion};
 use solder_base::tls::{Trust, read_certificates};
+use test_support::server::{Server, free_address};
+use test_support::wait::{TIMEOUT, until_ok};
 
 use super::pki::{Pki, ca_params, params};
 use super::requests::{get, https_status, tls};
 use super::wait_for_log;
-use crate::support::server::{Server, free_address};
-use crate::support::wait::{TIMEOUT, until_ok};
 
 const CERT: &str = "--cert-file=DIR/server.crt --key-file=DIR/server.key";
 const CA: &str = "--trusted-ca-file=DIR/ca.crt";
@@ -122,8 +122,8 @@ fn a_waiting_board_enforces_https() {
          --initial-cluster=a=http://{own},b=http://{offline} --initial-cluster-state=existing"
     ));
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let mut server = Server::stopped(&pki.path(""), &flags);
-    server.launch();
+    let mut server = Server::in_dir(&pki.path("")).args(&flags);
+    server.spawn();
 
     let plain = until_ok(TIMEOUT, || TcpStream::connect(address));
     assert_eq!(get(plain, "/health", ""), Some(400));
@@ -146,7 +146,7 @@ fn https_metrics_need_no_token_but_the_client_port_does() {
 
 #[test]
 fn auto_tls_keeps_its_certificate_while_it_is_usable() {
-    let mut server = Server::with(&["--auto-tls"]);
+    let mut server = Server::new().args(["--auto-tls"]).started();
     let dir = server.data_dir().join("fixtures/client");
     let trust = Trust::Authorities(read_certificates(&dir.join("cert.pem")).unwrap());
 
@@ -188,15 +188,16 @@ fn versions_and_cipher_suites_are_restricted() {
     let suites = "--cipher-suites=TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305,TLS_RSA_WITH_RC4_128_SHA";
     let chacha = Some(CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256);
 
-    let server = Server::with(&["--auto-tls", suites]);
+    let server = Server::new().args(["--auto-tls", suites]).started();
     assert_eq!(negotiated_suite(&server, ONLY_TLS12), chacha);
     assert!(negotiated_suite(&server, ONLY_TLS13).is_some());
 
-    let server = Server::with(&["--auto-tls", suites, "--tls-max-version=TLS1.2"]);
+    let server = Server::new().args(["--auto-tls", suites, "--tls-max-version=TLS1.2"]).started();
     assert_eq!(negotiated_suite(&server, rustls::ALL_VERSIONS), chacha);
     assert_eq!(negotiated_suite(&server, ONLY_TLS13), None);
 
-    let server = Server::with(&["--auto-tls", "--cipher-suites=TLS_AES_128_GCM_SHA256"]);
+    let server =
+        Server::new().args(["--auto-tls", "--cipher-suites=TLS_AES_128_GCM_SHA256"]).started();
     assert_eq!(negotiated_suite(&server, ONLY_TLS12), None);
     assert_eq!(negotiated_suite(&server, ONLY_TLS13), Some(CipherSuite::TLS13_AES_128_GCM_SHA256));
 }

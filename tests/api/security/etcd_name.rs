@@ -2,12 +2,12 @@
 //! that it had in older versions.
 
 use solder_node::board::is_in_use;
+use test_support::server::free_address;
+use test_support::wait::{TIMEOUT, until_ok};
 
 use super::pki::Pki;
 use super::process::Process;
 use super::requests::https_status;
-use crate::support::server::free_address;
-use crate::support::wait::{TIMEOUT, until_ok};
 
 const CERT: &str = "--cert-file=server.crt --key-file=server.key";
 

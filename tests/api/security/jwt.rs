@@ -8,16 +8,16 @@ use rcgen::KeyPair;
 use ring::hmac;
 use serde_json::json;
 use solder_base::tls::pem;
+use test_support::cluster::Cluster;
 
 use super::pki::{Pki, params};
 use super::requests::get;
-use crate::support::cluster::Cluster;
 
 /// Starts a member with authentication, and returns it with a token for root.
 fn start(pki: &Pki, options: &str) -> (Cluster, String) {
     let flags = pki.flags(&format!("--auth-token=jwt,{options}"));
     let mut cluster = Cluster::named(&["a"]);
-    cluster.launch(0, &[0], &[&flags[0], "--bcrypt-cost=4"]);
+    cluster.respawn_with_members(0, &[0], &[&flags[0], "--bcrypt-cost=4"]);
     cluster.wait_until_serving(0);
 
     let root = json!({"name": "root", "password": "secret"});

@@ -11,12 +11,12 @@ mod requests;
 mod settings;
 mod unix_sockets;
 
-use crate::support::server::Server;
-use crate::support::wait::{TIMEOUT, until_ok};
+use test_support::server::Server;
+use test_support::wait::{TIMEOUT, until_ok};
 
 fn wait_for_log(server: &Server, message: &str) {
     until_ok(TIMEOUT, || {
-        let log = server.log_text();
+        let log = server.log();
         if log.contains(message) { Ok(()) } else { Err(log) }
     });
 }

@@ -1,9 +1,9 @@
 //! Which certificates members accept from each other.
 
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, SanType};
+use test_support::cluster::Cluster;
 
 use super::pki::{Pki, ca_params, params};
-use crate::support::cluster::Cluster;
 
 /// Stopped members with HTTPS peer URLs, but without certificates.
 fn https_cluster(names: &[&str]) -> Cluster {
@@ -26,7 +26,7 @@ fn launch(cluster: &mut Cluster, member: usize, pki: &Pki, name: &str, more: &st
          --peer-trusted-ca-file=DIR/ca.crt {more}"
     ));
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    cluster.launch(member, &cluster.all(), &flags);
+    cluster.respawn_with_members(member, &cluster.all(), &flags);
 }
 
 fn assert_replicates(cluster: &Cluster) {
@@ -38,12 +38,12 @@ fn assert_replicates(cluster: &Cluster) {
 fn members_with_auto_tls_reconnect_after_a_restart() {
     let mut cluster = https_cluster(&["a", "b"]);
     for member in cluster.all() {
-        cluster.launch(member, &cluster.all(), &["--peer-auto-tls"]);
+        cluster.respawn_with_members(member, &cluster.all(), &["--peer-auto-tls"]);
     }
     assert_replicates(&cluster);
 
     cluster.kill(1);
-    cluster.start(1);
+    cluster.spawn(1);
     assert_replicates(&cluster);
 }
 

@@ -10,8 +10,7 @@ use rcgen::{
 };
 use solder_base::tls::{ClientCertificate, read_certificates, read_private_key};
 use tempfile::TempDir;
-
-use crate::support::server::Server;
+use test_support::server::Server;
 
 pub(super) type Signer = Issuer<'static, KeyPair>;
 
@@ -117,7 +116,7 @@ impl Pki {
     /// Starts a server. Its address accepts both HTTP and HTTPS.
     pub(super) fn serve(&self, line: &str) -> Server {
         let flags = self.flags(line);
-        Server::with(&flags.iter().map(String::as_str).collect::<Vec<_>>())
+        Server::new().args(&flags.iter().map(String::as_str).collect::<Vec<_>>()).started()
     }
 
     /// Returns the log of a server that must refuse to start.
@@ -125,6 +124,6 @@ impl Pki {
         let home = TempDir::new().unwrap();
         let flags = self.flags(line);
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        Server::stopped(home.path(), &flags).try_start().expect_err(line)
+        Server::in_dir(home.path()).args(&flags).try_start().expect_err(line)
     }
 }

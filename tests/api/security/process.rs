@@ -4,10 +4,11 @@ use std::fs::{self, File};
 use std::os::unix::fs::symlink;
 use std::process::Child;
 
+use test_support::program;
+use test_support::program::server_binary;
+use test_support::wait::{TIMEOUT, until_ok};
+
 use super::pki::Pki;
-use crate::support::runner;
-use crate::support::server::binary;
-use crate::support::wait::{TIMEOUT, until_ok};
 
 pub(super) struct Process(Child);
 
@@ -16,9 +17,9 @@ impl Process {
     /// the server is ready.
     pub(super) fn start(pki: &Pki, line: &str, variables: &[(&str, &str)]) -> Process {
         let (name, args) = line.split_once(' ').unwrap();
-        symlink(binary().canonicalize().unwrap(), pki.path(name)).unwrap();
+        symlink(server_binary().canonicalize().unwrap(), pki.path(name)).unwrap();
 
-        let mut command = runner::command(pki.path(name));
+        let mut command = program::command(pki.path(name));
         command
             .args(args.split_whitespace())
             .arg("--listen-peer-urls=http://127.0.0.1:0")

@@ -4,13 +4,14 @@ use std::fs;
 use std::os::unix::net::UnixStream;
 
 use solder_base::tls::Trust;
+use test_support::program;
+use test_support::program::server_binary;
+use test_support::server::free_address;
+use test_support::wait::{TIMEOUT, until_ok};
 
 use super::pki::Pki;
 use super::process::Process;
 use super::requests::{get, tls};
-use crate::support::runner;
-use crate::support::server::{binary, free_address};
-use crate::support::wait::{TIMEOUT, until_ok};
 
 #[test]
 fn serves_unix_sockets_after_a_crash_and_removes_them_at_exit() {
@@ -54,7 +55,7 @@ fn cluster_commands_skip_an_advertised_socket() {
 
     until_ok(TIMEOUT, || {
         let args = ["--endpoints", &url, "endpoint", "health", "--cluster"];
-        let output = runner::command(binary()).args(args).output().unwrap();
+        let output = program::command(server_binary()).args(args).output().unwrap();
         if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
     });
 }

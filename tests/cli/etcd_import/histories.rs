@@ -3,14 +3,14 @@
 
 use fastrand::Rng;
 use serde_json::{Value, json};
+use test_support::client::{Client, b64, number, revision};
+use test_support::cluster::Cluster;
+use test_support::http::{Connection, Request, Stream};
+use test_support::random;
+use test_support::server::Server;
+use test_support::wait::until;
 
 use super::{Etcd, Target, text};
-use crate::support::client::{Client, b64, number, revision};
-use crate::support::cluster::Cluster;
-use crate::support::http::{Connection, Request, Stream};
-use crate::support::seeds;
-use crate::support::server::Server;
-use crate::support::wait::until;
 
 const STEPS: usize = 60;
 const LEASES: [i64; 3] = [-5, 7, i64::MAX];
@@ -23,7 +23,7 @@ const LAST_KEY: &[u8] = b"last";
 
 #[test]
 fn every_read_of_a_random_history_is_the_same_after_the_import() {
-    for seed in seeds::asked_for(0..6) {
+    for seed in random::seed_range(0..6) {
         println!("to repeat: SEED={seed} cargo test --test integration etcd_import::histories");
         let Some(etcd) = Etcd::start(&[]) else { return };
         let mut rng = Rng::with_seed(seed);
@@ -56,7 +56,7 @@ fn a_bumped_revision_is_kept_and_its_compaction_is_finished() {
     for version in 0..10 {
         etcd.server.client().put(b"a", &[version; VALUE_BYTES]).expect("etcd responds");
     }
-    let dir = etcd.server.home().join("bumped");
+    let dir = etcd.server.dir().join("bumped");
     let restore = ["snapshot", "restore", &etcd.save(), "--data-dir", text(&dir)];
     etcd.run_tool(
         "etcdutl",
@@ -67,7 +67,7 @@ fn a_bumped_revision_is_kept_and_its_compaction_is_finished() {
 
     let mut client = target.board.0.client();
     let read = client.get(b"a").expect("Solder responds");
-    assert_eq!((read.revision, read.rows[0].modified), (111, 11));
+    assert_eq!((read.revision, read.kvs[0].mod_revision), (111, 11));
     assert!(target.board.refused(&["get", "a", "--rev=110"]).contains("compacted"));
     until("the old versions are deleted", || {
         let status = call(&mut client, "maintenance/status", json!({}));
@@ -95,7 +95,7 @@ fn imported_members_form_a_cluster_and_pass_the_data_to_a_new_member() {
     let request = json!({"key": b64(b"large"), "serializable": true});
     until("the new member has the value", || {
         let read = cluster.client(learner).range(&request);
-        read.is_ok_and(|read| read.rows.iter().any(|row| row.value == large))
+        read.is_ok_and(|read| read.kvs.iter().any(|row| row.value == large))
     });
 }
 

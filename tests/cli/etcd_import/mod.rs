@@ -9,10 +9,10 @@ use std::process::Command;
 use std::{env, fs};
 
 use tempfile::TempDir;
+use test_support::server::Server;
+use test_support::skip;
 
 use super::board::Board;
-use crate::support::server::Server;
-use crate::support::skip;
 
 /// The path of a snapshot that this version of etcd has saved. `tests/data/README.md` lists the
 /// data.
@@ -33,7 +33,7 @@ struct Target {
 impl Target {
     fn new() -> Target {
         let home = TempDir::new().expect("a temporary directory");
-        Target { board: Board(Server::stopped(home.path(), &[])), home }
+        Target { board: Board(Server::in_dir(home.path())), home }
     }
 
     fn import(&self, file: &str, flags: &[&str]) {
@@ -81,7 +81,7 @@ impl Etcd {
         };
 
         let flags = [&["--unsafe-no-fsync"], flags].concat();
-        Some(Etcd { server: Server::of(binary.clone(), &flags), binary })
+        Some(Etcd { server: Server::new().binary(binary.clone()).args(&flags).started(), binary })
     }
 
     fn run_tool(&self, tool: &str, arguments: &[&str]) {
@@ -95,7 +95,7 @@ impl Etcd {
 
     /// Saves a snapshot, and returns its path.
     fn save(&self) -> String {
-        let file = self.server.home().join("etcd.db");
+        let file = self.server.dir().join("etcd.db");
         self.run_tool("etcdctl", &["snapshot", "save", text(&file)]);
         text(&file).to_owned()
     }

@@ -4,12 +4,12 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};
 
 use serde_json::{Value, json};
+use test_support::skip;
 
 use super::{Target, sample, text};
 use crate::cli::pty::OnTerminal;
 use crate::cli::running::assert_has;
 use crate::cli::systemd::Service;
-use crate::support::skip;
 
 const ROOT: &str = "--user=root:secret";
 const ALICE: &str = "--user=alice:wonder";

@@ -4,12 +4,12 @@ use std::fs;
 
 use serde_json::json;
 use tempfile::TempDir;
+use test_support::server::Server;
+use test_support::wait::until;
 
 use super::{Import, file, numbered, value};
 use crate::cli::access::new_access;
 use crate::cli::board::Board;
-use crate::support::server::Server;
-use crate::support::wait::until;
 
 const LIMIT: &str = "devices/house/heater/limit";
 const WIRE: &str = "devices/house/heater/wire/house/switch";
@@ -23,13 +23,17 @@ fn house() -> (Board, TempDir) {
     let sections = names.map(|name| format!("[devices.{name}]\nvirtual = true\n"));
     fs::write(&config, sections.concat()).expect("free space");
 
-    let board = Board(Server::with(&[
-        "--name=house",
-        "--gpio=simulated",
-        "--listen-peer-urls=http://127.0.0.1:0",
-        "--config-file",
-        &config,
-    ]));
+    let board = Board(
+        Server::new()
+            .args([
+                "--name=house",
+                "--gpio=simulated",
+                "--listen-peer-urls=http://127.0.0.1:0",
+                "--config-file",
+                &config,
+            ])
+            .started(),
+    );
     for name in names {
         wait_for(&board, name, "off");
     }
@@ -42,7 +46,7 @@ fn wait_for(board: &Board, device: &str, state: &str) {
 }
 
 fn mod_revision(board: &Board, key: &str) -> i64 {
-    board.0.client().get(key.as_bytes()).expect("a range").rows[0].modified
+    board.0.client().get(key.as_bytes()).expect("a range").kvs[0].mod_revision
 }
 
 #[test]

@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use serde_json::{Value, json};
+use test_support::client::{Client, b64};
+use test_support::wait::until;
 
 use super::{Import, file, numbered, stored, value};
 use crate::cli::board::Board;
 use crate::cli::scripted::{Reply, Scripted};
-use crate::support::client::{Client, b64};
-use crate::support::wait::until;
 
 /// Ends the other writer even if the test panics.
 const WRITES_MAX: usize = 20_000;

@@ -29,7 +29,7 @@ fn numbered(prefix: &str, count: usize) -> Vec<(String, &'static str)> {
 }
 
 fn stored(board: &Board, prefix: &str) -> Keys {
-    let rows = board.0.client().prefix(prefix.as_bytes()).expect("a range").rows;
+    let rows = board.0.client().prefix(prefix.as_bytes()).expect("a range").kvs;
     rows.into_iter().map(|row| (row.key, row.value)).collect()
 }
 

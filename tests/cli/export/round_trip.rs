@@ -3,11 +3,11 @@
 use std::os::unix::fs::symlink;
 
 use serde_json::json;
+use test_support::program;
+use test_support::program::server_binary;
 
 use super::{Import, Keys, file, numbered, stored, value};
 use crate::cli::board::Board;
-use crate::support::runner;
-use crate::support::server::binary;
 
 /// Pieces of keys and values that quoting, line endings or encodings could damage.
 const PIECES: [&[u8]; 20] = [
@@ -199,7 +199,7 @@ fn thousands_of_keys_and_large_values_export_alike_from_a_backup() {
     board.ok(&["del", "many/0001"]);
     board.ok(&["put", "many/0002", "leased", "--ttl", "1h"]);
     board.ok(&["put", "many/0003", "changed"]);
-    let backup = board.0.home().join("backup.db").display().to_string();
+    let backup = board.0.dir().join("backup.db").display().to_string();
     board.ok(&["backup", &backup]);
     let all = board.ok(&["export"]);
     let many = board.ok(&["export", "many/"]);
@@ -229,10 +229,11 @@ fn exports_a_snapshot_of_etcd() {
 fn etcdctl_has_neither_command() {
     let dir = tempfile::tempdir().expect("a directory");
     let etcdctl = dir.path().join("etcdctl");
-    symlink(binary(), &etcdctl).expect("a link");
+    symlink(server_binary(), &etcdctl).expect("a link");
 
     for (command, exists) in [("get", true), ("export", false), ("import", false)] {
-        let output = runner::command(&etcdctl).args([command, "--help"]).output().expect("it runs");
+        let output =
+            program::command(&etcdctl).args([command, "--help"]).output().expect("it runs");
         assert_eq!(output.status.success(), exists, "{command}");
     }
 }

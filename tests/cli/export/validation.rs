@@ -1,9 +1,10 @@
 //! Imports that must be rejected before they write anything.
 
+use test_support::server::Server;
+
 use super::{Import, file, numbered, stored};
 use crate::cli::access::{kitchen, new_access};
 use crate::cli::board::Board;
-use crate::support::server::Server;
 
 #[test]
 fn a_truncated_file_prunes_nothing() {
@@ -68,7 +69,8 @@ fn one_bad_entry_rejects_the_file_and_names_its_line() {
 
 #[test]
 fn adapts_to_a_server_with_lower_limits() {
-    let board = Board(Server::with(&["--max-txn-ops=10", "--max-request-bytes=20000"]));
+    let board =
+        Board(Server::new().args(["--max-txn-ops=10", "--max-request-bytes=20000"]).started());
     let large = "x".repeat(9000);
     let mut entries: Vec<(String, &str)> = numbered("a/", 30);
     entries.extend((0..5).map(|index| (format!("b/{index}"), large.as_str())));
@@ -97,7 +99,7 @@ fn a_token_works_within_its_prefix() {
 
 #[test]
 fn a_missing_permission_for_the_last_key_stops_the_first() {
-    let board = Board(Server::with(&["--bcrypt-cost=4"]));
+    let board = Board(Server::new().args(["--bcrypt-cost=4"]).started());
     for command in [
         "user add root:secret",
         "user grant-role root root",

@@ -1,6 +1,9 @@
 //! Runs every command against real servers. A new command needs a step here, or an exemption.
 
 use serde_json::json;
+use test_support::cluster::Cluster;
+use test_support::server::free_address;
+use test_support::skip;
 
 use super::script::Step::{Follow, Local, Retry, Run};
 use super::script::{Script, Step};
@@ -8,9 +11,6 @@ use super::{error_code, solder};
 use crate::cli::board::Board;
 use crate::cli::recover::{board, invite, wait_for};
 use crate::cli::systemd::Service;
-use crate::support::cluster::Cluster;
-use crate::support::server::free_address;
-use crate::support::skip;
 
 /// The commands that have no step, each with the reason.
 const EXEMPTIONS: &[(&str, &str)] = &[
@@ -204,7 +204,7 @@ const MEMBERS: &[Step] = &[
 
 #[test]
 fn member_commands_print_json() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_voters(1);
     let (learner, _) = cluster.join_learner();
     let make_command = |args: &[&str]| {
         let mut command = solder("");

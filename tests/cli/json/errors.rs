@@ -8,14 +8,14 @@ use std::process::Command;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
+use test_support::cluster::Cluster;
+use test_support::program;
+use test_support::server::free_address;
+use test_support::wait::until;
 
 use super::{error_code, solder};
 use crate::cli::board::Board;
 use crate::cli::running::Running;
-use crate::support::cluster::Cluster;
-use crate::support::runner;
-use crate::support::server::free_address;
-use crate::support::wait::until;
 
 #[track_caller]
 fn assert_fails(command: &mut Command, code: &str, status: i32) {
@@ -100,7 +100,7 @@ fn only_a_write_that_times_out_has_an_unknown_outcome() {
 
 #[test]
 fn a_lost_quorum_has_its_own_code() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = Cluster::with_voters(2);
     cluster.kill(1);
     cluster.server(0).wait_for_condition("no-quorum");
 
@@ -144,7 +144,7 @@ fn etcdctl_keeps_its_text() {
     symlink(env!("CARGO_BIN_EXE_solder"), &etcdctl).unwrap();
 
     for argument in ["--wrong", "k"] {
-        let mut command = runner::command(&etcdctl);
+        let mut command = program::command(&etcdctl);
         command.args(["get", argument, "-w", "json", "--endpoints", &free_address().to_string()]);
         assert_fails_in_text(command.env("SOLDER_WRITE_OUT", "json"));
     }

@@ -10,12 +10,11 @@ mod script;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
-
-use crate::support::runner;
+use test_support::program;
 
 /// A command line that has no server unless it names one. Single quotes group words.
 fn solder(line: &str) -> Command {
-    let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+    let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
     command.env("SOLDER_WRITE_OUT", "json").args(words(line)).stdin(Stdio::null());
     command

@@ -6,11 +6,11 @@ use std::process::Command;
 
 use serde_json::Value;
 use tempfile::{NamedTempFile, TempDir};
+use test_support::server::free_address;
+use test_support::wait::{TIMEOUT, until_ok};
 
 use super::{error_code, json_lines, words};
 use crate::cli::running::Running;
-use crate::support::server::free_address;
-use crate::support::wait::{TIMEOUT, until_ok};
 
 /// A command line, in which `$NAME` is a variable of the script.
 #[derive(Clone, Copy)]

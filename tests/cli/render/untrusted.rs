@@ -4,10 +4,10 @@ use std::fs;
 use std::process::Command;
 
 use serde_json::json;
+use test_support::random::env_number;
+use test_support::skip;
 
 use super::{Site, assert_has};
-use crate::support::rounds::env_number;
-use crate::support::skip;
 
 #[test]
 fn stored_line_breaks_within_a_line_are_rejected() {

@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use test_support::client::{CallError, Client};
+use test_support::cluster::{Cluster, name};
+
 use super::knobs::Knobs;
-use crate::support::client::{Client, Trouble};
-use crate::support::cluster::{Cluster, name};
 
 /// The memory limit of a member in a debug build: two log tails, unflushed changes, requests and
 /// responses.
@@ -32,7 +33,7 @@ pub(crate) fn stopped_cluster(members: usize, knobs: Knobs) -> Option<Cluster> {
 /// Checks that no member uses more memory than allowed.
 pub(crate) fn assert_small(cluster: &Cluster) {
     for (member, board) in cluster.boards.iter().enumerate() {
-        let bytes = board.memory().anonymous_bytes().expect("it runs");
+        let bytes = board.usage().anonymous_bytes().expect("it runs");
         assert!(bytes < MEMORY_MAX, "{} takes {bytes} bytes of memory", name(member));
     }
 }
@@ -49,13 +50,13 @@ pub(crate) fn until_written(
         // to write.
         let time =
             Duration::from_millis(500).saturating_mul(1 << (attempt / addresses.len()).min(6));
-        let mut client = Client::new(*address).patient_for(time);
+        let mut client = Client::new(*address).with_timeout(time);
         match client.put(b"alive", b"") {
             Ok(_) => return Ok(began.elapsed()),
             Err(
-                Trouble::Refused { message: why, .. }
-                | Trouble::Unknown(why)
-                | Trouble::Unsent(why),
+                CallError::Rejected { message: why, .. }
+                | CallError::Unknown(why)
+                | CallError::NotSent(why),
             ) => {
                 last = why;
             }

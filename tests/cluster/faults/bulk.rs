@@ -10,8 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-
-use crate::support::client::{Client, b64, prefix_end};
+use test_support::client::{Client, b64, prefix_end};
 
 const PREFIX: &[u8] = b"b/";
 const KEYS: usize = 100;
@@ -26,7 +25,7 @@ pub(crate) struct Bulk {
 impl Bulk {
     pub(crate) fn new(addresses: &[SocketAddr], seed: u64) -> Bulk {
         let client =
-            |address: &SocketAddr| Client::new(*address).patient_for(Duration::from_secs(5));
+            |address: &SocketAddr| Client::new(*address).with_timeout(Duration::from_secs(5));
         Bulk {
             clients: addresses.iter().map(client).collect(),
             rng: fastrand::Rng::with_seed(!seed),

@@ -5,12 +5,12 @@ use std::{fs, thread};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use test_support::client::{CallError, Client};
+use test_support::cluster::{Cluster, name};
+use test_support::program::is_etcd;
+use test_support::wait::TIMEOUT;
 
 use super::boards::until_written;
-use crate::support::client::{Client, Trouble};
-use crate::support::cluster::{Cluster, name};
-use crate::support::server::is_etcd;
-use crate::support::wait::TIMEOUT;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -97,10 +97,26 @@ impl Fault {
     }
 }
 
-impl Cluster {
+pub(crate) trait InjectFaults {
+    fn inflict(&mut self, fault: Fault, rng: &mut fastrand::Rng) -> bool;
+    fn heal(&mut self);
+    fn silence(&self, member: usize, cut: impl Fn(&test_support::fault::Network, usize, usize));
+    fn split(&self, rng: &mut fastrand::Rng);
+    fn pairs(&self, each: impl FnMut(&test_support::fault::Network, usize, usize));
+    fn flap(&self, rng: &mut fastrand::Rng);
+    fn restart_each(&mut self);
+    fn leave_behind(&mut self, member: usize);
+    fn replace(&mut self, member: usize, as_learner: bool);
+    fn retire(&mut self, member: usize, as_learner: bool);
+    fn add_anew(&mut self, member: usize, before: u64, as_learner: bool);
+    fn ask_but(&self, member: usize, what: &str, ask: &Value, done: &str);
+    fn move_leader(&self, to: usize);
+}
+
+impl InjectFaults for Cluster {
     /// Causes the fault. Lasting ones stay until `heal`. Returns false if this machine cannot do
     /// it.
-    pub(crate) fn inflict(&mut self, fault: Fault, rng: &mut fastrand::Rng) -> bool {
+    fn inflict(&mut self, fault: Fault, rng: &mut fastrand::Rng) -> bool {
         let one = rng.usize(..self.size());
         match fault {
             Fault::IsolateLeader => self.isolate(self.newest_leader()),
@@ -124,9 +140,11 @@ impl Cluster {
             }),
             Fault::UnplugLeader => self.net().unplug(self.newest_leader()),
             Fault::UnplugOne => self.net().unplug(one),
-            Fault::NarrowLeader => return self.net().narrow(self.newest_leader(), "512kbit"),
+            Fault::NarrowLeader => {
+                return self.net().limit_bandwidth(self.newest_leader(), "512kbit");
+            }
             Fault::Disturb => {
-                if !(0..self.size()).all(|member| self.net().disturb(member)) {
+                if !(0..self.size()).all(|member| self.net().add_delay_and_loss(member)) {
                     self.flap(rng);
                 }
             }
@@ -137,7 +155,9 @@ impl Cluster {
             }
             Fault::KillAll => self.boards.iter_mut().for_each(|board| board.kill()),
             Fault::PauseLeader => self.boards[self.newest_leader()].signal(Signal::STOP),
-            Fault::PauseOne if self.boards[one].runs() => self.boards[one].signal(Signal::STOP),
+            Fault::PauseOne if self.boards[one].is_running() => {
+                self.boards[one].signal(Signal::STOP)
+            }
             Fault::PauseOne => (),
             Fault::Return => self.resume_all(),
             Fault::Rolling => self.restart_each(),
@@ -150,16 +170,12 @@ impl Cluster {
     }
 
     /// Ends all faults, and waits until all members serve.
-    pub(crate) fn heal(&mut self) {
-        self.net().mend_all();
-        self.launch_all();
+    fn heal(&mut self) {
+        self.net().heal_all();
+        self.start_all();
     }
 
-    fn isolate(&self, member: usize) {
-        self.silence(member, |net, member, other| net.cut_both(member, other));
-    }
-
-    fn silence(&self, member: usize, cut: impl Fn(&crate::support::net::Net, usize, usize)) {
+    fn silence(&self, member: usize, cut: impl Fn(&test_support::fault::Network, usize, usize)) {
         self.all_but(member).into_iter().for_each(|other| cut(self.net(), member, other));
     }
 
@@ -171,7 +187,7 @@ impl Cluster {
             .for_each(|one| right.iter().for_each(|other| self.net().cut_both(*one, *other)));
     }
 
-    fn pairs(&self, mut each: impl FnMut(&crate::support::net::Net, usize, usize)) {
+    fn pairs(&self, mut each: impl FnMut(&test_support::fault::Network, usize, usize)) {
         for from in self.all() {
             self.all_but(from).into_iter().for_each(|to| each(self.net(), from, to));
         }
@@ -184,35 +200,35 @@ impl Cluster {
             let to = self.all_but(from)[rng.usize(..self.boards.len() - 1)];
             self.net().cut(from, to);
             thread::sleep(Duration::from_millis(rng.u64(10..120)));
-            self.net().mend(from, to);
+            self.net().heal(from, to);
         }
     }
 
-    pub(crate) fn restart_each(&mut self) {
+    fn restart_each(&mut self) {
         for member in self.all() {
-            if self.boards[member].runs() {
+            if self.boards[member].is_running() {
                 let status = self.boards[member].terminate();
                 // etcd ends itself with the same signal.
                 let is_good = status.success() || is_etcd();
                 assert!(is_good, "{} stopped: {status}\n{}", name(member), self.log_tails());
             }
-            self.launch_all();
+            self.start_all();
         }
     }
 
     /// Kills the member, and writes until the other logs no longer have what it needs.
-    pub(crate) fn leave_behind(&mut self, member: usize) {
+    fn leave_behind(&mut self, member: usize) {
         self.boards[member].kill();
         let mut client = self.boards[self.newest_leader()].client();
         for number in 0..BALLAST_BYTES >> 15 {
             let key = format!("ballast/{}", number % 50);
-            client.until(TIMEOUT, |client| client.put(key.as_bytes(), &[b'.'; 1 << 15]));
+            client.retry(TIMEOUT, |client| client.put(key.as_bytes(), &[b'.'; 1 << 15]));
         }
     }
 
     /// Replaces a member like an operator whose board comes back with an empty disk.
-    pub(crate) fn replace(&mut self, member: usize, as_learner: bool) {
-        let id = self.status_in_time(member).id;
+    fn replace(&mut self, member: usize, as_learner: bool) {
+        let id = self.wait_for_status(member).id;
         self.boards[member].kill();
         until_written(&self.addresses_but(member), TIMEOUT)
             .unwrap_or_else(|why| panic!("{why}\n{}", self.log_tails()));
@@ -222,10 +238,10 @@ impl Cluster {
 
     /// The removed member ends by itself, once it learns of that.
     fn retire(&mut self, member: usize, as_learner: bool) {
-        let id = self.status_in_time(member).id;
+        let id = self.wait_for_status(member).id;
         self.ask_but(member, "member/remove", &json!({"ID": id.to_string()}), "not found");
         let deadline = Instant::now() + TIMEOUT;
-        while self.boards[member].ended().is_none() {
+        while self.boards[member].exit_status().is_none() {
             let late = Instant::now() > deadline;
             assert!(!late, "{} still runs after its removal\n{}", name(member), self.log_tails());
             thread::sleep(Duration::from_millis(20));
@@ -238,7 +254,7 @@ impl Cluster {
         let add = json!({"peerURLs": [self.peer(member)], "isLearner": as_learner});
         self.ask_but(member, "member/add", &add, "already exists");
         self.configure(member, &self.all(), &["--initial-cluster-state=existing"]);
-        self.boards[member].launch();
+        self.boards[member].spawn();
         let deadline = Instant::now() + TIMEOUT;
         let id = loop {
             if let Some(status) = self.status(member) {
@@ -257,7 +273,7 @@ impl Cluster {
             let promote = json!({"ID": id.to_string()});
             self.ask_but(member, "member/promote", &promote, "can only promote a learner member");
         }
-        self.launch_all();
+        self.start_all();
     }
 
     /// Asks members other than `member` until the request succeeds. `done` is the answer if an
@@ -266,10 +282,10 @@ impl Cluster {
         let addresses = self.addresses_but(member);
         let deadline = Instant::now() + TIMEOUT;
         for address in addresses.iter().cycle() {
-            let mut client = Client::new(*address).patient_for(Duration::from_secs(10));
+            let mut client = Client::new(*address).with_timeout(Duration::from_secs(10));
             match client.call(&format!("/v3/cluster/{what}"), ask) {
                 Ok(_) => return,
-                Err(Trouble::Refused { message, .. }) if message.ends_with(done) => return,
+                Err(CallError::Rejected { message, .. }) if message.ends_with(done) => return,
                 Err(why) => {
                     let late = Instant::now() > deadline;
                     assert!(!late, "{what}: {why:?}\n{}", self.log_tails());
@@ -283,7 +299,7 @@ impl Cluster {
     fn move_leader(&self, to: usize) {
         let Some(target) = self.status(to) else { return };
         let mut client =
-            self.boards[self.newest_leader()].client().patient_for(Duration::from_secs(2));
+            self.boards[self.newest_leader()].client().with_timeout(Duration::from_secs(2));
         let ask = json!({"targetID": target.id.to_string()});
         let _ = client.call("/v3/maintenance/transfer-leadership", &ask);
     }

@@ -11,9 +11,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-
-use crate::support::client::{Client, Trouble, b64, number};
-use crate::support::wait::TIMEOUT;
+use test_support::client::{CallError, Client, b64, number};
+use test_support::wait::TIMEOUT;
 
 pub(crate) const PREFIX: &[u8] = b"l/";
 
@@ -40,7 +39,7 @@ struct Lease {
 impl Keeper {
     pub(crate) fn new(number: u64, addresses: &[SocketAddr], seed: u64) -> Keeper {
         let client =
-            |address: &SocketAddr| Client::new(*address).patient_for(Duration::from_secs(1));
+            |address: &SocketAddr| Client::new(*address).with_timeout(Duration::from_secs(1));
         let clients = addresses.iter().map(client).collect();
         Keeper {
             number,
@@ -90,9 +89,7 @@ impl Keeper {
         while !stop.load(Ordering::Relaxed) {
             thread::sleep(Duration::from_millis(50));
             let key = format!("{}/a", lease.key);
-            if self
-                .ask(|client| client.get(key.as_bytes()))
-                .is_some_and(|rows| rows.rows.is_empty())
+            if self.ask(|client| client.get(key.as_bytes())).is_some_and(|rows| rows.kvs.is_empty())
             {
                 lease.must_have_ended("a read");
                 return true;
@@ -109,7 +106,7 @@ impl Keeper {
         Some(number(&result["TTL"]).expect("a time"))
     }
 
-    fn ask<T>(&mut self, ask: impl Fn(&mut Client) -> Result<T, Trouble>) -> Option<T> {
+    fn ask<T>(&mut self, ask: impl Fn(&mut Client) -> Result<T, CallError>) -> Option<T> {
         let answer = ask(&mut self.clients[0]);
         if answer.is_err() {
             self.clients.rotate_left(1);
@@ -136,8 +133,8 @@ impl Lease {
 pub(crate) fn all_end(client: &mut Client) {
     let deadline = Instant::now() + Duration::from_secs(5) + LATE;
     loop {
-        let keys = client.until(TIMEOUT, |client| client.prefix(PREFIX)).rows;
-        let leases = client.until(TIMEOUT, |client| client.call("/v3/lease/leases", &json!({})));
+        let keys = client.retry(TIMEOUT, |client| client.prefix(PREFIX)).kvs;
+        let leases = client.retry(TIMEOUT, |client| client.call("/v3/lease/leases", &json!({})));
         let leases = leases["leases"].as_array().map_or(0, Vec::len);
         if keys.is_empty() && leases == 0 {
             return;

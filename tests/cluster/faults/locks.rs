@@ -13,18 +13,18 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use serde_json::json;
+use test_support::client::{CallError, Client, b64, number, prefix_end, revision, unb64};
+use test_support::cluster::Cluster;
+use test_support::program;
+use test_support::random::{rounds, seed};
+use test_support::skip::print_uncaptured;
+use test_support::wait::TIMEOUT;
 
 use super::QUICK;
 use super::boards::start_cluster;
-use super::inject::{Fault, a_while};
+use super::inject::{Fault, InjectFaults, a_while};
 use super::knobs::Knobs;
 use super::story::Ending;
-use crate::support::client::{Client, Trouble, b64, number, prefix_end, revision, unb64};
-use crate::support::cluster::Cluster;
-use crate::support::rounds::{rounds, seed};
-use crate::support::runner;
-use crate::support::skip::print_uncaptured;
-use crate::support::wait::TIMEOUT;
 
 const CLIENTS: u64 = 5;
 const QUEUE: &[u8] = b"door/";
@@ -68,7 +68,7 @@ fn commands_with_a_lock_do_not_overlap() {
     let contend = |addresses: &[SocketAddr], _: u64, stop: &AtomicBool| {
         let endpoints: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
         while !stop.load(Ordering::Relaxed) {
-            let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+            let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
             command.args([
                 "--endpoints",
                 &endpoints.join(","),
@@ -130,7 +130,7 @@ impl Contender<'_> {
         stop: &'a AtomicBool,
     ) -> Contender<'a> {
         let client =
-            |address: &SocketAddr| Client::new(*address).patient_for(Duration::from_secs(3));
+            |address: &SocketAddr| Client::new(*address).with_timeout(Duration::from_secs(3));
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut clients: Vec<Client> = addresses.iter().map(client).collect();
         rng.shuffle(&mut clients);
@@ -154,9 +154,12 @@ impl Contender<'_> {
     }
 
     /// Any member may be dead or paused: the next one is asked then.
-    fn ask<T>(&mut self, ask: impl Fn(&mut Client) -> Result<T, Trouble>) -> Result<T, Trouble> {
+    fn ask<T>(
+        &mut self,
+        ask: impl Fn(&mut Client) -> Result<T, CallError>,
+    ) -> Result<T, CallError> {
         let answer = ask(&mut self.clients[0]);
-        if matches!(answer, Err(Trouble::Unknown(_) | Trouble::Unsent(_))) {
+        if matches!(answer, Err(CallError::Unknown(_) | CallError::NotSent(_))) {
             self.clients.rotate_left(1);
             thread::sleep(Duration::from_millis(20));
         }
@@ -196,7 +199,7 @@ impl Contender<'_> {
                     self.seen.granted.lock().expect("no panic").push((key.clone(), at));
                     return Some(key);
                 }
-                Err(Trouble::Refused { message, .. }) => {
+                Err(CallError::Rejected { message, .. }) => {
                     let known = ["session is expired", "lease not found"];
                     assert!(known.iter().any(|end| message.ends_with(end)), "{message}");
                     self.seen.expired.fetch_add(1, Ordering::Relaxed);
@@ -212,7 +215,7 @@ impl Contender<'_> {
     /// ago.
     fn hold(&mut self, key: &[u8]) {
         let Ok(rows) = self.ask(|client| client.get(key)) else { return };
-        let Some(fence) = rows.rows.first().map(|row| row.created) else { return };
+        let Some(fence) = rows.kvs.first().map(|row| row.create_revision) else { return };
         let sleeps_at = self.rng.u32(..40);
         for write in 0..self.rng.u32(1..20) {
             thread::sleep(Duration::from_millis(
@@ -238,7 +241,7 @@ impl Contender<'_> {
 
 fn keep_alive(addresses: &[SocketAddr], lease: i64, is_answered: &AtomicBool) {
     for address in addresses.iter().cycle() {
-        let mut client = Client::new(*address).patient_for(Duration::from_millis(500));
+        let mut client = Client::new(*address).with_timeout(Duration::from_millis(500));
         while client.call("/v3/lease/keepalive", &json!({"ID": lease.to_string()})).is_ok() {
             thread::sleep(Duration::from_millis(100));
             if is_answered.load(Ordering::Relaxed) {
@@ -260,12 +263,12 @@ impl Seen {
                 "key": b64(QUEUE), "range_end": b64(&prefix_end(QUEUE)), "revision": at.to_string(),
                 "sort_target": "CREATE", "sort_order": "ASCEND", "limit": 1,
             });
-            let rows = client.until(TIMEOUT, |client| client.range(&oldest)).rows;
+            let rows = client.retry(TIMEOUT, |client| client.range(&oldest)).kvs;
             let holder = rows.first().map(|row| String::from_utf8_lossy(&row.key).into_owned());
             assert_eq!(holder.as_deref(), Some(&*String::from_utf8_lossy(key)), "at revision {at}");
         }
-        let mut writes = client.until(TIMEOUT, |client| client.prefix(WRITES)).rows;
-        writes.sort_by_key(|row| row.modified);
+        let mut writes = client.retry(TIMEOUT, |client| client.prefix(WRITES)).kvs;
+        writes.sort_by_key(|row| row.mod_revision);
         // `written/000000000017/3`: the first number is the fencing revision.
         let keys: Vec<_> = writes.iter().map(|row| String::from_utf8_lossy(&row.key)).collect();
         let fence = |key: &str| key.split('/').nth(1).map(str::to_owned);

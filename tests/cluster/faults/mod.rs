@@ -25,8 +25,8 @@ mod scenes;
 mod slow_disk;
 mod story;
 
-use crate::support::rounds::{rounds, seed};
-use crate::support::skip::print_uncaptured;
+use test_support::random::{rounds, seed};
+use test_support::skip::print_uncaptured;
 
 /// Short timeouts, so that a test has many elections.
 const QUICK: [&str; 2] = ["--heartbeat-interval=50", "--election-timeout=500"];

@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use test_support::client::Client;
+use test_support::cluster::Cluster;
+
 use super::story::Ending;
-use crate::support::client::Client;
-use crate::support::cluster::Cluster;
 
 const WRITERS: usize = 4;
 
@@ -46,7 +47,7 @@ fn write(
 ) {
     let key = format!("pause/{number}");
     for address in addresses.iter().cycle().skip(number) {
-        let mut client = Client::new(*address).patient_for(Duration::from_secs(5));
+        let mut client = Client::new(*address).with_timeout(Duration::from_secs(5));
         while client.put(key.as_bytes(), b"").is_ok() {
             answered.lock().expect("no thread panics with the lock").push(Instant::now());
             thread::sleep(Duration::from_millis(1));

@@ -4,19 +4,20 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use serde_json::json;
+use test_support::client::{Client, b64};
+use test_support::cluster::Cluster;
+use test_support::fault::SmallDisk;
+use test_support::random::env_number;
+use test_support::skip::print_uncaptured;
+use test_support::wait::{TIMEOUT, until};
 
 use super::QUICK;
 use super::boards::{start_cluster, stopped_cluster, until_written};
+use super::inject::InjectFaults;
 use super::knobs::Knobs;
 use super::pauses::{longest_pause, median};
 use super::slow_disk::SlowDisk;
 use super::story::Story;
-use crate::support::client::{Client, b64};
-use crate::support::cluster::Cluster;
-use crate::support::disk::SmallDisk;
-use crate::support::rounds::env_number;
-use crate::support::skip::print_uncaptured;
-use crate::support::wait::{TIMEOUT, until};
 
 /// The leader's kernel reports its end, so no timeout is needed.
 #[test]
@@ -91,11 +92,11 @@ fn a_member_far_behind_catches_up() {
         for round in 0..3 {
             let one = cluster.all_but(cluster.newest_leader())[0];
             cluster.leave_behind(one);
-            cluster.launch_all();
+            cluster.start_all();
             // In the last round the member is killed while it catches up.
             if round == 2 {
                 cluster.boards[one].kill();
-                cluster.launch_all();
+                cluster.start_all();
             }
         }
     });
@@ -113,18 +114,18 @@ fn a_cluster_survives_a_full_disk_on_one_member() {
     };
     let Some(disk) = SmallDisk::mount(64 << 20) else { return };
     cluster.keep_data_on(0, disk.path());
-    cluster.launch_all();
+    cluster.start_all();
     let story = Story::begin(&cluster, 2);
     story.under_load(&mut cluster, |cluster| {
         for leads in [false, true] {
-            cluster.lead(if leads { 0 } else { 1 });
+            cluster.move_leader_to(if leads { 0 } else { 1 });
             let pause = longest_pause(cluster, |cluster| {
                 disk.fill(0);
-                grow(&mut cluster.boards[1].client().patient_for(Duration::from_millis(500)), leads);
+                grow(&mut cluster.boards[1].client().with_timeout(Duration::from_millis(500)), leads);
                 thread::sleep(Duration::from_secs(1));
             });
             disk.free();
-            let alarms = cluster.disarm();
+            let alarms = cluster.disarm_alarms();
             print_uncaptured(&format!(
                 "no room at one, which leads: {leads}: nothing was written for {pause:?}, {alarms} alarms"
             ));
@@ -153,12 +154,12 @@ fn a_slow_disk_at_the_leader_loses_nothing() {
     let Some(mut cluster) = stopped_cluster(3, Knobs::plain(&QUICK)) else { return };
     let Some(disk) = SlowDisk::mount() else { return };
     cluster.keep_data_on(0, &disk.path());
-    cluster.launch_all();
+    cluster.start_all();
     let story = Story::begin(&cluster, 3);
     story.under_load(&mut cluster, |cluster| {
         // Pauses around the election timeout, and far longer.
         for still in [50, 400, 2000] {
-            cluster.lead(0);
+            cluster.move_leader_to(0);
             let stutter = disk.stutter(Duration::from_millis(still));
             thread::sleep(Duration::from_secs(2));
             let others = &cluster.addresses()[1..];
@@ -178,16 +179,16 @@ fn a_cut_link_causes_at_most_one_election() {
         let Some(mut cluster) = start_cluster(members, Knobs::plain(&QUICK)) else { return };
         let leader = cluster.newest_leader();
         let other = cluster.all_but(leader)[0];
-        let before = cluster.status_in_time(leader).term;
+        let before = cluster.wait_for_status(leader).term;
         let pause = longest_pause(&mut cluster, |cluster| {
             cluster.net().cut_both(leader, other);
             thread::sleep(Duration::from_secs(3));
             cluster.net().cut(cluster.all_but(leader)[1], other);
             thread::sleep(Duration::from_secs(2));
-            cluster.net().mend_all();
+            cluster.net().heal_all();
             thread::sleep(Duration::from_millis(500));
         });
-        let after = cluster.status_in_time(cluster.newest_leader()).term;
+        let after = cluster.wait_for_status(cluster.newest_leader()).term;
         print_uncaptured(&format!(
             "{members} members, a pair cut: no write for {pause:?}, terms {before} to {after}"
         ));
@@ -202,7 +203,7 @@ fn an_isolated_leader_serves_only_serializable_reads() {
     let Some(mut cluster) = start_cluster(3, Knobs::plain(&QUICK)) else { return };
     let leader = cluster.newest_leader();
     let others = cluster.addresses_but(leader);
-    let patient = |time| cluster.boards[leader].client().patient_for(Duration::from_millis(time));
+    let patient = |time| cluster.boards[leader].client().with_timeout(Duration::from_millis(time));
     cluster.put(leader, "k", "old");
     cluster.all_but(leader).into_iter().for_each(|other| cluster.net().cut_both(leader, other));
     let may_be_stale = json!({"key": b64(b"k"), "serializable": true});
@@ -211,17 +212,17 @@ fn an_isolated_leader_serves_only_serializable_reads() {
         let rows = patient(60_000)
             .range(&may_be_stale)
             .expect("a serializable read needs no other member");
-        assert_eq!(rows.rows[0].value, b"old");
+        assert_eq!(rows.kvs[0].value, b"old");
         assert!(patient(100).put(b"k", b"nobody is told").is_err(), "acknowledged by a minority");
         assert!(patient(100).get(b"k").is_err(), "read at a minority");
     }
     until_written(&others, TIMEOUT).expect("there is a majority");
-    until("the isolated leader steps down", || cluster.status_in_time(leader).leader == 0);
+    until("the isolated leader steps down", || cluster.wait_for_status(leader).leader == 0);
     let rows =
         patient(60_000).range(&may_be_stale).expect("a serializable read needs no other member");
-    assert_eq!(rows.rows[0].value, b"old");
+    assert_eq!(rows.kvs[0].value, b"old");
     cluster.heal();
-    let revision = cluster.client(leader).until(TIMEOUT, |client| client.get(b"k")).revision;
+    let revision = cluster.client(leader).retry(TIMEOUT, |client| client.get(b"k")).revision;
     cluster.assert_equal_at(revision);
 }
 
@@ -232,10 +233,10 @@ fn a_member_that_lost_its_disk_is_refused_under_its_old_id() {
     let lost = cluster.all_but(cluster.newest_leader())[0];
     cluster.boards[lost].kill();
     fs::remove_dir_all(cluster.boards[lost].data_dir()).expect("it is there");
-    cluster.boards[lost].launch();
+    cluster.boards[lost].spawn();
     let deadline = Instant::now() + TIMEOUT;
     let status = loop {
-        if let Some(status) = cluster.boards[lost].ended() {
+        if let Some(status) = cluster.boards[lost].exit_status() {
             break status;
         }
         assert!(Instant::now() < deadline, "it runs\n{}", cluster.log_tails());

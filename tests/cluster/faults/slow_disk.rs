@@ -9,8 +9,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use tempfile::TempDir;
-
-use crate::support::skip;
+use test_support::skip;
 
 const BYTES: u64 = 256 << 20;
 

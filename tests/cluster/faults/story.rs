@@ -7,19 +7,20 @@ use std::thread;
 use std::time::Duration;
 
 use solder_base::types::{KeyRev, Revision};
+use test_support::checkers::linearizable::judge;
+use test_support::checkers::truth::{EMPTY, Event, Truth};
+use test_support::cluster::Cluster;
+use test_support::skip;
+use test_support::skip::print_uncaptured;
+use test_support::wait::TIMEOUT;
+use test_support::watch::{Change, ResumingWatch};
 
 use super::boards::{assert_small, start_cluster, until_written};
 use super::bulk::Bulk;
-use super::inject::{self, Fault};
+use super::inject::{self, Fault, InjectFaults};
 use super::knobs::Knobs;
 use super::leases::{self, Keeper};
-use crate::checkers::linearizable::judge;
-use crate::checkers::truth::{EMPTY, Event, Truth};
 use crate::storage::history::clerk::{Book, Clerk, KEYS};
-use crate::support::cluster::Cluster;
-use crate::support::follower::{Change, Follower};
-use crate::support::skip::{self, print_uncaptured};
-use crate::support::wait::TIMEOUT;
 
 /// Errors that are allowed from a cluster without a leader, or under too much load.
 const EXCUSED: &[&str] =
@@ -46,7 +47,7 @@ impl Drop for Ending<'_> {
 pub(crate) struct Story {
     seed: u64,
     book: Mutex<Book>,
-    watches: Vec<Follower>,
+    watches: Vec<ResumingWatch>,
     stop: AtomicBool,
     leases_ended: AtomicU64,
 }
@@ -57,7 +58,7 @@ impl Story {
         let follow = |member| {
             let mut addresses = cluster.addresses();
             addresses.rotate_left(member);
-            Follower::among(&addresses, b"", EMPTY.next().0)
+            ResumingWatch::across(&addresses, b"", EMPTY.next().0)
         };
         Story {
             seed,
@@ -101,7 +102,7 @@ impl Story {
 
     fn write(&self, mut clerk: Clerk) {
         while !self.stop.load(Ordering::Relaxed) {
-            let watched = self.watches.iter().map(Follower::last).min();
+            let watched = self.watches.iter().map(ResumingWatch::last_revision).min();
             clerk.call(&self.book, watched.expect("there is a watch"));
             // Several clusters share a machine, and the history must not become too long to check.
             thread::sleep(Duration::from_millis(2));
@@ -117,11 +118,11 @@ impl Story {
         for (number, address) in (readers..).zip(&addresses) {
             Clerk::new(number, &[*address], self.seed).look_at_all(&self.book);
         }
-        let last = cluster.client(0).until(TIMEOUT, |client| client.get(KEYS[0])).revision;
+        let last = cluster.client(0).retry(TIMEOUT, |client| client.get(KEYS[0])).revision;
         cluster.assert_equal_at(last);
         let mut truth = Truth::default();
         for watch in &mut self.watches {
-            let told = events(&watch.reach(last));
+            let told = events(&watch.wait_for_revision(last));
             truth.learn(&told).unwrap_or_else(|why| panic!("a watch: {why}"));
             assert_eq!(
                 told.last().map(|event| event.at.main),
@@ -137,7 +138,10 @@ impl Story {
             calls.len(),
             calls.len() - answered,
             self.leases_ended.into_inner(),
-            self.watches.iter().map(|watch| watch.lives().saturating_sub(1)).sum::<u64>(),
+            self.watches
+                .iter()
+                .map(|watch| watch.connection_count().saturating_sub(1))
+                .sum::<u64>(),
         ));
         judge(&history, Some(&truth)).unwrap_or_else(|why| panic!("not linearizable: {why}"));
     }

@@ -2,11 +2,11 @@
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use test_support::cluster::Cluster;
+use test_support::program::skip_on_etcd;
 
 use super::commands::ok;
 use super::{post, until};
-use crate::support::cluster::Cluster;
-use crate::support::server::skip_on_etcd;
 
 /// The number of voters, as the member at this place knows it.
 fn voters(cluster: &Cluster, place: usize) -> usize {
@@ -37,7 +37,7 @@ fn an_odd_number_votes_and_dead_voters_are_replaced() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of_one(&["--voters=3", "--replace-after=5s"]);
+    let mut cluster = Cluster::single_member(&["--voters=3", "--replace-after=5s"]);
     let (second, second_id) = cluster.join_learner();
     until("the reason is shown", || why(&cluster, second_id).starts_with("learner: with 2 voters"));
     assert_eq!(voters(&cluster, 0), 1);
@@ -63,7 +63,7 @@ fn an_odd_number_votes_and_dead_voters_are_replaced() {
     });
     // The promoted member can apply the change before the first member does.
     until("three vote again", || voters(&cluster, 0) == 3);
-    cluster.start(lost);
+    cluster.spawn(lost);
     until("the board logs its demotion", || {
         cluster.log_tail(lost).contains("this board is a learner now: it was unreachable for")
     });
@@ -81,7 +81,7 @@ fn an_odd_number_votes_and_dead_voters_are_replaced() {
 
 /// Returns the learner's place and id, too.
 fn three_voters_and_a_learner() -> (Cluster, usize, u64) {
-    let mut cluster = Cluster::of_one(&["--voters=3"]);
+    let mut cluster = Cluster::single_member(&["--voters=3"]);
     cluster.join_learner();
     cluster.join_learner();
     until("three vote", || voters(&cluster, 0) == 3);

@@ -4,10 +4,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use test_support::cluster::{Cluster, id};
+use test_support::program::{is_etcd, skip_on_etcd};
+use test_support::server::scaled;
 
 use super::{post, refusal, until};
-use crate::support::cluster::{Cluster, id};
-use crate::support::server::{is_etcd, scaled, skip_on_etcd};
 
 /// A member counts as healthy once it has been connected for this long, as in etcd.
 const STEADY: Duration = Duration::from_secs(6);
@@ -22,7 +23,7 @@ fn members(answer: &Value) -> &Vec<Value> {
 
 #[test]
 fn members_can_be_changed_at_any_member() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_voters(3);
     thread::sleep(scaled(STEADY));
     for place in 0..3 {
         let url = format!("http://127.0.0.1:{}", 9 + place);
@@ -84,7 +85,7 @@ fn members_can_be_changed_at_any_member() {
 #[test]
 fn adding_is_refused_until_the_members_have_been_connected_for_5_s() {
     let began = Instant::now();
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_voters(3);
     let leader = cluster.leader();
     until("the member is added", || {
         let answer =
@@ -100,7 +101,7 @@ fn adding_is_refused_until_the_members_have_been_connected_for_5_s() {
 
 #[test]
 fn a_change_that_would_cost_the_majority_is_refused() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     let leader = cluster.leader();
     thread::sleep(scaled(STEADY));
     let gone = (0..3).find(|place| *place != leader).expect("a follower");
@@ -123,7 +124,7 @@ fn the_leader_itself_is_removed() {
         // It may stop before it has answered.
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     cluster.client(0).put(b"a", b"1").expect("a put");
     thread::sleep(scaled(STEADY));
     let leader = cluster.leader();
@@ -133,6 +134,6 @@ fn the_leader_itself_is_removed() {
     let other = (leader + 1) % 3;
     let mut client = cluster.client(other);
     // Requests to the removed member may be lost, and their outcome is unknown.
-    client.until(3 * STEADY, |client| client.put(b"a", b"2"));
+    client.retry(3 * STEADY, |client| client.put(b"a", b"2"));
     cluster.server_mut(leader).wait_for_exit();
 }

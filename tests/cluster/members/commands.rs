@@ -5,10 +5,11 @@ use std::process::Stdio;
 use std::thread;
 use std::time::Duration;
 
+use test_support::cluster::Cluster;
+use test_support::program;
+use test_support::program::{is_etcd, skip_on_etcd};
+
 use super::{post, until};
-use crate::support::cluster::Cluster;
-use crate::support::runner;
-use crate::support::server::{is_etcd, skip_on_etcd};
 
 /// Runs a command with the endpoints of all members. Returns status, standard output and standard
 /// error.
@@ -23,7 +24,7 @@ pub(crate) fn run_at(
     arguments: &[&str],
 ) -> (i32, String, String) {
     let endpoints: Vec<String> = places.map(|place| cluster.address(place).to_string()).collect();
-    let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+    let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
     command.env("SOLDER_ENDPOINTS", endpoints.join(",")).args(arguments).stdin(Stdio::null());
     let ended = command.output().expect("the command runs");
@@ -39,7 +40,7 @@ pub(crate) fn ok(cluster: &Cluster, arguments: &[&str]) -> String {
 
 #[test]
 fn commands_ask_all_members() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     let addresses: Vec<String> =
         (0..3).map(|place| format!("http://{}", cluster.address(place))).collect();
     let list = ok(&cluster, &["member", "list"]);
@@ -141,7 +142,7 @@ fn commands_ask_all_members() {
 
 #[test]
 fn a_member_is_added_and_removed() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_voters(3);
     thread::sleep(Duration::from_secs(6));
     let added =
         ok(&cluster, &["member", "add", "m3", "--peer-urls=http://127.0.0.1:9", "--learner"]);
@@ -172,7 +173,7 @@ fn timeouts_are_set_for_all_members() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     assert_eq!(
         ok(&cluster, &["cluster", "get"]),
         "heartbeat-interval 100 ms\nelection-timeout 1000 ms\n"
@@ -200,7 +201,7 @@ fn timeouts_are_set_for_all_members() {
     // The timeouts belong to the cluster: a restarted member uses them, whatever its flags say.
     let follower = cluster.follower();
     cluster.kill(follower);
-    cluster.start(follower);
+    cluster.spawn(follower);
     cluster.leader();
     until("it says so", || {
         post(cluster.address(follower), "/v3/cluster/settings", "{}").1["electionTimeout"] == 500
@@ -210,5 +211,5 @@ fn timeouts_are_set_for_all_members() {
     cluster.kill(leader);
     let next = (0..3).find(|place| *place != leader).expect("three");
     let mut client = cluster.client(next);
-    client.until(Duration::from_secs(10), |client| client.put(b"a", b"1"));
+    client.retry(Duration::from_secs(10), |client| client.put(b"a", b"1"));
 }

@@ -5,13 +5,14 @@ use std::fs;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
+use test_support::cluster::Cluster;
+use test_support::fault::SmallDisk;
+use test_support::program::skip_on_etcd;
+use test_support::server::free_address;
+use test_support::wait::{TIMEOUT, until, until_ok};
+use test_support::{program, skip};
 
 use super::{full_disks, get, post};
-use crate::support::cluster::Cluster;
-use crate::support::disk::SmallDisk;
-use crate::support::server::{free_address, skip_on_etcd};
-use crate::support::wait::{TIMEOUT, until, until_ok};
-use crate::support::{runner, skip};
 
 /// `solder status` runs at member 0. Most faults hit member 2, so the condition must travel between
 /// boards.
@@ -32,8 +33,8 @@ fn check(code: &str, subject: &str, inject: fn(&mut Rig) -> Option<()>, fix: Fix
     if skip_on_etcd() {
         return;
     }
-    let mut rig = Rig { cluster: Cluster::of(3), helper: None, disk: None };
-    rig.cluster.lead(1);
+    let mut rig = Rig { cluster: Cluster::with_voters(3), helper: None, disk: None };
+    rig.cluster.move_leader_to(1);
     until_ok(TIMEOUT, || rig.find(code).map_or(Ok(()), Err));
     if inject(&mut rig).is_none() {
         return;
@@ -89,18 +90,18 @@ macro_rules! faults {
 
 faults! {
     offline_board: "board-offline" of "m2", |rig| rig.kill(&[2]), Fix::Suggested("solder member remove");
-    lost_quorum: "no-quorum" of "cluster", |rig| rig.kill(&[1, 2]), Fix::ByHand(|rig| rig.cluster.start(1));
-    stopped_server: "server-down" of "cluster", |rig| rig.kill(&[0]), Fix::ByHand(|rig| rig.cluster.launch_all());
+    lost_quorum: "no-quorum" of "cluster", |rig| rig.kill(&[1, 2]), Fix::ByHand(|rig| rig.cluster.spawn(1));
+    stopped_server: "server-down" of "cluster", |rig| rig.kill(&[0]), Fix::ByHand(|rig| rig.cluster.start_all());
     full_disk: "disk-full" of "m2", Rig::fill_disk, Fix::ByHand(|rig| rig.disk.as_ref().expect("a disk").free());
     slow_disk: "disk-slow" of "m2", |rig| rig.delay_syncs(300, 8, 1), Fix::ByHand(Rig::speed_up_disk);
     hanging_disk: "board-stalled" of "m2", |rig| rig.delay_syncs(100_000, 14, 500_000), Fix::ByHand(Rig::speed_up_disk);
     alarm: "alarm-nospace" of "m2", Rig::raise_alarm, Fix::Suggested("solder alarm disarm");
     unpublished_services: "services-not-running" of "m2", Rig::block_services, Fix::ByHand(|rig| rig.ok(0, &["alarm", "disarm"]));
     damaged_services: "services-missing" of "m2", Rig::damage_services, Fix::ByHand(Rig::add_service);
-    service_of_offline_board: "service-down" of "web on m2", Rig::lose_service, Fix::ByHand(|rig| rig.cluster.start(2));
+    service_of_offline_board: "service-down" of "web on m2", Rig::lose_service, Fix::ByHand(|rig| rig.cluster.spawn(2));
     missing_broker: "mqtt-not-running" of "m2", Rig::lose_broker, Fix::ByHand(Rig::start_broker);
     unreadable_device_keys: "devices-not-running" of "m2", Rig::flood_devices, Fix::ByHand(|rig| rig.ok(0, &["del", "--prefix", "devices/x/"]));
-    missing_sensor: "device-failed" of "m2/temp", Rig::lose_sensor, Fix::ByHand(|rig| fs::write(rig.cluster.home(2).join("temp"), "21").expect("space"));
+    missing_sensor: "device-failed" of "m2/temp", Rig::lose_sensor, Fix::ByHand(|rig| fs::write(rig.cluster.dir(2).join("temp"), "21").expect("space"));
     split_cluster: "cluster-split" of "cluster", |rig| rig.force(2), Fix::Suggested("solder member remove");
     split_seen_by_the_recovered_board: "cluster-split" of "cluster", |rig| rig.force(0), Fix::ByHand(|rig| _ = rig.kill(&[1, 2]));
     replaced_cluster: "cluster-replaced" of "cluster", |rig| rig.kill(&[1]).and_then(|()| rig.force(2)), Fix::ByHand(Rig::rejoin);
@@ -110,7 +111,7 @@ faults! {
 
 impl Rig {
     fn solder(&self, member: usize, arguments: &[&str]) -> (i32, String) {
-        let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+        let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
         command
             .env_clear()
             .arg(format!("--endpoints={}", self.cluster.address(member)))
@@ -154,13 +155,13 @@ impl Rig {
     }
 
     fn restart(&mut self, member: usize, flags: &[&str]) -> Option<()> {
-        self.cluster.launch(member, &[0, 1, 2], flags);
+        self.cluster.respawn_with_members(member, &[0, 1, 2], flags);
         self.cluster.wait_until_serving(member);
         Some(())
     }
 
     fn configure(&mut self, config: &str) -> Option<()> {
-        let path = self.cluster.home(2).join("solder.toml");
+        let path = self.cluster.dir(2).join("solder.toml");
         fs::write(&path, config).expect("space");
         self.restart(2, &[&format!("--config-file={}", path.display())])
     }
@@ -170,15 +171,15 @@ impl Rig {
     }
 
     fn set_force(&mut self, value: &str) -> Option<()> {
-        self.cluster.set_environment(0, "SOLDER_FORCE_NEW_CLUSTER", value);
+        self.cluster.set_env(0, "SOLDER_FORCE_NEW_CLUSTER", value);
         self.restart(0, &[])
     }
 
     fn rejoin(&mut self) {
         self.cluster.kill(0);
         self.cluster.wipe(0);
-        self.cluster.add(2, 0, false);
-        self.cluster.launch(0, &[0, 2], &["--initial-cluster-state=existing"]);
+        self.cluster.add_member(2, 0, false);
+        self.cluster.respawn_with_members(0, &[0, 2], &["--initial-cluster-state=existing"]);
         self.cluster.wait_until_serving(0);
     }
 
@@ -205,7 +206,7 @@ impl Rig {
         (skip::require_root("to trace a server") && skip::require_programs(&["strace"]))
             .then_some(())?;
         let (id, inject) =
-            (self.cluster.server(2).id(), format!("inject=fdatasync:delay_exit={delay_ms}ms"));
+            (self.cluster.server(2).pid(), format!("inject=fdatasync:delay_exit={delay_ms}ms"));
         let mut strace = Command::new("strace");
         strace.args([
             "-f",
@@ -230,7 +231,7 @@ impl Rig {
         // With one more member down, each put waits for a sync of the slow one.
         let is_paced = bytes == 1;
         if is_paced {
-            self.cluster.lead(0);
+            self.cluster.move_leader_to(0);
             self.cluster.kill(1);
         }
         (0..puts).for_each(|_| self.cluster.put(0, "k", &"v".repeat(bytes)));
@@ -285,7 +286,7 @@ impl Rig {
         let address = free_address();
         let listener =
             format!("listener {} {}\nallow_anonymous true\n", address.port(), address.ip());
-        fs::write(self.cluster.home(2).join("broker.conf"), listener).expect("space");
+        fs::write(self.cluster.dir(2).join("broker.conf"), listener).expect("space");
         self.configure(&format!("mqtt = \"mqtt://{address}\"\n"))
     }
 
@@ -294,7 +295,7 @@ impl Rig {
         self.helper = Some(
             broker
                 .arg("-c")
-                .arg(self.cluster.home(2).join("broker.conf"))
+                .arg(self.cluster.dir(2).join("broker.conf"))
                 .stderr(Stdio::null())
                 .spawn()
                 .expect("it starts"),
@@ -309,7 +310,7 @@ impl Rig {
     }
 
     fn lose_sensor(&mut self) -> Option<()> {
-        let file = self.cluster.home(2).join("temp");
+        let file = self.cluster.dir(2).join("temp");
         self.configure(&format!(
             "gpio = \"simulated\"\n[devices.temp]\nsensor = \"{}\"\ninterval = \"1s\"\n",
             file.display()
@@ -336,12 +337,12 @@ fn a_leftover_variable_forces_a_new_cluster_only_once() {
     if skip_on_etcd() {
         return;
     }
-    let mut rig = Rig { cluster: Cluster::of(3), helper: None, disk: None };
+    let mut rig = Rig { cluster: Cluster::with_voters(3), helper: None, disk: None };
     rig.kill(&[1, 2]);
     rig.set_force("true");
     rig.cluster.wipe(1);
-    rig.cluster.add(0, 1, false);
-    rig.cluster.launch(1, &[0, 1], &["--initial-cluster-state=existing"]);
+    rig.cluster.add_member(0, 1, false);
+    rig.cluster.respawn_with_members(1, &[0, 1], &["--initial-cluster-state=existing"]);
     rig.cluster.wait_until_serving(1);
     rig.restart(0, &[]);
     // The new member may not have published its name yet.
@@ -358,7 +359,7 @@ fn without_a_quorum_only_instances_that_respond_are_resolved() {
     if skip_on_etcd() {
         return;
     }
-    let mut rig = Rig { cluster: Cluster::of(3), helper: None, disk: None };
+    let mut rig = Rig { cluster: Cluster::with_voters(3), helper: None, disk: None };
     let alive = rig.cluster.address(0).to_string();
     rig.cluster.put(0, "services/web/alive", &alive);
     rig.cluster.put(0, "services/web/dead", &rig.cluster.address(2).to_string());
@@ -391,6 +392,6 @@ fn a_member_that_cannot_reach_the_leader_promises_no_election() {
     let has_condition = || !cluster.server(cut).conditions("leader-unreachable").is_empty();
     cluster.net().cut_both(leader, cut);
     until("it reports the cause", has_condition);
-    cluster.net().mend_all();
+    cluster.net().heal_all();
     until("the condition clears", || !has_condition());
 }

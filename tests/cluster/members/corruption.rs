@@ -5,10 +5,10 @@ use std::path::Path;
 
 use serde_json::Value;
 use solder_core::store::{Backend, Lmdb, LmdbOptions, Table};
+use test_support::cluster::Cluster;
+use test_support::http::{Connection, Request, Stream};
 
 use super::{get, post, refusal, until};
-use crate::support::cluster::Cluster;
-use crate::support::http::{Connection, Request, Stream};
 
 const CORRUPT: &str = "etcdserver: corrupt cluster";
 
@@ -42,7 +42,7 @@ fn forget_a_record(db: &Path) {
 
 #[test]
 fn a_member_with_different_data_reports_it_and_answers_no_requests() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     for n in 0..20 {
         cluster.client(0).put(format!("k{n}").as_bytes(), b"1").expect("a put");
     }
@@ -51,8 +51,8 @@ fn a_member_with_different_data_reports_it_and_answers_no_requests() {
     // The puts needed only a quorum. A linearizable read waits until this member has applied them.
     assert_eq!(cluster.value(odd, "k19").as_deref(), Some("1"));
     cluster.stop(odd);
-    forget_a_record(&cluster.home(odd).join("data/db"));
-    cluster.start(odd);
+    forget_a_record(&cluster.dir(odd).join("data/db"));
+    cluster.spawn(odd);
     let listens = |cluster: &Cluster| TcpStream::connect(cluster.address(odd)).is_ok();
     until("it listens", || listens(&cluster));
     let range = |cluster: &Cluster, place| {
@@ -95,11 +95,11 @@ fn a_member_with_different_data_reports_it_and_answers_no_requests() {
     assert_eq!(alarms["alarms"].as_array().map(Vec::len), Some(1));
     assert_eq!(get(cluster.address(odd), "/health").0, 503);
 
-    other.set_patience(std::time::Duration::from_millis(300)).expect("a socket");
+    other.set_timeout(std::time::Duration::from_millis(300)).expect("a socket");
     assert!(other.message().is_err(), "the other member's watch must stay open, without a message");
 
     cluster.kill(odd);
-    cluster.start(odd);
+    cluster.spawn(odd);
     until("it listens", || listens(&cluster));
     // After a restart, this holds once it has applied its log again.
     until("it is silent after a restart", || range(&cluster, odd).0 == 500);
@@ -107,7 +107,7 @@ fn a_member_with_different_data_reports_it_and_answers_no_requests() {
 
 #[test]
 fn members_with_equal_data_raise_no_alarm() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_voters(3);
     let leader = cluster.leader();
     for revision in 2..12 {
         cluster.client(leader).put(b"k", b"1").expect("a put");

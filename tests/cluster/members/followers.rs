@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 
 use serde_json::{Value, json};
+use test_support::client::b64;
+use test_support::cluster::Cluster;
+use test_support::http::{Connection, Request, Stream};
+use test_support::program::is_etcd;
 
 use super::{ask, get, post, refusal, until};
-use crate::support::client::b64;
-use crate::support::cluster::Cluster;
-use crate::support::http::{Connection, Request, Stream};
-use crate::support::server::is_etcd;
 
 /// Calls to an empty store, in this order. `a`, `b`, `c` are YQ==, Yg==, Yw==.
 const CALLS: &[(&str, &str)] = &[
@@ -103,7 +103,7 @@ fn said(address: SocketAddr, path: &str, body: &str) -> (u16, Value) {
 
 #[test]
 fn every_call_works_at_a_follower_as_at_the_leader() {
-    let clusters = [Cluster::of(3), Cluster::of(3)];
+    let clusters = [Cluster::with_voters(3), Cluster::with_voters(3)];
     // Some answers are different until the members have been connected for five seconds.
     std::thread::sleep(std::time::Duration::from_secs(6));
 
@@ -126,20 +126,20 @@ fn every_call_works_at_a_follower_as_at_the_leader() {
 
 #[test]
 fn a_write_at_one_member_is_read_at_the_others() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_voters(3);
     for round in 0..30_u32 {
         let (writer, reader) = (round as usize % 3, (round as usize + 1) % 3);
         let value = round.to_string();
         let revision = cluster.client(writer).put(b"k", value.as_bytes()).expect("a put");
         let read = cluster.client(reader).get(b"k").expect("a read");
-        assert_eq!(read.rows[0].value, value.as_bytes());
+        assert_eq!(read.kvs[0].value, value.as_bytes());
         assert!(read.revision >= revision, "{} after {revision}", read.revision);
     }
 }
 
 #[test]
 fn a_watch_at_a_follower_continues_at_another_member() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_voters(3);
     let follower = cluster.follower();
     let watch = |place: usize, start: i64| {
         let create =
@@ -180,7 +180,7 @@ fn a_watch_at_a_follower_continues_at_another_member() {
 
 #[test]
 fn the_leader_is_moved() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_voters(3);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let (id, to) = (cluster.id(leader), cluster.id(follower));
     let transfer = |place: usize, to: u64| {
@@ -207,7 +207,7 @@ fn the_leader_is_moved() {
 
 #[test]
 fn pages_of_a_follower() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_voters(3);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let address = cluster.address(follower);
     until("the cluster's version", || get(address, "/version").1["etcdcluster"] == "3.5.0");

@@ -2,11 +2,11 @@
 
 use rustix::process::Signal;
 use serde_json::Value;
+use test_support::cluster::Cluster;
+use test_support::program::skip_on_etcd;
+use test_support::wait::{TIMEOUT, until_ok};
 
 use super::commands::run_at;
-use crate::support::cluster::Cluster;
-use crate::support::server::skip_on_etcd;
-use crate::support::wait::{TIMEOUT, until_ok};
 
 fn name(member: usize) -> String {
     format!("m{member}")
@@ -44,7 +44,7 @@ fn a_leader_and_a_follower_report_frozen_voters() {
     if skip_on_etcd() {
         return;
     }
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_voters(3);
     wait_for_all_online(&cluster);
 
     for choose_survivor in [Cluster::leader, Cluster::follower] {
@@ -71,7 +71,7 @@ fn voters_and_learners_report_each_other() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     let (learner, _) = cluster.join_learner();
     wait_for_all_online(&cluster);
 

@@ -11,13 +11,14 @@ use std::{fs, thread};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use test_support::cluster::{Cluster, id};
+use test_support::fault::SmallDisk;
+use test_support::http::Connection;
+use test_support::program::skip_on_etcd;
+use test_support::server::free_address;
+use test_support::wait::TIMEOUT;
 
 use super::{get, post, refusal, until};
-use crate::support::cluster::{Cluster, id};
-use crate::support::disk::SmallDisk;
-use crate::support::http::Connection;
-use crate::support::server::{free_address, skip_on_etcd};
-use crate::support::wait::TIMEOUT;
 
 const MIB: u64 = 1 << 20;
 
@@ -75,7 +76,7 @@ pub(super) fn fill(cluster: &mut Cluster, place: usize, disk: &SmallDisk) {
 }
 
 fn start(cluster: &mut Cluster, place: usize) {
-    cluster.start(place);
+    cluster.spawn(place);
     until("it listens", || TcpStream::connect(cluster.address(place)).is_ok());
 }
 
@@ -93,7 +94,7 @@ fn the_others_go_on_without_a_member_whose_disk_is_full() {
         return;
     }
     let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     let full = cluster.follower();
     let (other, third) = ((full + 1) % 3, (full + 2) % 3);
     let full_id = cluster.id(full);
@@ -131,7 +132,7 @@ fn the_others_go_on_without_a_member_whose_disk_is_full() {
         post(cluster.address(full), "/v3/kv/deleterange", r#"{"key":"YQ=="}"#).1["deleted"],
         "1"
     );
-    cluster.start(third);
+    cluster.spawn(third);
     until("it is lifted", || alarms(&cluster, other).is_empty());
     assert_eq!(put(&cluster, other).0, 200);
 
@@ -150,7 +151,7 @@ fn the_alarm_of_a_full_disk_ends_when_there_is_space() {
         return;
     }
     let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_voters(1);
     assert_eq!(put(&cluster, 0).0, 200);
     let raised = [("NOSPACE".to_owned(), cluster.id(0))];
     cluster.stop(0);
@@ -180,7 +181,7 @@ fn deletes_and_compactions_always_have_room() {
         return;
     }
     let Some(disk) = SmallDisk::mount(48 * MIB) else { return };
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_voters(1);
     cluster.stop(0);
     move_to(&cluster, 0, disk.path());
     start(&mut cluster, 0);
@@ -204,7 +205,7 @@ fn deletes_and_compactions_always_have_room() {
     let (_, status) = post(cluster.address(0), "/v3/maintenance/status", "{}");
     let compaction = json!({"revision": status["header"]["revision"], "physical": true});
     // A low-priority thread removes the history, so this is slow on a busy machine.
-    let mut client = cluster.client(0).patient_for(2 * TIMEOUT);
+    let mut client = cluster.client(0).with_timeout(2 * TIMEOUT);
     client.call("/v3/kv/compaction", &compaction).expect("a compaction");
     until("what was deleted is room", || put(&cluster, 0).0 == 200);
 }
@@ -215,13 +216,13 @@ fn a_member_without_space_for_the_store_reports_it_and_continues_later() {
         return;
     }
     let Some(disk) = SmallDisk::mount(96 * MIB) else { return };
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_voters(1);
     let value = vec![b'v'; 200_000];
     for number in 0..200 {
         cluster.client(0).put(format!("k{number}").as_bytes(), &value).expect("a put");
     }
     disk.fill(28 * MIB);
-    let (learner, _) = cluster.launch_learner_on(Some(disk.path()));
+    let (learner, _) = cluster.spawn_learner_on(Some(disk.path()));
     // Only the condition of a blocked transfer suggests this flag.
     let flag = "--db-map-bytes";
     let is_blocked = || {
@@ -246,8 +247,8 @@ fn a_member_without_space_for_the_store_reports_it_and_continues_later() {
 
 /// Three members. Member 0 leads, and member 2 has its data on `disk`.
 fn with_small_disk(disk: &SmallDisk, flags: &[&str]) -> Cluster {
-    let mut cluster = Cluster::of(3);
-    cluster.lead(0);
+    let mut cluster = Cluster::with_voters(3);
+    cluster.move_leader_to(0);
     cluster.stop(2);
     move_to(&cluster, 2, disk.path());
     cluster.configure(2, &[0, 1, 2], flags);

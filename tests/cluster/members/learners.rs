@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use test_support::cluster::Cluster;
+use test_support::http::{Connection, Request, Stream};
+use test_support::program::skip_on_etcd;
 
 use super::{get, post, refusal, until};
-use crate::support::cluster::Cluster;
-use crate::support::http::{Connection, Request, Stream};
-use crate::support::server::skip_on_etcd;
 
 const REFUSED: &str = "etcdserver: rpc not supported for learner";
 
 #[test]
 fn what_a_learner_answers() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     cluster.client(0).put(b"a", b"1").expect("a put");
     let (learner, id) = cluster.join_learner();
     let address = cluster.address(learner);
@@ -66,7 +66,7 @@ fn what_a_learner_answers() {
 
 #[test]
 fn a_learner_becomes_a_voter() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     let (learner, id) = cluster.join_learner();
     let leader = cluster.leader();
     let promote = |place: usize| {
@@ -112,9 +112,9 @@ fn a_new_learner_that_does_not_know_its_role_yet() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_voters(1);
     cluster.client(0).put(b"a", b"1").expect("a put");
-    let (learner, _) = cluster.launch_learner_on(None);
+    let (learner, _) = cluster.spawn_learner_on(None);
     let joined = cluster.data_dir(learner).join("member.toml");
     while !joined.exists() {
         thread::sleep(Duration::from_millis(1));

@@ -5,16 +5,16 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use serde_json::Value;
+use test_support::cluster::Cluster;
+use test_support::http::{Connection, Request, Stream};
+use test_support::program::is_etcd;
 
 use super::commands::run_at;
 use super::{ask, get, post, refusal, until};
-use crate::support::cluster::Cluster;
-use crate::support::http::{Connection, Request, Stream};
-use crate::support::server::is_etcd;
 
 #[test]
 fn what_a_member_without_a_majority_answers() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     cluster.client(0).put(b"a", b"1").expect("a put");
     post(cluster.address(0), "/v3/lease/grant", r#"{"ID":"77","TTL":"600"}"#);
     let create = br#"{"create_request":{"key":"YQ=="}}"#;
@@ -112,7 +112,7 @@ fn what_a_member_without_a_majority_answers() {
     );
     assert_eq!(refusal(unary), (503, 14, "etcdserver: no leader".to_owned()));
 
-    cluster.start(1);
+    cluster.spawn(1);
     cluster.leader();
     cluster.client(0).put(b"a", b"2").expect("a put, now that there are two");
     let told = patient.message().expect("a message").expect("the watch goes on");

@@ -6,13 +6,13 @@ use base64::engine::general_purpose::STANDARD;
 use rustix::process::Signal;
 use serde_json::json;
 use solder_node::access::AccessUrl;
+use test_support::cluster::Cluster;
+use test_support::http::Request;
+use test_support::program::skip_on_etcd;
+use test_support::prometheus;
+use test_support::wait::{TIMEOUT, until, until_ok};
 
 use super::{ask, post};
-use crate::api::gateway::exposition;
-use crate::support::cluster::Cluster;
-use crate::support::http::Request;
-use crate::support::server::skip_on_etcd;
-use crate::support::wait::{TIMEOUT, until, until_ok};
 
 /// A valid response of `/metrics`.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl Page {
         assert_eq!(status, 200, "{body}");
 
         let text = body.as_str().expect("text");
-        exposition::check(text);
+        prometheus::check(text);
         Page(text.to_owned())
     }
 
@@ -69,7 +69,7 @@ fn every_voter_reports_a_dead_learner_until_it_is_removed() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     let (learner, id) = cluster.join_learner();
     until("the learner has published its name", || cluster.member_ids(0).contains_key("m3"));
     wait_for_value(&cluster, 0, r#"solder_cluster_boards{state="offline"}"#, 0.0);
@@ -98,8 +98,8 @@ fn a_follower_counts_send_failures_to_a_dead_voter() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
-    cluster.lead(0);
+    let mut cluster = Cluster::with_voters(3);
+    cluster.move_leader_to(0);
     let id = cluster.id(2);
 
     cluster.kill(2);
@@ -113,8 +113,8 @@ fn reports_a_lost_quorum_while_the_other_voters_are_frozen() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
-    cluster.lead(1);
+    let mut cluster = Cluster::with_voters(3);
+    cluster.move_leader_to(1);
 
     cluster.signal(1, Signal::STOP);
     cluster.signal(2, Signal::STOP);
@@ -135,7 +135,7 @@ fn labels_hold_any_name_once_and_no_details() {
     if skip_on_etcd() {
         return;
     }
-    let cluster = Cluster::of_one(&[]);
+    let cluster = Cluster::single_member(&[]);
     let prefix = solder_edge::services::TASK_ERRORS_PREFIX;
     let long_host = "é".repeat(500);
     for host_and_task in ["a\"b\\c\nd/render", "a\"b\\c\nd/mirror", &format!("{long_host}/render")]
@@ -165,7 +165,7 @@ fn problems_keep_their_series_among_too_many_subjects() {
     if skip_on_etcd() {
         return;
     }
-    let cluster = Cluster::of_one(&[]);
+    let cluster = Cluster::single_member(&[]);
     for batch in 0..11 {
         let puts = (0..100).map(|number| {
             let key = STANDARD.encode(format!("services/s{batch}-{number}/m0"));
@@ -187,7 +187,7 @@ fn a_client_sees_only_what_its_status_shows() {
     if skip_on_etcd() {
         return;
     }
-    let cluster = Cluster::of_one(&[]);
+    let cluster = Cluster::single_member(&[]);
     for service in ["shop", "vault"] {
         cluster.put(0, &format!("services/{service}/m0"), r#"{"port":80,"healthy":false}"#);
     }
@@ -214,7 +214,7 @@ fn request_series_start_at_zero_and_measure_no_wait_for_a_lock() {
     if skip_on_etcd() {
         return;
     }
-    let cluster = Cluster::of_one(&[]);
+    let cluster = Cluster::single_member(&[]);
     let compact = r#"grpc_method="Compact",grpc_service="etcdserverpb.KV",grpc_type="unary""#;
     let lock = r#"grpc_method="Lock",grpc_service="v3lockpb.Lock",grpc_type="unary""#;
     let handled = |code: &str, method: &str| {

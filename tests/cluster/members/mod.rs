@@ -27,9 +27,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::Value;
-
-use crate::support::http::{Connection, Request};
-use crate::support::wait::until;
+use test_support::http::{Connection, Request};
+use test_support::wait::until;
 
 /// Longer than a call without a majority takes to fail.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -45,7 +44,7 @@ pub(crate) fn get(address: SocketAddr, path: &str) -> (u16, Value) {
 
 pub(crate) fn ask(address: SocketAddr, request: &Request<'_>) -> (u16, Value) {
     let mut connection = Connection::open(address).expect("it listens");
-    connection.set_patience(PATIENCE).expect("a socket");
+    connection.set_timeout(PATIENCE).expect("a socket");
     let answer = connection.call(request).expect("an answer");
     let text = answer.text();
     (answer.status, serde_json::from_str(text).unwrap_or(Value::from(text)))

@@ -4,10 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use test_support::cluster::Cluster;
+use test_support::program::skip_on_etcd;
+
 use super::commands::run_at;
 use super::{get, post, until};
-use crate::support::cluster::Cluster;
-use crate::support::server::skip_on_etcd;
 
 fn copy(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs");
@@ -19,13 +20,13 @@ fn an_older_card_is_refilled_and_counts_again() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     let old = cluster.follower();
     let data = cluster.data_dir(old);
     let image = data.with_extension("image");
     cluster.stop(old);
     copy(&data, &image);
-    cluster.start(old);
+    cluster.spawn(old);
     cluster.leader();
     cluster.client(0).put(b"a", b"1").expect("a put");
     until("it has it", || value(&cluster, old) == "MQ==");
@@ -33,12 +34,12 @@ fn an_older_card_is_refilled_and_counts_again() {
     fs::remove_dir_all(&data).expect("it is there");
     fs::rename(&image, &data).expect("the same directory");
 
-    cluster.start(old);
+    cluster.spawn(old);
     cluster.leader();
     until("it is refilled", || {
         value(&cluster, old) == "MQ==" && get(cluster.address(old), "/readyz").0 == 200
     });
-    let log = fs::read_to_string(cluster.home(old).join("server.log")).expect("it has a log");
+    let log = fs::read_to_string(cluster.dir(old).join("server.log")).expect("it has a log");
     assert!(log.contains("this board's storage was rolled back"), "{log}");
     // Now this member is needed for a majority.
     let leader = cluster.leader();
@@ -66,7 +67,7 @@ fn take_back(cluster: &mut Cluster, members: &[usize], between: impl FnOnce(&mut
             (data, image)
         })
         .collect();
-    members.iter().for_each(|&place| cluster.start(place));
+    members.iter().for_each(|&place| cluster.spawn(place));
     between(cluster);
     members.iter().for_each(|&place| cluster.kill(place));
     for (data, image) in images {
@@ -80,7 +81,7 @@ fn a_majority_of_older_cards_needs_an_operator() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     cluster.stop(1);
     cluster.stop(2);
     take_back(&mut cluster, &[1, 2], |cluster| {
@@ -88,8 +89,8 @@ fn a_majority_of_older_cards_needs_an_operator() {
         cluster.client(0).put(b"a", b"1").expect("a put");
         until("all have it", || (0..3).all(|place| value(cluster, place) == "MQ=="));
     });
-    cluster.start(1);
-    cluster.start(2);
+    cluster.spawn(1);
+    cluster.spawn(2);
     for place in 0..3 {
         until("it names the newest board", || {
             let text = refused_put(&cluster, place);
@@ -106,7 +107,7 @@ fn a_majority_of_older_cards_needs_an_operator() {
 /// operator.
 #[test]
 fn after_a_power_cut_the_newest_card_wins() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     cluster.stop(1);
     cluster.stop(2);
     take_back(&mut cluster, &[1, 2], |cluster| {
@@ -119,7 +120,7 @@ fn after_a_power_cut_the_newest_card_wins() {
         cluster.put(0, "b", "1");
     });
     cluster.kill(0);
-    (0..3).for_each(|place| cluster.start(place));
+    (0..3).for_each(|place| cluster.spawn(place));
     cluster.leader();
     until("all have it again", || (0..3).all(|place| value(&cluster, place) == "MQ=="));
 }
@@ -129,7 +130,7 @@ fn an_only_voter_that_is_older_than_its_learner_takes_no_writes() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_voters(1);
     let (learner, _) = cluster.join_learner();
     cluster.client(0).put(b"a", b"1").expect("a put");
     until("the learner has it", || value(&cluster, learner) == "MQ==");
@@ -139,7 +140,7 @@ fn an_only_voter_that_is_older_than_its_learner_takes_no_writes() {
         cluster.client(0).put(b"a", b"2").expect("a put");
         until("the learner has it", || value(cluster, learner) == "Mg==");
     });
-    cluster.start(0);
+    cluster.spawn(0);
     // On a busy machine, the learner connects later than the board waits for it, and until then the
     // board takes writes.
     until("the error names the member with newer data", || {

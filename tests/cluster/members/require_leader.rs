@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 
 use serde_json::json;
+use test_support::cluster::Cluster;
+use test_support::http::Connection;
 
 use super::{PATIENCE, until};
-use crate::support::cluster::Cluster;
-use crate::support::http::Connection;
 
 const RENEWAL: &str = r#"{"ID":1}"#;
 
@@ -21,7 +21,7 @@ fn open(address: SocketAddr, path: &str) -> Connection {
     ];
 
     let mut socket = Connection::open(address).unwrap();
-    socket.set_patience(3 * PATIENCE).unwrap();
+    socket.set_timeout(3 * PATIENCE).unwrap();
     socket.request("GET", path, &headers, b"");
     assert_eq!(socket.head().0, 101);
     socket
@@ -54,7 +54,7 @@ fn start_stream(address: SocketAddr, path: &str, request: &str) -> Connection {
 
 #[test]
 fn every_stream_ends_when_its_member_loses_the_leader() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = Cluster::with_voters(2);
     cluster.call(0, "/v3/lease/grant", &json!({"ID": 1, "TTL": 300}));
     cluster.call(0, "/v3/election/campaign", &json!({"name": "ZQ==", "lease": 1}));
 

@@ -12,10 +12,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use domain::base::{MessageBuilder, Name, Rtype};
+use test_support::http::{Connection, Request};
+use test_support::server::{Server, free_address};
 
 use super::PATIENCE;
-use crate::support::http::{Connection, Request};
-use crate::support::server::{Server, free_address};
 
 const BOARDS: usize = 100;
 const SERVICES: usize = 10;
@@ -57,9 +57,9 @@ fn puts(client: &mut Connection) -> u32 {
 #[ignore = "prints figures"]
 fn what_services_cost() {
     let dns = free_address();
-    let server = Server::with(&["--no-mdns", &format!("--dns={dns}")]);
+    let server = Server::new().args(["--no-mdns", &format!("--dns={dns}")]).started();
     let mut client = Connection::open(server.address()).expect("it listens");
-    client.set_patience(PATIENCE).expect("a socket");
+    client.set_timeout(PATIENCE).expect("a socket");
     for board in 0..BOARDS {
         for service in 0..SERVICES {
             let path = format!("/kv/services/s{service}/b{board}");
@@ -72,7 +72,7 @@ fn what_services_cost() {
         }
     }
     thread::sleep(Duration::from_secs(10));
-    let memory = || server.memory().anonymous_bytes().expect("it runs") / 1024;
+    let memory = || server.usage().anonymous_bytes().expect("it runs") / 1024;
     let before = memory();
     let queries: Vec<Vec<u8>> = (0..SERVICES).map(query).collect();
     let (socket, mut answer) = (asker(dns), [0; 1500]);

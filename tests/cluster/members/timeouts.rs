@@ -1,9 +1,10 @@
 //! The cluster's timeouts follow the voters' board profiles, unless an operator has set them.
 
+use test_support::cluster::Cluster;
+use test_support::program::skip_on_etcd;
+
 use super::commands::ok;
 use super::{post, until};
-use crate::support::cluster::Cluster;
-use crate::support::server::skip_on_etcd;
 
 const PI_5: (u64, u64) = (100, 1000);
 const PI_ZERO: (u64, u64) = (500, 5000);
@@ -39,9 +40,9 @@ fn a_slow_board_raises_the_timeouts_once_it_votes() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of_one(&["--board=rpi-5", "--voters=3"]);
+    let mut cluster = Cluster::single_member(&["--board=rpi-5", "--voters=3"]);
     let zero = join(&mut cluster, "rpi-zero-w");
-    until("the learner serves", || cluster.serves(zero));
+    until("the learner serves", || cluster.can_read(zero));
     all_use(&cluster, PI_5);
     join(&mut cluster, "rpi-4b");
     all_use(&cluster, PI_ZERO);
@@ -52,7 +53,7 @@ fn a_slow_board_raises_the_timeouts_once_it_votes() {
     ok(&cluster, &["cluster", "set", "--heartbeat-interval=100", "--election-timeout=1000"]);
     suggests_zero_timeouts(&cluster, zero);
     cluster.kill(zero);
-    cluster.start(zero);
+    cluster.spawn(zero);
     cluster.wait_until_serving(zero);
     suggests_zero_timeouts(&cluster, zero);
     all_use(&cluster, PI_5);
@@ -64,7 +65,7 @@ fn timeouts_from_the_founders_flags_are_kept() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of_one(&["--election-timeout=1000", "--voters=3"]);
+    let mut cluster = Cluster::single_member(&["--election-timeout=1000", "--voters=3"]);
     let zero = join(&mut cluster, "rpi-zero-w");
     join(&mut cluster, "rpi-5");
     suggests_zero_timeouts(&cluster, zero);

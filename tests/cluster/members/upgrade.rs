@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use test_support::client::Client;
+use test_support::cluster::Cluster;
+use test_support::program;
+use test_support::program::skip_on_etcd;
+
 use super::until;
-use crate::support::client::Client;
-use crate::support::cluster::Cluster;
-use crate::support::runner;
-use crate::support::server::skip_on_etcd;
 
 const WRITERS: usize = 4;
 
@@ -63,7 +64,7 @@ fn under_load(cluster: &mut Cluster, meanwhile: impl FnOnce(&mut Cluster)) {
     for (key, value) in books.iter().flatten() {
         let rows = cluster.client(0).get(key.as_bytes()).expect("it serves");
         assert_eq!(
-            rows.rows.first().map(|row| row.value.as_slice()),
+            rows.kvs.first().map(|row| row.value.as_slice()),
             Some(value.as_bytes()),
             "{key}"
         );
@@ -75,15 +76,15 @@ fn under_load(cluster: &mut Cluster, meanwhile: impl FnOnce(&mut Cluster)) {
 /// leader.
 fn restart(cluster: &mut Cluster, place: usize, level: &str) {
     cluster.terminate(place);
-    cluster.set_environment(place, "SOLDER_TEST_LEVEL", level);
-    cluster.start(place);
+    cluster.set_env(place, "SOLDER_TEST_LEVEL", level);
+    cluster.spawn(place);
     until("it serves again", || cluster.client(place).get(b"x").is_ok());
     cluster.leader();
 }
 
 /// How often a kind of entry is in a member's log.
 fn logged(cluster: &Cluster, place: usize, what: &str) -> usize {
-    let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+    let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
     command
         .env("SOLDER_TEST_LEVEL", "3")
         .args(["wal", "dump"])
@@ -98,7 +99,7 @@ fn a_rolling_upgrade_under_load_and_back_before_it_is_complete() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     under_load(&mut cluster, |cluster| {
         restart(cluster, 0, "3");
         restart(cluster, 1, "3");
@@ -116,18 +117,16 @@ fn a_rolling_upgrade_under_load_and_back_before_it_is_complete() {
 
     // An older build no longer starts.
     cluster.terminate(2);
-    cluster.set_environment(2, "SOLDER_TEST_LEVEL", "2");
-    cluster.start(2);
+    cluster.set_env(2, "SOLDER_TEST_LEVEL", "2");
+    cluster.spawn(2);
     cluster.server_mut(2).wait_for_exit();
     let words = cluster.log_tail(2);
     let facts = ["feature level 6", "levels up to 5", "Install the version"];
     assert!(facts.iter().all(|fact| words.contains(fact)), "{words}");
     cluster.client(0).put(b"x", b"2").expect("the others go on");
-    cluster.set_environment(2, "SOLDER_TEST_LEVEL", "3");
-    cluster.start(2);
-    until("it is back", || {
-        cluster.client(2).get(b"x").is_ok_and(|rows| rows.rows[0].value == b"2")
-    });
+    cluster.set_env(2, "SOLDER_TEST_LEVEL", "3");
+    cluster.spawn(2);
+    until("it is back", || cluster.client(2).get(b"x").is_ok_and(|rows| rows.kvs[0].value == b"2"));
 }
 
 /// The cluster agrees on the new level while the member that was replaced by an older build is off.
@@ -136,18 +135,18 @@ fn an_older_build_ends_at_an_entry_that_it_does_not_know() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     for place in 0..2 {
         restart(&mut cluster, place, "3");
     }
     cluster.terminate(2);
-    cluster.set_environment(2, "SOLDER_TEST_LEVEL", "3");
-    cluster.start(2);
+    cluster.set_env(2, "SOLDER_TEST_LEVEL", "3");
+    cluster.spawn(2);
     until("the new command is used", || (0..2).all(|place| logged(&cluster, place, "probe") > 0));
     // Kill it at once, because its own store may not know the agreement yet.
     cluster.kill(2);
-    cluster.set_environment(2, "SOLDER_TEST_LEVEL", "2");
-    cluster.start(2);
+    cluster.set_env(2, "SOLDER_TEST_LEVEL", "2");
+    cluster.spawn(2);
     cluster.server_mut(2).wait_for_exit();
     let words = cluster.log_tail(2);
     assert!(words.contains("Install the version"), "{words}");

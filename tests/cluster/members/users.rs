@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 
 use serde_json::{Value, json};
+use test_support::client::b64;
+use test_support::cluster::Cluster;
+use test_support::http::Request;
+use test_support::program::skip_on_etcd;
 
 use super::{ask, post, until};
-use crate::support::client::b64;
-use crate::support::cluster::Cluster;
-use crate::support::http::Request;
-use crate::support::server::skip_on_etcd;
 
 fn call(address: SocketAddr, token: &str, path: &str, body: &Value) -> (u16, Value) {
     let (body, headers) = (body.to_string(), ["Authorization", token].map(str::to_owned));
@@ -21,7 +21,7 @@ fn a_login_counts_at_all_members() {
     if skip_on_etcd() {
         return;
     }
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_voters(3);
     let places = [cluster.leader(), cluster.follower()];
     let [leader, follower] = places.map(|place| cluster.address(place));
     let set_up = [

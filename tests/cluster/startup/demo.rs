@@ -7,10 +7,10 @@ use std::process::{Child, ChildStdout, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use test_support::client::{CallError, Client};
+use test_support::wait::until;
 
 use super::commands::command;
-use crate::support::client::{Client, Trouble};
-use crate::support::wait::until;
 
 struct Demo {
     child: Child,
@@ -67,12 +67,12 @@ fn three_serve_one_dies_and_all_end_with_ctrl_c() {
     let endpoints = demo.endpoints();
     assert_eq!(endpoints.len(), 3);
     let patience = Duration::from_secs(30);
-    Client::new(endpoints[0]).until(patience, |client| client.put(b"greeting", b"hello"));
-    let is_there = |client: &mut Client| match client.get(b"devices/n2/lamp")?.rows.pop() {
+    Client::new(endpoints[0]).retry(patience, |client| client.put(b"greeting", b"hello"));
+    let is_there = |client: &mut Client| match client.get(b"devices/n2/lamp")?.kvs.pop() {
         Some(row) => Ok(row.value),
-        None => Err(Trouble::Unsent("no lamp yet".into())),
+        None => Err(CallError::NotSent("no lamp yet".into())),
     };
-    assert_eq!(Client::new(endpoints[0]).until(patience, is_there), b"off");
+    assert_eq!(Client::new(endpoints[0]).retry(patience, is_there), b"off");
     for (key, text) in [
         ("devices/n1/worktop/info", r#""schedule":{"wants""#),
         ("devices/n2/heater/info", r#""n2/temperature":{"wants""#),
@@ -81,12 +81,12 @@ fn three_serve_one_dies_and_all_end_with_ctrl_c() {
         let has_text = |client: &mut Client| {
             let found = client
                 .get(key.as_bytes())?
-                .rows
+                .kvs
                 .pop()
                 .filter(|row| String::from_utf8_lossy(&row.value).contains(text));
-            found.ok_or_else(|| Trouble::Unsent(format!("{key} lacks {text}")))
+            found.ok_or_else(|| CallError::NotSent(format!("{key} lacks {text}")))
         };
-        Client::new(endpoints[0]).until(patience, has_text);
+        Client::new(endpoints[0]).retry(patience, has_text);
     }
     let last = demo.until("one of the processes").pop().expect("a line");
     let pid = last.split_once("processes ").and_then(|(_, rest)| rest.split([',', ' ']).next());
@@ -94,8 +94,8 @@ fn three_serve_one_dies_and_all_end_with_ctrl_c() {
     kill_process(pid, Signal::KILL).expect("n1 runs");
     let told = demo.until("n1 exited").pop().expect("a line");
     assert!(told.contains("SIGKILL") && told.contains("serve --name=n1 "), "{told}");
-    let rows = Client::new(endpoints[1]).until(patience, |client| client.get(b"greeting"));
-    assert_eq!(rows.rows[0].value, b"hello");
+    let rows = Client::new(endpoints[1]).retry(patience, |client| client.get(b"greeting"));
+    assert_eq!(rows.kvs[0].value, b"hello");
     assert_eq!(demo.end(Signal::INT), 0, "its directory is gone");
     let gone = Client::new(endpoints[1]).get(b"greeting");
     assert!(gone.is_err(), "a member still serves");
@@ -109,25 +109,25 @@ fn a_board_loses_its_power_and_gets_it_back() {
     let patience = Duration::from_secs(30);
     let mut first = Client::new(endpoints[0]);
     // The demo says so once the page can be used.
-    first.until(patience, |client| {
-        if client.get(b"demo/cut-off")?.rows.is_empty() {
-            Err(Trouble::Unsent("not yet".into()))
+    first.retry(patience, |client| {
+        if client.get(b"demo/cut-off")?.kvs.is_empty() {
+            Err(CallError::NotSent("not yet".into()))
         } else {
             Ok(())
         }
     });
     assert_eq!(
-        first.until(patience, |client| client.get(b"thermostat/target")).rows[0].value,
+        first.retry(patience, |client| client.get(b"thermostat/target")).kvs[0].value,
         b"21.5"
     );
-    first.until(patience, |client| client.put(b"demo/cut-off", b"n3"));
+    first.retry(patience, |client| client.put(b"demo/cut-off", b"n3"));
     demo.until("n3 has lost power");
     assert!(TcpStream::connect(endpoints[2]).is_err(), "it still serves");
-    first.until(patience, |client| client.put(b"greeting", b"hello"));
-    first.until(patience, |client| client.put(b"demo/cut-off", b""));
+    first.retry(patience, |client| client.put(b"greeting", b"hello"));
+    first.retry(patience, |client| client.put(b"demo/cut-off", b""));
     demo.until("n3 has power again");
-    let rows = Client::new(endpoints[2]).until(patience, |client| client.get(b"greeting"));
-    assert_eq!(rows.rows[0].value, b"hello");
+    let rows = Client::new(endpoints[2]).retry(patience, |client| client.get(b"greeting"));
+    assert_eq!(rows.kvs[0].value, b"hello");
     assert_eq!(demo.end(Signal::INT), 0, "its directory is gone");
 }
 
@@ -139,12 +139,12 @@ fn a_kept_directory_is_used_again() {
     let patience = Duration::from_secs(30);
     let mut demo = Demo::start(&arguments);
     let endpoint = demo.endpoints()[0];
-    Client::new(endpoint).until(patience, |client| client.put(b"k", b"v"));
+    Client::new(endpoint).retry(patience, |client| client.put(b"k", b"v"));
     demo.end(Signal::TERM);
     let mut demo = Demo::start(&arguments);
     assert_eq!(demo.endpoints(), [endpoint]);
-    let rows = Client::new(endpoint).until(patience, |client| client.get(b"k"));
-    assert_eq!(rows.rows[0].value, b"v");
+    let rows = Client::new(endpoint).retry(patience, |client| client.get(b"k"));
+    assert_eq!(rows.kvs[0].value, b"v");
     demo.end(Signal::TERM);
     for (arguments, complaint) in [
         (["--size=2", "--dir", arguments[2]], "Pass --size 1"),

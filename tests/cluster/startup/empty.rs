@@ -1,9 +1,8 @@
 //! Empty stores while the data is elsewhere: in a cluster, or in another directory.
 
 use serde_json::{Value, json};
-
-use crate::support::server::Server;
-use crate::support::wait::until;
+use test_support::server::Server;
+use test_support::wait::until;
 
 /// An invitation with a host that refuses connections.
 fn invitation() -> String {
@@ -19,18 +18,18 @@ fn invitation() -> String {
 #[track_caller]
 fn assert_reports(server: &Server, condition: &Value, fact: &str) {
     assert!(condition.to_string().contains(fact), "{condition} lacks {fact:?}");
-    assert!(server.log_text().contains(fact), "the log lacks {fact:?}");
+    assert!(server.log().contains(fact), "the log lacks {fact:?}");
 }
 
 #[test]
 fn an_unused_store_gives_way_to_a_cluster() {
-    let mut board = Server::fresh();
+    let mut board = Server::new().started();
     let member = board.data_dir().join("member.toml");
     board.kill();
     board.set_args(&[&invitation()]);
-    board.launch();
+    board.spawn();
     until("the board gives up its empty store", || {
-        board.log_text().contains("deleted the single-board store")
+        board.log().contains("deleted the single-board store")
     });
     until("the empty store is removed", || {
         !member.exists() && !board.data_dir().join("db").exists()
@@ -44,7 +43,7 @@ fn an_unused_store_gives_way_to_a_cluster() {
 
 #[test]
 fn a_store_with_history_ignores_another_clusters_url() {
-    let mut board = Server::fresh();
+    let mut board = Server::new().started();
     let mut client = board.client();
     client.put(b"k", b"v").expect("room");
     client.call("/v3/kv/deleterange", &json!({"key": "aw=="})).expect("it is there");
@@ -64,7 +63,7 @@ fn a_store_with_history_ignores_another_clusters_url() {
 fn a_new_store_beside_one_with_data() {
     let home = tempfile::TempDir::new().expect("a temporary directory");
     let old = home.path().join("default.solder");
-    let mut board = Server::stopped(home.path(), &["--name=kitchen"]);
+    let mut board = Server::in_dir(home.path()).args(["--name=kitchen"]);
     board.start();
     board.client().put(b"old", b"v").expect("room");
     board.kill();
@@ -83,7 +82,7 @@ fn a_new_store_beside_one_with_data() {
 
 #[test]
 fn a_missing_listen_address_delays_nothing() {
-    let board = Server::with(&["--listen-metrics-urls=http://192.0.2.20:2381"]);
+    let board = Server::new().args(["--listen-metrics-urls=http://192.0.2.20:2381"]).started();
     assert_reports(
         &board,
         &board.wait_for_condition("address-missing"),
@@ -93,7 +92,7 @@ fn a_missing_listen_address_delays_nothing() {
 
 #[test]
 fn a_store_with_users_ignores_another_clusters_url() {
-    let mut board = Server::fresh();
+    let mut board = Server::new().started();
     let user = json!({"name": "alice", "options": {"no_password": true}});
     board.client().call("/v3/auth/user/add", &user).expect("the user is added");
 

@@ -8,10 +8,10 @@ mod empty;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use test_support::cluster::Cluster;
+use test_support::wait::until;
 
 use self::commands::solder;
-use crate::support::cluster::Cluster;
-use crate::support::wait::until;
 
 const EXISTING: &str = "--initial-cluster-state=existing";
 
@@ -22,31 +22,31 @@ const EXISTING_WORDS: &str = "--initial-cluster-state existing";
 fn a_fourth_board_joins_votes_and_is_removed() {
     let mut boards = Cluster::named(&["a", "b", "c", "d"]);
     let (three, all) = (["a", "b", "c"], ["a", "b", "c", "d"]);
-    three.iter().for_each(|name| boards.launch(name, &three, &[]));
+    three.iter().for_each(|name| boards.respawn_with_members(name, &three, &[]));
     boards.put("a", "before", "1");
 
-    boards.launch("d", &all, &[EXISTING]);
+    boards.respawn_with_members("d", &all, &[EXISTING]);
     let text = boards.exit_message("d");
     let advice = format!("`solder member add d --peer-urls={}` first", boards.peer("d"));
     assert!(text.contains("error validating peerURLs") && text.contains(&advice), "{text}");
 
-    let id = boards.add("a", "d", true);
-    boards.launch("d", &three[1..], &[EXISTING]);
+    let id = boards.add_member("a", "d", true);
+    boards.respawn_with_members("d", &three[1..], &[EXISTING]);
     let text = boards.exit_message("d");
     assert!(text.contains("couldn't find local name \"d\""), "{text}");
-    boards.launch("d", &["a", "d"], &[EXISTING]);
+    boards.respawn_with_members("d", &["a", "d"], &[EXISTING]);
     let text = boards.exit_message("d");
     assert!(
         text.contains("member count is unequal: the cluster has 4, but --initial-cluster lists 2"),
         "{text}"
     );
 
-    boards.launch("d", &all, &[EXISTING]);
+    boards.respawn_with_members("d", &all, &[EXISTING]);
     let serializable = json!({"key": "YmVmb3Jl", "serializable": true});
     until("the learner has it", || boards.call("d", "/v3/kv/range", &serializable)["count"] == "1");
     let answer = boards.client("d").put(b"k", b"v");
     assert!(format!("{answer:?}").contains("rpc not supported for learner"), "{answer:?}");
-    let file = boards.home("d").join("snapshot");
+    let file = boards.dir("d").join("snapshot");
     let endpoint = format!("--endpoints={}", boards.client("d").address());
     solder(&["snapshot", "save", file.to_str().expect("text"), &endpoint]);
 
@@ -56,7 +56,7 @@ fn a_fourth_board_joins_votes_and_is_removed() {
 
     // Restarts need none of the flags.
     boards.stop("d");
-    boards.launch_with("d", &[]);
+    boards.respawn_with_flags("d", &[]);
     assert_eq!(boards.value("d", "after").as_deref(), Some("2"));
     until("it has its name", || boards.member_ids("a").get("d") == Some(&id));
 
@@ -66,7 +66,7 @@ fn a_fourth_board_joins_votes_and_is_removed() {
         text.contains("was removed from the cluster") && text.contains(EXISTING_WORDS),
         "{text}"
     );
-    boards.launch("d", &all, &[]);
+    boards.respawn_with_members("d", &all, &[]);
     let text = boards.exit_message("d");
     assert!(text.contains("was removed from the cluster"), "{text}");
     boards.put("a", "without", "3");
@@ -81,7 +81,7 @@ fn the_first_leader_needs_no_timeout() {
     let mut boards = Cluster::named(&all);
     for round in 0..2 {
         let begun = Instant::now();
-        all.iter().for_each(|name| boards.launch(name, &all, &slow));
+        all.iter().for_each(|name| boards.respawn_with_members(name, &all, &slow));
         all.iter().for_each(|name| boards.wait_until_serving(name));
         let took = begun.elapsed();
         assert!(
@@ -97,16 +97,16 @@ fn the_first_leader_needs_no_timeout() {
 #[test]
 fn one_becomes_three() {
     let mut boards = Cluster::named(&["a", "b", "c"]);
-    boards.launch("a", &["a"], &[]);
+    boards.respawn_with_members("a", &["a"], &[]);
     boards.put("a", "k", "v");
-    boards.add("a", "b", false);
+    boards.add_member("a", "b", false);
     // A put now waits for the second board.
-    boards.launch("b", &["a", "b"], &[EXISTING]);
+    boards.respawn_with_members("b", &["a", "b"], &[EXISTING]);
     boards.put("b", "two", "1");
     // The next board can be added once the second has been connected for a while.
-    boards.add("a", "c", false);
+    boards.add_member("a", "c", false);
     boards.put("a", "two of three", "1");
-    boards.launch("c", &["a", "b", "c"], &[EXISTING]);
+    boards.respawn_with_members("c", &["a", "b", "c"], &[EXISTING]);
     assert_eq!(boards.value("c", "k").as_deref(), Some("v"));
     until("all members are in the member list", || boards.member_ids("c").len() == 3);
     boards.kill("a");
@@ -122,18 +122,18 @@ fn a_wiped_disk_is_refused_by_the_asked_members() {
     boards.kill("c");
     boards.wipe("c");
     for state in ["--initial-cluster-state=new", EXISTING] {
-        boards.launch("c", &all, &[state]);
+        boards.respawn_with_members("c", &all, &[state]);
         let text = boards.exit_message("c");
         let wanted = format!("member c ({id:x}) has already been bootstrapped");
         assert!(text.contains(&wanted) && text.contains("`solder member remove"), "{text}");
         assert!(!boards.data_dir("c").exists(), "nothing is left behind");
     }
     boards.call("a", "/v3/cluster/member/remove", &json!({"ID": id.to_string()}));
-    boards.launch("c", &all, &[]);
+    boards.respawn_with_members("c", &all, &[]);
     let text = boards.exit_message("c");
     assert!(text.contains("was removed from the cluster"), "{text}");
-    boards.add("a", "c", true);
-    boards.launch("c", &all, &[EXISTING]);
+    boards.add_member("a", "c", true);
+    boards.respawn_with_members("c", &all, &[EXISTING]);
     until("c serves", || boards.member_ids("a").contains_key("c"));
 }
 
@@ -147,11 +147,11 @@ fn a_wiped_disk_is_refused_by_its_peers() {
     until("all members are in the member list", || boards.member_ids("b").keys().eq(all.iter()));
     all.iter().for_each(|name| boards.kill(name));
     boards.wipe("c");
-    boards.launch("c", &all, &[]);
+    boards.respawn_with_members("c", &all, &[]);
     // It listens, and has formed the cluster that it was configured for.
     until("begun", || boards.data_dir("c").join("member.toml").exists());
-    boards.launch("a", &all, &[]);
-    boards.launch("b", &all, &[]);
+    boards.respawn_with_members("a", &all, &[]);
+    boards.respawn_with_members("b", &all, &[]);
     let text = boards.exit_message("c");
     assert!(text.contains("bootstrapped with different data"), "{text}");
     assert_eq!(boards.value("b", "k").as_deref(), Some("v"));
@@ -163,13 +163,13 @@ fn a_wiped_disk_is_refused_by_its_peers() {
 fn a_first_board_that_lost_its_disk_does_not_found_its_cluster_again() {
     let all = ["a", "b", "c"];
     let mut boards = Cluster::named(&all);
-    boards.launch("a", &["a"], &[]);
+    boards.respawn_with_members("a", &["a"], &[]);
     boards.put("a", "k", "v");
-    boards.add("a", "b", false);
-    boards.launch("b", &["a", "b"], &[EXISTING]);
+    boards.add_member("a", "b", false);
+    boards.respawn_with_members("b", &["a", "b"], &[EXISTING]);
     boards.put("b", "two", "1");
-    boards.add("a", "c", false);
-    boards.launch("c", &all, &[EXISTING]);
+    boards.add_member("a", "c", false);
+    boards.respawn_with_members("c", &all, &[EXISTING]);
     until("all members are in the member list", || boards.member_ids("c").keys().eq(all.iter()));
     boards.kill("a");
     boards.wipe("a");
@@ -180,17 +180,17 @@ fn a_first_board_that_lost_its_disk_does_not_found_its_cluster_again() {
     };
     // This happens at each start.
     for _ in 0..2 {
-        boards.launch("a", &["a"], &[]);
+        boards.respawn_with_members("a", &["a"], &[]);
         refused(&mut boards);
     }
     // A member that was unreachable tells it, too, once it has applied something.
     boards.stop("b");
     boards.stop("c");
     boards.wipe("a");
-    boards.launch("a", &["a"], &[]);
+    boards.respawn_with_members("a", &["a"], &[]);
     boards.put("a", "k", "anew");
-    boards.launch("b", &all, &[]);
-    boards.launch("c", &all, &[]);
+    boards.respawn_with_members("b", &all, &[]);
+    boards.respawn_with_members("c", &all, &[]);
     refused(&mut boards);
     assert_eq!(boards.value("b", "k").as_deref(), Some("v"));
     boards.put("c", "without the first", "1");
@@ -198,8 +198,8 @@ fn a_first_board_that_lost_its_disk_does_not_found_its_cluster_again() {
     let id = boards.member_ids("b")["a"];
     boards.call("b", "/v3/cluster/member/remove", &json!({"ID": id.to_string()}));
     boards.wipe("a");
-    boards.add("b", "a", false);
-    boards.launch("a", &all, &[EXISTING]);
+    boards.add_member("b", "a", false);
+    boards.respawn_with_members("a", &all, &[EXISTING]);
     assert_eq!(boards.value("a", "k").as_deref(), Some("v"));
 }
 
@@ -208,26 +208,26 @@ fn a_first_board_that_lost_its_disk_does_not_found_its_cluster_again() {
 #[test]
 fn a_first_board_is_not_ended_by_a_peer_without_majority() {
     let mut boards = Cluster::named(&["a", "b"]);
-    boards.launch("a", &["a"], &[]);
+    boards.respawn_with_members("a", &["a"], &[]);
     boards.put("a", "k", "v");
-    boards.add("a", "b", false);
-    boards.launch("b", &["a", "b"], &[EXISTING]);
+    boards.add_member("a", "b", false);
+    boards.respawn_with_members("b", &["a", "b"], &[EXISTING]);
     until("both members are in the member list", || boards.member_ids("b").keys().eq(["a", "b"]));
     // A killed board does not know which entries of its log are committed, until there is a
     // majority again.
     boards.stop("b");
     boards.kill("a");
     boards.wipe("a");
-    boards.launch("a", &["a"], &[]);
+    boards.respawn_with_members("a", &["a"], &[]);
     boards.put("a", "k", "anew");
-    boards.launch("b", &["a", "b"], &[EXISTING]);
+    boards.respawn_with_members("b", &["a", "b"], &[EXISTING]);
     until("a has ignored b", || boards.log("a").contains("ignoring member"));
     boards.put("a", "more", "1");
     assert_eq!(boards.value("a", "k").as_deref(), Some("anew"));
     // A board without data to lose ends.
     boards.kill("a");
     boards.wipe("a");
-    boards.launch("a", &["a"], &[]);
+    boards.respawn_with_members("a", &["a"], &[]);
     let text = boards.exit_message("a");
     assert!(text.contains("bootstrapped with different data"), "{text}");
 }
@@ -237,13 +237,13 @@ fn a_joining_board_asks_over_tls() {
     let (three, all) = (["a", "b", "c"], ["a", "b", "c", "d"]);
     let mut boards = Cluster::named(&all);
     boards.use_tls();
-    three.iter().for_each(|name| boards.launch(name, &three, &[]));
+    three.iter().for_each(|name| boards.respawn_with_members(name, &three, &[]));
     boards.put("a", "k", "v");
-    boards.add("b", "d", false);
+    boards.add_member("b", "d", false);
     // With certificates of another CA, neither side trusts the other.
     let flags = boards.flags.clone();
     boards.use_tls();
-    boards.launch("d", &all, &[EXISTING]);
+    boards.respawn_with_members("d", &all, &[EXISTING]);
     until("it says why", || boards.log("d").contains("certificates from the same CA"));
     assert!(
         !boards.data_dir("d").exists(),
@@ -251,14 +251,14 @@ fn a_joining_board_asks_over_tls() {
     );
     boards.kill("d");
     boards.flags = flags;
-    boards.launch("d", &all, &[EXISTING]);
+    boards.respawn_with_members("d", &all, &[EXISTING]);
     assert_eq!(boards.value("d", "k").as_deref(), Some("v"));
     until("all members are in the member list", || boards.member_ids("d").keys().eq(all.iter()));
 
     // Boards that form a cluster ask, too.
     boards.kill("d");
     boards.wipe("d");
-    boards.launch("d", &all, &["--initial-cluster-state=new"]);
+    boards.respawn_with_members("d", &all, &["--initial-cluster-state=new"]);
     let text = boards.exit_message("d");
     assert!(
         text.contains("cluster ID mismatch") || text.contains("already been bootstrapped"),
@@ -269,12 +269,12 @@ fn a_joining_board_asks_over_tls() {
 #[test]
 fn a_board_with_a_different_initial_cluster_is_refused() {
     let mut boards = Cluster::named(&["a", "b"]);
-    boards.launch("a", &["a"], &[]);
+    boards.respawn_with_members("a", &["a"], &[]);
     boards.put("a", "k", "v");
-    boards.launch("b", &["a", "b"], &[]);
+    boards.respawn_with_members("b", &["a", "b"], &[]);
     let text = boards.exit_message("b");
     assert!(text.contains("cluster ID mismatch") && text.contains(EXISTING_WORDS), "{text}");
-    boards.launch("b", &["b"], &[EXISTING]);
+    boards.respawn_with_members("b", &["b"], &[EXISTING]);
     let text = boards.exit_message("b");
     assert!(text.contains("lists no other member"), "{text}");
 }
@@ -285,8 +285,10 @@ fn a_changed_name_is_accepted_and_changed_peer_urls_are_not() {
     boards.put("a", "k", "v");
     boards.stop("a");
     let url = "http://127.0.0.1:1";
-    boards
-        .launch_with("a", &["--name=b", &format!("--initial-advertise-peer-urls={url}"), EXISTING]);
+    boards.respawn_with_flags(
+        "a",
+        &["--name=b", &format!("--initial-advertise-peer-urls={url}"), EXISTING],
+    );
     assert_eq!(boards.value("a", "k").as_deref(), Some("v"));
     until("the cluster knows its new name", || boards.member_ids("a").contains_key("b"));
     let log = boards.log("a");
@@ -302,38 +304,38 @@ fn a_lost_majority() {
     boards.kill("c");
     boards.put("a", "k", "v");
     assert_eq!(boards.value("b", "k").as_deref(), Some("v"));
-    let old = boards.status_in_time("b").cluster;
+    let old = boards.wait_for_status("b").cluster;
     all.iter().for_each(|name| boards.kill(name));
     boards.wipe("c");
 
     // The board has no majority, but a snapshot of it can still be saved.
-    boards.launch("b", &all, &[]);
-    let file = boards.home("b").join("snapshot");
+    boards.respawn_with_members("b", &all, &[]);
+    let file = boards.dir("b").join("snapshot");
     let endpoint = format!("--endpoints={}", boards.client("b").address());
     until("b answers", || boards.client("b").call("/v3/cluster/member/list", &json!({})).is_ok());
     let saved = solder(&["snapshot", "save", file.to_str().expect("text"), &endpoint]);
     assert!(saved.contains("Snapshot saved"), "{saved}");
     boards.stop("b");
 
-    boards.launch("b", &all, &["--force-new-cluster"]);
+    boards.respawn_with_members("b", &all, &["--force-new-cluster"]);
     assert_eq!(boards.value("b", "k").as_deref(), Some("v"));
     boards.put("b", "alone", "1");
-    assert_ne!(boards.status_in_time("b").cluster, old);
+    assert_ne!(boards.wait_for_status("b").cluster, old);
     assert_eq!(boards.member_ids("b").keys().collect::<Vec<_>>(), ["b"]);
     let log = boards.log("b");
     assert!(log.contains("--force-new-cluster: this board's data ends at term"), "{log}");
 
     // The flag was left in the unit file, and the second of the old members comes back.
     boards.stop("b");
-    boards.launch("b", &all, &["--force-new-cluster"]);
-    boards.launch("a", &all, &[]);
+    boards.respawn_with_members("b", &all, &["--force-new-cluster"]);
+    boards.respawn_with_members("a", &all, &[]);
     assert_eq!(boards.value("b", "alone").as_deref(), Some("1"));
     boards.server("a").wait_for_condition("cluster-replaced");
     assert!(boards.client("a").put(b"k", b"old").is_err(), "it has no majority");
     boards.kill("a");
     boards.wipe("a");
-    boards.add("b", "a", true);
-    boards.launch("a", &["a", "b"], &[EXISTING]);
+    boards.add_member("b", "a", true);
+    boards.respawn_with_members("a", &["a", "b"], &[EXISTING]);
     until("a serves", || boards.member_ids("b").contains_key("a"));
 }
 
@@ -356,7 +358,7 @@ fn one_snapshot_restores_three_members() {
         let (name, token) = (format!("--name={name}"), "--initial-cluster-token=again");
         solder(&["snapshot", "restore", file, &data_dir, &name, &cluster, &url, token]);
     }
-    all.iter().for_each(|name| boards.launch(name, &all, &[]));
+    all.iter().for_each(|name| boards.respawn_with_members(name, &all, &[]));
     assert_eq!(boards.value("z", "k").as_deref(), Some("v"));
     boards.put("x", "new", "1");
     assert_eq!(boards.value("y", "new").as_deref(), Some("1"));

@@ -12,9 +12,9 @@ use solder_base::types::{
     ProposalId, Term,
 };
 use solder_core::raft::{Envelope, Options, Ready, Role};
+use test_support::random;
 
 use crate::raft::board::{Board, Disk};
-use crate::support::seeds;
 
 const STEPS: u32 = 4_000;
 /// Each deliberate bug that a few seeds can reveal must be found within this many runs. The rarer
@@ -565,7 +565,7 @@ fn run(seed: u64, bugs: Bugs) -> Result<Seen, String> {
 #[test]
 fn random_clusters_keep_rafts_guarantees() {
     let (mut committed, mut terms, mut reads) = (0, 0, 0);
-    for seed in seeds::asked_for(0..200) {
+    for seed in random::seed_range(0..200) {
         match run(seed, Bugs::default()) {
             Ok(seen) => {
                 committed += seen.committed.len() as u64;

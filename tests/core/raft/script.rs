@@ -677,7 +677,7 @@ fn set_speed(args: &mut Args, slow: &mut BTreeSet<NodeId>) -> Told {
 }
 
 fn bug(name: &str) -> Result<Bugs, Box<dyn Error>> {
-    let bug = crate::support::bugs::STORE_BUGS.into_iter().find(|bug| format!("{bug:?}") == name);
+    let bug = test_support::bugs::STORE_BUGS.into_iter().find(|bug| format!("{bug:?}") == name);
     Ok(Bugs::only(bug.ok_or("no such bug")?))
 }
 

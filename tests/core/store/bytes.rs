@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use solder_base::types::*;
 use solder_core::store::*;
-
-use crate::support::golden;
+use test_support::golden;
 
 const LIMITS: SliceLimits = SliceLimits { rows: 3, bytes: 100 };
 
@@ -155,13 +154,13 @@ fn the_bytes_of_the_store() {
     let options = LmdbOptions { map_bytes: 1 << 20, map_bytes_max: 1 << 24, headroom_bytes: 0 };
     let lmdb = tell(Arc::new(Lmdb::open(dir.path(), &options).expect("LMDB opens")));
     assert_eq!(tell(Arc::new(SimBackend::new())), lmdb, "the twin is as the real one");
-    golden::released("../../tests/data/0.1.0/store-2.golden", &lmdb, ADVICE);
+    golden::assert_released_file("../../tests/data/0.1.0/store-2.golden", &lmdb, ADVICE);
 }
 
 /// In format 1, only the rows of `keys` were different, and a store goes on with them.
 #[test]
 fn the_bytes_of_format_1() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/0.1.0/store");
+    let path = test_support::repo_path("tests/data/0.1.0/store").display().to_string();
     let read =
         |format: &str| std::fs::read_to_string(format!("{path}{format}.golden")).expect("a sample");
     let (one, two) = (read(""), read("-2"));
@@ -240,5 +239,5 @@ fn the_bytes_of_a_transfer() {
     say("base", postcard::to_stdvec(&base).expect("memory"));
     say("slice", postcard::to_stdvec(&slice).expect("memory"));
     say("tail", postcard::to_stdvec(&tail).expect("memory"));
-    golden::released("../../tests/data/0.1.0/transfer.golden", &told, ADVICE);
+    golden::assert_released_file("../../tests/data/0.1.0/transfer.golden", &told, ADVICE);
 }

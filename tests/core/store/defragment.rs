@@ -8,8 +8,7 @@ use std::sync::Arc;
 use solder_base::types::*;
 use solder_core::store::*;
 use tempfile::TempDir;
-
-use crate::support::disk::SmallDisk;
+use test_support::fault::SmallDisk;
 
 const HEADROOM_BYTES: u64 = 256 << 10;
 const OPTIONS: LmdbOptions =

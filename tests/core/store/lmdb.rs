@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use solder_base::types::*;
 use solder_core::store::*;
-
-use crate::support::disk::SmallDisk;
-use crate::support::runner;
+use test_support::fault::SmallDisk;
+use test_support::program;
 
 const ROOMY: LmdbOptions =
     LmdbOptions { map_bytes: 1 << 20, map_bytes_max: 1 << 30, headroom_bytes: 1 << 20 };
@@ -249,7 +248,7 @@ fn a_database_is_opened_once() {
     assert!(in_use(&database));
     assert!(in_use(&alias), "by another path");
     let other = || {
-        let mut process = runner::command(std::env::current_exe().expect("this test"));
+        let mut process = program::command(std::env::current_exe().expect("this test"));
         process.args([
             "--ignored",
             "--exact",

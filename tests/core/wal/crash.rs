@@ -4,10 +4,9 @@
 
 use solder_base::types::{Bug, Bugs, EntryId};
 use solder_core::wal::{DiskOperation, Options, Record, Recovered, Wal, WalError};
-
-use crate::support::seeds;
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::wal::fixture::{Model, entry, hard_state, members, open, options};
+use test_support::random;
+use test_support::sim_disk::{Faults, SimDisk};
+use test_support::wal::{Model, entry, hard_state, members, open, options};
 
 /// A board with its restarts.
 struct Board {
@@ -207,7 +206,7 @@ fn run(seed: u64, bugs: Bugs) -> Result<Seen, String> {
 /// Runs a few thousand seeds, or those of `SEEDS=first..end`.
 #[test]
 fn nothing_synced_is_lost_and_nothing_is_invented() {
-    for seed in seeds::asked_for(0..600) {
+    for seed in random::seed_range(0..600) {
         if let Err(what) = run(seed, Bugs::default()) {
             panic!("SEED={seed} cargo test --test core nothing_synced: {what}");
         }

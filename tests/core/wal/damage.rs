@@ -11,9 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use solder_base::types::EntryId;
 use solder_core::wal::{Disk, Options, Record, Recovered, SalvagePlan, Slot, WalError};
-
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::wal::fixture::{Model, entry, hard_state, members, open, options};
+use test_support::sim_disk::{Faults, SimDisk};
+use test_support::wal::{Model, entry, hard_state, members, open, options};
 
 const BLOCK: usize = 4096;
 

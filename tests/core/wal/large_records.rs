@@ -1,9 +1,8 @@
 //! Records that do not fit into a segment of the configured size.
 
 use solder_core::wal::WalError;
-
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::wal::fixture::{Model, entry, members, open, options};
+use test_support::sim_disk::{Faults, SimDisk};
+use test_support::wal::{Model, entry, members, open, options};
 
 const SEGMENT_BYTES: usize = 4 * 4096;
 

@@ -13,9 +13,8 @@ use solder_base::types::{
 use solder_core::wal::{
     Inspector, Options, Record, Recovered, SalvagePlan, Slot, StoreCheckpoint, Wal,
 };
-
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::wal::fixture::{members, options};
+use test_support::sim_disk::{Faults, SimDisk};
+use test_support::wal::{members, options};
 
 type Outcome = Result<String, Box<dyn Error>>;
 

@@ -2,9 +2,8 @@
 
 use solder_base::types::{Bugs, EntryId, Index};
 use solder_core::wal::{DiskOperation, Options, Record, SPARES_MAX, Slot, WalError};
-
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::wal::fixture::{Model, entry, hard_state, members, open, options};
+use test_support::sim_disk::{Faults, SimDisk};
+use test_support::wal::{Model, entry, hard_state, members, open, options};
 
 const SEGMENT: u64 = 5 * 4096;
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
 use solder_core::watch::{HubMessage, HubPayload, Options, StreamId, WatchId, WatchRequest};
+use test_support::random;
 
-use crate::support::seeds;
 use crate::watch::script::of_message;
 use crate::watch::world::{Handle, World};
 
@@ -53,7 +53,7 @@ struct Watch {
 #[test]
 fn random() {
     const USUAL: Range<u64> = 0..300;
-    let seeds = seeds::asked_for(USUAL);
+    let seeds = random::seed_range(USUAL);
     let is_usual = seeds == USUAL;
     let (mut told, mut doomed) = (0, 0);
     for seed in seeds {

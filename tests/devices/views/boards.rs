@@ -8,11 +8,13 @@ use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
+use test_support::cluster::Cluster;
+use test_support::http::{Connection, Request};
+use test_support::program;
+use test_support::program::server_binary;
+use test_support::server::free_address;
+
 use super::model::{BOARDS, Board, CABLE, Kind, OUTPUTS};
-use crate::support::cluster::Cluster;
-use crate::support::http::{Connection, Request};
-use crate::support::runner;
-use crate::support::server::{binary, free_address};
 
 /// Longer than a board may take to answer a command.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -37,7 +39,7 @@ impl Boards {
     pub(crate) fn start() -> Boards {
         let addresses = || (0..BOARDS).map(|_| free_address()).collect();
         let boards = Boards {
-            cluster: Cluster::of(BOARDS),
+            cluster: Cluster::with_voters(BOARDS),
             pigpio: (0..BOARDS).map(|_| addresses()).collect(),
         };
         (0..BOARDS).for_each(|board| boards.measure(board, "20"));
@@ -45,16 +47,16 @@ impl Boards {
     }
 
     fn settings_file(&self, board: usize) -> PathBuf {
-        self.cluster.home(board).join("solder.toml")
+        self.cluster.dir(board).join("solder.toml")
     }
 
     fn sensor(&self, board: usize) -> PathBuf {
-        self.cluster.home(board).join("sensor")
+        self.cluster.dir(board).join("sensor")
     }
 
     /// What the board's sensor has from now on.
     pub(crate) fn measure(&self, board: usize, text: &str) {
-        let (file, new) = (self.sensor(board), self.cluster.home(board).join("sensor.new"));
+        let (file, new) = (self.sensor(board), self.cluster.dir(board).join("sensor.new"));
         fs::write(&new, text).and_then(|()| fs::rename(new, file)).expect("it can be written");
     }
 
@@ -97,12 +99,12 @@ impl Boards {
         }
         let file = self.settings_file(place);
         fs::write(&file, text).expect("it can be written");
-        self.cluster.set_environment(place, "SOLDER_CONFIG_FILE", file.to_str().expect("text"));
+        self.cluster.set_env(place, "SOLDER_CONFIG_FILE", file.to_str().expect("text"));
     }
 
     /// Begins a command at the endpoint of one board.
     pub(crate) fn begin(&self, at: usize, arguments: &[&str]) -> Child {
-        let mut command = runner::command(binary());
+        let mut command = program::command(server_binary());
         command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command.env("SOLDER_ENDPOINTS", self.cluster.address(at).to_string());
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -126,7 +128,7 @@ impl Boards {
         path: &str,
         body: &str,
     ) -> io::Result<(u16, String)> {
-        let mut connection = Connection::open_within(self.cluster.address(at), PATIENCE)?;
+        let mut connection = Connection::open_with_timeout(self.cluster.address(at), PATIENCE)?;
         let body = (!body.is_empty()).then_some(body.as_bytes());
         let answer = connection.call(&Request { method, path, headers: &[], body })?;
         Ok((answer.status, answer.text().to_owned()))

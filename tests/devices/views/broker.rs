@@ -12,12 +12,12 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
+use test_support::server::free_address;
+use test_support::wait::until_ok;
 
 use super::home_assistant;
 use super::model::Model;
 use super::view::{Scope, Table, View, view};
-use crate::support::server::free_address;
-use crate::support::wait::until_ok;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 

@@ -16,10 +16,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::thread;
 
+use test_support::program::skip_on_etcd;
+use test_support::random::env_number;
+use test_support::{random, skip};
+
 use self::run::Run;
-use crate::support::rounds::env_number;
-use crate::support::server::skip_on_etcd;
-use crate::support::{seeds, skip};
 
 mod boards;
 mod broker;
@@ -44,7 +45,7 @@ fn all_views_agree() {
         return skip::missing("the program mosquitto");
     }
     let steps = env_number("STEPS").unwrap_or(STEPS);
-    let seeds = Mutex::new(seeds::asked_for(0..3));
+    let seeds = Mutex::new(random::seed_range(0..3));
     let failed = Mutex::new(Vec::new());
     // One Home Assistant can follow one run.
     let at_a_time = if home_assistant::script().is_some() { 1 } else { AT_A_TIME };

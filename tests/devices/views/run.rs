@@ -58,7 +58,7 @@ impl Run {
         for (at, board) in model.boards.iter().enumerate() {
             boards.configure(at, board, (at == publisher).then_some(broker.address));
             boards.cluster.stop(at);
-            boards.cluster.start(at);
+            boards.cluster.spawn(at);
         }
         let pages = (0..BOARDS).map(|at| Page::open(&boards, at)).collect();
         let story = format!("seed {seed}; m{publisher} publishes at {}\n", broker.address);
@@ -415,7 +415,7 @@ impl Run {
         self.tell(&format!("the settings of m{board}: {what}; it starts anew"));
         self.configure(board);
         self.boards.cluster.stop(board);
-        self.boards.cluster.start(board);
+        self.boards.cluster.spawn(board);
         self.configured = Some(board);
         Ok(())
     }
@@ -499,7 +499,7 @@ impl Run {
         for board in 0..BOARDS {
             match self.model.boards[board].process {
                 Process::Runs => continue,
-                Process::Killed => self.boards.cluster.start(board),
+                Process::Killed => self.boards.cluster.spawn(board),
                 Process::Stopped => self.boards.cluster.signal(board, Signal::CONT),
             }
             self.tell(&format!("m{board} is back"));
@@ -529,7 +529,7 @@ impl Run {
                 } else {
                     self.boards.cluster.stop(board)
                 }
-                self.boards.cluster.start(board);
+                self.boards.cluster.spawn(board);
             }
         }
         Ok(())

@@ -7,10 +7,10 @@ use std::time::Duration;
 use std::{io, thread};
 
 use serde_json::Value;
+use test_support::http::{Connection, Request, Stream};
 
 use super::boards::Boards;
 use super::model::{CABLE, Kind, Model, Process, full, other};
-use crate::support::http::{Connection, Request, Stream};
 
 /// By `m0/lamp`. A wire is an entry, too: `m0/lamp from m1/button`.
 pub(crate) type Table = BTreeMap<String, String>;
@@ -155,7 +155,7 @@ impl Boards {
             .map_err(|error| wrong(format!("{error:?}")))?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let keys: BTreeMap<String, String> = rows
-            .rows
+            .kvs
             .iter()
             .map(|row| (text(&row.key["devices/".len()..]), text(&row.value)))
             .collect();

@@ -5,15 +5,16 @@ use std::net::TcpListener;
 use std::process::Stdio;
 use std::thread;
 
+use test_support::server::Server;
+use test_support::{program, skip};
+
 use super::get;
 use super::service::Service;
 use super::strangers::{everywhere, outward};
-use crate::support::server::Server;
-use crate::support::{runner, skip};
 
 /// Runs the command. Returns status, standard output and standard error.
 fn run(arguments: &[&str], endpoint: &str) -> (i32, String, String) {
-    let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+    let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
     command
         .args(["discovery", "new", "--endpoints", endpoint])
         .args(arguments)
@@ -60,7 +61,7 @@ fn a_url_that_others_can_use() {
 
 #[test]
 fn a_warning_if_no_board_can_reach_the_service() {
-    let server = Server::fresh();
+    let server = Server::new().started();
     let (status, output, errors) = run(&["--size=1"], &server.address().to_string());
     assert_eq!(status, 0, "{errors}");
     assert!(parts(&output).0.starts_with(&format!("http://{}/", server.address())), "{output}");
@@ -109,7 +110,7 @@ fn the_secret_is_never_sent() {
 /// The help says which boards know the secret.
 #[test]
 fn help() {
-    let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+    let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
     let ended = command.args(["discovery", "new", "--help"]).output().expect("the command ends");
     let text =
         String::from_utf8_lossy(&ended.stdout).split_whitespace().collect::<Vec<_>>().join(" ");

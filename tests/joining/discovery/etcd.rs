@@ -9,12 +9,11 @@ use std::{env, thread};
 
 use serde_json::json;
 use tempfile::TempDir;
-
-use crate::support::client::Client;
-use crate::support::http::{Connection, Request};
-use crate::support::server::free_address;
-use crate::support::skip;
-use crate::support::wait::until_ok;
+use test_support::client::Client;
+use test_support::http::{Connection, Request};
+use test_support::server::free_address;
+use test_support::skip;
+use test_support::wait::until_ok;
 
 /// Enough for discovery and an election on a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
+use test_support::cluster::Cluster;
+use test_support::server::Server;
+
 use super::etcd::{self, Etcd};
 use super::service::Service;
 use super::{members, token};
-use crate::support::cluster::Cluster;
-use crate::support::server::Server;
 
 /// Starts as many members as the token is for, with a pause between them, and then one more, which
 /// comes too late.
@@ -26,7 +27,7 @@ fn bootstrap(etcd: &PathBuf, service: SocketAddr, size: u8, pause: Duration) {
     let [first, .., last] = &running[..] else { return one_of_one(&running[0], etcd, &url) };
     first.client().put(b"a", b"1").expect("it is written");
     let read = last.client().get(b"a").expect("it is read");
-    assert_eq!(read.rows[0].value, b"1");
+    assert_eq!(read.kvs[0].value, b"1");
     let (ids, index) = members(service, &path);
     assert_eq!((ids.len(), index), (size.into(), (size + 1).to_string()));
     too_late(etcd, &url);
@@ -52,7 +53,7 @@ fn too_late(etcd: &PathBuf, url: &str) {
 #[test]
 fn by_a_store() {
     let Some(etcd) = etcd::binary() else { return };
-    let server = Server::fresh();
+    let server = Server::new().started();
     bootstrap(&etcd, server.address(), 1, Duration::ZERO);
     bootstrap(&etcd, server.address(), 3, Duration::ZERO);
 }
@@ -69,7 +70,7 @@ fn by_a_separate_service_one_after_the_other() {
 #[test]
 fn by_a_follower_of_three() {
     let Some(etcd) = etcd::binary() else { return };
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_voters(3);
     let follower = cluster.follower();
     bootstrap(&etcd, cluster.address(follower), 3, Duration::from_millis(200));
 }
@@ -77,7 +78,7 @@ fn by_a_follower_of_three() {
 #[test]
 fn messages_of_etcd_when_discovery_fails() {
     let Some(etcd) = etcd::binary() else { return };
-    let server = Server::fresh();
+    let server = Server::new().started();
     let mut lost =
         Etcd::start(&etcd, "a", &format!("http://{}/{}", server.address(), "0".repeat(32)));
     assert!(!lost.wait_for_end().success());

@@ -14,18 +14,17 @@ mod strangers;
 use std::net::SocketAddr;
 
 use serde_json::Value;
+use test_support::cluster::Cluster;
+use test_support::http::{Connection, Request, Response};
+use test_support::server::Server;
 
-use crate::support::cluster::Cluster;
-use crate::support::http::{Answer, Connection, Request};
-use crate::support::server::Server;
-
-fn ask(address: SocketAddr, request: &Request<'_>) -> Answer {
+fn ask(address: SocketAddr, request: &Request<'_>) -> Response {
     Connection::open(address)
         .and_then(|mut connection| connection.call(request))
         .expect("an answer")
 }
 
-fn get(address: SocketAddr, path: &str) -> Answer {
+fn get(address: SocketAddr, path: &str) -> Response {
     ask(address, &Request::get(path))
 }
 
@@ -41,7 +40,7 @@ fn token(address: SocketAddr, size: u8) -> (String, String) {
     (url.to_owned(), path)
 }
 
-fn register(address: SocketAddr, token: &str, id: &str) -> Answer {
+fn register(address: SocketAddr, token: &str, id: &str) -> Response {
     let headers = [("Content-Type".to_owned(), "application/x-www-form-urlencoded".to_owned())];
     let value = format!("value=m{id}%3Dhttp%3A%2F%2F10.0.0.1%3A{id}");
     let path = format!("{token}/{id}?prevExist=false");
@@ -66,7 +65,7 @@ fn members(address: SocketAddr, token: &str) -> (Vec<String>, String) {
 /// All members share a token: it is created at one, filled at another, and waited for at a third.
 #[test]
 fn any_member_of_a_cluster_answers() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_voters(3);
     let leader = cluster.leader();
     let [first, second] = [(leader + 1) % 3, (leader + 2) % 3].map(|place| cluster.address(place));
     let leader = cluster.address(leader);
@@ -92,7 +91,7 @@ fn any_member_of_a_cluster_answers() {
 #[test]
 fn registrations_survive_a_restart() {
     let home = tempfile::tempdir().expect("a directory");
-    let mut server = Server::stopped(home.path(), &[]);
+    let mut server = Server::in_dir(home.path());
     server.start();
     let (_, token) = token(server.address(), 3);
     assert_eq!(register(server.address(), &token, "2").status, 201);

@@ -8,11 +8,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
+use test_support::http::{Connection, Request};
+use test_support::program;
+use test_support::server::free_address;
 
 use super::{get, token};
-use crate::support::http::{Connection, Request};
-use crate::support::runner;
-use crate::support::server::free_address;
 
 const START_MAX: Duration = Duration::from_secs(30);
 
@@ -27,7 +27,7 @@ impl Service {
         let home = tempfile::tempdir().expect("a directory");
         let address = free_address();
         let log = File::create(home.path().join("log")).expect("a file");
-        let child = runner::command(env!("CARGO_BIN_EXE_solder"))
+        let child = program::command(env!("CARGO_BIN_EXE_solder"))
             .args(["discovery", "serve", &format!("--listen-client-urls=http://{address}")])
             .current_dir(home.path())
             .stdin(Stdio::null())

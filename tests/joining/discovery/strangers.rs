@@ -4,11 +4,11 @@ use std::net::{SocketAddr, UdpSocket};
 
 use solder_base::types::limits;
 use tempfile::TempDir;
+use test_support::http::Request;
+use test_support::server::{Server, free_address};
+use test_support::skip;
 
 use super::{ask, get, register, token};
-use crate::support::http::Request;
-use crate::support::server::{Server, free_address};
-use crate::support::skip;
 
 /// An address of this machine that is not loopback. A datagram socket knows it without sending
 /// anything.
@@ -25,7 +25,7 @@ pub(crate) fn everywhere(args: &[&str]) -> (Server, TempDir) {
     let home = tempfile::tempdir().expect("a directory");
     let everywhere = format!("--listen-client-urls=http://0.0.0.0:{}", address.port());
     let args: Vec<&str> = args.iter().copied().chain([&*everywhere]).collect();
-    let mut server = Server::elsewhere(home.path(), address, Vec::new(), &args);
+    let mut server = Server::in_dir(home.path()).listen_at(address).args(args);
     server.start();
     (server, home)
 }

@@ -17,9 +17,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use test_support::random::env_number;
+
 use super::fuzz::mutate::Mutator;
 use super::fuzz::targets::{ALL, Target};
-use crate::support::rounds::env_number;
 
 const SECONDS: u64 = 2;
 

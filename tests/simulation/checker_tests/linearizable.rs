@@ -1,10 +1,9 @@
 //! Small histories, each for one rule.
 
 use solder_base::types::{Bytes, KeyRev, Revision};
-
-use crate::checkers::history::{Answer, At, History, Kv, Op};
-use crate::checkers::linearizable::judge;
-use crate::checkers::truth::{Event, Truth};
+use test_support::checkers::history::{Answer, At, History, Kv, Op};
+use test_support::checkers::linearizable::judge;
+use test_support::checkers::truth::{Event, Truth};
 
 /// A history in a short form: each call with the times of its invocation and its answer, in the
 /// order of invocation.

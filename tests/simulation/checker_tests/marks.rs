@@ -1,6 +1,5 @@
 use solder_base::types::{EntryId, Index};
-
-use crate::checkers::marks::*;
+use test_support::checkers::marks::*;
 
 /// The marks of a disk on which entry 7@2 is marked as committed.
 fn marks() -> Marks {

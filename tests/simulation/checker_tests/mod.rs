@@ -12,9 +12,10 @@ mod spoil;
 mod truth;
 mod watches;
 
+use test_support::checkers::linearizable::judge;
+
 use self::model::Run;
 use self::spoil::{SPOILS, Sight};
-use crate::checkers::linearizable::judge;
 
 const SEEDS: u64 = 3_000;
 

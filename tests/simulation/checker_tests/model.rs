@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 
 use solder_base::types::{Bytes, KeyRev, Revision};
-
-use crate::checkers::history::{Answer, At, History, Kv, Op};
-use crate::checkers::truth::{EMPTY, Event, Truth};
+use test_support::checkers::history::{Answer, At, History, Kv, Op};
+use test_support::checkers::truth::{EMPTY, Event, Truth};
 
 /// One call and its result.
 #[derive(Clone, Debug)]

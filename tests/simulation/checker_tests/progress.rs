@@ -1,6 +1,5 @@
 use solder_base::types::{Index, NodeId, Term};
-
-use crate::checkers::progress::*;
+use test_support::checkers::progress::*;
 
 fn well(node: u64) -> Standing {
     let node = NodeId(node);

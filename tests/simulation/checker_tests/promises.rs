@@ -1,6 +1,5 @@
 use solder_base::types::{EntryId, HardState, Index, Term};
-
-use crate::checkers::promises::*;
+use test_support::checkers::promises::*;
 
 fn vote(term: u64, node: u64) -> HardState {
     HardState { term: Term(term), vote: Some(solder_base::types::NodeId(node)) }

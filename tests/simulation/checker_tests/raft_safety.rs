@@ -1,7 +1,6 @@
 use solder_base::types::{Bytes, Entry, EntryId, Index, NodeId, Payload, ProposalId, Term};
-
-use crate::checkers::Verdict;
-use crate::checkers::raft_safety::*;
+use test_support::checkers::Verdict;
+use test_support::checkers::raft_safety::*;
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);

@@ -1,8 +1,7 @@
 use std::collections::BTreeSet;
 
 use solder_base::types::NodeId;
-
-use crate::checkers::roles::*;
+use test_support::checkers::roles::*;
 
 fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
     ids.iter().copied().map(NodeId).collect()

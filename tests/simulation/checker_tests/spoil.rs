@@ -4,10 +4,10 @@
 //! errors need evidence that a history may not have.
 
 use solder_base::types::{Bytes, KeyRev, Revision};
+use test_support::checkers::history::{Answer, At, Kv, Op};
+use test_support::checkers::truth::Event;
 
 use crate::checker_tests::model::{Run, Step};
-use crate::checkers::history::{Answer, At, Kv, Op};
-use crate::checkers::truth::Event;
 
 pub(crate) struct Spoil {
     pub(crate) name: &'static str,

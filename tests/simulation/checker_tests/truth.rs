@@ -1,6 +1,5 @@
 use solder_base::types::{KeyRev, Revision};
-
-use crate::checkers::truth::*;
+use test_support::checkers::truth::*;
 
 fn put(main: i64, sub: u32, value: &str) -> Event {
     Event { at: KeyRev::new(main, sub), key: b"k".into(), value: Some(value.into()) }

@@ -1,8 +1,7 @@
 use solder_base::types::{KeyRange, KeyRev, Revision};
-
-use crate::checkers::Verdict;
-use crate::checkers::truth::{Event, Truth};
-use crate::checkers::watches::*;
+use test_support::checkers::Verdict;
+use test_support::checkers::truth::{Event, Truth};
+use test_support::checkers::watches::*;
 
 fn event(main: i64, sub: u32, key: &str) -> Event {
     Event {

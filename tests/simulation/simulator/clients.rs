@@ -79,11 +79,9 @@ pub(super) struct Follower {
     from: KeyRev,
 }
 
-impl truth::Event {
-    pub(super) fn from_record(record: RevRecord) -> truth::Event {
-        let value = (!record.tombstone).then_some(record.value);
-        truth::Event { at: record.rev, key: record.key, value }
-    }
+pub(super) fn event_of(record: RevRecord) -> truth::Event {
+    let value = (!record.tombstone).then_some(record.value);
+    truth::Event { at: record.rev, key: record.key, value }
 }
 
 fn kv_of(record: RevRecord) -> Kv {
@@ -355,7 +353,7 @@ impl World {
         match store.history(follower.from, &KeyRange::all(), SliceLimits { rows, bytes: 10_000 }) {
             Ok(slice) => {
                 follower.from = slice.next;
-                follower.parts.extend(slice.events.into_iter().map(truth::Event::from_record));
+                follower.parts.extend(slice.events.into_iter().map(event_of));
                 let whole = follower
                     .parts
                     .partition_point(|event| slice.done || event.at.main < slice.next.main);

@@ -43,11 +43,11 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
 use solder_base::types::{Bug, Bugs};
+use test_support::checkers;
 
 use self::knobs::Knobs;
 pub use self::world::Report;
 use self::world::World;
-use crate::checkers;
 
 /// Virtual time in microseconds.
 pub type Micros = u64;

@@ -6,6 +6,7 @@
 use solder_base::types::{Bytes, EntryId, Index, Membership, MembershipChange, NodeId};
 use solder_core::raft::Role;
 use solder_core::replica::Event;
+use test_support::sim_disk::Faults;
 
 use super::boards::Image;
 use super::checkers::Verdict;
@@ -14,7 +15,6 @@ use super::knobs::{MILLI, SECOND, Timing};
 use super::stories::Story;
 use super::world::{Happening, World};
 use super::{Micros, trace};
-use crate::sim_disk::Faults;
 
 /// The most boards in one world, including lost ones.
 const BOARDS_MAX: usize = 12;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::support::client::{Client, Rows, Trouble};
-use crate::support::follower::Change;
+use test_support::client::{CallError, Client, RangeResult};
+use test_support::watch::Change;
 
 /// The common prefix of all keys.
 pub(crate) const PREFIX: &[u8] = b"w/";
@@ -95,8 +95,8 @@ impl Writer {
         let (key, value) = self.next_put();
         let (acknowledged, put) = match client.put(&key, &value) {
             Ok(revision) => (Some(revision), Put::Acknowledged),
-            Err(Trouble::Unsent(why) | Trouble::Unknown(why)) => (None, Put::Lost(why)),
-            Err(Trouble::Refused { status, message, .. }) => {
+            Err(CallError::NotSent(why) | CallError::Unknown(why)) => (None, Put::Lost(why)),
+            Err(CallError::Rejected { status, message, .. }) => {
                 outcome.refusals.insert((status, message));
                 return Put::Refused;
             }
@@ -132,7 +132,7 @@ impl Book {
 
     /// Compares the clients' puts since the last time with the watch's events since then, and both
     /// with the current content.
-    pub(crate) fn audit(&mut self, attempts: &[Attempt], changes: &[Change], there: &Rows) {
+    pub(crate) fn audit(&mut self, attempts: &[Attempt], changes: &[Change], there: &RangeResult) {
         let first = self.last + 1;
         for change in changes {
             assert_eq!(
@@ -177,7 +177,7 @@ impl Book {
             self.state.insert(change.key.clone(), (value.clone(), change.revision));
         }
         let rows =
-            there.rows.iter().map(|row| (row.key.clone(), (row.value.clone(), row.modified)));
+            there.kvs.iter().map(|row| (row.key.clone(), (row.value.clone(), row.mod_revision)));
         let rows: BTreeMap<_, _> = rows.collect();
         for (key, want) in &self.state {
             let name = String::from_utf8_lossy(key);
@@ -191,8 +191,9 @@ impl Book {
 mod tests {
     use std::panic::catch_unwind;
 
+    use test_support::client::KeyValue;
+
     use super::*;
-    use crate::support::client::Row;
 
     fn attempt(key: &str, value: &str, acknowledged: Option<i64>) -> Attempt {
         Attempt { key: key.into(), value: value.into(), acknowledged }
@@ -202,8 +203,14 @@ mod tests {
         Change { revision, key: key.into(), value: Some(value.into()) }
     }
 
-    fn row(key: &str, value: &str, modified: i64) -> Row {
-        Row { key: key.into(), value: value.into(), created: 2, modified, version: 1 }
+    fn row(key: &str, value: &str, modified: i64) -> KeyValue {
+        KeyValue {
+            key: key.into(),
+            value: value.into(),
+            create_revision: 2,
+            mod_revision: modified,
+            version: 1,
+        }
     }
 
     /// The error. Empty if everything is consistent.
@@ -214,7 +221,7 @@ mod tests {
         rows: &[(&str, &str, i64)],
     ) -> Option<String> {
         let rows = rows.iter().map(|(key, value, modified)| row(key, value, *modified)).collect();
-        let there = Rows { revision, rows, more: false, count: 0 };
+        let there = RangeResult { revision, kvs: rows, more: false, count: 0 };
         let audited = catch_unwind(|| Book::new(1).audit(attempts, changes, &there));
         audited.err().map(|panic| panic.downcast_ref::<String>().expect("it says why").clone())
     }

@@ -14,14 +14,15 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tempfile::TempDir;
+use test_support::client::{CallError, Client};
+use test_support::fault::SmallDisk;
+use test_support::program::is_etcd;
+use test_support::server::Server;
+use test_support::skip;
+use test_support::wait::until_ok;
+use test_support::watch::ResumingWatch;
 
 use super::crash::book::{Book, Outcome, PREFIX, Put, Writer};
-use crate::support::client::{Client, Trouble};
-use crate::support::disk::SmallDisk;
-use crate::support::follower::Follower;
-use crate::support::server::{Server, is_etcd};
-use crate::support::skip;
-use crate::support::wait::until_ok;
 
 mod book;
 
@@ -52,14 +53,14 @@ const RESUME_MAX: Duration = Duration::from_secs(20);
 const DISK_BYTES: u64 = 384 << 20;
 
 fn rounds() -> u64 {
-    crate::support::rounds::rounds(2, 5)
+    test_support::random::rounds(2, 5)
 }
 
 /// A server, its writers, and the record of their answers.
 struct Scene {
     server: Server,
     writers: Vec<Writer>,
-    follower: Follower,
+    follower: ResumingWatch,
     book: Book,
     rng: fastrand::Rng,
 }
@@ -70,7 +71,7 @@ impl Scene {
         let revision = server.client().get(b"x").expect("it serves").revision;
         Scene {
             writers: Writer::all(WRITERS, value_bytes),
-            follower: Follower::new(server.address(), PREFIX, revision + 1),
+            follower: ResumingWatch::new(server.address(), PREFIX, revision + 1),
             book: Book::new(revision),
             rng: fastrand::Rng::new(),
             server,
@@ -111,10 +112,10 @@ impl Scene {
             self.book.last(),
             there.revision
         );
-        let changes = self.follower.reach(there.revision);
+        let changes = self.follower.wait_for_revision(there.revision);
         // An earlier process sent many of these events. The current one must know all of them.
-        let anew = Follower::new(self.server.address(), PREFIX, self.book.last() + 1)
-            .reach(there.revision);
+        let anew = ResumingWatch::new(self.server.address(), PREFIX, self.book.last() + 1)
+            .wait_for_revision(there.revision);
         assert!(
             anew == changes,
             "{} changes were told, {} are in the history",
@@ -132,7 +133,7 @@ impl Scene {
         // It rewrites most of the database, which takes long while other tests run.
         self.server
             .client()
-            .patient_for(Duration::from_secs(120))
+            .with_timeout(Duration::from_secs(120))
             .call("/v3/kv/compaction", &request)
             .expect("there is space");
     }
@@ -162,7 +163,7 @@ fn some_time(rng: &mut fastrand::Rng) -> Duration {
 #[test]
 fn killed_under_64_writers() {
     let home = TempDir::new().expect("a temporary directory");
-    let mut scene = Scene::new(Server::stopped(home.path(), flushing_often()), SMALL);
+    let mut scene = Scene::new(Server::in_dir(home.path()).args(flushing_often()), SMALL);
     let mut acknowledged = 0;
     for _ in 0..rounds() {
         let from = scene.book.last();
@@ -179,7 +180,7 @@ fn killed_under_64_writers() {
     println!(
         "{} kills, {acknowledged} puts acknowledged, watch resumed {} times",
         rounds(),
-        scene.follower.lives()
+        scene.follower.connection_count()
     );
     assert!(acknowledged as u64 > 100 * rounds(), "hardly anything was written: {acknowledged}");
 }
@@ -187,7 +188,7 @@ fn killed_under_64_writers() {
 #[test]
 fn stopped_under_64_writers() {
     let home = TempDir::new().expect("a temporary directory");
-    let mut scene = Scene::new(Server::stopped(home.path(), &[]), SMALL);
+    let mut scene = Scene::new(Server::in_dir(home.path()), SMALL);
     for _ in 0..rounds().min(3) {
         let (mut status, from) = (None, scene.book.last());
         let outcome = scene.write(|server, rng, ending| {
@@ -233,7 +234,7 @@ fn disarm(client: &mut Client) {
             json!({"action": "DEACTIVATE", "alarm": alarm["alarm"], "memberID": alarm["memberID"]});
         match client.call("/v3/maintenance/alarm", &request) {
             // The server has not noticed the space yet.
-            Err(Trouble::Refused { status: 429, .. }) => return,
+            Err(CallError::Rejected { status: 429, .. }) => return,
             disarmed => drop(disarmed.expect("an alarm can be disarmed")),
         }
     }
@@ -272,7 +273,7 @@ fn until_refused(server: &Server, timeout: Duration) {
 #[test]
 fn writes_resume_when_a_full_disk_has_space_again() {
     let Some(disk) = small_disk() else { return };
-    let mut scene = Scene::new(Server::stopped(disk.path(), &[]), LARGE);
+    let mut scene = Scene::new(Server::in_dir(disk.path()), LARGE);
     let mut refused = 0;
     for round in 1..=rounds() {
         // At least one round must use up the reserved space, even if the writers are slow.
@@ -307,7 +308,7 @@ fn writes_resume_when_a_full_disk_has_space_again() {
 #[test]
 fn killed_under_64_writers_on_a_full_disk() {
     let Some(disk) = small_disk() else { return };
-    let mut scene = Scene::new(Server::stopped(disk.path(), &[]), LARGE);
+    let mut scene = Scene::new(Server::in_dir(disk.path()), LARGE);
     for _ in 0..rounds() {
         let outcome = scene.write(|server, rng, ending| {
             thread::sleep(some_time(rng));

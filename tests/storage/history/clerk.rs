@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use serde_json::json;
 use solder_base::types::Revision;
-
-use crate::checkers::history::{Answer, At, CallId, History, Kv, Op};
-use crate::support::client::{Cas, Client, Row, Rows, Trouble, b64, revision};
+use test_support::checkers::history::{Answer, At, CallId, History, Kv, Op};
+use test_support::client::{
+    CallError, Client, CompareAndPut, KeyValue, RangeResult, b64, revision,
+};
 
 pub(crate) const KEYS: [&[u8]; 5] = [b"h/a", b"h/b", b"h/c", b"h/d", b"h/e"];
 
@@ -54,7 +55,7 @@ impl Clerk {
         let rng = fastrand::Rng::with_seed(seed ^ (number + 1) << 32);
         // A killed server breaks the connections, so waiting long is useless.
         let client =
-            |address: &SocketAddr| Client::new(*address).patient_for(Duration::from_secs(5));
+            |address: &SocketAddr| Client::new(*address).with_timeout(Duration::from_secs(5));
         let clients = addresses.iter().map(client).collect();
         Clerk { number, clients, excused: &[], rng, values: 0, revision: 1, seen: 0 }
     }
@@ -66,7 +67,7 @@ impl Clerk {
 
     pub(crate) fn patient_for(mut self, patience: Duration) -> Clerk {
         self.clients =
-            self.clients.into_iter().map(|client| client.patient_for(patience)).collect();
+            self.clients.into_iter().map(|client| client.with_timeout(patience)).collect();
         self
     }
 
@@ -117,21 +118,21 @@ impl Clerk {
             book.lock().expect("no thread panics with the lock").invoke(self.number, op.clone());
         let answer = match self.send(&op) {
             Ok(answer) => answer,
-            Err(Trouble::Refused { message, .. }) if message.contains("compacted") => match op {
+            Err(CallError::Rejected { message, .. }) if message.contains("compacted") => match op {
                 Op::Get { .. } => Answer::Compacted,
                 _ => Answer::Refused,
             },
-            Err(Trouble::Refused { message, .. }) => {
+            Err(CallError::Rejected { message, .. }) => {
                 let excused = self.excused.iter().any(|words| message.contains(words));
                 assert!(excused, "{op:?}: {message}");
                 self.move_on();
                 Answer::Refused
             }
-            Err(Trouble::Unsent(_)) => {
+            Err(CallError::NotSent(_)) => {
                 self.move_on();
                 Answer::Refused
             }
-            Err(Trouble::Unknown(_)) => return self.move_on(),
+            Err(CallError::Unknown(_)) => return self.move_on(),
         };
         self.revision = answer.header().map_or(self.revision, |revision| revision.0);
         book.lock().expect("no thread panics with the lock").answer(id, answer);
@@ -143,7 +144,7 @@ impl Clerk {
         thread::sleep(Duration::from_millis(5));
     }
 
-    fn send(&mut self, op: &Op) -> Result<Answer, Trouble> {
+    fn send(&mut self, op: &Op) -> Result<Answer, CallError> {
         let client = &mut self.clients[0];
         Ok(match op {
             Op::Put { key, value } => Answer::Put { revision: Revision(client.put(key, value)?) },
@@ -162,12 +163,12 @@ impl Clerk {
                 self.got(rows)
             }
             Op::Cas { key, expect, value } => match client.compare_and_put(key, expect.0, value)? {
-                Cas::Done { revision } => {
+                CompareAndPut::Succeeded { revision } => {
                     self.seen = revision;
                     Answer::CasDone { revision: Revision(revision) }
                 }
-                Cas::Else { revision, row } => {
-                    self.seen = row.as_ref().map_or(0, |row| row.modified);
+                CompareAndPut::Failed { revision, row } => {
+                    self.seen = row.as_ref().map_or(0, |row| row.mod_revision);
                     Answer::CasElse { revision: Revision(revision), kv: row.map(kv) }
                 }
             },
@@ -179,18 +180,18 @@ impl Clerk {
         })
     }
 
-    fn got(&mut self, rows: Rows) -> Answer {
-        let row = rows.rows.into_iter().next();
-        self.seen = row.as_ref().map_or(0, |row| row.modified);
+    fn got(&mut self, rows: RangeResult) -> Answer {
+        let row = rows.kvs.into_iter().next();
+        self.seen = row.as_ref().map_or(0, |row| row.mod_revision);
         Answer::Get { revision: Revision(rows.revision), kv: row.map(kv) }
     }
 }
 
-fn kv(row: Row) -> Kv {
+fn kv(row: KeyValue) -> Kv {
     Kv {
         value: row.value.as_slice().into(),
-        modified: Revision(row.modified),
-        created: Revision(row.created),
+        modified: Revision(row.mod_revision),
+        created: Revision(row.create_revision),
         version: row.version,
     }
 }

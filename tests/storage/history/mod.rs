@@ -18,13 +18,13 @@ use std::time::Duration;
 
 use solder_base::types::{KeyRev, Revision};
 use tempfile::TempDir;
+use test_support::checkers::linearizable::judge;
+use test_support::checkers::truth::{EMPTY, Event, Truth};
+use test_support::random::{env_number, seed};
+use test_support::server::Server;
+use test_support::watch::{Change, ResumingWatch};
 
 use super::history::clerk::{Book, Clerk, KEYS};
-use crate::checkers::linearizable::judge;
-use crate::checkers::truth::{EMPTY, Event, Truth};
-use crate::support::follower::{Change, Follower};
-use crate::support::rounds::{env_number, seed};
-use crate::support::server::Server;
 
 pub(crate) mod clerk;
 
@@ -38,11 +38,11 @@ fn clients_see_a_consistent_history() {
     let (rounds, seed) = (env_number("ROUNDS").unwrap_or(5_u64), seed());
     println!("SEED={seed}");
     let home = TempDir::new().expect("a temporary directory");
-    let mut server = Server::stopped(home.path(), &[]);
+    let mut server = Server::in_dir(home.path());
     server.start();
     let address = server.address();
     let first = EMPTY.next().0;
-    let mut watch = Follower::new(address, PREFIX, first);
+    let mut watch = ResumingWatch::new(address, PREFIX, first);
     let (book, stop) = (Mutex::new(Book::default()), AtomicBool::new(false));
     thread::scope(|scope| {
         let (watch, book, stop) = (&watch, &book, &stop);
@@ -50,7 +50,7 @@ fn clients_see_a_consistent_history() {
             scope.spawn(move || {
                 let mut clerk = Clerk::new(client, &[address], seed);
                 while !stop.load(Ordering::Relaxed) {
-                    clerk.call(book, watch.last());
+                    clerk.call(book, watch.last_revision());
                 }
             });
         }
@@ -68,14 +68,14 @@ fn clients_see_a_consistent_history() {
 
     let last = server.client().get(KEYS[0]).expect("it serves").revision;
     let history = book.into_inner().expect("no thread panicked").history;
-    let truth = truth(&watch.reach(last));
+    let truth = truth(&watch.wait_for_revision(last));
     assert_eq!(truth.last(), Revision(last), "the watch ends elsewhere than the store");
     let answered = history.calls().iter().filter(|call| call.answered.is_some()).count();
     println!(
         "{} calls, {} without an answer, {last} revisions, watch resumed {} times",
         history.calls().len(),
         history.calls().len() - answered,
-        watch.lives() - 1
+        watch.connection_count() - 1
     );
     judge(&history, Some(&truth)).unwrap_or_else(|why| panic!("SEED={seed}: {why}"));
 }

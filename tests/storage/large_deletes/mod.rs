@@ -12,12 +12,12 @@ use serde_json::{Value, json};
 use solder_base::types::Index;
 use solder_core::store::{Lmdb, LmdbOptions, Options, Store};
 use tempfile::TempDir;
-
-use crate::support::client::{Client, Trouble, b64, prefix_end};
-use crate::support::follower::Follower;
-use crate::support::hold::Hold;
-use crate::support::server::{Server, free_address, is_etcd};
-use crate::support::skip;
+use test_support::client::{CallError, Client, b64, prefix_end};
+use test_support::fault::Hold;
+use test_support::program::is_etcd;
+use test_support::server::{Server, free_address};
+use test_support::skip;
+use test_support::watch::ResumingWatch;
 
 const PREFIX: &[u8] = b"big/";
 
@@ -53,7 +53,7 @@ fn put_all(client: &mut Client, keys: usize, lease: i64) {
     }
 }
 
-fn count(client: &mut Client) -> Result<i64, Trouble> {
+fn count(client: &mut Client) -> Result<i64, CallError> {
     let request = json!({"key": all()["key"], "range_end": all()["range_end"], "count_only": true});
     Ok(client.range(&request)?.count)
 }
@@ -120,14 +120,14 @@ fn a_delete_that_is_interrupted_often_is_one_delete() {
         return skip::unsupported("this test reads Solder's database");
     }
     let home = TempDir::new().expect("a temporary directory");
-    let mut server = Server::stopped(home.path(), &SMALL);
-    let hold = Hold::new(&mut server, "within a command", home.path());
+    let mut server = Server::in_dir(home.path()).args(&SMALL);
+    let hold = Hold::new(&mut server, "within a command");
     server.start();
     let mut client = server.client();
     put_all(&mut client, SOME, 0);
     flush(&mut server);
-    let before = client.until(PATIENCE, |client| client.get(b"x")).revision;
-    let mut follower = Follower::new(server.address(), PREFIX, before + 1);
+    let before = client.retry(PATIENCE, |client| client.get(b"x")).revision;
+    let mut follower = ResumingWatch::new(server.address(), PREFIX, before + 1);
     let reader = Reader::new(&server, SOME);
 
     let mut deleting = server.client();
@@ -138,7 +138,7 @@ fn a_delete_that_is_interrupted_often_is_one_delete() {
         hold.wait();
         server.kill();
         done.push(half_done(&server).expect("it was killed within the delete"));
-        server.launch();
+        server.spawn();
     }
     drop(hold);
     server.kill();
@@ -152,9 +152,9 @@ fn a_delete_that_is_interrupted_often_is_one_delete() {
     // Its connection was cut.
     delete.join().expect("no panic").expect_err("the server was killed before it answered");
 
-    assert_eq!(client.until(PATIENCE, count), 0);
+    assert_eq!(client.retry(PATIENCE, count), 0);
     reader.finish();
-    let told = follower.reach(before + 1);
+    let told = follower.wait_for_revision(before + 1);
     assert!(told.iter().all(|change| change.revision == before + 1 && change.value.is_none()));
     let keys: BTreeSet<_> = told.iter().map(|change| &change.key).collect();
     assert_eq!((keys.len(), told.len()), (SOME, SOME), "each once");
@@ -178,16 +178,16 @@ fn a_half_done_delete_is_finished_after_force_new_cluster() {
         let peers = ["listen-peer-urls", "initial-advertise-peer-urls"]
             .map(|flag| format!("--{flag}={url}"));
         let flags = [&name, &cluster, &peers[0], &peers[1]].map(String::as_str);
-        Server::stopped(&dir, &[&flags[..], &SMALL, more].concat())
+        Server::in_dir(&dir).args([&flags[..], &SMALL, more].concat())
     };
     let mut boards = [board(0, &[]), board(1, &[])];
-    let hold = Hold::new(&mut boards[0], "within a command", home.path());
-    boards.iter_mut().for_each(Server::launch);
-    boards.iter_mut().for_each(|board| board.wait().expect("it serves"));
-    let mut client = boards[0].client().patient_for(PATIENCE);
+    let hold = Hold::new(&mut boards[0], "within a command");
+    boards.iter_mut().for_each(Server::spawn);
+    boards.iter_mut().for_each(|board| board.wait_until_ready().expect("it serves"));
+    let mut client = boards[0].client().with_timeout(PATIENCE);
     put_all(&mut client, SOME, 0);
     flush(&mut boards[0]);
-    let before = client.until(PATIENCE, |client| client.get(b"x")).revision;
+    let before = client.retry(PATIENCE, |client| client.get(b"x")).revision;
 
     let mut deleting = boards[0].client();
     hold.begin();
@@ -203,14 +203,14 @@ fn a_half_done_delete_is_finished_after_force_new_cluster() {
 
     let mut left = board(0, &["--force-new-cluster"]);
     left.start();
-    let mut client = left.client().patient_for(PATIENCE);
+    let mut client = left.client().with_timeout(PATIENCE);
     assert_eq!(count(&mut client).expect("it serves"), 0, "the delete must be complete");
     assert_eq!(
         client.put(b"x", b"1").expect("it writes"),
         before + 2,
         "the delete must take one revision"
     );
-    let told = Follower::new(left.address(), PREFIX, before + 1).reach(before + 1);
+    let told = ResumingWatch::new(left.address(), PREFIX, before + 1).wait_for_revision(before + 1);
     assert_eq!(
         told.iter().filter(|change| change.revision == before + 1).count(),
         SOME,
@@ -231,7 +231,7 @@ impl Drop for StopsWhenDropped<'_> {
 
 /// The highest memory use while `work` runs.
 fn most_anonymous_bytes(server: &Server, work: impl FnOnce()) -> u64 {
-    let (memory, stop) = (server.memory(), AtomicBool::new(false));
+    let (memory, stop) = (server.usage(), AtomicBool::new(false));
     thread::scope(|scope| {
         let sampler = scope.spawn(|| {
             let mut most = 0;
@@ -249,8 +249,8 @@ fn most_anonymous_bytes(server: &Server, work: impl FnOnce()) -> u64 {
 }
 
 fn check_memory(what: &str, path: &str, body: &Value, lease: i64) {
-    let server = Server::with(&["--pending-bytes-max=1MiB"]);
-    let mut client = server.client().patient_for(PATIENCE);
+    let server = Server::new().args(["--pending-bytes-max=1MiB"]).started();
+    let mut client = server.client().with_timeout(PATIENCE);
     if lease != 0 {
         client
             .call("/v3/lease/grant", &json!({"ID": lease.to_string(), "TTL": "10000"}))
@@ -260,13 +260,13 @@ fn check_memory(what: &str, path: &str, body: &Value, lease: i64) {
     let reader = Reader::new(&server, KEYS);
     let most = most_anonymous_bytes(&server, || {
         match client.call(path, body) {
-            Ok(_) | Err(Trouble::Unknown(_)) => {}
+            Ok(_) | Err(CallError::Unknown(_)) => {}
             Err(trouble) => panic!("{what}: {trouble:?}"),
         }
         // On a slow machine the request ends before the command does.
-        client.until(PATIENCE, |client| match count(client)? {
+        client.retry(PATIENCE, |client| match count(client)? {
             0 => Ok(()),
-            left => Err(Trouble::Unknown(format!("{left} keys are left"))),
+            left => Err(CallError::Unknown(format!("{left} keys are left"))),
         });
     });
     let reads = reader.finish();

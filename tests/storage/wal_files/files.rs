@@ -8,9 +8,8 @@ use solder_base::types::{
     Command, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, PutRequest,
 };
 use solder_core::wal::{Disk, Options, Record, Slot, StoreCheckpoint, Wal, WalDirectory};
-
-use super::fixture::{Model, entry, hard_state, members, open, options};
-use crate::support::{runner, skip};
+use test_support::wal::{Model, entry, hard_state, members, open, options};
+use test_support::{program, skip};
 
 fn found(path: &Path, options: &Options) -> Model {
     open(WalDirectory::open(path).expect("a directory"), options, 0, 1)
@@ -55,7 +54,7 @@ fn put(term: u64, index: u64, value: &str) -> Record {
 }
 
 fn solder(arguments: &[&str], directory: &Path) -> Output {
-    runner::command(env!("CARGO_BIN_EXE_solder"))
+    program::command(env!("CARGO_BIN_EXE_solder"))
         .arg("wal")
         .args(arguments)
         .arg(directory)
@@ -450,7 +449,7 @@ fn errors_of_writing_the_output_are_reported() {
     damage(&directory.path().join("01.seg"), 8192 + 50, 1);
     let before = contents(directory.path());
     let to = |output: Stdio, arguments: &[&str]| {
-        let mut process = runner::command(env!("CARGO_BIN_EXE_solder"));
+        let mut process = program::command(env!("CARGO_BIN_EXE_solder"));
         process.arg("wal").args(arguments).arg(directory.path());
         process.stdout(output).stderr(Stdio::piped()).output().expect("the binary runs")
     };

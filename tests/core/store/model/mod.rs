@@ -4,7 +4,7 @@
 //! `SEED=n` runs one seed, `SEEDS=a..b` runs several, and `OPERATIONS=n` sets the number of
 //! operations in a seed. For a seed that fails, the test prints the command line that repeats it.
 
-use crate::support::seeds;
+use test_support::random;
 
 mod catch_up;
 mod chance;
@@ -24,7 +24,7 @@ fn for_each_seed(
     all: Range<u64>,
     run: impl Fn(u64) -> u64 + panic::RefUnwindSafe,
 ) -> u64 {
-    seeds::asked_for(all)
+    random::seed_range(all)
         .map(|seed| match panic::catch_unwind(|| run(seed)) {
             Ok(operations) => operations,
             Err(cause) => {
@@ -41,7 +41,7 @@ fn the_store_answers_as_the_model_does() {
         machine::run(seed, Bugs::default())
     });
     println!("{operations} operations");
-    if seeds::asked_for(SEEDS).count() >= 1000 && std::env::var_os("OPERATIONS").is_none() {
+    if random::seed_range(SEEDS).count() >= 1000 && std::env::var_os("OPERATIONS").is_none() {
         assert!(operations >= 500_000, "{operations} operations");
     }
 }

@@ -29,6 +29,7 @@ use solder_core::replica::{
 };
 use solder_core::store::{Backend, FlushJob, FlushReport, Store, StoreError};
 use solder_core::wal::{Record, Wal};
+use test_support::sim_disk::{Faults, SimDisk};
 
 pub(super) use self::content::Content;
 use super::checkers::Verdict;
@@ -40,7 +41,6 @@ use super::knobs::Timing;
 use super::pilot::Pilot;
 use super::world::{Happening, World};
 use super::{Micros, network, trace};
-use crate::sim_disk::{Faults, SimDisk};
 
 /// The most writes that may wait for the disk, however long it does not respond.
 const APPENDS_MAX: usize = 1024;

@@ -7,6 +7,7 @@ use solder_core::raft;
 use solder_core::replica::{self, Replica, boot};
 use solder_core::store::{self, Store, StoreError};
 use solder_core::wal::{self, Record, Recovered, Wal, WalError};
+use test_support::sim_disk::SimDisk;
 
 use super::super::checkers::Verdict;
 use super::super::checkers::marks::Marks;
@@ -17,7 +18,6 @@ use super::super::pilot::Pilot;
 use super::super::trace;
 use super::super::world::{Happening, World};
 use super::{Board, Flush, Image, Probe, Running, Step};
-use crate::sim_disk::SimDisk;
 
 const CLUSTER: ClusterId = ClusterId(0x50_1d);
 

@@ -8,7 +8,7 @@ use solder_base::types::{Entry, EntryId, KeyRange, KeyRev, NodeId, Payload};
 use solder_core::replica::{Event, TransferDone, TransferJob, jobs};
 use solder_core::store::{SliceLimits, StoreError};
 
-use super::super::checkers::{Verdict, truth};
+use super::super::checkers::Verdict;
 use super::super::knobs::MILLI;
 use super::super::world::World;
 use super::{Step, Work};
@@ -102,7 +102,7 @@ impl World {
             let slice = store
                 .history(from, &KeyRange::all(), limits)
                 .map_err(|error| format!("{id} cannot tell what it has just applied: {error}"))?;
-            told.extend(slice.events.into_iter().map(truth::Event::from_record));
+            told.extend(slice.events.into_iter().map(crate::simulator::clients::event_of));
             if slice.done {
                 return self.truth.learn(&told);
             }

@@ -1,0 +1,5 @@
+//! Tests of `solder-server`. The server runs in this process, and clients use real sockets.
+
+mod api;
+mod http;
+mod join_simulation;

@@ -1,0 +1,85 @@
+//! The harness that all of Solder's tests share.
+//!
+//! ```text
+//! let mut server = Server::new().args("--name kitchen").started();
+//! server.cli().ok("put lamp on");
+//!
+//! server.kill();
+//! server.start();
+//!
+//! assert_eq!(server.cli().ok("get lamp --print-value-only"), "on\n");
+//! ```
+//!
+//! | To | Use |
+//! |---|---|
+//! | Start one board, or several | [`Server`], [`Cluster`] |
+//! | Start a board as a systemd service | [`Service`] |
+//! | Run a command | [`Cli`], and [`Process`] for one that keeps running |
+//! | Send requests | [`Client`], [`watch::ResumingWatch`], and [`http`] for raw requests |
+//! | Wait for a condition | [`wait`] |
+//! | Inject a fault | [`fault`] |
+//! | Check the wording of a message | [`golden`] |
+//! | Choose seeds and rounds | [`random`] |
+//! | Check a recorded run | [`checkers`] |
+//! | Skip a test that cannot run here | [`skip`] |
+//!
+//! A failed test prints the logs of its servers, and the command that repeats it.
+//!
+//! `SOLDER_UNDER_TEST=/usr/bin/etcd` starts etcd instead of Solder. If a test of etcd's API fails
+//! then, the test is wrong.
+
+pub mod bugs;
+pub mod certificates;
+pub mod checkers;
+pub mod cli;
+pub mod client;
+pub mod cluster;
+pub mod failure;
+pub mod fault;
+pub mod golden;
+pub mod http;
+pub mod openapi;
+pub mod process;
+pub mod program;
+pub mod prometheus;
+pub mod random;
+pub mod server;
+pub mod service;
+mod setup;
+pub mod sim_disk;
+pub mod skip;
+pub mod usage;
+pub mod wait;
+pub mod wal;
+pub mod watch;
+
+use std::path::{Path, PathBuf};
+
+pub use cli::Cli;
+pub use client::Client;
+pub use cluster::Cluster;
+pub use process::Process;
+use serde_json::Value;
+pub use server::Server;
+pub use service::Service;
+
+/// Returns the absolute path of a file in the repository.
+pub fn repo_path(path: impl AsRef<Path>) -> PathBuf {
+    let this_crate = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = this_crate.ancestors().nth(2).expect("this crate is in tests/support");
+    root.join(path)
+}
+
+/// Asserts that `text` contains `part`. For the wording of a message, use [`golden`] instead.
+#[track_caller]
+pub fn assert_contains(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in:\n{text}");
+}
+
+/// Asserts that `actual` has each field of the object `expected`, with an equal value.
+#[track_caller]
+pub fn assert_fields(actual: &Value, expected: &Value) {
+    for (name, value) in expected.as_object().expect("an object") {
+        assert_eq!(actual.get(name), Some(value), "{name} in {actual}");
+    }
+}

@@ -1,0 +1,109 @@
+//! Finds and prepares the programs that tests run.
+
+use std::ffi::{OsStr, c_int};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, thread};
+
+use rustix::process::Signal;
+
+use crate::skip;
+
+/// Returns the directory of Cargo's current profile, such as `target/debug`.
+pub(crate) fn build_dir() -> PathBuf {
+    let test_program = env::current_exe().expect("the path of this program");
+    let dir = test_program.ancestors().nth(2).expect("test programs are in deps/");
+    dir.to_owned()
+}
+
+/// Returns the `solder` binary. Cargo builds it only for the tests of the top-level package.
+pub fn solder() -> PathBuf {
+    build_dir().join("solder")
+}
+
+/// Returns the server under test: Solder, or the program that `SOLDER_UNDER_TEST` names.
+pub fn server_binary() -> PathBuf {
+    env::var_os("SOLDER_UNDER_TEST").map_or_else(solder, PathBuf::from)
+}
+
+/// Returns whether the server under test is etcd.
+pub fn is_etcd() -> bool {
+    is_etcd_binary(&server_binary())
+}
+
+/// Returns whether the server under test is etcd, and reports the test as skipped if so.
+pub fn skip_on_etcd() -> bool {
+    if is_etcd() {
+        skip::unsupported("this test is for Solder only");
+    }
+    is_etcd()
+}
+
+pub(crate) fn is_etcd_binary(binary: &Path) -> bool {
+    binary.ends_with("etcd")
+}
+
+/// Returns the words that run a program which was built for the tests' target.
+///
+/// For another processor, `SOLDER_RUNNER` names the emulator, such as
+/// `qemu-arm-static -L /usr/arm-linux-gnueabihf`. Tests cannot read Cargo's own setting for that.
+pub fn emulated(program: impl AsRef<OsStr>) -> Vec<String> {
+    let runner = env::var("SOLDER_RUNNER").unwrap_or_default();
+    let mut words: Vec<String> = runner.split_whitespace().map(str::to_owned).collect();
+    words.push(program.as_ref().to_string_lossy().into_owned());
+    words
+}
+
+/// Returns a command for a program that was built for the tests' target.
+pub fn command(program: impl AsRef<OsStr>) -> Command {
+    command_from_words(&emulated(program))
+}
+
+pub(crate) fn command_from_words(words: &[String]) -> Command {
+    accept_stop_signals();
+    let mut command = Command::new(&words[0]);
+    command.args(&words[1..]);
+    command
+}
+
+/// Creates an executable script.
+///
+/// A child process writes the file. If this process opened it, a concurrent fork in another test
+/// could inherit the descriptor, and starting the script would fail with "Text file busy".
+pub fn write_script(path: &Path, text: &str) {
+    let script = r#"printf %s "$1" >"$0" && chmod 755 "$0""#;
+    let status = Command::new("/bin/sh").args(["-c", script]).arg(path).arg(text).status();
+    assert!(status.expect("a shell").success(), "cannot write {}", path.display());
+}
+
+/// A shell ignores SIGINT in background jobs, and `nohup` ignores SIGHUP. Children would inherit
+/// that, but tests send them both.
+#[allow(unsafe_code)]
+fn accept_stop_signals() {
+    const SIG_DFL: usize = 0;
+    unsafe extern "C" {
+        fn signal(number: c_int, handler: usize) -> usize;
+    }
+    for number in [Signal::INT, Signal::HUP] {
+        // SAFETY: this installs no handler, and the tests have none for these signals.
+        unsafe { signal(number.as_raw(), SIG_DFL) };
+    }
+}
+
+/// Runs the calling test again in a separate process, and returns true only in that process. Use it
+/// in tests that change or measure their whole process.
+pub fn in_own_process() -> bool {
+    const MARKER: &str = "SOLDER_TEST_IS_ISOLATED";
+    if env::var_os(MARKER).is_some() {
+        return true;
+    }
+
+    let mut test = command(env::current_exe().expect("the path of this program"));
+    test.args(["--exact", thread::current().name().expect("the name of the test")]);
+    let output = test.env(MARKER, "1").output().expect("this program starts");
+
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && stdout.contains(" 1 passed;"), "{stdout}{stderr}");
+    false
+}
