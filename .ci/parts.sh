@@ -2,6 +2,7 @@
 # The parts of CI. The function part_arm_build defines the part "arm-build", and so on.
 
 release_binary=target/release/solder
+amd64_package_dir=target/amd64-package
 # Alarms for accidents, such as a large new dependency or buffer. They are meant to have slack.
 release_bytes_max=18000000
 idle_anonymous_bytes_max=1500000
@@ -12,7 +13,7 @@ arm_target=arm-unknown-linux-musleabihf
 dependencies_of() {
     case $1 in
         setup | lint) ;;
-        readme | proxies | prometheus | render | archive | discovery) echo release ;;
+        readme | proxies | prometheus | render | archive) echo release ;;
         clients | stress) echo release client-install ;;
         test | seeds) echo test-build ;;
         arm-build) echo arm-toolchain ;;
@@ -20,9 +21,9 @@ dependencies_of() {
         # The package build locks target/release, which the README's `cargo run` needs.
         package-build) echo arm-toolchain readme ;;
         packages) echo package-build debian-image ;;
-        maintenance) echo release previous-package debian-image ;;
-        drivers) echo release debian-image ;;
-        *) echo setup ;;
+        maintenance) echo amd64-package previous-package debian-image ;;
+        amd64-package) echo release ;;
+        *) long_dependencies_of "$1" ;;
     esac
 }
 
@@ -154,12 +155,6 @@ part_clients() {
     step tests/clients/consul/run.sh "$release_binary"
 }
 
-# This part runs only when it is named, because it takes several minutes.
-part_discovery() {
-    step tests/system/dns-sd.sh "$release_binary"
-    step benches/discovery.py "$release_binary" --consul none --parts gaps
-}
-
 # Running it against etcd too shows that the test expects nothing that etcd does not provide.
 part_stress() {
     step tests/clients/stress/run.sh "$release_binary" --board rpi-zero-w --memory 96
@@ -199,26 +194,20 @@ part_packages() { step tests/system/packages.sh target/ci-packages; }
 
 part_previous_package() { step tests/tools/previous-package; }
 
-part_maintenance() {
-    local previous package_dir=target/maintenance-packages
-    previous=$(tests/tools/previous-package)
-    # A package of its own lets this part start before the ARM packages are built.
-    rm -rf "$package_dir"
-    step env SOLDER_BINARY="$release_binary" SOLDER_PACKAGE_DIR="$package_dir" DPKG_DEB_COMPRESSOR_LEVEL=0 packaging/build amd64
-
-    step tests/system/config-edits.sh "$package_dir"/*.deb "$previous"
-    step tests/system/reload.sh "$package_dir"/*.deb "$previous"
-    step tests/system/profiles.sh "$package_dir"/*.deb
-    step tests/system/maintenance/run.sh "$package_dir"/*.deb "$previous"
+# A separate package lets the parts that install it start before the ARM packages are built.
+part_amd64_package() {
+    rm -rf "$amd64_package_dir"
+    export SOLDER_BINARY=$release_binary SOLDER_PACKAGE_DIR=$amd64_package_dir DPKG_DEB_COMPRESSOR_LEVEL=0
+    step packaging/build amd64
 }
 
-# This part runs only when it is named, because it takes too long for every change.
-part_drivers() {
-    export SOLDER_PACKAGE_DIR=$PWD/target/driver-packages DPKG_DEB_COMPRESSOR_LEVEL=0
-    rm -rf "$SOLDER_PACKAGE_DIR"
-    step env SOLDER_BINARY="$release_binary" packaging/build amd64
-
-    step tests/system/drivers.sh "$SOLDER_PACKAGE_DIR"/*.deb
+part_maintenance() {
+    local previous
+    previous=$(tests/tools/previous-package)
+    step tests/system/config-edits.sh "$amd64_package_dir"/*.deb "$previous"
+    step tests/system/reload.sh "$amd64_package_dir"/*.deb "$previous"
+    step tests/system/profiles.sh "$amd64_package_dir"/*.deb
+    step tests/system/maintenance/run.sh "$amd64_package_dir"/*.deb "$previous"
 }
 
 # Tests on an emulated ARMv6 processor

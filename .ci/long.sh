@@ -1,0 +1,87 @@
+# shellcheck shell=bash
+# The parts that take too long for every change. `.ci/run long` runs them, once a week and before a release.
+# shellcheck disable=SC2034,SC2154 # parts.sh and run share these variables
+
+long_parts=(
+    tutorial backups recover upgrades automations services singleton first-boot
+    replace-etcd kubernetes-import resolvers discovery go-examples
+    drivers boards thermostat zero
+)
+
+arm_package_dir=target/arm-packages
+arm64_binary=target/aarch64-unknown-linux-gnu/release/solder.stripped
+armhf_binary=target/arm-unknown-linux-gnueabihf/release/solder.stripped
+
+long_dependencies_of() {
+    case $1 in
+        tutorial | backups | recover | upgrades | automations | services | first-boot | drivers)
+            echo amd64-package debian-image
+            ;;
+        singleton) echo amd64-package debian-image previous-package ;;
+        replace-etcd) echo release debian-image ;;
+        kubernetes-import | go-examples) echo release client-install ;;
+        resolvers | discovery) echo release ;;
+        arm-packages) echo release arm-toolchain ;;
+        boards | thermostat | zero) echo arm-packages ;;
+        *) echo setup ;;
+    esac
+}
+
+# The installed package, on Debian machines with systemd
+
+part_tutorial() { step tests/system/tutorial.sh "$amd64_package_dir"/*.deb; }
+
+part_backups() { step tests/system/backups.sh "$amd64_package_dir"/*.deb; }
+
+part_recover() { step tests/system/recover.sh "$amd64_package_dir"/*.deb; }
+
+part_upgrades() { step tests/system/upgrades.sh "$amd64_package_dir"/*.deb; }
+
+part_automations() { step tests/system/automations.sh "$amd64_package_dir"/*.deb; }
+
+part_services() { step tests/system/services.sh "$amd64_package_dir"/*.deb; }
+
+part_singleton() { step tests/system/singleton.sh "$amd64_package_dir"/*.deb; }
+
+part_first_boot() { step tests/system/first-boot.sh "$amd64_package_dir"/*.deb; }
+
+part_drivers() { step tests/system/drivers.sh "$amd64_package_dir"/*.deb; }
+
+# The release binary, with other programs
+
+part_replace_etcd() { step tests/system/replace-etcd.sh "$release_binary"; }
+
+part_kubernetes_import() { step tests/system/kubernetes-import.sh "$release_binary"; }
+
+part_resolvers() { step tests/system/resolvers.sh "$release_binary"; }
+
+part_discovery() {
+    step tests/system/dns-sd.sh "$release_binary"
+    step benches/discovery.py "$release_binary" --consul none --parts gaps
+}
+
+part_go_examples() { step tests/clients/examples/run.sh "$release_binary" go; }
+
+# Emulated boards
+
+# Unlike the packages of the part "package-build", these are optimized like a release.
+part_arm_packages() {
+    rm -rf "$arm_package_dir"
+    export SOLDER_HOST_BINARY=$release_binary SOLDER_PACKAGE_DIR=$arm_package_dir DPKG_DEB_COMPRESSOR_LEVEL=0
+    eval "$(tests/tools/arm-toolchain --env)"
+    step packaging/build arm64 armhf
+}
+
+part_boards() { step tests/system/boards.sh "$arm64_binary" "$armhf_binary"; }
+
+part_thermostat() { step tests/system/thermostat.sh "$arm64_binary"; }
+
+part_zero() {
+    local libc_dir=$PWD/target/libc6-armel
+    rm -rf "$libc_dir"
+    (
+        use_suite "$libc_dir/apt" "$(debian_mirror)" "$(debian_codename)" armel
+        cd "$libc_dir" && apt-get -qq download libc6
+    )
+    step tests/system/zero.sh "$arm_package_dir"/*_armhf.deb "$libc_dir"/libc6_*.deb
+}

@@ -1,0 +1,28 @@
+# Runs the system tests that take too long for every change.
+name: long
+on:
+  schedule:
+    # Every Sunday
+    - cron: "17 2 * * 0"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  long:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    # ci.yml explains the container and the first two steps.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init --volume /dev:/dev
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run long
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: long-logs
+          path: target/ci
