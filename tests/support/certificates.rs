@@ -1,29 +1,32 @@
-//! Makes TLS certificates for the boards of a test.
+//! Creates TLS certificates for the members of a test cluster.
 
 use std::fs;
 use std::path::Path;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
-/// Makes one certificate for hosts with these addresses, and gives the flags that name its files.
-/// All members can share it: a peer checks only that the certificate is valid for the host that it
-/// dials, and that the CA it knows has signed it.
+/// Creates a CA and one certificate for all `hosts` in `dir`. Returns the `--peer-*` flags that
+/// name the files.
+///
+/// All members can share the certificate. A peer checks only that it is valid for the host that the
+/// peer has dialled, and that the trusted CA has signed it.
 pub fn certify(dir: &Path, hosts: Vec<String>) -> Vec<String> {
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let mut ca_params = CertificateParams::default();
+    ca_params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let ca_key = KeyPair::generate().expect("a key");
+    let ca = ca_params.self_signed(&ca_key).expect("a certificate");
+
     let key = KeyPair::generate().expect("a key");
-    let ca = authority.self_signed(&key).expect("a certificate").pem();
-    let issuer = Issuer::new(authority, key);
-    let key = KeyPair::generate().expect("a key");
-    let own = CertificateParams::new(hosts)
-        .expect("hosts")
-        .signed_by(&key, &issuer)
-        .expect("a certificate");
-    let files = [("cert", own.pem()), ("key", key.serialize_pem()), ("trusted-ca", ca)];
-    let write = |(what, text): (&str, String)| {
-        let path = dir.join(format!("{what}.pem"));
-        fs::write(&path, text).expect("room");
-        format!("--peer-{what}-file={}", path.display())
-    };
-    files.into_iter().map(write).collect()
+    let params = CertificateParams::new(hosts).expect("valid host names");
+    let cert = params.signed_by(&key, &Issuer::new(ca_params, ca_key)).expect("a certificate");
+
+    let mut flags = Vec::new();
+    for (name, pem) in
+        [("cert", cert.pem()), ("key", key.serialize_pem()), ("trusted-ca", ca.pem())]
+    {
+        let path = dir.join(format!("{name}.pem"));
+        fs::write(&path, pem).expect("a writable directory");
+        flags.push(format!("--peer-{name}-file={}", path.display()));
+    }
+    flags
 }

@@ -68,8 +68,8 @@ impl<S: AsRef<str>> Args for &Vec<S> {
     }
 }
 
-/// Runs commands with a fixed environment. It inherits only `PATH`, so the settings of the user who runs
-/// the tests have no effect.
+/// Runs commands with a fixed environment. It inherits only `PATH`, so the settings of the user
+/// running the tests have no effect.
 ///
 /// [`Server::cli`](crate::Server::cli) returns one whose endpoint is that server.
 #[derive(Clone, Debug)]
@@ -260,7 +260,8 @@ impl Cli {
         Process::spawn_on_terminal(self.command(args))
     }
 
-    /// Returns the command without starting it, for a test that connects its streams in another way.
+    /// Returns the command without starting it, for a test that connects its streams in another
+    /// way.
     pub fn command(&self, args: impl Args) -> Command {
         let words = [self.wrapper.as_slice(), &self.program, &args.into_words()].concat();
         let mut command = program::command_from_words(&words);

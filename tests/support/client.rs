@@ -1,4 +1,4 @@
-//! etcd's calls, over a connection that is kept open.
+//! A client for etcd's JSON API.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -12,18 +12,18 @@ use crate::fault::network;
 use crate::http::{Connection, RESPONSE_TIMEOUT, Request, Response};
 use crate::wait;
 
-/// A client. It connects when it has something to send, and connects again after a failure.
+/// Connects at its first request and keeps the connection open. It reconnects after a failure.
 pub struct Client {
     address: SocketAddr,
     connection: Option<Connection>,
-    patience: Duration,
+    timeout: Duration,
     namespace: Option<PathBuf>,
 }
 
-/// Why there is no good answer to a call.
+/// Why a call has no successful response.
 #[derive(Clone, Debug)]
 pub enum CallError {
-    /// The server refused the call, so nothing happened.
+    /// The server rejected the call, so it had no effect.
     Rejected { status: u16, code: i64, message: String },
     /// The call may take effect now, later or never.
     Unknown(String),
@@ -60,7 +60,7 @@ pub enum CompareAndPut {
 
 impl Client {
     pub fn new(address: SocketAddr) -> Client {
-        Client { address, connection: None, patience: RESPONSE_TIMEOUT, namespace: None }
+        Client { address, connection: None, timeout: RESPONSE_TIMEOUT, namespace: None }
     }
 
     /// Makes the client connect from inside this network namespace.
@@ -68,9 +68,10 @@ impl Client {
         Client { namespace, ..self }
     }
 
-    /// Sets how long the client waits for an answer. After that, the result of the call is unknown.
-    pub fn with_timeout(mut self, patience: Duration) -> Client {
-        self.patience = patience;
+    /// Sets how long the client waits for a response. After that, the result of the call is
+    /// unknown.
+    pub fn with_timeout(mut self, timeout: Duration) -> Client {
+        self.timeout = timeout;
         self
     }
 
@@ -78,21 +79,22 @@ impl Client {
         self.address
     }
 
-    /// Makes any call, and gives the JSON of a good answer.
+    /// Posts `body` to `path`, and returns the JSON of a successful response.
     pub fn call(&mut self, path: &str, body: &Value) -> Result<Value, CallError> {
-        let answer = self.send(path, body.to_string().as_bytes())?;
-        let value: Value = serde_json::from_slice(&answer.body)
-            .map_err(|error| CallError::Unknown(format!("{path}: {error}: {:?}", answer.text())))?;
-        if answer.status == 200 {
+        let response = self.send(path, body.to_string().as_bytes())?;
+        let value: Value = serde_json::from_slice(&response.body).map_err(|error| {
+            CallError::Unknown(format!("{path}: {error}: {:?}", response.text()))
+        })?;
+        if response.status == 200 {
             return Ok(value);
         }
         let code = value["code"].as_i64().unwrap_or(-1);
         let message = value["message"].as_str().unwrap_or_default().to_owned();
         // Code 4 is "deadline exceeded" and 14 is "unavailable": the result is unknown. With every
-        // other code, the server refused the call before it was proposed, or when it was applied.
+        // other code, the server rejected the call before it was proposed, or when it was applied.
         match code {
-            4 | 14 => Err(CallError::Unknown(format!("{path}: {} {message}", answer.status))),
-            _ => Err(CallError::Rejected { status: answer.status, code, message }),
+            4 | 14 => Err(CallError::Unknown(format!("{path}: {} {message}", response.status))),
+            _ => Err(CallError::Rejected { status: response.status, code, message }),
         }
     }
 
@@ -100,33 +102,33 @@ impl Client {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => {
-                let open = || Connection::open_with_timeout(self.address, self.patience);
-                let opened = self
-                    .namespace
-                    .as_ref()
-                    .map_or_else(open, |namespace| network::inside(namespace, open));
+                let open = || Connection::open_with_timeout(self.address, self.timeout);
+                let opened = match &self.namespace {
+                    Some(namespace) => network::inside(namespace, open),
+                    None => open(),
+                };
                 opened.map_err(|error| CallError::NotSent(format!("{path}: {error}")))?
             }
         };
-        let answer = connection
+        let response = connection
             .call(&Request::post(path, body))
             .map_err(|error| CallError::Unknown(format!("{path}: {error}")))?;
         let closes =
-            answer.header("connection").is_some_and(|value| value.eq_ignore_ascii_case("close"));
+            response.header("connection").is_some_and(|value| value.eq_ignore_ascii_case("close"));
         self.connection = (!closes).then_some(connection);
-        Ok(answer)
+        Ok(response)
     }
 
-    /// Puts a value, and gives the revision of the write.
+    /// Puts a value, and returns the revision of the write.
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> Result<i64, CallError> {
-        let answer = self.call("/v3/kv/put", &json!({"key": b64(key), "value": b64(value)}))?;
-        revision(&answer)
+        let response = self.call("/v3/kv/put", &json!({"key": b64(key), "value": b64(value)}))?;
+        revision(&response)
     }
 
-    /// Deletes a key, and gives the revision and the number of deleted keys.
+    /// Deletes a key, and returns the revision and the number of deleted keys.
     pub fn delete(&mut self, key: &[u8]) -> Result<(i64, i64), CallError> {
-        let answer = self.call("/v3/kv/deleterange", &json!({"key": b64(key)}))?;
-        Ok((revision(&answer)?, number(&answer["deleted"])?))
+        let response = self.call("/v3/kv/deleterange", &json!({"key": b64(key)}))?;
+        Ok((revision(&response)?, number(&response["deleted"])?))
     }
 
     /// Reads the newest value of one key.
@@ -134,17 +136,17 @@ impl Client {
         self.range(&json!({"key": b64(key)}))
     }
 
-    /// Reads all keys that begin with `prefix`, in pages that are small enough for any server to
-    /// send whole.
+    /// Reads all keys that begin with `prefix`, one page at a time.
     pub fn prefix(&mut self, prefix: &[u8]) -> Result<RangeResult, CallError> {
         let end = b64(&prefix_end(prefix));
-        let mut all = self.range(&json!({"key": b64(prefix), "range_end": end, "limit": PAGE}))?;
+        let mut all =
+            self.range(&json!({"key": b64(prefix), "range_end": end, "limit": PAGE_KEYS}))?;
         while all.more {
-            let mut next = all.kvs.last().expect("more of nothing").key.clone();
+            let mut next = all.kvs.last().expect("a page with `more` is not empty").key.clone();
             next.push(0);
-            let at = all.revision;
+            let revision = all.revision.to_string();
             let page = self.range(
-                &json!({"key": b64(&next), "range_end": end, "limit": PAGE, "revision": at.to_string()}),
+                &json!({"key": b64(&next), "range_end": end, "limit": PAGE_KEYS, "revision": revision}),
             )?;
             all.kvs.extend(page.kvs);
             all.more = page.more;
@@ -153,13 +155,13 @@ impl Client {
     }
 
     pub fn range(&mut self, request: &Value) -> Result<RangeResult, CallError> {
-        let answer = self.call("/v3/kv/range", request)?;
-        let more = answer["more"].as_bool().unwrap_or(false);
+        let response = self.call("/v3/kv/range", request)?;
+        let more = response["more"].as_bool().unwrap_or(false);
         Ok(RangeResult {
-            revision: revision(&answer)?,
-            kvs: rows(&answer["kvs"])?,
+            revision: revision(&response)?,
+            kvs: rows(&response["kvs"])?,
             more,
-            count: number(&answer["count"])?,
+            count: number(&response["count"])?,
         })
     }
 
@@ -172,7 +174,7 @@ impl Client {
         value: &[u8],
     ) -> Result<CompareAndPut, CallError> {
         let key = b64(key);
-        let answer = self.call(
+        let response = self.call(
             "/v3/kv/txn",
             &json!({
                 "compare": [{"key": key, "target": "MOD", "mod_revision": expect.to_string()}],
@@ -180,26 +182,27 @@ impl Client {
                 "failure": [{"request_range": {"key": key}}],
             }),
         )?;
-        let revision = revision(&answer)?;
-        if answer["succeeded"] == Value::Bool(true) {
+        let revision = revision(&response)?;
+        if response["succeeded"] == Value::Bool(true) {
             return Ok(CompareAndPut::Succeeded { revision });
         }
-        let found = rows(&answer["responses"][0]["response_range"]["kvs"])?;
+        let found = rows(&response["responses"][0]["response_range"]["kvs"])?;
         Ok(CompareAndPut::Failed { revision, row: found.into_iter().next() })
     }
 
-    /// Repeats a call until there is a good answer, for at most `patience`.
+    /// Repeats a call until it succeeds. The test fails after `timeout`.
     #[track_caller]
     pub fn retry<T>(
         &mut self,
-        patience: Duration,
-        mut ask: impl FnMut(&mut Client) -> Result<T, CallError>,
+        timeout: Duration,
+        mut call: impl FnMut(&mut Client) -> Result<T, CallError>,
     ) -> T {
-        wait::until_ok(patience, || ask(self))
+        wait::until_ok(timeout, || call(self))
     }
 }
 
-const PAGE: i64 = 2000;
+/// Every server under test can send this many keys in one response.
+const PAGE_KEYS: i64 = 2000;
 
 pub fn b64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
@@ -209,9 +212,9 @@ pub fn unb64(value: &Value) -> Result<Vec<u8>, CallError> {
     match value {
         Value::Null => Ok(Vec::new()),
         Value::String(text) => {
-            STANDARD.decode(text).map_err(|error| odd(format!("{error}: {text:?}")))
+            STANDARD.decode(text).map_err(|error| malformed(format!("{error}: {text:?}")))
         }
-        other => Err(odd(format!("not bytes: {other}"))),
+        other => Err(malformed(format!("not bytes: {other}"))),
     }
 }
 
@@ -219,20 +222,24 @@ pub fn unb64(value: &Value) -> Result<Vec<u8>, CallError> {
 pub fn number(value: &Value) -> Result<i64, CallError> {
     match value {
         Value::Null => Ok(0),
-        Value::String(text) => text.parse().map_err(|_| odd(format!("not a number: {text:?}"))),
-        other => Err(odd(format!("not a number in a string: {other}"))),
+        Value::String(text) => {
+            text.parse().map_err(|_| malformed(format!("not a number: {text:?}")))
+        }
+        other => Err(malformed(format!("not a number in a string: {other}"))),
     }
 }
 
-/// The revision in the header of an answer.
-pub fn revision(answer: &Value) -> Result<i64, CallError> {
-    number(&answer["header"]["revision"])
+/// Returns the revision in the header of a response.
+pub fn revision(response: &Value) -> Result<i64, CallError> {
+    number(&response["header"]["revision"])
 }
 
+/// Parses the `kvs` of a response.
 pub fn rows(kvs: &Value) -> Result<Vec<KeyValue>, CallError> {
     kvs.as_array().into_iter().flatten().map(row).collect()
 }
 
+/// Parses one key-value pair.
 pub fn row(kv: &Value) -> Result<KeyValue, CallError> {
     Ok(KeyValue {
         key: unb64(&kv["key"])?,
@@ -256,7 +263,7 @@ pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     end
 }
 
-/// For an answer that no server should give. The call may have taken effect all the same.
-fn odd(what: String) -> CallError {
-    CallError::Unknown(what)
+/// The error for a malformed response. The call may have taken effect anyway.
+fn malformed(problem: String) -> CallError {
+    CallError::Unknown(problem)
 }

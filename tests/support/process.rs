@@ -24,6 +24,8 @@ pub struct Process {
     stdout: Collector,
     stderr: Collector,
     is_on_terminal: bool,
+    /// Set once the test has taken the [`Output`], which then need not be printed.
+    is_output_taken: bool,
 }
 
 impl Process {
@@ -38,6 +40,7 @@ impl Process {
             stderr: Collector::start(child.stderr.take().expect("a pipe")),
             child,
             is_on_terminal: false,
+            is_output_taken: false,
         }
     }
 
@@ -55,6 +58,7 @@ impl Process {
             stdout: Collector::start(test_end),
             stderr: Collector::start(std::io::empty()),
             is_on_terminal: true,
+            is_output_taken: false,
         }
     }
 
@@ -130,6 +134,7 @@ impl Process {
             is_closed.then_some(()).ok_or("a child of the program keeps its output open")
         });
 
+        self.is_output_taken = true;
         let command_line = self.command_line.clone();
         Output { command_line, code, stdout: self.stdout(), stderr: self.stderr() }
     }
@@ -156,8 +161,10 @@ impl Drop for Process {
         let _ = self.child.kill();
         let _ = self.child.wait();
 
-        let title = format!("`{}`", self.command_line);
-        failure::report_log(&title, || self.stdout() + &self.stderr());
+        if !self.is_output_taken {
+            let title = format!("`{}`", self.command_line);
+            failure::report_log(&title, || self.stdout() + &self.stderr());
+        }
     }
 }
 

@@ -418,9 +418,9 @@ pub fn free_address() -> SocketAddr {
     for _ in 0..2000 {
         let port = 10_000 + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        // Not a listener: a process that another test is starting holds copies of all descriptors
-        // for a moment. With SO_REUSEADDR, a copy of a socket that does not listen is not in the
-        // way.
+        // The socket must not listen. A process that another test is starting briefly holds copies
+        // of all descriptors, and with SO_REUSEADDR only a listening copy would block the
+        // port.
         let socket =
             socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)
                 .expect("a socket");

@@ -1,4 +1,4 @@
-//! A board on which Solder runs as a systemd service. The script `systemctl` stands in for systemd.
+//! A board on which Solder runs as a systemd service. The script `systemctl` simulates systemd.
 
 use std::fs;
 use std::net::SocketAddr;

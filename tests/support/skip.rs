@@ -39,7 +39,7 @@ pub fn require_root(purpose: &str) -> bool {
     is_root
 }
 
-/// Returns whether all these programs are in `NOT_FOUND`. If not, the test is skipped.
+/// Returns whether all these programs are in `PATH`. If not, the test is skipped.
 #[track_caller]
 pub fn require_programs(programs: &[&str]) -> bool {
     let path = env::var_os("PATH").unwrap_or_default();

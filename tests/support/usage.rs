@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The counters of one process. Another thread can keep reading them while the test uses the server.
+/// The counters of one process. Another thread can keep reading them while the test uses the
+/// server.
 #[derive(Clone)]
 pub struct Usage {
     dir: PathBuf,

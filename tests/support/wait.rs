@@ -25,7 +25,7 @@ pub fn until_ok<T, E: Debug>(timeout: Duration, mut attempt: impl FnMut() -> Res
     }
 }
 
-/// Like [`until`], but lets the other tasks of this thread run meanwhile.
+/// Like [`until`], but lets the other tasks of this thread run while it waits.
 pub async fn until_async(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
@@ -33,7 +33,7 @@ pub async fn until_async(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Short waits end promptly, and long ones use little processor time.
+/// Returns the time until the next attempt, which grows so that long waits use little CPU time.
 #[track_caller]
 fn pause(start: Instant, timeout: Duration, error: &dyn Debug) -> Duration {
     let elapsed = start.elapsed();

@@ -1,18 +1,23 @@
-//! A watch over a prefix that continues after its server has ended: it connects again and resumes
-//! at its next revision.
+//! A watch that survives restarts of its server: it reconnects, and resumes at its next revision.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
-use std::thread;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+use std::{io, mem, thread};
 
 use serde_json::{Value, json};
 
 use crate::client::{b64, number, prefix_end, row};
 use crate::http::{Connection, Request, Stream};
+use crate::wait::until_ok;
 
-/// One change, as the watch reported it.
+/// A watch may have to replay a long history after a restart.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(180);
+
+const RECONNECT_DELAY: Duration = Duration::from_millis(10);
+
+/// One event that the watch has received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub revision: i64,
@@ -21,18 +26,23 @@ pub struct Change {
     pub value: Option<Vec<u8>>,
 }
 
+/// Collects the changes under a prefix in a background thread, until it is dropped.
 pub struct ResumingWatch {
-    told: Arc<Mutex<Told>>,
-    stop: Arc<AtomicBool>,
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    progress: Mutex<Progress>,
+    should_stop: AtomicBool,
 }
 
 #[derive(Default)]
-struct Told {
+struct Progress {
     changes: Vec<Change>,
-    last: i64,
-    /// The number of connections on which a watch was opened.
-    lives: u64,
-    wrong: Option<String>,
+    last_revision: i64,
+    connection_count: u64,
+    /// Set if a server has broken the rules of the watch protocol.
+    violation: Option<String>,
 }
 
 impl ResumingWatch {
@@ -41,135 +51,151 @@ impl ResumingWatch {
         ResumingWatch::across(&[address], prefix, start)
     }
 
-    /// The same with several servers: when a connection ends or is silent, the watch continues at
-    /// the next server.
+    /// Like [`ResumingWatch::new`], but moves to the next server when a connection closes or is
+    /// silent.
     pub fn across(addresses: &[SocketAddr], prefix: &[u8], start: i64) -> ResumingWatch {
-        let addresses = addresses.to_vec();
-        let told = Arc::new(Mutex::new(Told { last: start - 1, ..Told::default() }));
-        let stop = Arc::new(AtomicBool::new(false));
-        let mut watch = Watch {
-            addresses,
+        let progress = Progress { last_revision: start - 1, ..Progress::default() };
+        let shared = Arc::new(Shared {
+            progress: Mutex::new(progress),
+            should_stop: AtomicBool::new(false),
+        });
+
+        let reader = Reader {
+            addresses: addresses.to_vec(),
             prefix: prefix.to_vec(),
-            next: start,
-            told: told.clone(),
-            stop: stop.clone(),
+            shared: shared.clone(),
         };
-        thread::spawn(move || watch.run());
-        ResumingWatch { told, stop }
+        thread::spawn(move || reader.run());
+        ResumingWatch { shared }
     }
 
-    /// Waits until the watch has reported `revision` or a later one. Gives all changes since the
-    /// last call, in the order in which they came.
+    /// Waits until the watch has received `revision` or a later one. Returns the changes since the
+    /// last call, in the order of their arrival.
+    #[track_caller]
     pub fn wait_for_revision(&mut self, revision: i64) -> Vec<Change> {
-        crate::wait::until_ok(Duration::from_secs(180), || {
-            let mut told = self.told.lock().expect("no thread panics with the lock");
-            assert!(told.wrong.is_none(), "{}", told.wrong.as_deref().unwrap_or_default());
-            if told.last < revision {
-                return Err(format!("the watch is at {}, not at {revision}", told.last));
+        until_ok(CATCH_UP_TIMEOUT, || {
+            let mut progress = self.shared.progress();
+            if let Some(violation) = &progress.violation {
+                panic!("{violation}");
             }
-            Ok(std::mem::take(&mut told.changes))
+            if progress.last_revision < revision {
+                return Err(format!(
+                    "the watch is at {}, not at {revision}",
+                    progress.last_revision
+                ));
+            }
+            Ok(mem::take(&mut progress.changes))
         })
     }
 
-    /// The newest revision that the watch has reported.
+    /// Returns the newest revision that the watch has received.
     pub fn last_revision(&self) -> i64 {
-        self.told.lock().expect("no thread panics with the lock").last
+        self.shared.progress().last_revision
     }
 
-    /// The number of connections on which a watch was opened.
+    /// Returns how often the watch has been opened on a server.
     pub fn connection_count(&self) -> u64 {
-        self.told.lock().expect("no thread panics with the lock").lives
+        self.shared.progress().connection_count
     }
 }
 
 impl Drop for ResumingWatch {
     fn drop(&mut self) {
-        // The thread checks this flag now and then.
-        self.stop.store(true, Ordering::Relaxed);
+        self.shared.should_stop.store(true, Ordering::Relaxed);
     }
 }
 
-struct Watch {
-    /// The first address is the one to connect to next.
+impl Shared {
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    fn should_stop(&self) -> bool {
+        self.should_stop.load(Ordering::Relaxed)
+    }
+}
+
+/// The background thread.
+struct Reader {
     addresses: Vec<SocketAddr>,
     prefix: Vec<u8>,
-    next: i64,
-    told: Arc<Mutex<Told>>,
-    stop: Arc<AtomicBool>,
+    shared: Arc<Shared>,
 }
 
-impl Watch {
-    fn run(&mut self) {
-        while !self.stop.load(Ordering::Relaxed) {
-            // Broken connections are expected. Only a wrong message from the server ends the watch.
-            if let Err(Wrong(why)) = self.live() {
-                self.told.lock().expect("no thread panics with the lock").wrong = Some(why);
+impl Reader {
+    fn run(self) {
+        for &address in self.addresses.iter().cycle() {
+            if self.shared.should_stop() {
                 return;
             }
-            self.addresses.rotate_left(1);
-            thread::sleep(Duration::from_millis(10));
+            // Broken connections are expected. Only a wrong message ends the watch.
+            if let Ok(stream) = self.open(address)
+                && let Err(violation) = self.read(stream)
+            {
+                self.shared.progress().violation = Some(violation);
+                return;
+            }
+            thread::sleep(RECONNECT_DELAY);
         }
     }
 
-    fn live(&mut self) -> Result<(), Wrong> {
-        let create = json!({"create_request": {
-            "key": b64(&self.prefix), "range_end": b64(&prefix_end(&self.prefix)),
-            "start_revision": self.next.to_string(),
+    fn open(&self, address: SocketAddr) -> io::Result<Stream> {
+        let start_revision = self.shared.progress().last_revision + 1;
+        let request = json!({"create_request": {
+            "key": b64(&self.prefix),
+            "range_end": b64(&prefix_end(&self.prefix)),
+            "start_revision": start_revision.to_string(),
         }});
-        // After this time without a message, the thread checks whether it should stop, and connects
-        // again.
-        let patience = Duration::from_secs(if self.addresses.len() == 1 { 3 } else { 1 });
-        let Ok(connection) = Connection::open_with_timeout(self.addresses[0], patience) else {
-            return Ok(());
-        };
-        let body = create.to_string();
-        let Ok(mut stream) = Stream::open(connection, &Request::post("/v3/watch", body.as_bytes()))
-        else {
-            return Ok(());
-        };
-        self.told.lock().expect("no thread panics with the lock").lives += 1;
-        loop {
-            if self.stop.load(Ordering::Relaxed) {
-                return Ok(());
-            }
-            match stream.message() {
-                Ok(Some(line)) => self.hear(&line)?,
-                Ok(None) | Err(_) => return Ok(()),
-            }
-        }
+
+        // The watch reconnects after this much silence, and sooner if it has another server to try.
+        let idle_timeout = Duration::from_secs(if self.addresses.len() == 1 { 3 } else { 1 });
+        let connection = Connection::open_with_timeout(address, idle_timeout)?;
+        let body = request.to_string();
+        let stream = Stream::open(connection, &Request::post("/v3/watch", body.as_bytes()))?;
+
+        self.shared.progress().connection_count += 1;
+        Ok(stream)
     }
 
-    fn hear(&mut self, line: &[u8]) -> Result<(), Wrong> {
-        let message: Value = serde_json::from_slice(line)
-            .map_err(|error| Wrong(format!("{error}: {:?}", String::from_utf8_lossy(line))))?;
-        let result = &message["result"];
-        if result["canceled"] == Value::Bool(true) {
-            return Err(Wrong(format!("canceled: {message}")));
+    /// Records messages until the connection ends. An error describes a protocol violation.
+    fn read(&self, mut stream: Stream) -> Result<(), String> {
+        while !self.shared.should_stop() {
+            let Ok(Some(line)) = stream.message() else { break };
+            let changes = parse_message(&line)?;
+            let (Some(first), Some(last)) = (changes.first(), changes.last()) else { continue };
+
+            let mut progress = self.shared.progress();
+            if first.revision <= progress.last_revision {
+                return Err(format!(
+                    "received {first:?} after revision {}",
+                    progress.last_revision
+                ));
+            }
+            progress.last_revision = last.revision;
+            progress.changes.extend(changes);
         }
-        let header = number(&result["header"]["revision"])
-            .map_err(|trouble| Wrong(format!("{trouble:?}")))?;
-        let events = result["events"].as_array().into_iter().flatten();
-        let changes: Vec<Change> = events.map(change).collect::<Result<_, _>>()?;
-        let Some(last) = changes.last().map(|change| change.revision) else { return Ok(()) };
-        if last > header {
-            return Err(Wrong(format!("revision {last} under a header of {header}")));
-        }
-        if changes[0].revision < self.next {
-            return Err(Wrong(format!("told again of {:?}, {} is next", changes[0], self.next)));
-        }
-        self.next = last + 1;
-        let mut told = self.told.lock().expect("no thread panics with the lock");
-        told.changes.extend(changes);
-        told.last = last;
         Ok(())
     }
 }
 
-/// The server sent something that it must not send.
-struct Wrong(String);
+fn parse_message(line: &[u8]) -> Result<Vec<Change>, String> {
+    let message: Value = serde_json::from_slice(line)
+        .map_err(|error| format!("{error}: {:?}", String::from_utf8_lossy(line)))?;
+    let result = &message["result"];
+    if result["canceled"] == true {
+        return Err(format!("the server has canceled the watch: {message}"));
+    }
 
-fn change(event: &Value) -> Result<Change, Wrong> {
-    let row = row(&event["kv"]).map_err(|trouble| Wrong(format!("{trouble:?}: {event}")))?;
-    let deleted = event["type"] == "DELETE";
-    Ok(Change { revision: row.mod_revision, key: row.key, value: (!deleted).then_some(row.value) })
+    let header_revision =
+        number(&result["header"]["revision"]).map_err(|error| format!("{error:?}"))?;
+    let mut changes = Vec::new();
+    for event in result["events"].as_array().into_iter().flatten() {
+        let kv = row(&event["kv"]).map_err(|error| format!("{error:?}: {event}"))?;
+        if kv.mod_revision > header_revision {
+            return Err(format!("an event is newer than its header's {header_revision}: {event}"));
+        }
+        let value = (event["type"] != "DELETE").then_some(kv.value);
+        changes.push(Change { revision: kv.mod_revision, key: kv.key, value });
+    }
+    Ok(changes)
 }

@@ -1,111 +1,105 @@
-//! A small disk that a test can fill: a file system of its own in memory, on machines that allow a
-//! test to mount one.
+//! A small file system that a test can fill. Mounting it needs root.
 
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
+use crate::cli::Cli;
 use crate::skip;
 
+/// Close to the minimum for separate data and metadata space. With `--mixed`, a smaller disk would
+/// work, but filling it would also use up the metadata space, and then any sync can fail.
+const BTRFS_BYTES: u64 = 128 << 20;
+
+/// A mounted file system. Dropping it unmounts it.
 pub struct SmallDisk {
-    place: TempDir,
-    /// The folder of the image, if the file system is not in memory.
-    _image: Option<TempDir>,
+    mount_point: TempDir,
+    /// The disk image, unless the file system is in memory.
+    _image: Option<NamedTempFile>,
 }
 
 impl SmallDisk {
-    /// Mounts a disk of this size. If that is not possible, it says so and gives `None`.
+    /// Mounts a tmpfs of this size. Returns `None`, and skips the test, if that is not possible.
     pub fn mount(bytes: u64) -> Option<SmallDisk> {
-        skip::require_root("to mount a file system").then_some(())?;
-        let place = TempDir::new().expect("a temporary directory");
-        let size = format!("size={bytes}");
-        let mount = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &size, "tmpfs"])
-            .arg(place.path())
-            .output();
-        if mount.is_ok_and(|output| output.status.success()) {
-            return Some(SmallDisk { place, _image: None });
+        if !skip::require_root("to mount a file system") {
+            return None;
         }
-        skip::unsupported("the kernel does not allow mounting a tmpfs");
-        None
+
+        let mount_point = TempDir::new().expect("a temporary directory");
+        if !mount(&format!("-t tmpfs -o size={bytes} tmpfs"), mount_point.path()) {
+            skip::unsupported("the kernel does not allow mounting a tmpfs");
+            return None;
+        }
+        Some(SmallDisk { mount_point, _image: None })
     }
 
-    /// Mounts a disk with btrfs, which writes changed blocks to a new place, so that a change needs
-    /// free space, too.
-    ///
-    /// The size is close to the minimum for separate data and metadata space. With `--mixed`, a
-    /// smaller disk would work, but filling it would also use up the metadata space, and then any
-    /// sync can fail.
+    /// Mounts a btrfs. It copies on write, so even overwriting a block needs free space.
     pub fn mount_btrfs() -> Option<SmallDisk> {
-        (skip::require_root("to mount a file system") && skip::require_programs(&["mkfs.btrfs"]))
-            .then_some(())?;
-        let (place, image) = (TempDir::new().ok()?, TempDir::new().ok()?);
-        let path = image.path().join("btrfs");
-        File::create(&path).and_then(|file| file.set_len(128 << 20)).expect("a sparse file");
-        let runs =
-            |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
-        if runs(Command::new("mkfs.btrfs").arg(&path))
-            && runs(Command::new("mount").args(["-o", "loop"]).arg(&path).arg(place.path()))
+        if !skip::require_root("to mount a file system") || !skip::require_programs(&["mkfs.btrfs"])
         {
-            return Some(SmallDisk { place, _image: Some(image) });
+            return None;
         }
-        skip::unsupported("the kernel cannot mount btrfs on a loop device");
-        None
-    }
 
-    pub fn make_read_only(&self) {
-        let mount = Command::new("mount").args(["-o", "remount,ro"]).arg(self.path()).status();
-        assert!(
-            mount.is_ok_and(|status| status.success()),
-            "{} stays writable",
-            self.path().display()
-        );
+        let image = NamedTempFile::new().expect("a temporary file");
+        image.as_file().set_len(BTRFS_BYTES).expect("a sparse file");
+        let image_path = image.path().display().to_string();
+        Cli::new().program("mkfs.btrfs").ok([&image_path]);
+
+        let mount_point = TempDir::new().expect("a temporary directory");
+        if !mount(&format!("-o loop '{image_path}'"), mount_point.path()) {
+            skip::unsupported("the kernel cannot mount btrfs on a loop device");
+            return None;
+        }
+        Some(SmallDisk { mount_point, _image: Some(image) })
     }
 
     pub fn path(&self) -> &Path {
-        self.place.path()
+        self.mount_point.path()
+    }
+
+    pub fn make_read_only(&self) {
+        assert!(mount("-o remount,ro", self.path()), "{} stays writable", self.path().display());
     }
 
     /// Fills the disk, except for `spare_bytes`.
     pub fn fill(&self, spare_bytes: u64) {
-        let status = rustix::fs::statvfs(self.path()).expect("it is mounted");
-        let free = status.f_bavail * status.f_frsize;
-        let mut left = free.saturating_sub(spare_bytes);
-        let mut ballast =
-            File::options().create(true).append(true).open(self.ballast()).expect("a file");
+        let status = rustix::fs::statvfs(self.path()).expect("the disk is mounted");
+        let mut remaining = (status.f_bavail * status.f_frsize).saturating_sub(spare_bytes);
+
+        let filler = File::options().create(true).append(true).open(self.filler_path());
+        let mut filler = filler.expect("the disk is writable");
         let block = vec![0xb5; 64 * 1024];
-        while left > 0 {
-            let piece = left.min(block.len() as u64) as usize;
-            // Other processes write at the same time, so an error here means that the disk is as
-            // full as it should be.
-            if ballast.write_all(&block[..piece]).is_err() {
+        while remaining > 0 {
+            let length = remaining.min(block.len() as u64) as usize;
+            // Servers write at the same time, so the disk can be full sooner than expected.
+            if filler.write_all(&block[..length]).is_err() {
                 return;
             }
-            left -= piece as u64;
+            remaining -= length as u64;
         }
     }
 
-    /// Removes the file that `fill` has written.
+    /// Undoes [`SmallDisk::fill`].
     pub fn free(&self) {
-        match fs::remove_file(self.ballast()) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                panic!("the ballast stays: {error}")
-            }
-            _ => (),
+        if let Err(error) = fs::remove_file(self.filler_path()) {
+            assert_eq!(error.kind(), ErrorKind::NotFound, "cannot free the disk: {error}");
         }
     }
 
-    fn ballast(&self) -> PathBuf {
+    fn filler_path(&self) -> PathBuf {
         self.path().join("ballast")
     }
 }
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // A lazy unmount: the file system remains until the last open file on it is closed.
-        let _ = Command::new("umount").arg("-l").arg(self.path()).status();
+        // With a lazy unmount, the file system remains until its last open file is closed.
+        Cli::new().program("umount").run(["-l", &self.path().display().to_string()]);
     }
+}
+
+fn mount(args: &str, mount_point: &Path) -> bool {
+    Cli::new().program("mount").run(format!("{args} '{}'", mount_point.display())).is_success()
 }

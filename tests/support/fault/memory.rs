@@ -1,93 +1,85 @@
-//! A control group that limits the memory of a server, as a small board would. It needs root.
+//! Limits the memory of a server with a control group, as a small board would. This needs root.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
-use std::{fs, thread};
+use std::{fs, io, thread};
 
-/// Removed when it is dropped: the server has to end before.
+use crate::cli::Args;
+
+const CGROUP_V2_ROOT: &str = "/sys/fs/cgroup";
+const CGROUP_V1_ROOT: &str = "/sys/fs/cgroup/memory";
+
+/// Version 1 counts socket buffers only if they have a limit. No test gets near this one.
+const V1_SOCKET_LIMIT_BYTES: u64 = 64 << 30;
+
+/// A control group. Drop it after the server, because only an empty group can be removed.
 pub struct MemoryLimit {
-    folder: PathBuf,
+    dir: PathBuf,
 }
-
-/// The files of one version of control groups. Only the second one counts buffers of sockets
-/// against the limit, so the first one is asked how much they have taken.
-struct Kind {
-    root: &'static str,
-    /// A file of the root, by which it is recognized.
-    marker: &'static str,
-    limit: &'static str,
-    /// Keeps the group from using swap: the file, and the value for a limit.
-    swap: (&'static str, fn(u64) -> u64),
-}
-
-/// Sockets are counted once they have a limit, which is beyond reach.
-const SOCKETS_LIMIT: (&str, u64) = ("memory.kmem.tcp.limit_in_bytes", 64 << 30);
-const SOCKETS_MAX: &str = "memory.kmem.tcp.max_usage_in_bytes";
-
-const KINDS: [Kind; 2] = [
-    Kind {
-        root: "/sys/fs/cgroup",
-        marker: "cgroup.controllers",
-        limit: "memory.max",
-        swap: ("memory.swap.max", |_| 0),
-    },
-    Kind {
-        root: "/sys/fs/cgroup/memory",
-        marker: "memory.limit_in_bytes",
-        limit: "memory.limit_in_bytes",
-        swap: ("memory.memsw.limit_in_bytes", |bytes| bytes),
-    },
-];
 
 impl MemoryLimit {
-    /// `None` if this machine lets the test make no such group.
+    /// Returns `None` if the test cannot create a control group on this machine.
     pub fn new(bytes: u64) -> Option<MemoryLimit> {
-        KINDS.iter().find_map(|kind| kind.group(bytes))
+        MemoryLimit::with_cgroup_v2(bytes).or_else(|_| MemoryLimit::with_cgroup_v1(bytes)).ok()
     }
 
-    /// The most that buffers of sockets have taken, if that does not count against the limit.
+    fn with_cgroup_v2(bytes: u64) -> io::Result<MemoryLimit> {
+        let group = MemoryLimit::create(Path::new(CGROUP_V2_ROOT), "cgroup.controllers")?;
+        group.set("memory.max", bytes)?;
+        // A kernel without swap has no such file.
+        let _ = group.set("memory.swap.max", 0);
+        Ok(group)
+    }
+
+    fn with_cgroup_v1(bytes: u64) -> io::Result<MemoryLimit> {
+        let group = MemoryLimit::create(Path::new(CGROUP_V1_ROOT), "memory.limit_in_bytes")?;
+        group.set("memory.limit_in_bytes", bytes)?;
+        // Not every kernel has these files.
+        let _ = group.set("memory.memsw.limit_in_bytes", bytes);
+        let _ = group.set("memory.kmem.tcp.limit_in_bytes", V1_SOCKET_LIMIT_BYTES);
+        Ok(group)
+    }
+
+    /// `marker` is a file that shows that `root` is a control group and not a plain directory.
+    fn create(root: &Path, marker: &str) -> io::Result<MemoryLimit> {
+        static NEXT_NUMBER: AtomicU16 = AtomicU16::new(0);
+        fs::metadata(root.join(marker))?;
+
+        let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
+        let dir = root.join(format!("solder-test-{}-{number}", std::process::id()));
+        fs::create_dir(&dir)?;
+        Ok(MemoryLimit { dir })
+    }
+
+    fn set(&self, file: &str, value: u64) -> io::Result<()> {
+        fs::write(self.dir.join(file), value.to_string())
+    }
+
+    /// Returns the peak size of the socket buffers with cgroup v1, which does not count them
+    /// against the limit. Returns `None` with cgroup v2, which does.
     pub fn peak_socket_bytes(&self) -> Option<u64> {
-        fs::read_to_string(self.folder.join(SOCKETS_MAX)).ok()?.trim().parse().ok()
+        let text = fs::read_to_string(self.dir.join("memory.kmem.tcp.max_usage_in_bytes")).ok()?;
+        text.trim().parse().ok()
     }
 
-    /// The words before a command that runs it in this group.
+    /// Returns the words to put before a command to run it in this group.
     pub fn wrapper(&self) -> Vec<String> {
-        let enter = format!("echo $$ > {}/cgroup.procs && exec \"$@\"", self.folder.display());
-        ["sh", "-c", &enter, "sh"].map(str::to_owned).into()
-    }
-}
-
-impl Kind {
-    fn group(&self, bytes: u64) -> Option<MemoryLimit> {
-        static NEXT: AtomicU16 = AtomicU16::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        // Where both versions are in use, the root of the second one is an ordinary folder.
-        fs::metadata(Path::new(self.root).join(self.marker)).ok()?;
-        let folder =
-            Path::new(self.root).join(format!("solder-test-{}-{number}", std::process::id()));
-        fs::create_dir(&folder).ok()?;
-        let group = MemoryLimit { folder };
-        let write = |file: &str, value: u64| fs::write(group.folder.join(file), value.to_string());
-        write(self.limit, bytes).ok()?;
-        // Not every kernel limits swap, and where there is none it makes no difference.
-        let (swap, value) = self.swap;
-        let _ = write(swap, value(bytes));
-        let (sockets, most) = SOCKETS_LIMIT;
-        let _ = write(sockets, most);
-        Some(group)
+        let script = format!("echo $$ > {}/cgroup.procs && exec \"$@\"", self.dir.display());
+        ["sh", "-c", &script, "sh"].into_words()
     }
 }
 
 impl Drop for MemoryLimit {
     fn drop(&mut self) {
-        // The kernel needs a moment to forget a process that has ended.
+        // A process stays in its group for a moment after it has exited. This must not use `wait`,
+        // which panics, because the test may be unwinding.
         for _ in 0..200 {
-            if fs::remove_dir(&self.folder).is_ok() || !self.folder.exists() {
+            if fs::remove_dir(&self.dir).is_ok() || !self.dir.exists() {
                 return;
             }
             thread::sleep(Duration::from_millis(10));
         }
-        eprintln!("{} is left behind", self.folder.display());
+        eprintln!("cannot remove {}", self.dir.display());
     }
 }

@@ -1,0 +1,215 @@
+//! Creates clusters, and sets the flags of their members.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+
+use crate::certificates::certify;
+use crate::fault::Network;
+use crate::http::{Connection, Request};
+use crate::program::server_binary;
+use crate::server::{Server, free_address};
+use crate::wait::{TIMEOUT, until, until_ok};
+
+use super::{Cluster, Member, name};
+
+const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
+
+impl Cluster {
+    fn empty(binary: PathBuf, net: Option<Network>) -> Cluster {
+        let scratch = TempDir::new().expect("a temporary directory");
+        Cluster {
+            boards: Vec::new(),
+            flags: Vec::new(),
+            names: Vec::new(),
+            peers: Vec::new(),
+            binary,
+            net,
+            scratch,
+        }
+    }
+
+    /// Members with these names, which are not started yet.
+    pub fn named(names: &[&str]) -> Cluster {
+        let mut cluster = Cluster::empty(server_binary(), None);
+        for name in names {
+            cluster.add_board(name);
+        }
+        cluster
+    }
+
+    /// A running cluster of `size` voters, named `m0`, `m1` and so on.
+    pub fn with_voters(size: usize) -> Cluster {
+        Cluster::with_binary(server_binary(), size)
+    }
+
+    pub fn with_binary(binary: PathBuf, size: usize) -> Cluster {
+        let mut cluster = Cluster::empty(binary, None);
+        for position in 0..size {
+            cluster.add_board(&format!("m{position}"));
+        }
+        cluster.bootstrap()
+    }
+
+    /// A running cluster of one member with these flags. Others may join it.
+    pub fn single_member(flags: &[&str]) -> Cluster {
+        let mut cluster = Cluster::named(&["m0"]);
+        cluster.configure(0, &[0], flags);
+        cluster.start_all();
+        cluster.leader();
+        cluster
+    }
+
+    /// Members `n1`, `n2` and so on in network namespaces, which are not started yet. `None` if the
+    /// test must be skipped.
+    pub fn in_namespaces(size: usize) -> Option<Cluster> {
+        let mut cluster = Cluster::empty(server_binary(), Some(Network::create(size)?));
+        for position in 0..size {
+            cluster.add_board(&name(position));
+        }
+        Some(cluster)
+    }
+
+    /// Like [`Cluster::in_namespaces`], but each board also has its own host name and gets no flags
+    /// at all. Requests go to a board's own loopback address, so they work while it is unplugged.
+    /// The network has `extra` more machines for [`Cluster::machine`].
+    pub fn with_hosts(hosts: &[String], extra: usize) -> Option<Cluster> {
+        let mut cluster =
+            Cluster::empty(server_binary(), Some(Network::create(hosts.len() + extra)?));
+        cluster.names = (0..hosts.len()).map(name).collect();
+        for (position, host) in hosts.iter().enumerate() {
+            let server = cluster.machine(position, host);
+            cluster.boards.push(server);
+        }
+        Some(cluster)
+    }
+
+    /// A stopped server on the machine at this position of the network.
+    pub fn machine(&self, position: usize, host: &str) -> Server {
+        let net = self.net();
+        net.set_hosts_file(position, "");
+        let dir = self.scratch.path().join(position.to_string());
+        fs::create_dir(&dir).expect("a directory");
+        let mut server = Server::in_dir(&dir)
+            .on_machine(net.board_wrapper(position, host), net.namespace(position));
+        // This machine's avahi is in another network, so the boards must not use it.
+        server.set_env("DBUS_SYSTEM_BUS_ADDRESS", "unix:path=/nonexistent");
+        server
+    }
+
+    /// Adds a stopped server with new addresses, and returns its position. It does not become a
+    /// member until [`Cluster::add_member`] or [`Cluster::bootstrap`].
+    pub fn add_board(&mut self, name: &str) -> usize {
+        let position = self.boards.len();
+        let dir = self.scratch.path().join(name);
+        fs::create_dir(&dir).expect("a directory");
+        let (peer, client, wrapper) = match &self.net {
+            Some(net) => (
+                net.address(position, PEER_PORT),
+                net.address(position, CLIENT_PORT),
+                net.wrapper(position),
+            ),
+            None => (free_address(), free_address(), Vec::new()),
+        };
+        self.names.push(name.to_owned());
+        self.peers.push(format!("http://{peer}"));
+        self.boards.push(
+            Server::in_dir(&dir).listen_at(client).wrapper(wrapper).binary(self.binary.clone()),
+        );
+        position
+    }
+
+    pub fn use_https_peer_urls(&mut self) {
+        for url in &mut self.peers {
+            *url = url.replace("http:", "https:");
+        }
+    }
+
+    /// Makes the members use TLS between each other, with certificates of a new CA. Call it before
+    /// [`Cluster::configure`].
+    pub fn use_tls(&mut self) {
+        self.use_https_peer_urls();
+        let dir = self.scratch.path().join(format!("authority{}", fastrand::u64(..)));
+        fs::create_dir(&dir).expect("a directory");
+        let mut hosts: Vec<String> =
+            self.addresses().iter().map(|address| address.ip().to_string()).collect();
+        hosts.dedup();
+        self.flags.retain(|flag| !flag.starts_with("--peer-"));
+        self.flags.extend(certify(&dir, hosts));
+    }
+
+    /// Starts all boards as one new cluster. Returns when every member knows the leader and the
+    /// names of all members, and has applied the writes that the cluster makes at startup.
+    pub fn bootstrap(mut self) -> Cluster {
+        self.configure_all();
+        self.start_all();
+        self.leader();
+        // Each member knows its own name before the others do, so all must be asked.
+        for member in self.all() {
+            until_ok(TIMEOUT, || {
+                let ids = self.member_ids(member);
+                if self.names.iter().all(|name| ids.contains_key(name)) { Ok(()) } else { Err(ids) }
+            });
+            until("the cluster has stored its version", || self.has_cluster_version(member));
+        }
+        self
+    }
+
+    /// The leader stores the cluster version after all members have published theirs. It is the
+    /// last write at startup.
+    fn has_cluster_version(&self, member: usize) -> bool {
+        let connection = Connection::open(self.address(member));
+        let response =
+            connection.and_then(|mut connection| connection.call(&Request::get("/version")));
+        response.is_ok_and(|response| {
+            response.status == 200 && !response.text().contains("not_decided")
+        })
+    }
+
+    /// The value of `--initial-cluster` for these members.
+    pub fn initial_cluster(&self, members: &[impl Member]) -> String {
+        let entry = |member| {
+            format!("{}={}", self.names[Member::position(member, self)], self.peer(member))
+        };
+        members.iter().map(entry).collect::<Vec<_>>().join(",")
+    }
+
+    /// Sets the flags of a member's next start: its name and addresses, this member list, and
+    /// `more`.
+    pub fn configure(&mut self, member: impl Member, members: &[impl Member], more: &[&str]) {
+        let flags = [
+            format!("--name={}", self.names[member.position(self)]),
+            format!("--initial-advertise-peer-urls={}", self.peer(member)),
+            format!("--initial-cluster={}", self.initial_cluster(members)),
+        ];
+        self.set_flags(
+            member,
+            &flags.iter().map(String::as_str).chain(more.iter().copied()).collect::<Vec<_>>(),
+        );
+    }
+
+    /// Configures all boards as the members of one new cluster.
+    pub fn configure_all(&mut self) {
+        let all = self.all();
+        for member in &all {
+            self.configure(member, &all, &[]);
+        }
+    }
+
+    pub(super) fn set_flags(&mut self, member: impl Member, flags: &[&str]) {
+        let own = [vec![format!("--listen-peer-urls={}", self.peer(member))], self.flags.clone()]
+            .concat();
+        let flags: Vec<&str> =
+            own.iter().map(String::as_str).chain(flags.iter().copied()).collect();
+        self.server_mut(member).set_args(&flags);
+    }
+
+    /// Puts the data of a member that has not started yet on this disk.
+    pub fn keep_data_on(&self, member: impl Member, disk: &Path) {
+        fs::create_dir(disk.join("data")).expect("the disk is empty");
+        symlink(disk.join("data"), self.data_dir(member)).expect("the member has no data yet");
+    }
+}
