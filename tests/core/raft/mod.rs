@@ -1,8 +1,9 @@
-//! Raft: golden scripts (`tests/scripts/raft`), random runs, and invalid messages.
+//! Tests of the Raft node. Start with the golden scripts in `tests/scripts/raft`, which `script`
+//! runs and documents.
 
-mod board;
+mod invalid_messages;
 mod random;
 mod relay;
 mod script;
-mod totality;
-mod words;
+pub(crate) mod scripting;
+mod sim_node;

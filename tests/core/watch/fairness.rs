@@ -1,35 +1,46 @@
-//! A watch that resumes gets its share of the scans while other watches replay a long history.
+//! Tests that watches take turns when they read history.
+//!
+//! A watch that starts at an old revision *replays* the history, which the hub reads from the store
+//! in *scans* of a few events each. A long replay must not starve a watch that is only a little
+//! behind. The tests measure delay by counting scans.
 
 use solder_base::types::{KeyRange, Revision};
 use solder_core::watch::{HubPayload, Options, StreamId, WatchId, WatchRequest};
 
-use super::world::World;
+use super::fixture::{Change, HubFixture};
 
+/// The store's current revision.
 const REVISIONS: i64 = 1000;
-const SLICE_EVENTS: usize = 10;
+const EVENTS_PER_SCAN: usize = 10;
 
-/// A hub whose clients read every message immediately.
-struct Scenario {
-    world: World,
+/// A hub with a long history, whose clients read every message immediately.
+struct ReplayFixture {
+    fixture: HubFixture,
     streams: Vec<StreamId>,
     /// For each watch, the revision up to which it has received everything.
     received: Vec<i64>,
 }
 
-impl Scenario {
-    fn new(keys_per_revision: u8) -> Scenario {
-        let mut world = World::new(Options::default());
-        world.store.slice_max = SLICE_EVENTS;
+impl ReplayFixture {
+    fn new(keys_per_revision: u8) -> ReplayFixture {
+        let mut fixture = HubFixture::new(Options::default());
+        fixture.store.scan_limit = EVENTS_PER_SCAN;
 
-        let changes = (0..keys_per_revision).map(|n| (vec![b'k', n].into(), Some(String::new())));
-        let history = vec![changes.collect(); REVISIONS as usize - 1];
-        world.said.push_back(world.store.write_all(history));
-        world.hear();
-        Scenario { world, streams: Vec::new(), received: Vec::new() }
+        let mut transaction = Vec::new();
+        for n in 0..keys_per_revision {
+            transaction.push(Change { key: vec![b'k', n].into(), value: Some(String::new()) });
+        }
+
+        // An empty store is already at revision 1.
+        fixture.store.apply(vec![transaction; REVISIONS as usize - 1]);
+        fixture.deliver_report();
+
+        ReplayFixture { fixture, streams: Vec::new(), received: Vec::new() }
     }
 
+    /// Creates a watch from revision `start`, and returns its number.
     fn watch_on_new_stream(&mut self, start: i64) -> usize {
-        self.streams.push(self.world.hub.open_stream());
+        self.streams.push(self.fixture.hub.open_stream());
         self.watch_on_last_stream(start)
     }
 
@@ -39,7 +50,7 @@ impl Scenario {
         let range = KeyRange::prefix(b"k");
         let request = WatchRequest { range, start: Revision(start), ..WatchRequest::default() };
 
-        self.world.hub.create(stream, WatchId(watch as i64), request);
+        self.fixture.hub.create(stream, WatchId(watch as i64), request);
         self.received.push(start - 1);
         watch
     }
@@ -53,16 +64,16 @@ impl Scenario {
                 return scans;
             }
 
-            let scan = self.world.hub.scan().expect("a watch is behind");
-            self.world.said.push_back(self.world.store.carry_out(&scan));
-            self.world.hear();
+            let scan = self.fixture.hub.scan().expect("a watch is behind");
+            self.fixture.store.execute(&scan);
+            self.fixture.deliver_report();
             scans += 1;
         }
     }
 
     fn read_messages(&mut self) {
         for &stream in &self.streams {
-            while let Some(message) = self.world.hub.next_message(stream) {
+            while let Some(message) = self.fixture.hub.next_message(stream) {
                 if let HubPayload::Events(_) = message.payload {
                     self.received[message.watch.0 as usize] = message.revision.0;
                 }
@@ -72,53 +83,56 @@ impl Scenario {
 }
 
 #[test]
-fn a_recent_watch_does_not_wait_for_replays() {
-    let mut scenario = Scenario::new(1);
+fn recent_watch_does_not_wait_for_replays() {
+    let mut replays = ReplayFixture::new(1);
     for start in (2..500).step_by(25) {
-        scenario.watch_on_new_stream(start);
+        replays.watch_on_new_stream(start);
     }
 
     for _ in 0..5 {
-        let recent = scenario.watch_on_new_stream(REVISIONS);
-        let scans = scenario.scans_until(recent, REVISIONS);
+        let recent = replays.watch_on_new_stream(REVISIONS);
+        let scans = replays.scans_until(recent, REVISIONS);
         assert!(scans <= 3, "{scans} scans");
     }
 }
 
 #[test]
-fn a_watch_between_two_replays_makes_progress() {
-    let mut scenario = Scenario::new(1);
-    scenario.watch_on_new_stream(2);
-    let middle = scenario.watch_on_new_stream(400);
-    scenario.watch_on_new_stream(600);
+fn watch_between_two_replays_makes_progress() {
+    let mut replays = ReplayFixture::new(1);
+    replays.watch_on_new_stream(2);
+    let middle = replays.watch_on_new_stream(400);
+    replays.watch_on_new_stream(600);
 
-    let scans = scenario.scans_until(middle, 449);
+    let scans = replays.scans_until(middle, 449);
 
-    assert!(scans <= 3 * 5, "{scans} scans for five slices");
+    // These 50 revisions fill five scans, and the three watches take turns.
+    assert!(scans <= 3 * 5, "{scans} scans");
 }
 
 #[test]
-fn a_replay_whose_messages_have_parts_shares_its_stream() {
+fn fragmented_replay_yields_to_another_watch_on_its_stream() {
+    // With these sizes, a scan usually ends inside a revision, so messages are sent in fragments.
     for keys_per_revision in [7, 11, 29, 31] {
-        let mut scenario = Scenario::new(keys_per_revision);
-        let replay = scenario.watch_on_new_stream(2);
-        scenario.scans_until(replay, 2);
-        let in_progress = scenario.received[replay] + 1;
+        let mut replays = ReplayFixture::new(keys_per_revision);
+        let replay = replays.watch_on_new_stream(2);
+        replays.scans_until(replay, 2);
+        let in_progress = replays.received[replay] + 1;
 
-        let recent = scenario.watch_on_last_stream(REVISIONS);
-        scenario.scans_until(recent, REVISIONS);
+        let recent = replays.watch_on_last_stream(REVISIONS);
+        replays.scans_until(recent, REVISIONS);
 
-        assert_eq!(scenario.received[replay], in_progress, "the replay only finishes its message");
+        assert_eq!(replays.received[replay], in_progress, "the replay finishes only one revision");
     }
 }
 
 #[test]
 fn many_replays_still_share_their_scans() {
-    let mut scenario = Scenario::new(1);
+    let mut replays = ReplayFixture::new(1);
     let watches: Vec<usize> =
-        (2..REVISIONS).step_by(13).map(|start| scenario.watch_on_new_stream(start)).collect();
+        (2..REVISIONS).step_by(13).map(|start| replays.watch_on_new_stream(start)).collect();
 
-    let scans: usize = watches.iter().map(|&watch| scenario.scans_until(watch, REVISIONS)).sum();
+    let scans: usize = watches.iter().map(|&watch| replays.scans_until(watch, REVISIONS)).sum();
 
-    assert!(scans <= 3 * REVISIONS as usize / SLICE_EVENTS, "{scans} scans");
+    // All 77 watches together need at most three passes over the history.
+    assert!(scans <= 3 * REVISIONS as usize / EVENTS_PER_SCAN, "{scans} scans");
 }

@@ -1,4 +1,5 @@
-//! Measures the memory that an idle watcher needs.
+//! Limits the heap memory that the hub needs for each idle watcher, so that a small board can serve
+//! ten thousand of them. A counting allocator measures it.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -7,43 +8,103 @@ use std::rc::Rc;
 use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
 use solder_core::watch::{Hub, HubEvent, Options, ScanSlice, WatchId, WatchRequest};
 
-struct Counting;
+use super::fixture::revision_start;
 
-thread_local! {
-    /// Counted per thread, because other tests allocate meanwhile. It wraps if a thread frees
-    /// another thread's memory.
-    static HELD: Cell<usize> = const { Cell::new(0) };
+/// The length of the keys that `key` returns.
+const KEY_BYTES: usize = 10;
+
+#[test]
+fn key_watchers_on_one_stream_need_little_memory() {
+    let layout = Watchers { streams: 1, per_stream: 10_000 };
+    let bytes = bytes_per_watcher(layout, |n| KeyRange::single(key(n).as_str()));
+    assert!(bytes < 330 + KEY_BYTES, "{bytes} bytes");
 }
 
-// SAFETY: every call is passed on to the system's allocator unchanged.
-#[allow(unsafe_code)]
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        HELD.set(HELD.get().wrapping_add(layout.size()));
-        // SAFETY: the caller keeps the allocator's conditions.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
-        HELD.set(HELD.get().wrapping_sub(layout.size()));
-        // SAFETY: the caller keeps the allocator's conditions.
-        unsafe { System.dealloc(place, layout) }
-    }
+#[test]
+fn prefix_watchers_on_one_stream_need_little_memory() {
+    let layout = Watchers { streams: 1, per_stream: 10_000 };
+    let bytes = bytes_per_watcher(layout, |n| KeyRange::prefix(key(n).as_bytes()));
+    assert!(bytes < 330 + 2 * KEY_BYTES, "{bytes} bytes");
 }
 
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
+#[test]
+fn key_watchers_on_separate_streams_need_little_memory() {
+    let layout = Watchers { streams: 10_000, per_stream: 1 };
+    let bytes = bytes_per_watcher(layout, |n| KeyRange::single(key(n).as_str()));
+    assert!(bytes < 450, "{bytes} bytes, including the stream");
+}
 
+#[test]
+fn watchers_of_one_prefix_on_separate_streams_need_little_memory() {
+    let layout = Watchers { streams: 1000, per_stream: 1 };
+    let bytes = bytes_per_watcher(layout, |_| KeyRange::prefix(b"/key"));
+    assert!(bytes < 350, "{bytes} bytes, including the stream");
+}
+
+fn key(number: usize) -> String {
+    format!("/key{number:06}")
+}
+
+struct Watchers {
+    streams: usize,
+    per_stream: usize,
+}
+
+/// Creates watchers, of which the nth watches `range(n)`. Sends them events so that they allocate
+/// whatever they need for that, and returns the memory that each still uses afterwards.
+fn bytes_per_watcher(layout: Watchers, range: impl Fn(usize) -> KeyRange) -> usize {
+    let count = layout.streams * layout.per_stream;
+    let allocated_before = ALLOCATED_BYTES.get();
+    let mut hub = Hub::new(Options::default(), Revision(1), Revision(-1));
+
+    for stream_number in 0..layout.streams {
+        let stream = hub.open_stream();
+        for id in 0..layout.per_stream {
+            let range = range(stream_number * layout.per_stream + id);
+            hub.create(stream, WatchId(id as i64), WatchRequest { range, ..Default::default() });
+        }
+        assert!(hub.next_message(stream).is_none());
+    }
+
+    // The watchers become live once the store has responded to a scan.
+    let revision = Revision(2);
+    hub.scan().unwrap();
+    hub.on_scan_result(Ok(ScanSlice { events: Vec::new(), next: revision_start(revision) }));
+
+    let events =
+        (0..count).map(|n| Put::new(KeyRev { main: revision, sub: n as u32 }, range(n).key));
+    hub.publish(events.collect(), revision, revision);
+    for stream in hub.woken() {
+        while hub.next_message(stream).is_some() {}
+    }
+    assert_eq!(hub.held_bytes(), 0);
+    assert_eq!(hub.watchers(), count);
+
+    (ALLOCATED_BYTES.get() - allocated_before) / count
+}
+
+/// An event. It is only a pointer, so the size of its data does not inflate the hub's queues.
 #[derive(Clone)]
-struct Change(Rc<(KeyRev, Bytes)>);
+struct Put(Rc<PutData>);
 
-impl HubEvent for Change {
+struct PutData {
+    rev: KeyRev,
+    key: Bytes,
+}
+
+impl Put {
+    fn new(rev: KeyRev, key: Bytes) -> Put {
+        Put(Rc::new(PutData { rev, key }))
+    }
+}
+
+impl HubEvent for Put {
     fn rev(&self) -> KeyRev {
-        self.0.0
+        self.0.rev
     }
 
     fn key(&self) -> &Bytes {
-        &self.0.1
+        &self.0.key
     }
 
     fn is_delete(&self) -> bool {
@@ -55,57 +116,29 @@ impl HubEvent for Change {
     }
 }
 
-/// The bytes that one of so many idle watchers needs.
-fn weight(streams: usize, watches: usize, range: impl Fn(usize) -> KeyRange) -> usize {
-    let before = HELD.get();
-    let mut hub: Hub<Change> = Hub::new(Options::default(), Revision(1), Revision(-1));
-    for place in 0..streams {
-        let stream = hub.open_stream();
-        for number in 0..watches {
-            let request = WatchRequest {
-                range: range(place * watches + number),
-                start: Revision(0),
-                prev_kv: false,
-                no_put: false,
-                no_delete: false,
-                progress_notify: None,
-            };
-            hub.create(stream, WatchId(number as i64), request);
-        }
-        assert!(hub.next_message(stream).is_none());
-    }
-    hub.scan().expect("the store is to tell of them");
-    hub.on_scan_result(Ok(ScanSlice {
-        events: Vec::new(),
-        next: KeyRev { main: Revision(2), sub: 0 },
-    }));
-    // Each watch gets one event.
-    let events = (0..streams * watches).map(|number| {
-        let rev = KeyRev { main: Revision(2), sub: number as u32 };
-        Change(Rc::new((rev, range(number).key)))
-    });
-    hub.publish(events.collect(), Revision(2), Revision(2));
-    for stream in hub.woken() {
-        while hub.next_message(stream).is_some() {}
-    }
-    assert_eq!((hub.held_bytes(), hub.watchers()), (0, streams * watches));
-    (HELD.get() - before) / (streams * watches)
+thread_local! {
+    /// Counted per thread, because other tests allocate at the same time. The number wraps if a
+    /// thread frees another thread's memory.
+    static ALLOCATED_BYTES: Cell<usize> = const { Cell::new(0) };
 }
 
-#[test]
-fn an_idle_watcher_needs_little_memory() {
-    const KEY_BYTES: usize = 10;
-    let key = |number: usize| format!("/key{number:06}");
-    let on_one_stream = weight(1, 10_000, |number| KeyRange::single(key(number).as_str()));
-    let on_many = weight(10_000, 1, |number| KeyRange::single(key(number).as_str()));
-    let ranges = weight(1, 10_000, |number| KeyRange::prefix(key(number).as_bytes()));
-    let same = weight(1000, 1, |_| KeyRange::prefix(b"/key"));
-    let figures = [on_one_stream, on_many, ranges, same].map(|weight| weight - KEY_BYTES);
-    println!(
-        "keys on one stream, on a stream each; ranges on one stream; one range, a stream each: {figures:?} bytes"
-    );
-    assert!(on_one_stream < 330 + KEY_BYTES, "{on_one_stream}");
-    assert!(ranges < 330 + 2 * KEY_BYTES, "{ranges}");
-    // These limits include the memory of a stream.
-    assert!(on_many < 450 && same < 350, "{on_many}, {same}");
+struct CountingAllocator;
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
+
+// SAFETY: every call is passed on to the system's allocator unchanged.
+#[allow(unsafe_code)]
+unsafe impl GlobalAlloc for CountingAllocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        ALLOCATED_BYTES.set(ALLOCATED_BYTES.get().wrapping_add(layout.size()));
+        // SAFETY: the caller upholds the contract of `alloc`.
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        ALLOCATED_BYTES.set(ALLOCATED_BYTES.get().wrapping_sub(layout.size()));
+        // SAFETY: the caller upholds the contract of `dealloc`.
+        unsafe { System.dealloc(pointer, layout) }
+    }
 }

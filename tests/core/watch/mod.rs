@@ -1,7 +1,9 @@
-//! Watches: golden scripts (`tests/scripts/watch`), and random runs compared with a simple model.
+//! Tests of the watch hub, which sends the store's changes to all watchers of a member. Start with
+//! the golden scripts in `tests/scripts/watch`, which `script` runs and documents.
 
 mod fairness;
+mod fixture;
+mod format;
 mod memory;
 mod random;
 mod script;
-mod world;

@@ -1,382 +1,332 @@
-//! Golden scripts about watches. Each line is an event, followed by the hub's output.
+//! Runs the golden scripts in `tests/scripts/watch` against a real hub and a fake store.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test --test core watch::` records the current output; then review
-//! the diff.
+//! A script is a series of blocks: commands, then `---`, then their expected output.
+//! `UPDATE_GOLDENFILES=1` records the output.
+//!
+//! A *stream* is a client's connection, and carries any number of watches. The hub keeps recent
+//! events in a *window* of 200 bytes. A watcher that needs older events gets them from a *scan* of
+//! the store's history. An event counts as 10 bytes plus its value, and a message is full at 4
+//! events.
+//!
+//! # Output
+//!
+//! | Example | Meaning |
+//! |---|---|
+//! | `7.2 a=x` | An event: the third change of revision 7 |
+//! | `s ← watch=1 rev=7 [7.0 a=x]` | Stream `s` receives a message. `fragment`: the revision continues |
+//! | `s waiting`, `hub wakes s` | The stream has no message yet; the hub tells it to try again |
+//! | `hub → store scan=a from=2 watched=a..c` | The hub requests history, and names the keys to report |
+//! | `… pinned_from=2` | The hub still needs this history, even if it is compacted |
+//! | `store → hub events=2 through=3` | A scan result. `next=7.2`: it ends inside a revision |
+//!
+//! # Commands
 //!
 //! ```text
-//! open STREAM..   close STREAM      watch STREAM ID KEY [END] [start=] [prev_kv] [no_put] [no_delete] [notify=SECONDS]
-//! cancel STREAM ID                  rest STREAM                  synced STREAM..
-//! progress STREAM  requests a progress message once everything was sent
-//! take STREAM..                     prints all its messages until it waits           take_one STREAM
-//! put KEY VALUE [size=BYTES]        delete KEY                   txn KEY=VALUE..  (one revision; none: deleted)
-//! many N [KEY] [at_once]            N revisions of a key         compact REVISION
-//! slice EVENTS    publish EVENTS    the most events that the store reads at once, or passes on when it applies
-//! hold            from now on, the store works only at `answer`                        answer
-//! forget          the store drops all pinned history
-//! pass SECONDS    bounds            the events in memory
+//! Clients
+//!   open STREAM...
+//!   close STREAM
+//!   watch STREAM ID KEY [END] [start=REVISION] [prev_kv] [no_put] [no_delete] [notify=SECONDS]
+//!   cancel STREAM ID
+//!   request_progress STREAM    Requests a progress message for the whole stream.
+//!   receive STREAM...          Prints the stream's messages until there are no more.
+//!   receive_one STREAM...      Prints at most one message.
+//!   stop_waiting STREAM        Tells the hub that the stream is not ready for messages.
+//!
+//! Store
+//!   put KEY VALUE [size=BYTES]
+//!   put_many KEY N [batched]   Writes N revisions. `batched` reports them to the hub together.
+//!   delete KEY
+//!   txn KEY=VALUE...           Writes one revision. The value `none` deletes the key.
+//!   compact REVISION
+//!   drop_pinned                Drops compacted history, even if the hub still needs it.
+//!   scan_limit N               Sets the most events that one scan returns.
+//!   publish_limit N            Sets the most events that the store reports for a write.
+//!   pause_store                Delays scans until `resume_store`.
+//!   resume_store
+//!
+//! Hub
+//!   advance SECONDS            Advances the clock, and prints the hub's next timer.
+//!   synced STREAM...           Prints whether the stream has received all its events.
+//!   stats                      Prints the bytes of buffered events, and counts the watchers.
 //! ```
 
-use std::error::Error;
-use std::fmt::Write;
-use std::path::PathBuf;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use goldenscript::{Argument, Command as Line, Context};
-use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
-use solder_core::watch::{
-    HubMessage, HubPayload, KeyInterest, Options, Scan, StreamId, WatchId, WatchRequest,
-};
+use goldenscript::{Command, Context};
+use solder_base::types::{Bytes, KeyRange, Revision};
+use solder_core::watch::{KeyInterest, Options, StreamId, WatchId, WatchRequest};
 
-use crate::watch::world::{Handle, Report, World};
+use super::fixture::{Change, HubFixture, Report};
+use super::format;
+use crate::raft::scripting::{Args, ScriptResult, run_scripts};
 
-type Said = Result<String, Box<dyn Error>>;
+/// The id that etcd's protocol uses for a message to all watches of a stream.
+const ALL_WATCHES: WatchId = WatchId(-1);
 
 #[test]
 fn scripts() {
-    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/scripts/watch");
-    let files =
-        std::fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
-    let mut paths: Vec<PathBuf> =
-        files.map(|file| file.expect("a directory that can be read").path()).collect();
-    paths.sort();
-    assert!(!paths.is_empty(), "no scripts in {}", dir.display());
-    for path in paths {
-        goldenscript::run(&mut Story::new(), &path)
-            .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    }
+    run_scripts::<WatchRunner>("tests/scripts/watch");
 }
 
-struct Story {
-    world: World,
-    holds: bool,
+struct WatchRunner {
+    fixture: HubFixture,
+    streams: BTreeMap<String, StreamId>,
+    is_store_paused: bool,
     now: Duration,
+    /// The output of the current command.
+    output: String,
 }
 
-impl goldenscript::Runner for Story {
-    type Command = Line;
-
-    fn run(&mut self, line: &Line, _: &Context) -> Said {
-        let mut words = Words::of(&line.args);
-        let mut said = self.act(&line.name, &mut words)?;
-        if !words.plain.is_empty() {
-            return Err(format!("words too many: {:?}", words.plain).into());
-        }
-        self.go_on(&mut said)?;
-        Ok(said)
-    }
-}
-
-impl Story {
-    fn new() -> Story {
+impl Default for WatchRunner {
+    fn default() -> WatchRunner {
         let options = Options {
             window_bytes_max: 200,
             message_events_max: 4,
             message_bytes_max: 1000,
             ..Options::default()
         };
-        Story { world: World::new(options), holds: false, now: Duration::ZERO }
+        WatchRunner {
+            fixture: HubFixture::new(options),
+            streams: BTreeMap::new(),
+            is_store_paused: false,
+            now: Duration::ZERO,
+            output: String::new(),
+        }
+    }
+}
+
+impl goldenscript::Runner for WatchRunner {
+    type Command = Command;
+
+    fn run(&mut self, command: &Command, _: &Context) -> ScriptResult<String> {
+        let mut args = Args::new(command);
+        self.execute(&command.name, &mut args)?;
+        args.reject_rest()?;
+
+        self.stabilize();
+        Ok(std::mem::take(&mut self.output))
+    }
+}
+
+impl WatchRunner {
+    fn execute(&mut self, name: &str, args: &mut Args) -> ScriptResult {
+        match name {
+            // Clients
+            "open" => self.open(args),
+            "close" => self.close(args)?,
+            "watch" => self.watch(args)?,
+            "cancel" => self.cancel(args)?,
+            "request_progress" => {
+                let stream = self.stream(&args.required()?)?;
+                self.fixture.hub.request_progress(stream, ALL_WATCHES);
+            }
+            "receive" => {
+                for stream in args.rest() {
+                    while self.receive_one(&stream)? {}
+                }
+            }
+            "receive_one" => {
+                for stream in args.rest() {
+                    self.receive_one(&stream)?;
+                }
+            }
+            "stop_waiting" => self.fixture.hub.stop_waiting(self.stream(&args.required()?)?),
+
+            // Store
+            "put" => self.put(args)?,
+            "put_many" => self.put_many(args)?,
+            "delete" => self.fixture.store.apply(vec![vec![change(&args.required()?, None)]]),
+            "txn" => self.txn(args),
+            "compact" => self.fixture.store.compact(Revision(args.required()?.parse()?)),
+            "drop_pinned" => self.fixture.store.pinned_after = None,
+            "scan_limit" => self.fixture.store.scan_limit = args.required()?.parse()?,
+            "publish_limit" => self.fixture.store.publish_limit = args.required()?.parse()?,
+            "pause_store" => self.is_store_paused = true,
+            "resume_store" => {
+                self.is_store_paused = false;
+                self.execute_scan();
+            }
+
+            // Hub
+            "advance" => self.advance(args)?,
+            "synced" => self.print_synced(args)?,
+            "stats" => self.print_stats(),
+
+            _ => return Err(format!("unknown command {name}").into()),
+        }
+        Ok(())
     }
 
-    /// Carries messages between hub and store until there are none left, and wakes the streams that
-    /// have something to take.
-    fn go_on(&mut self, said: &mut String) -> Result<(), Box<dyn Error>> {
+    fn print(&mut self, line: String) {
+        self.output += &line;
+        self.output.push('\n');
+    }
+
+    fn stream(&self, name: &str) -> ScriptResult<StreamId> {
+        self.streams.get(name).copied().ok_or_else(|| format!("unknown stream {name}").into())
+    }
+
+    /// Lets the hub and the store communicate until both are idle. Returns the woken streams.
+    fn stabilize(&mut self) -> Vec<StreamId> {
         loop {
-            while !self.world.said.is_empty() {
-                self.world.hear();
+            self.fixture.deliver_all_reports();
+            if let Some(scan) = self.fixture.hub.scan() {
+                self.print(format!("hub → store {}", format::scan(&scan)));
+                self.fixture.scans.push_back(scan);
             }
-            if let Some(scan) = self.world.hub.scan() {
-                writeln!(said, "store: {}", of_scan(&scan))?;
-                self.world.asked.push_back(scan);
-            }
-            if self.holds || !self.answer(said)? {
+            if self.is_store_paused || self.fixture.scans.is_empty() {
                 break;
             }
+            self.execute_scan();
         }
-        for stream in self.world.hub.woken() {
-            let name = self
-                .world
-                .names
-                .iter()
-                .find(|(_, id)| **id == stream)
-                .ok_or("an unknown stream")?
-                .0;
-            writeln!(said, "wake {name}")?;
+
+        let woken: Vec<StreamId> = self.fixture.hub.woken().into_iter().collect();
+        for stream in &woken {
+            let (name, _) = self.streams.iter().find(|(_, id)| *id == stream).unwrap();
+            self.print(format!("hub wakes {name}"));
         }
-        Ok(())
+        woken
     }
 
-    fn answer(&mut self, said: &mut String) -> Result<bool, Box<dyn Error>> {
-        let Some(scan) = self.world.asked.pop_front() else { return Ok(false) };
-        let report = self.world.store.carry_out(&scan);
-        match &report {
-            Report::Scanned(Ok((events, next))) if scan.read != KeyInterest::default() => {
-                let upto = if next.sub == 0 {
-                    format!("up to {}", next.main.0 - 1)
-                } else {
-                    format!("up to before {next}")
-                };
-                writeln!(said, "store: {} events {upto}", events.len())?;
-            }
-            Report::Scanned(Err(compacted)) => writeln!(said, "store: compacted at {compacted}")?,
-            _ => {}
-        }
-        self.world.said.push_back(report);
-        Ok(true)
-    }
+    /// Executes the oldest pending scan, and prints its result.
+    fn execute_scan(&mut self) {
+        let Some(scan) = self.fixture.scans.pop_front() else { return };
+        self.fixture.store.execute(&scan);
 
-    fn act(&mut self, name: &str, words: &mut Words) -> Said {
-        match name {
-            "open" => {
-                for name in words.plain.drain(..) {
-                    let stream = self.world.hub.open_stream();
-                    self.world.names.insert(name, stream);
-                }
-            }
-            "close" => {
-                let name = words.take()?;
-                let stream = self.world.names.remove(&name).ok_or("no such stream")?;
-                self.world.hub.close_stream(stream);
-            }
-            "watch" => self.watch(words)?,
-            "cancel" => {
-                let (stream, id) = (self.stream(&words.take()?)?, words.take_number()?);
-                let found = self.world.hub.cancel(stream, WatchId(id));
-                return Ok(if found { String::new() } else { "no such watch\n".into() });
-            }
-            "progress" => {
-                let stream = self.stream(&words.take()?)?;
-                self.world.hub.request_progress(stream, WatchId(-1));
-            }
-            "rest" => self.world.hub.stop_waiting(self.stream(&words.take()?)?),
-            "synced" => return self.synced(words),
-            "take" | "take_one" => return self.take(words, name == "take_one"),
-            "put" | "delete" | "txn" | "many" => self.write(name, words)?,
-            "compact" => {
-                let report = self.world.store.compact(Revision(words.take_number()?));
-                self.world.said.push_back(report);
-            }
-            "forget" => self.world.store.kept = None,
-            "slice" => self.world.store.slice_max = words.take_number()? as usize,
-            "publish" => self.world.store.publish_max = words.take_number()? as usize,
-            "hold" => self.holds = true,
-            "answer" => {
-                let mut said = String::new();
-                self.answer(&mut said)?;
-                self.holds = false;
-                return Ok(said);
-            }
-            "pass" => {
-                self.now += Duration::from_secs_f64(words.take()?.parse()?);
-                self.world.hub.advance(self.now);
-                let deadline = self.world.hub.deadline().map(|at| at.as_secs_f64());
-                return Ok(deadline.map_or(String::new(), |at| format!("next at {at} s\n")));
-            }
-            "bounds" => {
-                let hub = &self.world.hub;
-                let (held, late) = (hub.held_bytes(), hub.slow_watchers());
-                return Ok(format!("{held} bytes held, {late} of {} late\n", hub.watchers()));
-            }
-            other => return Err(format!("no such word: {other}").into()),
-        }
-        Ok(String::new())
-    }
-
-    fn stream(&self, name: &str) -> Result<StreamId, Box<dyn Error>> {
-        self.world.names.get(name).copied().ok_or_else(|| format!("no stream {name}").into())
-    }
-
-    fn watch(&mut self, words: &mut Words) -> Result<(), Box<dyn Error>> {
-        let (prev_kv, no_put, no_delete) =
-            (words.flag("prev_kv"), words.flag("no_put"), words.flag("no_delete"));
-        let start = words.named("start").map_or(Ok(0), |text| text.parse())?;
-        let notify = words.named("notify").map(|text| text.parse()).transpose()?;
-        let (stream, id) = (self.stream(&words.take()?)?, words.take_number()?);
-        let range = KeyRange::new(bytes(&words.take()?), bytes(&words.take().unwrap_or_default()));
-        let progress_notify = notify.map(Duration::from_secs_f64);
-        let start = Revision(start);
-        let request = WatchRequest { range, start, prev_kv, no_put, no_delete, progress_notify };
-        self.world.hub.create(stream, WatchId(id), request);
-        Ok(())
-    }
-
-    fn synced(&mut self, words: &mut Words) -> Said {
-        let mut said = String::new();
-        for name in words.plain.drain(..).collect::<Vec<_>>() {
-            match self.world.hub.synced_revision(self.stream(&name)?) {
-                Some(revision) => writeln!(said, "{name}: synced at {revision}")?,
-                None => writeln!(said, "{name}: not synced")?,
-            }
-        }
-        Ok(said)
-    }
-
-    fn take(&mut self, words: &mut Words, one: bool) -> Said {
-        let mut said = String::new();
-        for name in words.plain.drain(..).collect::<Vec<_>>() {
-            let stream = self.stream(&name)?;
-            loop {
-                match self.world.hub.next_message(stream) {
-                    Some(message) => writeln!(said, "{name}: {}", of_message(&message))?,
-                    None => {
-                        writeln!(said, "{name}: waits")?;
-                        let mut more = String::new();
-                        self.go_on(&mut more)?;
-                        said += &more;
-                        if more.contains(&format!("wake {name}\n")) {
-                            continue;
-                        }
-                        break;
-                    }
-                }
-                if one {
-                    break;
-                }
-            }
-        }
-        Ok(said)
-    }
-
-    fn write(&mut self, name: &str, words: &mut Words) -> Result<(), Box<dyn Error>> {
-        let report = match name {
-            "put" => {
-                let size: usize = words.named("size").map_or(Ok(0), |text| text.parse())?;
-                let (key, mut value) = (words.take()?, words.take()?);
-                value.extend(std::iter::repeat_n('.', size.saturating_sub(value.len())));
-                self.world.store.write(vec![(bytes(&key), Some(value))])
-            }
-            "delete" => self.world.store.write(vec![(bytes(&words.take()?), None)]),
-            "txn" => {
-                let changes = words
-                    .named
-                    .drain(..)
-                    .map(|(key, value)| (bytes(&key), Some(value).filter(|value| value != "none")));
-                let changes = changes.collect();
-                self.world.store.write(changes)
-            }
-            _ => {
-                let (at_once, number) = (words.flag("at_once"), words.take_number()?);
-                let key = bytes(&words.take().unwrap_or("a".into()));
-                let revisions =
-                    (0..number).map(|value| vec![(key.clone(), Some(value.to_string()))]);
-                if !at_once {
-                    for changes in revisions {
-                        let report = self.world.store.write(changes);
-                        self.world.said.push_back(report);
-                        self.world.hear();
-                    }
-                    return Ok(());
-                }
-                self.world.store.write_all(revisions.collect())
-            }
+        let reads_history = scan.read != KeyInterest::default();
+        let result = match self.fixture.store.reports.back() {
+            Some(Report::Scanned(Ok(slice))) if reads_history => format::slice(slice),
+            Some(Report::Scanned(Err(revision))) => format!("compacted={revision}"),
+            _ => return,
         };
-        self.world.said.push_back(report);
+        self.print(format!("store → hub {result}"));
+    }
+
+    fn open(&mut self, args: &mut Args) {
+        for name in args.rest() {
+            self.streams.insert(name, self.fixture.hub.open_stream());
+        }
+    }
+
+    fn close(&mut self, args: &mut Args) -> ScriptResult {
+        let stream = self.streams.remove(&args.required()?).ok_or("unknown stream")?;
+        self.fixture.hub.close_stream(stream);
         Ok(())
     }
-}
 
-fn bytes(text: &str) -> Bytes {
-    if text == "\\0" { Bytes::from(b"\0") } else { Bytes::from(text) }
-}
+    fn watch(&mut self, args: &mut Args) -> ScriptResult {
+        let stream = self.stream(&args.required()?)?;
+        let id = WatchId(args.required()?.parse()?);
+        let key = args.required()?;
+        let progress_notify = match args.named("notify") {
+            Some(seconds) => Some(Duration::from_secs_f64(seconds.parse()?)),
+            None => None,
+        };
 
-fn of_range(range: &KeyRange) -> String {
-    match range.is_single() {
-        true => format!("{}", range.key.escape_ascii()),
-        false => format!("[{}, {})", range.key.escape_ascii(), range.range_end.escape_ascii()),
+        let request = WatchRequest {
+            start: Revision(args.named_or("start", 0)?),
+            prev_kv: args.flag("prev_kv"),
+            no_put: args.flag("no_put"),
+            no_delete: args.flag("no_delete"),
+            progress_notify,
+            // With the flags removed, only the end of the range can be left.
+            range: KeyRange::new(key.as_str(), args.optional().unwrap_or_default().as_str()),
+        };
+        self.fixture.hub.create(stream, id, request);
+        Ok(())
     }
-}
 
-fn of_interest(interest: &KeyInterest) -> String {
-    match (&interest.events, &interest.prev) {
-        (None, _) => "nothing".into(),
-        (Some(range), None) => of_range(range),
-        (Some(range), Some(prev)) => {
-            format!("{}, with values before of {}", of_range(range), of_range(prev))
+    fn cancel(&mut self, args: &mut Args) -> ScriptResult {
+        let stream = self.stream(&args.required()?)?;
+        let id = WatchId(args.required()?.parse()?);
+        if !self.fixture.hub.cancel(stream, id) {
+            self.print("Error: no such watch".to_owned());
         }
+        Ok(())
     }
-}
 
-fn of_scan(scan: &Scan) -> String {
-    let to_come = of_interest(&scan.interest);
-    let owed =
-        scan.pinned_from.map_or(String::new(), |owed| format!(", keep what is owed from {owed}"));
-    match scan.read.events {
-        None => format!("tell of {to_come}{owed}"),
-        Some(_) => {
-            let (read, from) = (of_interest(&scan.read), of_place(scan.from));
-            format!("read {read} from {from}, tell of {to_come}{owed}")
-        }
-    }
-}
+    /// Prints a stream's next message. Returns false if there is none, even after pending scans.
+    fn receive_one(&mut self, name: &str) -> ScriptResult<bool> {
+        let stream = self.stream(name)?;
+        loop {
+            if let Some(message) = self.fixture.hub.next_message(stream) {
+                self.print(format!("{name} ← {}", format::message(&message)));
+                return Ok(true);
+            }
 
-fn of_place(place: KeyRev) -> String {
-    if place.sub == 0 { place.main.to_string() } else { place.to_string() }
-}
-
-pub(crate) fn of_message(message: &HubMessage<Handle>) -> String {
-    let HubMessage { watch, revision, payload } = message;
-    let payload = match payload {
-        HubPayload::Events(events) => events.iter().map(of_event).collect::<Vec<_>>().join(", "),
-        HubPayload::Fragment(events) => {
-            events.iter().map(of_event).chain(["..".into()]).collect::<Vec<_>>().join(", ")
-        }
-        HubPayload::Progress => "progress".into(),
-        HubPayload::Compacted(compacted) => format!("compacted at {compacted}"),
-    };
-    format!("{} at {revision}: {payload}", watch.0)
-}
-
-fn of_event(event: &Handle) -> String {
-    let change = &event.0;
-    let key = change.key.escape_ascii();
-    let prev = change.prev.as_ref().map_or(String::new(), |prev| format!(" (was {prev})"));
-    match &change.value {
-        Some(value) if value.len() > 20 => {
-            format!("{} {key}={} bytes{prev}", change.rev, value.len())
-        }
-        Some(value) => format!("{} {key}={value}{prev}", change.rev),
-        None => format!("{} {key} deleted{prev}", change.rev),
-    }
-}
-
-/// The words of a line: those without a name, and those with one.
-struct Words {
-    plain: Vec<String>,
-    named: Vec<(String, String)>,
-}
-
-impl Words {
-    fn of(args: &[Argument]) -> Words {
-        let mut words = Words { plain: Vec::new(), named: Vec::new() };
-        for argument in args {
-            match argument {
-                Argument::KeyValue(key, value) => words.named.push((key.clone(), value.clone())),
-                Argument::Positional(value) => words.plain.push(value.clone()),
-                other => panic!("a word of a kind unknown here: {other}"),
+            self.print(format!("{name} waiting"));
+            let woken = self.stabilize();
+            if !woken.contains(&stream) {
+                return Ok(false);
             }
         }
-        words
     }
 
-    fn flag(&mut self, name: &str) -> bool {
-        let before = self.plain.len();
-        self.plain.retain(|word| word != name);
-        self.plain.len() < before
+    fn put(&mut self, args: &mut Args) -> ScriptResult {
+        let key = args.required()?;
+        let value = args.required()?;
+        let size: usize = args.named_or("size", 0)?;
+
+        let padded_value = format!("{value:.<size$}");
+        self.fixture.store.apply(vec![vec![change(&key, Some(padded_value))]]);
+        Ok(())
     }
 
-    fn named(&mut self, name: &str) -> Option<String> {
-        let place = self.named.iter().position(|(other, _)| other == name)?;
-        Some(self.named.remove(place).1)
-    }
+    fn put_many(&mut self, args: &mut Args) -> ScriptResult {
+        let key = args.required()?;
+        let count: u32 = args.required()?.parse()?;
+        let transactions = (0..count).map(|value| vec![change(&key, Some(value.to_string()))]);
 
-    fn take(&mut self) -> Result<String, Box<dyn Error>> {
-        if self.plain.is_empty() {
-            Err("a word is missing".into())
+        if args.flag("batched") {
+            self.fixture.store.apply(transactions.collect());
         } else {
-            Ok(self.plain.remove(0))
+            for transaction in transactions {
+                self.fixture.store.apply(vec![transaction]);
+            }
         }
+        Ok(())
     }
 
-    fn take_number(&mut self) -> Result<i64, Box<dyn Error>> {
-        Ok(self.take()?.parse()?)
+    fn txn(&mut self, args: &mut Args) {
+        let mut changes = Vec::new();
+        for (key, value) in args.all_named() {
+            changes.push(change(&key, (value != "none").then_some(value)));
+        }
+        self.fixture.store.apply(vec![changes]);
     }
+
+    fn advance(&mut self, args: &mut Args) -> ScriptResult {
+        self.now += Duration::from_secs_f64(args.required()?.parse()?);
+        self.fixture.hub.advance(self.now);
+
+        if let Some(deadline) = self.fixture.hub.deadline() {
+            self.print(format!("next timer at {}s", deadline.as_secs_f64()));
+        }
+        Ok(())
+    }
+
+    fn print_synced(&mut self, args: &mut Args) -> ScriptResult {
+        for name in args.rest() {
+            match self.fixture.hub.synced_revision(self.stream(&name)?) {
+                Some(revision) => self.print(format!("{name} synced rev={revision}")),
+                None => self.print(format!("{name} not synced")),
+            }
+        }
+        Ok(())
+    }
+
+    fn print_stats(&mut self) {
+        let hub = &self.fixture.hub;
+        self.print(format!(
+            "buffered_bytes={} watchers={} slow_watchers={}",
+            hub.held_bytes(),
+            hub.watchers(),
+            hub.slow_watchers()
+        ));
+    }
+}
+
+fn change(key: &str, value: Option<String>) -> Change {
+    Change { key: Bytes::from(key), value }
 }

@@ -1,0 +1,106 @@
+//! Chooses the parameters of one random Raft run.
+//!
+//! The frequency of each action is itself random. So some runs have no crashes at all, and others
+//! have so many that the cluster barely makes progress.
+
+use fastrand::Rng;
+use solder_base::types::{Bugs, NodeId};
+use solder_core::raft::Options;
+
+/// One step of the simulation.
+#[derive(Clone, Copy)]
+pub(super) enum Action {
+    Deliver,
+    Tick,
+    Sync,
+    Apply,
+    /// A client proposes a command or reads.
+    Request,
+    Flush,
+    Crash,
+    Restart,
+    Partition,
+    Heal,
+    /// A membership change or a leader transfer.
+    Reconfigure,
+    CatchUp,
+}
+
+/// The weights that a run may choose for each action.
+const WEIGHT_CHOICES: [(Action, &[u32]); 12] = [
+    (Action::Deliver, &[300, 600, 1200]),
+    (Action::Tick, &[40, 100, 200]),
+    (Action::Sync, &[60, 150, 400]),
+    (Action::Apply, &[50, 200]),
+    (Action::Request, &[10, 60, 120]),
+    (Action::Flush, &[2, 20]),
+    (Action::Crash, &[0, 2, 6, 15]),
+    (Action::Restart, &[15, 60]),
+    (Action::Partition, &[0, 1, 4]),
+    (Action::Heal, &[4, 12]),
+    (Action::Reconfigure, &[0, 4, 12]),
+    (Action::CatchUp, &[2, 10]),
+];
+
+pub(super) struct Workload {
+    pub(super) voter_count: u64,
+    weights: Vec<(Action, u32)>,
+    pub(super) message_loss_percent: u32,
+    pub(super) message_duplication_percent: u32,
+}
+
+impl Workload {
+    pub(super) fn random(rng: &mut Rng) -> Workload {
+        let voter_count = pick(rng, &[1, 2, 3, 3, 3, 5]);
+
+        let mut weights = Vec::new();
+        for (action, choices) in WEIGHT_CHOICES {
+            weights.push((action, pick(rng, choices)));
+        }
+
+        Workload {
+            voter_count,
+            weights,
+            message_loss_percent: pick(rng, &[0, 3, 10]),
+            message_duplication_percent: pick(rng, &[0, 5, 30]),
+        }
+    }
+
+    /// Picks an action with a probability that is proportional to its weight.
+    pub(super) fn next_action(&self, rng: &mut Rng) -> Action {
+        let total: u32 = self.weights.iter().map(|(_, weight)| weight).sum();
+        let mut remaining = rng.u32(..total);
+        for &(action, weight) in &self.weights {
+            if remaining < weight {
+                return action;
+            }
+            remaining -= weight;
+        }
+        unreachable!("the random number is less than the total weight")
+    }
+}
+
+/// Returns options with limits so small that a short run reaches them. The caller sets the node id.
+pub(super) fn random_options(rng: &mut Rng, bugs: Bugs) -> Options {
+    Options {
+        id: NodeId(0),
+        election_ticks: 5,
+        heartbeat_ticks: 1,
+        // An Append carries either a single entry or a few.
+        append_bytes_max: if rng.bool() { 1 } else { 500 },
+        window_bytes: 1_500,
+        uncommitted_bytes_max: 4_000,
+        tail_bytes_max: 2_000,
+        lag_bytes_max: 1_000,
+        apply_bytes_max: 1_000,
+        reads_max: 8,
+        relay_fanout: 2,
+        relay_check_ticks: 40,
+        relay_busy_entries: 2,
+        bugs,
+    }
+}
+
+fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
+    choices[rng.usize(..choices.len())]
+}

@@ -1,0 +1,213 @@
+//! A real watch hub, connected to a fake store.
+//!
+//! In the server, the hub and the store run on different threads. The hub sends *scans*, which name
+//! the watched keys and may request a slice of history. The store sends *reports*: new events, scan
+//! results and compactions. Here both wait in queues, so a test decides when each arrives.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use solder_base::types::{Bytes, KeyRev, Revision};
+use solder_core::watch::{Hub, HubEvent, KeyInterest, Options, Scan, ScanSlice};
+
+/// An event counts as this many bytes, plus the length of its value.
+const EVENT_OVERHEAD_BYTES: u64 = 10;
+
+pub(super) struct HubFixture {
+    pub(super) hub: Hub<Event>,
+    pub(super) store: FakeStore,
+    /// Scans that the store has not executed yet.
+    pub(super) scans: VecDeque<Scan>,
+}
+
+impl HubFixture {
+    pub(super) fn new(options: Options) -> HubFixture {
+        let store = FakeStore::new();
+        let hub = Hub::new(options, store.revision, store.compacted);
+        HubFixture { hub, store, scans: VecDeque::new() }
+    }
+
+    /// Passes the store's oldest report to the hub, if there is one.
+    pub(super) fn deliver_report(&mut self) {
+        match self.store.reports.pop_front() {
+            Some(Report::Applied { events, complete_through, revision }) => {
+                self.hub.publish(events, complete_through, revision);
+            }
+            Some(Report::Scanned(result)) => self.hub.on_scan_result(result),
+            Some(Report::Compacted(revision)) => self.hub.compact(revision),
+            None => {}
+        }
+    }
+
+    pub(super) fn deliver_all_reports(&mut self) {
+        while !self.store.reports.is_empty() {
+            self.deliver_report();
+        }
+    }
+}
+
+/// A put, or a delete if `value` is `None`.
+#[derive(Clone, Debug)]
+pub(super) struct Change {
+    pub(super) key: Bytes,
+    pub(super) value: Option<String>,
+}
+
+/// A change as the hub sees it.
+#[derive(Clone, Debug)]
+pub(super) struct Event {
+    pub(super) rev: KeyRev,
+    pub(super) change: Rc<Change>,
+    /// The previous value, if a watcher wants it and it is not compacted.
+    pub(super) prev_value: Option<String>,
+}
+
+impl HubEvent for Event {
+    fn rev(&self) -> KeyRev {
+        self.rev
+    }
+
+    fn key(&self) -> &Bytes {
+        &self.change.key
+    }
+
+    fn is_delete(&self) -> bool {
+        self.change.value.is_none()
+    }
+
+    fn weight_bytes(&self) -> u64 {
+        EVENT_OVERHEAD_BYTES + self.change.value.as_ref().map_or(0, |value| value.len() as u64)
+    }
+}
+
+pub(super) enum Report {
+    /// The store has reached `revision`. The hub must scan for any events after `complete_through`.
+    Applied {
+        events: Vec<Event>,
+        complete_through: Revision,
+        revision: Revision,
+    },
+    /// A slice of history, or the compacted revision if that history is no longer readable.
+    Scanned(Result<ScanSlice<Event>, Revision>),
+    Compacted(Revision),
+}
+
+pub(super) struct FakeStore {
+    /// All changes, even compacted ones, so that tests can compute the expected events.
+    pub(super) history: Vec<(KeyRev, Rc<Change>)>,
+    pub(super) revision: Revision,
+    pub(super) compacted: Revision,
+    /// Compacted history after this revision is pinned: watchers that still need it can read it.
+    pub(super) pinned_after: Option<Revision>,
+    watched: KeyInterest,
+    /// The most events that one scan returns.
+    pub(super) scan_limit: usize,
+    /// The most events that the store reports when it applies changes.
+    pub(super) publish_limit: usize,
+    /// Reports that the hub has not received yet.
+    pub(super) reports: VecDeque<Report>,
+}
+
+impl FakeStore {
+    fn new() -> FakeStore {
+        FakeStore {
+            history: Vec::new(),
+            revision: Revision(1),
+            compacted: Revision(-1),
+            pinned_after: None,
+            watched: KeyInterest::default(),
+            scan_limit: 100,
+            publish_limit: 100,
+            reports: VecDeque::new(),
+        }
+    }
+
+    /// Applies each transaction as one revision, and reports them all together.
+    pub(super) fn apply(&mut self, transactions: Vec<Vec<Change>>) {
+        let first = revision_start(self.revision.next());
+        for changes in transactions {
+            self.revision = self.revision.next();
+            for (sub, change) in (0..).zip(changes) {
+                self.history.push((KeyRev { main: self.revision, sub }, Rc::new(change)));
+            }
+        }
+
+        // A report contains only whole revisions.
+        let ScanSlice { mut events, next } = self.read(first, &self.watched, self.publish_limit);
+        events.retain(|event| event.rev.main < next.main);
+        let complete_through = previous(next.main);
+        self.reports.push_back(Report::Applied {
+            events,
+            complete_through,
+            revision: self.revision,
+        });
+    }
+
+    /// Compacts the history. It stays pinned until the hub has said how much of it is still needed.
+    pub(super) fn compact(&mut self, revision: Revision) {
+        self.pinned_after = Some(self.oldest_readable());
+        self.compacted = revision;
+        self.reports.push_back(Report::Compacted(revision));
+    }
+
+    pub(super) fn execute(&mut self, scan: &Scan) {
+        self.watched = scan.interest.clone();
+
+        let knows_last_compaction = scan.compacted >= self.compacted;
+        if knows_last_compaction {
+            self.pinned_after = match (self.pinned_after, scan.pinned_from) {
+                // Previous values need one more revision. Released history cannot be pinned again.
+                (Some(pinned), Some(needed)) => Some(pinned.max(previous(needed))),
+                _ => None,
+            };
+        }
+
+        let from = scan.from.main;
+        let is_pinned = scan.reads_pinned() && self.pinned_after.is_some_and(|after| from > after);
+        let result = if from >= self.compacted || is_pinned {
+            Ok(self.read(scan.from, &scan.read, self.scan_limit))
+        } else {
+            Err(self.compacted)
+        };
+        self.reports.push_back(Report::Scanned(result));
+    }
+
+    /// Returns the value that a key had just before a revision.
+    pub(super) fn value_before(&self, key: &Bytes, revision: Revision) -> Option<String> {
+        let mut history = self.history.iter();
+        let (_, change) =
+            history.rfind(|(rev, change)| rev.main < revision && change.key == *key)?;
+        change.value.clone()
+    }
+
+    fn oldest_readable(&self) -> Revision {
+        self.pinned_after.map_or(self.compacted, |pinned| pinned.min(self.compacted))
+    }
+
+    fn read(&self, from: KeyRev, interest: &KeyInterest, limit: usize) -> ScanSlice<Event> {
+        let mut events = Vec::new();
+        for &(rev, ref change) in &self.history {
+            let key = &change.key;
+            if rev < from || !interest.events.as_ref().is_some_and(|range| range.contains(key)) {
+                continue;
+            }
+            if events.len() >= limit {
+                return ScanSlice { events, next: rev };
+            }
+
+            let has_prev = interest.wants_prev(key) && rev.main > self.oldest_readable();
+            let prev_value = if has_prev { self.value_before(key, rev.main) } else { None };
+            events.push(Event { rev, change: change.clone(), prev_value });
+        }
+        ScanSlice { events, next: revision_start(self.revision.next()) }
+    }
+}
+
+/// Returns the position of a revision's first change.
+pub(super) fn revision_start(revision: Revision) -> KeyRev {
+    KeyRev { main: revision, sub: 0 }
+}
+
+fn previous(revision: Revision) -> Revision {
+    Revision(revision.0 - 1)
+}

@@ -1,0 +1,331 @@
+//! Runs the watch hub under random load, and compares every message with a model.
+//!
+//! The store applies writes and compactions, and exchanges messages with the hub after random
+//! delays. Clients open streams, create and cancel watches, and read late or never. Each watch must
+//! receive exactly the changes that it requested, once and in order (see `model`). The hub's buffer
+//! must stay within its limit. At the end all clients read, and every watch must catch up.
+
+mod model;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use fastrand::Rng;
+use solder_base::types::{Bytes, KeyRange, Revision};
+use solder_core::watch::{Options, StreamId, WatchId, WatchRequest};
+use test_support::random;
+
+use self::model::{Coverage, StreamModel};
+use super::fixture::{Change, HubFixture};
+use super::format;
+
+const STEPS_PER_RUN: u32 = 2000;
+const STREAMS_MAX: usize = 6;
+const WATCHES_PER_STREAM: i64 = 8;
+/// An event counts as 10 bytes plus its value, and values are shorter than 20 bytes.
+const EVENT_BYTES_MAX: u64 = 30;
+
+#[test]
+fn watches_receive_exactly_their_events() {
+    let thorough_seeds = 0..300;
+    let seeds = random::seed_range(thorough_seeds.clone());
+    let runs_all_seeds = seeds == thorough_seeds;
+
+    let mut total = Coverage::default();
+    random::run_seeds(
+        seeds,
+        |seed| Ok(WatchSimulation::new(seed).run()),
+        |coverage| {
+            total.events += coverage.events;
+            total.compacted_watches += coverage.compacted_watches;
+        },
+    );
+
+    // Guard against a workload that tests nothing.
+    assert!(total.events > 100, "{total:?}");
+    if runs_all_seeds {
+        assert!(total.compacted_watches > 0, "{total:?}");
+    }
+}
+
+struct WatchSimulation {
+    rng: Rng,
+    fixture: HubFixture,
+    options: Options,
+    clients: BTreeMap<StreamId, Client>,
+    now: Duration,
+    /// In every other run, the store sometimes drops history that the hub has pinned.
+    may_drop_pinned: bool,
+    has_dropped_pinned: bool,
+    coverage: Coverage,
+}
+
+/// A client with one stream.
+#[derive(Default)]
+struct Client {
+    model: StreamModel,
+    /// A stalled client does not read its messages.
+    is_stalled: bool,
+}
+
+impl WatchSimulation {
+    fn new(seed: u64) -> WatchSimulation {
+        let mut rng = Rng::with_seed(seed);
+        let options = Options {
+            window_bytes_max: [30, 100, 1000][rng.usize(..3)],
+            message_events_max: [1, 3, 1000][rng.usize(..3)],
+            message_bytes_max: [1, 50, 10_000][rng.usize(..3)],
+            slice_timeout: Duration::from_millis(100),
+        };
+        let mut fixture = HubFixture::new(options);
+        fixture.store.scan_limit = [1, 2, 5, 100][rng.usize(..4)];
+        fixture.store.publish_limit = [1, 3, 100][rng.usize(..3)];
+
+        WatchSimulation {
+            rng,
+            fixture,
+            options,
+            clients: BTreeMap::new(),
+            now: Duration::ZERO,
+            may_drop_pinned: seed % 2 == 1,
+            has_dropped_pinned: false,
+            coverage: Coverage::default(),
+        }
+    }
+
+    fn run(mut self) -> Coverage {
+        for _ in 0..STEPS_PER_RUN {
+            self.step();
+            self.assert_memory_is_bounded();
+        }
+
+        self.drain();
+        for (&stream, client) in &self.clients {
+            let synced = self.fixture.hub.synced_revision(stream);
+            assert_eq!(synced, Some(self.fixture.store.revision), "{stream:?}");
+            client.model.assert_received_everything(&self.fixture.store);
+        }
+        self.coverage
+    }
+
+    fn step(&mut self) {
+        match self.rng.u32(..100) {
+            0..20 => self.write(),
+            20..40 => self.fixture.deliver_report(),
+            40..55 => self.advance_scan(),
+            55..75 => self.receive_on_random_stream(),
+            75..82 => self.create_watch(),
+            82..85 => self.cancel_watch(),
+            85 => self.compact(),
+            86..88 => self.open_stream(),
+            88 => self.close_stream(),
+            89..91 => self.toggle_stall(),
+            91..93 => self.stop_waiting(),
+            93 => self.drop_pinned(),
+            _ => {
+                let millis = self.rng.u64(..60);
+                self.advance_clock(millis);
+            }
+        }
+    }
+
+    /// The hub may buffer one window and one scan result, however large a revision is.
+    fn assert_memory_is_bounded(&self) {
+        let scan_bytes = self.fixture.store.scan_limit as u64 * EVENT_BYTES_MAX;
+        let limit = self.options.window_bytes_max + scan_bytes;
+        let buffered = self.fixture.hub.held_bytes();
+        assert!(buffered <= limit, "{buffered} bytes are buffered, but the limit is {limit}");
+    }
+
+    /// Lets all clients read, even stalled ones, until the hub and the store are idle.
+    fn drain(&mut self) {
+        let streams: Vec<StreamId> = self.clients.keys().copied().collect();
+        for _ in 0..100_000 {
+            self.advance_clock(1);
+            self.advance_scan();
+            self.fixture.deliver_report();
+
+            let mut has_received = false;
+            for &stream in &streams {
+                has_received |= self.receive(stream);
+            }
+
+            let HubFixture { hub, store, scans } = &self.fixture;
+            if !has_received && store.reports.is_empty() && scans.is_empty() && !hub.has_scan() {
+                return;
+            }
+        }
+        panic!("the hub never becomes idle");
+    }
+
+    fn advance_clock(&mut self, millis: u64) {
+        self.now += Duration::from_millis(millis);
+        self.fixture.hub.advance(self.now);
+    }
+
+    /// Applies a batch of transactions. Most batches consist of a single change.
+    fn write(&mut self) {
+        let count = if self.rng.u8(..4) == 0 { self.rng.usize(2..6) } else { 1 };
+        let transactions = (0..count).map(|_| random_transaction(&mut self.rng)).collect();
+        self.fixture.store.apply(transactions);
+    }
+
+    /// Queues the hub's next scan. If it has none, lets the store execute a queued scan.
+    fn advance_scan(&mut self) {
+        if let Some(scan) = self.fixture.hub.scan() {
+            self.fixture.scans.push_back(scan);
+        } else if let Some(scan) = self.fixture.scans.pop_front() {
+            self.fixture.store.execute(&scan);
+        }
+    }
+
+    /// Compacts up to one of the last few revisions.
+    fn compact(&mut self) {
+        let store = &mut self.fixture.store;
+        let newest = store.revision.0;
+        let oldest = (newest - 5).max(store.compacted.0 + 1);
+        if oldest <= newest {
+            store.compact(Revision(self.rng.i64(oldest..=newest)));
+        }
+    }
+
+    /// The real store does this if a watcher takes too long to read pinned history.
+    fn drop_pinned(&mut self) {
+        if self.may_drop_pinned {
+            self.fixture.store.pinned_after = None;
+            self.has_dropped_pinned = true;
+        }
+    }
+
+    fn random_stream(&mut self) -> Option<StreamId> {
+        let position = self.rng.usize(..self.clients.len().max(1));
+        self.clients.keys().nth(position).copied()
+    }
+
+    fn client(&mut self, stream: StreamId) -> &mut Client {
+        self.clients.get_mut(&stream).unwrap()
+    }
+
+    fn open_stream(&mut self) {
+        if self.clients.len() < STREAMS_MAX {
+            self.clients.insert(self.fixture.hub.open_stream(), Client::default());
+        }
+    }
+
+    fn close_stream(&mut self) {
+        let Some(stream) = self.random_stream() else { return };
+        self.clients.remove(&stream);
+        self.fixture.hub.close_stream(stream);
+    }
+
+    fn toggle_stall(&mut self) {
+        let Some(stream) = self.random_stream() else { return };
+        let client = self.client(stream);
+        client.is_stalled = !client.is_stalled;
+
+        // Half of the time, the hub still believes that the stalled client waits for a message.
+        if client.is_stalled && self.rng.bool() {
+            self.fixture.hub.stop_waiting(stream);
+        }
+    }
+
+    fn stop_waiting(&mut self) {
+        let Some(stream) = self.random_stream() else { return };
+        self.fixture.hub.stop_waiting(stream);
+    }
+
+    fn create_watch(&mut self) {
+        let Some(stream) = self.random_stream() else { return };
+        let id = WatchId(self.rng.i64(0..WATCHES_PER_STREAM));
+        let range = random_range(&mut self.rng);
+        if self.client(stream).model.contains(id) {
+            return;
+        }
+
+        let revision = self.fixture.hub.revision();
+        let request = random_request(&mut self.rng, range, revision);
+        self.client(stream).model.create(id, request.clone(), revision);
+        self.fixture.hub.create(stream, id, request);
+    }
+
+    fn cancel_watch(&mut self) {
+        let Some(stream) = self.random_stream() else { return };
+        let id = WatchId(self.rng.i64(0..WATCHES_PER_STREAM));
+
+        let existed = self.client(stream).model.cancel(id);
+        assert_eq!(self.fixture.hub.cancel(stream, id), existed);
+    }
+
+    fn receive_on_random_stream(&mut self) {
+        // These clients poll, so they discard the hub's wake-ups.
+        self.fixture.hub.woken();
+
+        let Some(stream) = self.random_stream() else { return };
+        if !self.client(stream).is_stalled {
+            self.receive(stream);
+        }
+    }
+
+    /// Checks the stream's next message against the model. Returns false if there is no message.
+    fn receive(&mut self, stream: StreamId) -> bool {
+        let model = &mut self.clients.get_mut(&stream).unwrap().model;
+        let is_synced = self.fixture.hub.synced_revision(stream).is_some();
+        if is_synced {
+            model.mark_all_live();
+        }
+
+        let Some(message) = self.fixture.hub.next_message(stream) else { return false };
+        assert!(!is_synced, "a synced stream received {}", format::message(&message));
+
+        model.check(&message, &self.fixture.store, self.has_dropped_pinned);
+        self.coverage.count(&message);
+        true
+    }
+}
+
+/// Returns one of only twelve keys, so that watches and changes often overlap.
+fn random_key(rng: &mut Rng) -> Bytes {
+    let length = rng.usize(1..3);
+    let key: Vec<u8> = (0..length).map(|_| rng.u8(b'a'..b'd')).collect();
+    key.into()
+}
+
+fn random_range(rng: &mut Rng) -> KeyRange {
+    let key = random_key(rng);
+    let end = random_key(rng);
+    match rng.u8(..5) {
+        0 | 1 => KeyRange::single(key),
+        2 => KeyRange::prefix(&key),
+        3 => KeyRange::all(),
+        _ => KeyRange::new(key, end),
+    }
+}
+
+/// Returns puts and deletes of distinct keys.
+fn random_transaction(rng: &mut Rng) -> Vec<Change> {
+    let count = if rng.u8(..5) == 0 { rng.usize(2..6) } else { 1 };
+    let mut values = BTreeMap::new();
+    for _ in 0..count {
+        let is_delete = rng.u8(..4) == 0;
+        let value = if is_delete { None } else { Some(".".repeat(rng.usize(..20))) };
+        values.insert(random_key(rng), value);
+    }
+    values.into_iter().map(|(key, value)| Change { key, value }).collect()
+}
+
+/// Returns a watch that starts now, in the near future, or anywhere in the history.
+fn random_request(rng: &mut Rng, range: KeyRange, current: Revision) -> WatchRequest {
+    let start = match rng.u8(..4) {
+        0 => Revision(0),
+        1 => Revision(current.0 + rng.i64(0..6)),
+        _ => Revision(rng.i64(1..=current.0)),
+    };
+    WatchRequest {
+        range,
+        start,
+        prev_kv: rng.bool(),
+        no_put: rng.u8(..6) == 0,
+        no_delete: rng.u8(..6) == 0,
+        progress_notify: (rng.u8(..3) == 0).then_some(Duration::from_millis(300)),
+    }
+}
