@@ -8,7 +8,7 @@
 use solder_base::types::NodeId;
 use solder_core::raft::Node;
 
-use super::checkers::Verdict;
+use super::Verdict;
 use super::knobs::{MILLI, SECOND};
 use super::nemesis::Fault;
 use super::world::{Happening, World};

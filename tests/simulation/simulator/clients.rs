@@ -10,11 +10,12 @@ use solder_core::replica::{Event, RequestId, RequestResult};
 use solder_core::store::{RangeCursor, ReadError, RevRecord, SliceLimits, Store};
 
 use super::Micros;
+use super::Verdict;
 use super::boards::Board;
-use super::checkers::history::{self, At, CallId, Kv, Op};
-use super::checkers::progress::Standing;
-use super::checkers::watches::Watcher;
-use super::checkers::{Verdict, truth};
+use super::checkers::event_log;
+use super::checkers::history::{self, CallId, KeyValue, Op, ReadAt};
+use super::checkers::liveness::MemberStatus;
+use super::checkers::watch::WatchChecker;
 use super::knobs::{MILLI, SECOND};
 use super::world::{Happening, World};
 
@@ -67,28 +68,28 @@ pub(super) struct Told {
     client: usize,
     turn: u64,
     call: CallId,
-    answer: history::Answer,
+    answer: history::Response,
 }
 
 /// Reads all changes, from different boards.
 pub(super) struct Follower {
-    pub(super) watcher: Watcher,
+    pub(super) watcher: WatchChecker,
     board: usize,
     /// Events of a revision that has not been read completely.
-    parts: Vec<truth::Event>,
+    parts: Vec<event_log::Event>,
     from: KeyRev,
 }
 
-pub(super) fn event_of(record: RevRecord) -> truth::Event {
+pub(super) fn event_of(record: RevRecord) -> event_log::Event {
     let value = (!record.tombstone).then_some(record.value);
-    truth::Event { at: record.rev, key: record.key, value }
+    event_log::Event { at: record.rev, key: record.key, value }
 }
 
-fn kv_of(record: RevRecord) -> Kv {
-    Kv {
+fn kv_of(record: RevRecord) -> KeyValue {
+    KeyValue {
         value: record.value,
-        modified: record.rev.main,
-        created: record.create,
+        mod_revision: record.rev.main,
+        create_revision: record.create,
         version: record.version,
     }
 }
@@ -101,9 +102,12 @@ impl World {
             self.schedule(delay, Happening::ClientActs { client, turn: 0 });
         }
         for number in 0..self.knobs.clients.watchers as usize {
-            let watcher =
-                Watcher::new(format!("follower {number}"), KeyRange::all(), truth::EMPTY.next());
-            let from = KeyRev { main: watcher.next(), sub: 0 };
+            let watcher = WatchChecker::new(
+                format!("follower {number}"),
+                KeyRange::all(),
+                event_log::INITIAL_REVISION.next(),
+            );
+            let from = KeyRev { main: watcher.next_revision(), sub: 0 };
             self.followers.push(Follower { watcher, board: number, parts: Vec::new(), from });
             self.schedule(SECOND, Happening::FollowerReads(number));
         }
@@ -161,14 +165,14 @@ impl World {
             38..46 => Op::Delete { key },
             46..60 => {
                 let expect = self.expected_revision(&key);
-                Op::Cas { key, expect, value }
+                Op::Cas { key, expected: expect, value }
             }
             60..66 => Op::Get {
                 key,
-                at: At::Revision(self.past_revision()),
+                at: ReadAt::Revision(self.past_revision()),
                 serializable: self.rng.bool(),
             },
-            number => Op::Get { key, at: At::Newest, serializable: number >= 92 },
+            number => Op::Get { key, at: ReadAt::Latest, serializable: number >= 92 },
         }
     }
 
@@ -189,7 +193,7 @@ impl World {
     }
 
     fn past_revision(&mut self) -> Revision {
-        let last = self.truth.last().0;
+        let last = self.truth.last_revision().0;
         Revision(self.rng.i64((last - 30).max(1)..=last))
     }
 
@@ -232,7 +236,7 @@ impl World {
         let asked = self.requests.remove(&request).expect("a request is answered once");
         let store = &self.boards[&board].running.as_ref().expect("it answers").store;
         if matches!(answer, RequestResult::Applied(_)) {
-            self.safety.acknowledged(store.applied().index)?;
+            self.safety.on_acknowledge(store.applied().index)?;
         }
         match asked.asker {
             Asker::Probe => {
@@ -252,7 +256,7 @@ impl World {
         Ok(())
     }
 
-    fn tell(&mut self, asker: Asker, answer: Option<history::Answer>) {
+    fn tell(&mut self, asker: Asker, answer: Option<history::Response>) {
         let (Asker::Client { client, turn, call }, Some(answer)) = (asker, answer) else { return };
         let lost = self.stormy && self.rng.u32(..1000) < self.knobs.network.lost;
         let delay = self.rng.u64(100..2 * MILLI);
@@ -270,11 +274,11 @@ impl World {
             return;
         }
         client.waiting = None;
-        if let history::Answer::Put { .. } = &told.answer {
+        if let history::Response::Put { .. } = &told.answer {
             let silence = self.now - std::mem::replace(&mut self.last_write, self.now);
             self.report.silence = self.report.silence.max(if self.stormy { silence } else { 0 });
         }
-        self.history.answer(told.call, told.answer, self.report.steps);
+        self.history.complete(told.call, told.answer, self.report.steps);
         let think = self.rng.u64(..=self.knobs.clients.think_max);
         self.schedule(think, Happening::ClientActs { client: told.client, turn: told.turn });
     }
@@ -343,9 +347,9 @@ impl World {
             follower.board += 1;
             return Ok(());
         };
-        if moved || follower.from.main < follower.watcher.next() {
+        if moved || follower.from.main < follower.watcher.next_revision() {
             follower.parts.clear();
-            follower.from = KeyRev { main: follower.watcher.next(), sub: 0 };
+            follower.from = KeyRev { main: follower.watcher.next_revision(), sub: 0 };
         }
         if store.revision() < follower.from.main {
             return Ok(());
@@ -357,12 +361,16 @@ impl World {
                 let whole = follower
                     .parts
                     .partition_point(|event| slice.done || event.at.main < slice.next.main);
-                let told: Vec<truth::Event> = follower.parts.drain(..whole).collect();
-                if told.is_empty() { Ok(()) } else { follower.watcher.received(&self.truth, &told) }
+                let told: Vec<event_log::Event> = follower.parts.drain(..whole).collect();
+                if told.is_empty() {
+                    Ok(())
+                } else {
+                    Ok(follower.watcher.on_events(&self.truth, &told)?)
+                }
             }
             Err(ReadError::Refused(Error::Compacted(compacted))) => {
                 follower.parts.clear();
-                follower.watcher.compacted(compacted, self.compaction_asked)
+                Ok(follower.watcher.on_compacted(compacted, self.compaction_asked)?)
             }
             Err(error) => Err(format!("{board} cannot tell its history: {error}")),
         }
@@ -370,7 +378,7 @@ impl World {
 
     /// After the faults have stopped: sends a write to every member, and repeats it until it is
     /// acknowledged.
-    pub(super) fn probe(&mut self, standings: &[Standing]) {
+    pub(super) fn probe(&mut self, standings: &[MemberStatus]) {
         for standing in standings.iter().filter(|standing| !standing.probe_acked) {
             let board = standing.node;
             let now = self.now;
@@ -401,7 +409,7 @@ fn command_of(op: &Op) -> Option<Command> {
             ..DeleteRangeRequest::default()
         }),
         Op::Compact { revision } => Command::Compact { revision },
-        Op::Cas { key, expect, value } => Command::Txn(TxnRequest {
+        Op::Cas { key, expected: expect, value } => Command::Txn(TxnRequest {
             compare: vec![Compare {
                 range: KeyRange::single(key.clone()),
                 result: CompareResult::Equal,
@@ -426,10 +434,10 @@ fn translate(
     store: &Store,
     op: &Op,
     answer: RequestResult,
-) -> Result<Option<history::Answer>, String> {
+) -> Result<Option<history::Response>, String> {
     Ok(Some(match answer {
         RequestResult::Refused(_) | RequestResult::Applied(Outcome::Rejected(_)) => {
-            history::Answer::Refused
+            history::Response::Rejected
         }
         RequestResult::Unknown(_) => return Ok(None),
         RequestResult::ReadAt(_) => match op {
@@ -437,19 +445,21 @@ fn translate(
             _ => return Err(format!("{op:?} was answered as a read")),
         },
         RequestResult::Applied(Outcome::Put(put)) => {
-            history::Answer::Put { revision: put.revision }
+            history::Response::Put { revision: put.revision }
         }
         RequestResult::Applied(Outcome::Delete(delete)) => {
-            history::Answer::Delete { revision: delete.revision, deleted: delete.deleted > 0 }
+            history::Response::Delete { revision: delete.revision, deleted: delete.deleted > 0 }
         }
         RequestResult::Applied(Outcome::Compacted { revision }) => {
-            history::Answer::Compact { revision }
+            history::Response::Compact { revision }
         }
         RequestResult::Applied(Outcome::Txn(txn)) => match (txn.succeeded, txn.parts.as_slice()) {
-            (true, [OpOutcome::Put(_)]) => history::Answer::CasDone { revision: txn.revision },
+            (true, [OpOutcome::Put(_)]) => {
+                history::Response::CasSucceeded { revision: txn.revision }
+            }
             (false, [OpOutcome::Range { range, .. }]) => {
                 let Some(kv) = first_of(store, range.clone()) else { return Ok(None) };
-                history::Answer::CasElse { revision: txn.revision, kv }
+                history::Response::CasFailed { revision: txn.revision, kv }
             }
             other => return Err(format!("a transaction was answered with {other:?}")),
         },
@@ -457,30 +467,30 @@ fn translate(
     }))
 }
 
-fn get(store: &Store, key: &Bytes, at: At) -> Result<Option<history::Answer>, String> {
+fn get(store: &Store, key: &Bytes, at: ReadAt) -> Result<Option<history::Response>, String> {
     if store.receive_mark().is_some() {
         return Ok(None);
     }
     let revision = match at {
-        At::Newest => Revision(0),
-        At::Revision(revision) => revision,
+        ReadAt::Latest => Revision(0),
+        ReadAt::Revision(revision) => revision,
     };
     let request =
         RangeRequest { range: KeyRange::single(key.clone()), revision, ..RangeRequest::default() };
     match store.range_at(&request) {
         Ok(range) => {
             let kv = first_of(store, range).ok_or("a range that may be read cannot be read")?;
-            Ok(Some(history::Answer::Get { revision: store.revision(), kv }))
+            Ok(Some(history::Response::Get { revision: store.revision(), kv }))
         }
-        Err(Error::Compacted(_)) => Ok(Some(history::Answer::Compacted)),
-        Err(Error::FutureRevision) => Ok(Some(history::Answer::Refused)),
+        Err(Error::Compacted(_)) => Ok(Some(history::Response::Compacted)),
+        Err(Error::FutureRevision) => Ok(Some(history::Response::Rejected)),
         Err(error) => Err(format!("a get was refused: {error}")),
     }
 }
 
 /// The first row of a range. `None` if the row has been compacted in the meantime, or if the store
 /// has begun to catch up and no longer holds what was applied to it.
-fn first_of(store: &Store, range: RangeAt) -> Option<Option<Kv>> {
+fn first_of(store: &Store, range: RangeAt) -> Option<Option<KeyValue>> {
     if store.receive_mark().is_some() {
         return None;
     }

@@ -49,6 +49,9 @@ use self::knobs::Knobs;
 pub use self::world::Report;
 use self::world::World;
 
+/// `Err` holds the reason why the run is wrong.
+type Verdict = Result<(), String>;
+
 /// Virtual time in microseconds.
 pub type Micros = u64;
 

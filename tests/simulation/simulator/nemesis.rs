@@ -8,8 +8,8 @@ use solder_core::raft::Role;
 use solder_core::replica::Event;
 use test_support::sim_disk::Faults;
 
+use super::Verdict;
 use super::boards::Image;
-use super::checkers::Verdict;
 use super::clients::Asker;
 use super::knobs::{MILLI, SECOND, Timing};
 use super::stories::Story;
@@ -423,8 +423,10 @@ impl World {
         // After restarts, no running board may know how much is committed. And the leader can still
         // commit its last entries with acknowledgements that the victim is about to forget.
         let leader = self.newest_leader().and_then(|id| self.boards[&id].running.as_ref());
-        let until =
-            self.safety.end().max(leader.map_or(Index(0), |running| running.node().last().index));
+        let until = self
+            .safety
+            .commit_index()
+            .max(leader.map_or(Index(0), |running| running.node().last().index));
         self.nemesis.old = Some((victim, until));
         self.go_back_to(victim, image);
         let down = self.rng.u64(..SECOND);

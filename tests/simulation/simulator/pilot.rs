@@ -11,9 +11,9 @@ use solder_core::raft::{Node, Role};
 use solder_core::replica::Event;
 
 use super::Micros;
+use super::Verdict;
 use super::boards::Board;
-use super::checkers::Verdict;
-use super::checkers::roles::{self, Mesh, Roles};
+use super::checkers::roles::{self, RoleCounts, Topology};
 use super::clients::Asker;
 use super::knobs::SECOND;
 use super::network::Wires;
@@ -150,7 +150,7 @@ impl World {
             reached.filter(|member| member.is_voter == is_voter).map(|member| member.id).collect()
         };
         let are_connected = |one, other| self.wires.are_connected(one, other);
-        let mesh = Mesh {
+        let mesh = Topology {
             voters: followers(true),
             learners: followers(false),
             are_connected: &are_connected,
@@ -188,7 +188,7 @@ impl World {
             ids.iter().copied().filter(|id| are_connected(leader, *id)).collect()
         };
         let (voters, learners) = (reached(&members.voters), reached(&members.learners));
-        let mesh = Mesh { voters, learners, are_connected: &are_connected };
+        let mesh = Topology { voters, learners, are_connected: &are_connected };
         match mesh.voters.iter().find(|id| mesh.has_better_learner(**id)) {
             Some(id) => Err(format!(
                 "{id} still votes: {members:?}, behind NAT: {:?}",
@@ -215,7 +215,7 @@ impl World {
         let after = members
             .with_change(change)
             .ok_or_else(|| format!("{change:?} does not fit {members:?}"))?;
-        roles::step(&members.voters, &after.voters, was_there)
+        roles::check_quorum_kept(&members.voters, &after.voters, was_there)
             .map_err(|reason| format!("{leader} asks for {change:?} ({why}): {reason}"))?;
         self.report.roles_changed += 1;
         self.report.demoted += u64::from(matches!(step, MembershipStep::Demote(_)));
@@ -245,9 +245,9 @@ impl World {
         };
         let members = leader.membership();
         let is_lost = |id: &&NodeId| self.boards.get(*id).is_none_or(|board| board.lost);
-        let roles = Roles {
+        let roles = RoleCounts {
             voters: members.voters.len(),
-            lost_voters: members.voters.iter().filter(is_lost).count(),
+            dead_voters: members.voters.iter().filter(is_lost).count(),
             learners: members.learners.iter().filter(|id| !is_lost(id)).count(),
             voters_max: knobs.voters_max,
         };

@@ -9,8 +9,8 @@ use solder_core::raft::{Node, Role};
 use solder_core::replica::Event;
 
 use super::Micros;
+use super::Verdict;
 use super::boards::{Image, Running};
-use super::checkers::Verdict;
 use super::checkers::history::Op;
 use super::clients::{Asked, Asker};
 use super::knobs::{MILLI, SECOND};

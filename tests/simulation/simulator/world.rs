@@ -7,12 +7,13 @@ use solder_base::types::{Bugs, Membership, NodeId, Revision};
 use solder_core::replica::{Event, PeerMessage, RequestId};
 
 use super::Micros;
+use super::Verdict;
 use super::boards::{self, Board, Content, Step};
+use super::checkers::event_log::EventLog;
 use super::checkers::history::History;
-use super::checkers::progress::{Deadline, Standing};
-use super::checkers::raft_safety::{Safety, View};
-use super::checkers::truth::Truth;
-use super::checkers::{Verdict, linearizable};
+use super::checkers::linearizability;
+use super::checkers::liveness::{MemberStatus, RecoveryDeadline};
+use super::checkers::raft_safety::{RaftSafetyChecker, RaftState};
 use super::clients::{Arrival, Asked, Client, Follower, Told};
 use super::knobs::{Disk, Knobs, MILLI, Network, SECOND, Timing};
 use super::nemesis::{Fault, Nemesis};
@@ -201,8 +202,8 @@ pub(super) struct World {
     /// The highest revision for which a compaction was requested.
     pub(super) compaction_asked: Revision,
     pub(super) history: History,
-    pub(super) truth: Truth,
-    pub(super) safety: Safety,
+    pub(super) truth: EventLog,
+    pub(super) safety: RaftSafetyChecker,
     pub(super) last_write: Micros,
     pub(super) last_elected: Micros,
     /// When a full card last got free space.
@@ -301,8 +302,8 @@ impl World {
             next_request: 0,
             compaction_asked: Revision(-1),
             history: History::default(),
-            truth: Truth::default(),
-            safety: Safety::default(),
+            truth: EventLog::default(),
+            safety: RaftSafetyChecker::default(),
             last_write: 0,
             last_elected: 0,
             last_freed: 0,
@@ -336,7 +337,7 @@ impl World {
         self.report.simulated = self.now;
         self.report.calls = self.history.calls().len() as u64;
         self.report.acknowledged =
-            self.history.calls().iter().filter(|call| call.answer().is_some()).count() as u64;
+            self.history.calls().iter().filter(|call| call.response().is_some()).count() as u64;
         Ok(self.report)
     }
 
@@ -351,11 +352,11 @@ impl World {
             self.wires.behind_nat.clear();
         }
         let calm_since = self.now;
-        let deadline = Deadline::after_faults(calm_since, RECOVERY);
+        let deadline = RecoveryDeadline::new(calm_since, RECOVERY);
         loop {
             self.run_until(self.now + 100 * MILLI)?;
             let standings = self.standings();
-            let settled = deadline.check(self.now, &standings);
+            let settled = deadline.poll(self.now, &standings);
             if settled.map_err(|reason| format!("{reason}\n{}", self.inside()))?
                 && self.followers_are_done()?
             {
@@ -369,7 +370,7 @@ impl World {
         }
         self.compare_contents()?;
         self.finish()?;
-        linearizable::judge(&self.history, Some(&self.truth))
+        Ok(linearizability::check(&self.history, Some(&self.truth))?)
     }
 
     fn run_until(&mut self, end: Micros) -> Verdict {
@@ -493,7 +494,7 @@ impl World {
     }
 
     /// The members that must serve now: those in the newest leader's list that still have a disk.
-    fn standings(&self) -> Vec<Standing> {
+    fn standings(&self) -> Vec<MemberStatus> {
         let up = || self.boards.values().filter_map(|board| Some((board, board.running.as_ref()?)));
         let leader = up()
             .map(|(_, running)| running.replica.node())
@@ -501,7 +502,7 @@ impl World {
             .max_by_key(|node| node.term());
         let is_member = |id| leader.is_none_or(|leader| leader.membership().contains(id));
         up().filter(|(board, _)| is_member(board.id))
-            .map(|(board, running)| Standing {
+            .map(|(board, running)| MemberStatus {
                 node: board.id,
                 term: running.replica.node().term(),
                 is_leader: leader.is_some_and(|leader| leader.id() == board.id),
@@ -520,12 +521,15 @@ impl World {
     }
 
     fn followers_are_done(&self) -> Result<bool, String> {
-        let behind =
-            self.followers.iter().any(|follower| follower.watcher.next() <= self.truth.last());
+        let behind = self
+            .followers
+            .iter()
+            .any(|follower| follower.watcher.next_revision() <= self.truth.last_revision());
         match behind {
             true => Ok(false),
             false => {
-                self.followers.iter().try_for_each(|f| f.watcher.finish(&self.truth)).map(|()| true)
+                self.followers.iter().try_for_each(|f| f.watcher.check_caught_up(&self.truth))?;
+                Ok(true)
             }
         }
     }
@@ -535,24 +539,27 @@ impl World {
     fn finish(&self) -> Verdict {
         let members = self.standings();
         let running = |id| self.boards[&id].running.as_ref().expect("it stands");
-        let applied = |member: &Standing| View {
+        let applied = |member: &MemberStatus| RaftState {
             applied: member.applied,
             ..boards::view_of(member.node, running(member.node))
         };
-        let views: Vec<View> = members.iter().map(applied).collect();
-        self.safety.finish(&views)?;
+        let views: Vec<RaftState> = members.iter().map(applied).collect();
+        self.safety.check_all_applied(&views)?;
         for member in &members {
             let revision = running(member.node).store.revision();
-            if revision != self.truth.last() {
+            if revision != self.truth.last_revision() {
                 return Err(format!(
                     "{} is at {revision}, {} was reached",
                     member.node,
-                    self.truth.last()
+                    self.truth.last_revision()
                 ));
             }
         }
-        if self.safety.unchecked() > 0 {
-            return Err(format!("{} entries came too late to be judged", self.safety.unchecked()));
+        if self.safety.unchecked_reports() > 0 {
+            return Err(format!(
+                "{} entries came too late to be judged",
+                self.safety.unchecked_reports()
+            ));
         }
         self.nobody_waits()
     }

@@ -1,17 +1,20 @@
-//! The record of what clients asked and were told, which the judges check.
+//! A history in Jepsen's sense: every call that the clients made, with the times of its invocation
+//! and its response. It is the input of the [`linearizability`](super::linearizability) checker.
 //!
-//! Times may be any numbers that never decrease, because only their order matters. A call and an
-//! answer at the same time count as concurrent, so a clock that stands still hides faults. The
-//! caller should therefore count steps.
+//! A call without a response is *indeterminate*: it may take effect at any time after its
+//! invocation, or never.
 //!
-//! Each value that is written must be unique in its history, because a write is recognized by its
-//! value.
+//! The code that records a history must follow two rules:
+//!
+//! - Every written value is unique, because the checker identifies a write by its value.
+//! - Times come from a counter that advances at every step. Only their order matters. Equal times
+//!   count as concurrent, so a coarse clock would hide violations.
 
 use std::fmt;
 
 use solder_base::types::{Bytes, Revision};
 
-/// What a client asked for.
+/// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
     Put {
@@ -21,16 +24,17 @@ pub enum Op {
     Delete {
         key: Bytes,
     },
+    /// As in etcd, a serializable read may return stale data. Other reads are linearizable.
     Get {
         key: Bytes,
-        at: At,
+        at: ReadAt,
         serializable: bool,
     },
-    /// A transaction: if the key's mod revision is `expect` (0 means that the key does not exist),
-    /// it puts the value. Otherwise it reads the key.
+    /// Compare-and-swap: puts the value if the key's mod revision is `expected`, and otherwise
+    /// reads the key. A key that does not exist has mod revision 0.
     Cas {
         key: Bytes,
-        expect: Revision,
+        expected: Revision,
         value: Bytes,
     },
     Compact {
@@ -38,18 +42,19 @@ pub enum Op {
     },
 }
 
-/// The state that a read asks for.
+/// The revision that a read requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum At {
-    Newest,
+pub enum ReadAt {
+    Latest,
     Revision(Revision),
 }
 
-/// What a client was told. `revision` is the one in the answer's header. For a write that had an
-/// effect, it is the write's own revision; for everything else, it is the newest revision of the
-/// store at that moment.
+/// The response to an [`Op`].
+///
+/// `revision` comes from the response header. If the call changed a key, it is the revision of that
+/// change. Otherwise, it is the store's latest revision when the call took effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     Put {
         revision: Revision,
     },
@@ -59,78 +64,91 @@ pub enum Answer {
     },
     Get {
         revision: Revision,
-        kv: Option<Kv>,
+        kv: Option<KeyValue>,
     },
-    CasDone {
+    CasSucceeded {
         revision: Revision,
     },
-    /// The key had another mod revision. `kv` is the result of the get in the other branch.
-    CasElse {
+    /// The key did not have the expected mod revision. `kv` is its actual state.
+    CasFailed {
         revision: Revision,
-        kv: Option<Kv>,
+        kv: Option<KeyValue>,
     },
     Compact {
         revision: Revision,
     },
-    /// A read of a revision that has been compacted.
+    /// The read requested a revision that has been compacted.
     Compacted,
-    /// The call has no effect, now or later, and it has read nothing.
-    Refused,
+    /// The call definitely failed: it read nothing, and will never take effect.
+    Rejected,
 }
 
-/// A key, as a client saw it.
+/// The state of a key that a read returned, with etcd's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kv {
+pub struct KeyValue {
     pub value: Bytes,
-    pub modified: Revision,
-    pub created: Revision,
+    pub mod_revision: Revision,
+    pub create_revision: Revision,
+    /// The number of puts since the key was created, including the first.
     pub version: i64,
 }
 
-/// One call. Without an answer, its result is unknown, and it may take effect at any time after
-/// `invoked`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
     pub client: u64,
     pub op: Op,
-    pub invoked: u64,
-    pub answered: Option<(u64, Answer)>,
+    pub invoked_at: u64,
+    /// `None` if the call is indeterminate.
+    pub completion: Option<Completion>,
 }
 
-/// Identifies a call until it is answered.
+/// A response, and the time at which the client received it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Completion {
+    pub time: u64,
+    pub response: Response,
+}
+
+/// Identifies a call in its [`History`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallId(usize);
 
-/// All calls of a run, in the order in which they were made.
+/// All calls of a run, in order of invocation.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     calls: Vec<Call>,
 }
 
 impl History {
+    /// Records a call. Do this before sending the request.
     pub fn invoke(&mut self, client: u64, op: Op, now: u64) -> CallId {
-        let last = self.calls.last().map_or(0, |call| call.invoked);
-        assert!(now >= last, "time went back from {last} to {now}");
-        self.calls.push(Call { client, op, invoked: now, answered: None });
+        let previous = self.calls.last().map_or(0, |call| call.invoked_at);
+        assert!(now >= previous, "time went backwards from {previous} to {now}");
+
+        self.calls.push(Call { client, op, invoked_at: now, completion: None });
         CallId(self.calls.len() - 1)
     }
 
-    /// Records an answer. If the result of a call stays unknown, this is never called for it.
-    pub fn answer(&mut self, id: CallId, answer: Answer, now: u64) {
+    /// Records a call's response. Skip this if the outcome is unknown, as after a timeout.
+    pub fn complete(&mut self, id: CallId, response: Response, now: u64) {
         let call = &mut self.calls[id.0];
-        assert!(call.answered.is_none(), "answered twice: {call}");
-        assert!(call.invoked <= now, "answered at {now} before it was asked: {call}");
-        assert!(answer.fits(&call.op), "{answer:?} is no answer to {call}");
-        call.answered = Some((now, answer));
+        assert!(call.completion.is_none(), "completed twice: {call}");
+        assert!(call.invoked_at <= now, "completed at {now}, before its invocation: {call}");
+        assert!(response.is_valid_for(&call.op), "{response:?} is not a response to {call}");
+
+        call.completion = Some(Completion { time: now, response });
     }
 
     pub fn calls(&self) -> &[Call] {
         &self.calls
     }
+
+    pub fn indeterminate_count(&self) -> usize {
+        self.calls.iter().filter(|call| call.completion.is_none()).count()
+    }
 }
 
 impl Op {
-    /// The key of the call.
     pub fn key(&self) -> Option<&Bytes> {
         match self {
             Op::Put { key, .. }
@@ -141,7 +159,7 @@ impl Op {
         }
     }
 
-    /// The value that the call may write.
+    /// Returns the value that the operation tries to write.
     pub fn value(&self) -> Option<&Bytes> {
         match self {
             Op::Put { value, .. } | Op::Cas { value, .. } => Some(value),
@@ -150,60 +168,69 @@ impl Op {
     }
 }
 
-impl Answer {
-    /// The revision in the header, if there is one.
-    pub fn header(&self) -> Option<Revision> {
+impl Response {
+    /// Returns the revision in the header. Errors have no header.
+    pub fn header_revision(&self) -> Option<Revision> {
         match *self {
-            Answer::Put { revision }
-            | Answer::Delete { revision, .. }
-            | Answer::Get { revision, .. }
-            | Answer::CasDone { revision }
-            | Answer::CasElse { revision, .. }
-            | Answer::Compact { revision } => Some(revision),
-            Answer::Compacted | Answer::Refused => None,
+            Response::Put { revision }
+            | Response::Delete { revision, .. }
+            | Response::Get { revision, .. }
+            | Response::CasSucceeded { revision }
+            | Response::CasFailed { revision, .. }
+            | Response::Compact { revision } => Some(revision),
+            Response::Compacted | Response::Rejected => None,
         }
     }
 
-    /// The revision that the call has created, according to this answer.
-    pub fn wrote(&self) -> Option<Revision> {
+    /// Returns the revision that the call created, if it changed a key.
+    pub fn write_revision(&self) -> Option<Revision> {
         match *self {
-            Answer::Put { revision }
-            | Answer::Delete { revision, deleted: true }
-            | Answer::CasDone { revision } => Some(revision),
+            Response::Put { revision }
+            | Response::Delete { revision, deleted: true }
+            | Response::CasSucceeded { revision } => Some(revision),
             _ => None,
         }
     }
 
-    fn fits(&self, op: &Op) -> bool {
+    /// Returns the state of the key, if the call read the key and found it.
+    pub fn key_value(&self) -> Option<&KeyValue> {
         match self {
-            Answer::Put { .. } => matches!(op, Op::Put { .. }),
-            Answer::Delete { .. } => matches!(op, Op::Delete { .. }),
-            Answer::Get { .. } => matches!(op, Op::Get { .. }),
-            Answer::CasDone { .. } | Answer::CasElse { .. } => matches!(op, Op::Cas { .. }),
-            Answer::Compact { .. } => matches!(op, Op::Compact { .. }),
-            Answer::Compacted => matches!(op, Op::Get { at: At::Revision(_), .. }),
-            Answer::Refused => true,
+            Response::Get { kv, .. } | Response::CasFailed { kv, .. } => kv.as_ref(),
+            _ => None,
+        }
+    }
+
+    fn is_valid_for(&self, op: &Op) -> bool {
+        match self {
+            Response::Put { .. } => matches!(op, Op::Put { .. }),
+            Response::Delete { .. } => matches!(op, Op::Delete { .. }),
+            Response::Get { .. } => matches!(op, Op::Get { .. }),
+            Response::CasSucceeded { .. } | Response::CasFailed { .. } => {
+                matches!(op, Op::Cas { .. })
+            }
+            Response::Compact { .. } => matches!(op, Op::Compact { .. }),
+            Response::Compacted => matches!(op, Op::Get { at: ReadAt::Revision(_), .. }),
+            Response::Rejected => true,
         }
     }
 }
 
 impl Call {
-    pub fn answer(&self) -> Option<&Answer> {
-        self.answered.as_ref().map(|(_, answer)| answer)
+    pub fn response(&self) -> Option<&Response> {
+        self.completion.as_ref().map(|completion| &completion.response)
     }
 
-    pub fn is_refused(&self) -> bool {
-        matches!(self.answer(), Some(Answer::Refused))
+    pub fn is_rejected(&self) -> bool {
+        matches!(self.response(), Some(Response::Rejected))
     }
 }
 
-/// One line with the client, the time, the operation and the answer.
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "client {} at {}: {:?}", self.client, self.invoked, self.op)?;
-        match &self.answered {
-            Some((at, answer)) => write!(f, ", at {at}: {answer:?}"),
-            None => f.write_str(", outcome unknown"),
+        write!(f, "client {} at {}: {:?}", self.client, self.invoked_at, self.op)?;
+        match &self.completion {
+            Some(Completion { time, response }) => write!(f, ", at {time}: {response:?}"),
+            None => f.write_str(", indeterminate"),
         }
     }
 }

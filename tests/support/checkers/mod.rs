@@ -1,34 +1,34 @@
-//! The judges: they check what must be true of a run, and are separate from the code that runs it.
+//! Checks Solder's guarantees against a recording of a test run.
 //!
-//! ```text
-//!   clients ---------> History ----+
-//!                                  +--> linearizable::judge       at the end
-//!   members' history -> Truth -----+
-//!                         +----------> watches::Watcher           at every delivery
-//!   raft, after steps --------------> raft_safety::Safety         after every step
-//!   disks, and messages ------------> promises::Promises          at every message
-//!   disks, and each start ----------> marks::Marks                at every sync and start
-//!   members after the faults -------> progress::Deadline          while waiting
-//!   voters, and boards that run ----> roles::step, Roles          at each change by autopilot, and at the end
-//! ```
+//! The simulator and the tests with real servers report what they observe to these checkers. A
+//! checker returns a [`Violation`] if a correct cluster could not have behaved that way.
 //!
-//! A judge is told what has happened, and returns `Err` with the reason if that must not be. It
-//! uses the terms of `solder_base::types`, but none of the code under test, so that it cannot
-//! contain the same mistakes. A judge must never refuse a legal run. Faults that it cannot find are
-//! listed at the top of its file.
+//! | Checker | Guarantee | Runs |
+//! |---|---|---|
+//! | [`linearizability`] | One sequential order explains all responses | At the end |
+//! | [`event_log`] | All members agree on every revision | After each apply |
+//! | [`watch`] | A watch delivers each event once, in order | At each delivery |
+//! | [`raft_safety`] | Raft's safety properties hold | After each Raft step |
+//! | [`durability`] | Votes and acknowledged entries are on disk | At each message |
+//! | [`commit_marker`] | A restart keeps the commit index on disk | At each sync and start |
+//! | [`liveness`] | The cluster recovers when the faults stop | At the end |
+//! | [`roles`] | Automatic voter changes keep a quorum | At each change, and at the end |
 //!
-//! Not here: raft, wal, store, random numbers and clocks. Times are any numbers that the caller
-//! counts.
+//! The checkers use the types in `solder_base::types`, but none of the code under test, so they
+//! cannot share its bugs. They are deterministic and read no clock. A checker must never reject a
+//! correct run. If it can miss a violation, its module header documents that.
 
+pub mod commit_marker;
+pub mod durability;
+pub mod event_log;
 pub mod history;
-pub mod linearizable;
-pub mod marks;
-pub mod progress;
-pub mod promises;
+pub mod linearizability;
+pub mod liveness;
 pub mod raft_safety;
 pub mod roles;
-pub mod truth;
-pub mod watches;
+#[cfg(test)]
+mod tests;
+mod violation;
+pub mod watch;
 
-/// `Err` holds the reason why the run is wrong.
-pub type Verdict = Result<(), String>;
+pub use violation::{Anomaly, CheckResult, Violation};

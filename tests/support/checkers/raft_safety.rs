@@ -1,287 +1,297 @@
-//! Checks Raft's guarantees after every step (Raft thesis, figure 3.2).
+//! Checks Raft's safety properties (Raft thesis, figure 3.2) after every step of every member.
 //!
-//! - Election safety: there is at most one leader in a term.
-//! - State machine safety: the entry that was committed at an index is the same on all members, at
-//!   all times, even after restarts.
+//! - Election safety: each term has at most one leader.
 //! - Leader completeness: a new leader has every entry that was committed in an earlier term.
-//! - Equal states: members that have applied the same index have the same state hash.
-//! - Order: applied <= commit <= the last entry. Commit and applied never decrease until a member
-//!   restarts, and each committed entry is handed out once and in order.
-//! - At the end, every live member has applied everything that was acknowledged to clients.
+//! - State machine safety: all members commit the same entry at an index, even across restarts, and
+//!   have the same state hash after applying it.
+//! - Monotonicity: a member's term, commit index and applied index never decrease while it runs,
+//!   and `applied <= commit <= last`. It receives each committed entry once, in order.
+//! - At the end, every running member has applied every entry that was acknowledged to a client.
 //!
-//! Memory is limited: entries are forgotten once `KEPT` more are committed. What a late member
-//! reports about a forgotten entry is only counted (`unchecked`).
+//! The checker builds one global log of committed entries. The first member to commit an index
+//! defines its entry, and all later reports are compared with it. To bound memory, old entries are
+//! evicted. A report about an evicted entry cannot be checked, and is only counted.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use solder_base::types::{Entry, EntryId, Index, NodeId, Term};
 
-use super::Verdict;
+use super::CheckResult;
+use super::violation::bail;
 
-/// The number of committed entries that are remembered. They take 2 MiB, and a simulated run
-/// commits fewer.
-const KEPT: usize = 65_536;
+/// This many committed entries take 2 MiB. A simulated run commits fewer.
+const DEFAULT_CAPACITY: usize = 65_536;
 
-/// The state of one member after one step.
+/// The state of one member after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct View {
+pub struct RaftState {
     pub node: NodeId,
     pub term: Term,
     pub is_leader: bool,
     pub commit: Index,
     pub applied: Index,
+    /// The last entry in the member's log.
     pub last: EntryId,
 }
 
-/// What is known about all members of a run.
+/// Checks all members of one run.
 #[derive(Debug)]
-pub struct Safety {
-    kept: usize,
+pub struct RaftSafetyChecker {
     leaders: BTreeMap<Term, NodeId>,
-    /// The committed entries without gaps. The first has the index `forgotten + 1`.
-    committed: VecDeque<Committed>,
-    forgotten: Index,
-    members: BTreeMap<NodeId, Member>,
-    acknowledged: Index,
-    unchecked: u64,
+    members: BTreeMap<NodeId, MemberProgress>,
+    /// The global log. Its first entry has the index `last_evicted + 1`.
+    committed: VecDeque<CommittedEntry>,
+    capacity: usize,
+    last_evicted: Index,
+    last_acknowledged: Index,
+    unchecked_reports: u64,
 }
 
 #[derive(Debug)]
-struct Committed {
+struct CommittedEntry {
     term: Term,
-    crc: u32,
-    /// The entry was committed in this term or earlier: it is the lowest term in which a member was
-    /// seen to know of the commit.
-    known_in: Term,
+    payload_crc: u32,
+    /// The lowest term in which any member knew that the entry was committed. It was therefore
+    /// committed in this term or earlier.
+    committed_by_term: Term,
+    /// The hash of the store after applying the entry, once a member has reported it.
     state_hash: Option<u32>,
 }
 
-/// What one member has reported since it started.
+/// What one member has reported since it last started.
 #[derive(Debug, Default)]
-struct Member {
+struct MemberProgress {
     term: Term,
     commit: Index,
     applied: Index,
-    /// The last committed entry that the member was given to apply.
-    handed_out: Index,
+    /// The last committed entry that Raft passed to the member's state machine.
+    delivered: Index,
 }
 
-impl Default for Safety {
-    fn default() -> Safety {
-        Safety::keeping(KEPT)
+impl Default for RaftSafetyChecker {
+    fn default() -> RaftSafetyChecker {
+        RaftSafetyChecker::with_capacity(DEFAULT_CAPACITY)
     }
 }
 
-impl Safety {
-    pub fn keeping(kept: usize) -> Safety {
-        Safety {
-            kept,
+impl RaftSafetyChecker {
+    /// Creates a checker that remembers the last `capacity` committed entries.
+    pub fn with_capacity(capacity: usize) -> RaftSafetyChecker {
+        RaftSafetyChecker {
             leaders: BTreeMap::new(),
-            committed: VecDeque::new(),
-            forgotten: Index(0),
             members: BTreeMap::new(),
-            acknowledged: Index(0),
-            unchecked: 0,
+            committed: VecDeque::new(),
+            capacity,
+            last_evicted: Index(0),
+            last_acknowledged: Index(0),
+            unchecked_reports: 0,
         }
     }
 
-    /// The member has started. The next entry that it is given must be the one after `applied`.
-    pub fn started(&mut self, node: NodeId, applied: Index) -> Verdict {
-        self.check_start(node, applied)?;
-        self.members
-            .insert(node, Member { handed_out: applied, commit: applied, applied, term: Term(0) });
+    /// Reports that a member has started with a store that has applied this index.
+    pub fn on_start(&mut self, node: NodeId, applied: Index) -> CheckResult {
+        self.check_committed(applied).map_err(|v| v.context(format!("{node} started")))?;
+
+        let member = MemberProgress { term: Term(0), commit: applied, applied, delivered: applied };
+        self.members.insert(node, member);
         Ok(())
     }
 
-    /// A transfer has moved the member up to `applied`. What it knew before is still valid.
-    pub fn placed(&mut self, node: NodeId, applied: Index) -> Verdict {
-        self.check_start(node, applied)?;
+    /// Reports that a running member has installed a snapshot that ends at `index`.
+    pub fn on_snapshot(&mut self, node: NodeId, index: Index) -> CheckResult {
+        self.check_committed(index).map_err(|v| v.context(format!("snapshot of {node}")))?;
+
         let member = self.members.entry(node).or_default();
-        if applied < member.applied || applied < member.handed_out {
-            return Err(format!(
-                "{node} was placed at {applied}, handed out was {}",
-                member.handed_out
-            ));
+        if index < member.applied || index < member.delivered {
+            bail!(AppliedDecreased, "{node} installed a snapshot at {index} after {member:?}");
         }
-        member.handed_out = applied;
+        member.delivered = index;
         Ok(())
     }
 
-    fn check_start(&self, node: NodeId, applied: Index) -> Verdict {
-        match applied > self.end() {
-            true => Err(format!("{node} starts at {applied}, only {} is committed", self.end())),
-            false => Ok(()),
-        }
-    }
+    /// Reports a member's state after a step. `has_entry` returns whether its log has an entry.
+    pub fn on_step(
+        &mut self,
+        state: &RaftState,
+        has_entry: impl Fn(EntryId) -> bool,
+    ) -> CheckResult {
+        self.check_monotonic(state)?;
 
-    /// To be called after every step of a member. `has_entry` tells whether exactly this entry is
-    /// in its log.
-    pub fn stepped(&mut self, view: &View, has_entry: impl Fn(EntryId) -> bool) -> Verdict {
-        self.check_order(view)?;
-        if view.is_leader && self.leaders.get(&view.term) != Some(&view.node) {
-            self.check_new_leader(view, has_entry)?;
+        let is_new_leader = state.is_leader && self.leaders.get(&state.term) != Some(&state.node);
+        if is_new_leader {
+            if let Some(other) = self.leaders.insert(state.term, state.node) {
+                bail!(TwoLeadersInTerm, "{other} and {} lead term {}", state.node, state.term);
+            }
+            self.check_leader_completeness(state, has_entry)?;
         }
         Ok(())
     }
 
-    /// A member in `term` was given a committed entry to apply.
-    pub fn committed(&mut self, node: NodeId, term: Term, entry: &Entry) -> Verdict {
+    /// Reports that Raft has passed a committed entry to the state machine of a member in `term`.
+    pub fn on_commit(&mut self, node: NodeId, term: Term, entry: &Entry) -> CheckResult {
+        let id = entry.id;
         let member = self.members.entry(node).or_default();
-        if entry.index() != member.handed_out.next() {
-            return Err(format!("{node} was handed {} after {}", entry.id, member.handed_out));
+        if id.index != member.delivered.next() {
+            bail!(EntryOutOfOrder, "{node} committed {id} after index {}", member.delivered);
         }
-        member.handed_out = entry.index();
-        if entry.term() > term {
-            return Err(format!("{node} in term {term} was handed {}", entry.id));
+        member.delivered = id.index;
+        if id.term > term {
+            bail!(EntryFromFutureTerm, "{node} committed {id} in term {term}");
         }
-        let crc = crc_of(entry);
-        if entry.index() == self.end().next() {
-            return self.remember(node, term, entry.id, crc);
+
+        if id.index == self.commit_index().next() {
+            return self.append(node, term, entry);
         }
-        let Some(known) = self.find(entry.index()) else { return Ok(()) };
-        if (known.term, known.crc) != (entry.term(), crc) {
-            let committed = EntryId { term: known.term, index: entry.index() };
-            return Err(format!(
-                "{node} was handed {} (crc {crc:08x}), committed is {committed} (crc {:08x})",
-                entry.id, known.crc
-            ));
+
+        let Some(known) = self.lookup(id.index) else { return Ok(()) };
+        let crc = payload_crc(entry);
+        if known.term != id.term || known.payload_crc != crc {
+            let known_id = EntryId { term: known.term, index: id.index };
+            bail!(
+                DivergentEntry,
+                "{node} committed {id} (crc {crc:08x}) instead of {known_id} (crc {:08x})",
+                known.payload_crc
+            );
         }
-        known.known_in = known.known_in.min(term);
+        known.committed_by_term = known.committed_by_term.min(term);
         Ok(())
     }
 
-    /// A member has applied `index`, or a transfer has moved it there, and its state now has this
-    /// hash.
-    pub fn applied(&mut self, node: NodeId, index: Index, state_hash: u32) -> Verdict {
-        if index > self.end() {
-            return Err(format!("{node} has applied {index}, only {} is committed", self.end()));
+    /// Reports the hash of a member's store, after it applied `index` or installed a snapshot.
+    pub fn on_apply(&mut self, node: NodeId, index: Index, state_hash: u32) -> CheckResult {
+        self.check_committed(index).map_err(|v| v.context(format!("applied by {node}")))?;
+
+        let Some(known) = self.lookup(index) else { return Ok(()) };
+        let expected = *known.state_hash.get_or_insert(state_hash);
+        if state_hash != expected {
+            bail!(DivergentState, "{node} has {state_hash:08x} at {index}, not {expected:08x}");
         }
-        let Some(known) = self.find(index) else { return Ok(()) };
-        match known.state_hash {
-            None => known.state_hash = Some(state_hash),
-            Some(other) if other == state_hash => {}
-            Some(other) => {
-                return Err(format!(
-                    "{node} has state {state_hash:08x} at {index}, another had {other:08x}"
-                ));
+        Ok(())
+    }
+
+    /// Reports that a client has received the response to the request in entry `index`.
+    pub fn on_acknowledge(&mut self, index: Index) -> CheckResult {
+        self.check_committed(index).map_err(|v| v.context("acknowledged to a client"))?;
+        self.last_acknowledged = self.last_acknowledged.max(index);
+        Ok(())
+    }
+
+    /// Checks that the running members have applied every acknowledged entry. Call it at the end,
+    /// once they have had enough time.
+    pub fn check_all_applied(&self, running: &[RaftState]) -> CheckResult {
+        let acknowledged = self.last_acknowledged;
+        for RaftState { node, applied, .. } in running {
+            if *applied < acknowledged {
+                bail!(AcknowledgedEntryNotApplied, "{node} applied {applied} of {acknowledged}");
             }
         }
         Ok(())
     }
 
-    /// A client was told that the request of entry `index` has been carried out.
-    pub fn acknowledged(&mut self, index: Index) -> Verdict {
-        if index > self.end() {
-            return Err(format!(
-                "entry {index} was acknowledged, only {} is committed",
-                self.end()
-            ));
+    /// Returns the highest index that any member has committed.
+    pub fn commit_index(&self) -> Index {
+        Index(self.last_evicted.0 + self.committed.len() as u64)
+    }
+
+    /// Returns the number of reports that could not be checked because their entry was evicted.
+    pub fn unchecked_reports(&self) -> u64 {
+        self.unchecked_reports
+    }
+
+    fn check_committed(&self, index: Index) -> CheckResult {
+        let commit = self.commit_index();
+        if index > commit {
+            bail!(UncommittedEntry, "index {index} is beyond the commit index {commit}");
         }
-        self.acknowledged = self.acknowledged.max(index);
         Ok(())
     }
 
-    /// The run is over. The `live` members have had enough time to apply everything.
-    pub fn finish(&self, live: &[View]) -> Verdict {
-        match live.iter().find(|view| view.applied < self.acknowledged) {
-            Some(view) => Err(format!(
-                "{} has applied {} only, entry {} was acknowledged",
-                view.node, view.applied, self.acknowledged
-            )),
-            None => Ok(()),
-        }
-    }
-
-    /// How often a member has reported something about an entry that is forgotten here.
-    pub fn unchecked(&self) -> u64 {
-        self.unchecked
-    }
-
-    fn check_order(&mut self, view: &View) -> Verdict {
-        let View { node, term, commit, applied, last, .. } = *view;
+    fn check_monotonic(&mut self, state: &RaftState) -> CheckResult {
+        let RaftState { node, term, commit, applied, last, .. } = *state;
         if applied > commit || commit > last.index {
-            return Err(format!(
-                "{node} has applied {applied}, commit {commit}, last entry {last}"
-            ));
+            bail!(IndexesOutOfOrder, "{node} has applied {applied}, commit {commit}, last {last}");
         }
+
         let member = self.members.entry(node).or_default();
-        for (what, before, now) in [
-            ("term", member.term.0, term.0),
-            ("commit", member.commit.0, commit.0),
-            ("applied", member.applied.0, applied.0),
-        ] {
-            if now < before {
-                return Err(format!("{node} went back from {what} {before} to {now}"));
-            }
+        if term < member.term {
+            bail!(TermDecreased, "{node} went from {} to {term}", member.term);
         }
-        (member.term, member.commit, member.applied) = (term, commit, applied);
+        if commit < member.commit {
+            bail!(CommitDecreased, "{node} went from {} to {commit}", member.commit);
+        }
+        if applied < member.applied {
+            bail!(AppliedDecreased, "{node} went from {} to {applied}", member.applied);
+        }
+
+        member.term = term;
+        member.commit = commit;
+        member.applied = applied;
         Ok(())
     }
 
-    fn check_new_leader(&mut self, view: &View, has_entry: impl Fn(EntryId) -> bool) -> Verdict {
-        let View { node, term, .. } = *view;
-        if let Some(other) = self.leaders.insert(term, node) {
-            return Err(format!("{other} and {node} both lead in term {term}"));
+    fn check_leader_completeness(
+        &self,
+        leader: &RaftState,
+        has_entry: impl Fn(EntryId) -> bool,
+    ) -> CheckResult {
+        let RaftState { node, term, applied, .. } = *leader;
+
+        // `on_commit` has checked the applied entries, and the leader may have discarded them.
+        let first = applied.max(self.last_evicted).next();
+        for index in (first.0..=self.commit_index().0).map(Index) {
+            let entry = &self.committed[self.offset(index)];
+            let id = EntryId { term: entry.term, index };
+            // Delayed votes can elect a leader of an old term. It need not have the entries that
+            // were committed in its own term or later.
+            if entry.committed_by_term < term && !has_entry(id) {
+                bail!(LeaderLacksCommittedEntry, "{node} leads term {term} without {id}");
+            }
         }
-        // The applied entries were compared when the member was given them, and its log may no
-        // longer contain them.
-        let first = view.applied.max(self.forgotten);
-        for (index, committed) in
-            (first.0 + 1..).zip(self.committed.range(self.place(first.next())..))
+        Ok(())
+    }
+
+    /// Appends an entry that `node`, in `term`, is the first to commit.
+    fn append(&mut self, node: NodeId, term: Term, entry: &Entry) -> CheckResult {
+        if let Some(previous) = self.committed.back()
+            && previous.term > entry.term()
         {
-            let id = EntryId { term: committed.term, index: Index(index) };
-            // A leader of an old term may be elected late. It need not have what later terms have
-            // committed.
-            if committed.known_in < term && !has_entry(id) {
-                return Err(format!(
-                    "{node} leads in term {term} without {id}, which is committed"
-                ));
-            }
+            bail!(EntryTermDecreased, "{node} committed {} after term {}", entry.id, previous.term);
         }
-        Ok(())
-    }
 
-    fn remember(&mut self, node: NodeId, term: Term, id: EntryId, crc: u32) -> Verdict {
-        if let Some(before) = self.committed.back().filter(|before| before.term > id.term) {
-            return Err(format!("{node} was handed {id} behind an entry of term {}", before.term));
-        }
-        self.committed.push_back(Committed {
-            term: id.term,
-            crc,
-            known_in: term,
+        self.committed.push_back(CommittedEntry {
+            term: entry.term(),
+            payload_crc: payload_crc(entry),
+            committed_by_term: term,
             state_hash: None,
         });
-        if self.committed.len() > self.kept {
+        if self.committed.len() > self.capacity {
             self.committed.pop_front();
-            self.forgotten = self.forgotten.next();
+            self.last_evicted = self.last_evicted.next();
         }
         Ok(())
     }
 
-    /// The last index that is known to be committed.
-    pub fn end(&self) -> Index {
-        Index(self.forgotten.0 + self.committed.len() as u64)
-    }
-
-    /// What is known about an index up to `end`. `None` if that is forgotten, which is counted.
-    fn find(&mut self, index: Index) -> Option<&mut Committed> {
-        assert!(index <= self.end(), "{index} is beyond {}", self.end());
-        if index <= self.forgotten {
-            self.unchecked += u64::from(index > Index(0));
+    /// Returns a committed entry. If it was evicted, counts an unchecked report instead.
+    fn lookup(&mut self, index: Index) -> Option<&mut CommittedEntry> {
+        assert!(index <= self.commit_index(), "{index} is not committed");
+        if index == Index(0) {
+            // The empty log has no entry to compare with.
             return None;
         }
-        let place = self.place(index);
-        self.committed.get_mut(place)
+        if index <= self.last_evicted {
+            self.unchecked_reports += 1;
+            return None;
+        }
+        let offset = self.offset(index);
+        self.committed.get_mut(offset)
     }
 
-    /// The place in `committed` of an index that is not forgotten.
-    fn place(&self, index: Index) -> usize {
-        usize::try_from(index.0 - self.forgotten.0 - 1)
-            .expect("bounded by what is kept")
-            .min(self.committed.len())
+    /// Converts a log index to a position in `committed`.
+    fn offset(&self, index: Index) -> usize {
+        usize::try_from(index.0 - self.last_evicted.0 - 1).unwrap()
     }
 }
 
-fn crc_of(entry: &Entry) -> u32 {
-    crc32fast::hash(&postcard::to_stdvec(&entry.payload).expect("a vector takes what memory takes"))
+fn payload_crc(entry: &Entry) -> u32 {
+    crc32fast::hash(&postcard::to_stdvec(&entry.payload).unwrap())
 }

@@ -1,74 +1,83 @@
-//! For clusters that choose their voters automatically: checks that such a cluster keeps its
-//! majority, and that it ends with the right roles.
+//! Checks the decisions of autopilot, which promotes learners and demotes voters automatically.
+//!
+//! No change may cost the cluster its quorum, and the cluster must end up with a sensible number of
+//! voters.
 
 use std::collections::BTreeSet;
 
 use solder_base::types::NodeId;
 
-use super::Verdict;
+use super::CheckResult;
+use super::violation::bail;
 
-/// Checks a change of the voters: if a majority of them was available before, a majority must be
-/// available after it. `was_there` tells whether a member had power and a connection to the leader
-/// in both directions, at any moment that the leader may still rely on.
-pub fn step(
+/// Checks that if a quorum of the voters was available before a change, one is available after it.
+///
+/// A member counts as available if it was running and connected to the leader in both directions,
+/// recently enough that the leader may still rely on it.
+pub fn check_quorum_kept(
     before: &BTreeSet<NodeId>,
     after: &BTreeSet<NodeId>,
-    was_there: impl Fn(NodeId) -> bool,
-) -> Verdict {
-    let has_majority = |voters: &BTreeSet<NodeId>| {
-        voters.iter().filter(|id| was_there(**id)).count() > voters.len() / 2
+    is_available: impl Fn(NodeId) -> bool,
+) -> CheckResult {
+    let has_quorum = |voters: &BTreeSet<NodeId>| {
+        let available = voters.iter().copied().filter(|&id| is_available(id));
+        available.count() > voters.len() / 2
     };
-    match has_majority(before) && !has_majority(after) {
-        true => Err(format!("a majority of {before:?} was there, and of {after:?} none is")),
-        false => Ok(()),
+    if has_quorum(before) && !has_quorum(after) {
+        bail!(QuorumLost, "the voters {before:?} had a quorum available, but {after:?} do not");
     }
+    Ok(())
 }
 
-/// The members that a leader reaches, and the connections between them.
-pub struct Mesh<'a> {
+/// The members that the leader can reach, and the connections between them.
+pub struct Topology<'a> {
     pub voters: Vec<NodeId>,
     pub learners: Vec<NodeId>,
     pub are_connected: &'a dyn Fn(NodeId, NodeId) -> bool,
 }
 
-impl Mesh<'_> {
+impl Topology<'_> {
+    /// Returns whether `id` is connected to every voter other than `except`.
     pub fn reaches_voters(&self, id: NodeId, except: Option<NodeId>) -> bool {
-        self.voters.iter().all(|voter| Some(*voter) == except || (self.are_connected)(id, *voter))
+        self.voters.iter().all(|&voter| Some(voter) == except || (self.are_connected)(id, voter))
     }
 
-    /// Tells whether this voter lacks a connection to another voter, while a learner in its place
-    /// would lack none.
+    /// Returns whether `voter` cannot reach all other voters, but a learner could replace it and
+    /// reach them.
     pub fn has_better_learner(&self, voter: NodeId) -> bool {
         !self.reaches_voters(voter, None)
-            && self.learners.iter().any(|id| self.reaches_voters(*id, Some(voter)))
+            && self.learners.iter().any(|&learner| self.reaches_voters(learner, Some(voter)))
     }
 }
 
-/// The number of members in each role, a while after all boards that can come back have done so.
+/// The number of members in each role, after the faults have stopped and autopilot has settled.
 #[derive(Clone, Copy, Debug)]
-pub struct Roles {
+pub struct RoleCounts {
+    /// All voters, including dead ones.
     pub voters: usize,
-    /// The number of voters that never come back.
-    pub lost_voters: usize,
-    /// The number of learners that run.
+    /// Voters that will never run again.
+    pub dead_voters: usize,
+    /// Running learners.
     pub learners: usize,
+    /// The configured limit.
     pub voters_max: usize,
 }
 
-impl Roles {
-    pub fn check(self) -> Verdict {
-        let Roles { voters, lost_voters, learners, voters_max } = self;
+impl RoleCounts {
+    pub fn check(self) -> CheckResult {
+        let RoleCounts { voters, dead_voters, learners, voters_max } = self;
         if voters.is_multiple_of(2) {
-            return Err(format!("an even number votes: {self:?}"));
+            bail!(EvenVoterCount, "{self:?}");
         }
         if voters > voters_max {
-            return Err(format!("too many vote: {self:?}"));
+            bail!(TooManyVoters, "{self:?}");
         }
-        if lost_voters > 0 && learners > 0 {
-            return Err(format!("the dead vote where others could: {self:?}"));
+        if dead_voters > 0 && learners > 0 {
+            bail!(DeadVoterNotReplaced, "{self:?}");
         }
-        if lost_voters == 0 && learners >= 2 && voters + 2 <= voters_max {
-            return Err(format!("two more could vote: {self:?}"));
+        // Learners are promoted in pairs, to keep the number of voters odd.
+        if dead_voters == 0 && learners >= 2 && voters + 2 <= voters_max {
+            bail!(TooFewVoters, "{self:?}");
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use solder_base::types::{Index, NodeId};
 use solder_core::replica::Event;
 use solder_core::store::StoreError;
 
-use super::super::checkers::Verdict;
+use super::super::Verdict;
 use super::super::world::World;
 use super::{Flush, Step};
 

@@ -7,7 +7,7 @@ use solder_core::replica::{Append, Event};
 use solder_core::wal::{Record, WalError};
 
 use super::super::Micros;
-use super::super::checkers::Verdict;
+use super::super::Verdict;
 use super::super::knobs::{MILLI, SECOND};
 use super::super::world::World;
 use super::Step;
@@ -75,11 +75,12 @@ impl World {
         }
         for record in running.writing.drain(..) {
             match record {
-                Record::HardState(hard_state) => running.promises.hard_state_synced(hard_state),
-                Record::LogStart(start) => running.promises.log_start_synced(start),
-                Record::Entry(entry) => running.promises.entry_synced(entry.id),
+                Record::HardState(hard_state) => running.promises.on_hard_state_synced(hard_state),
+                Record::LogStart(start) => running.promises.on_log_start_synced(start),
+                Record::Entry(entry) => running.promises.on_entry_synced(entry.id),
                 Record::Committed(id) => {
-                    let verdict = board.marks.synced(id, |id| running.promises.holds(id));
+                    let verdict =
+                        board.marks.on_marker_synced(id, |id| running.promises.is_durable(id));
                     verdict.map_err(|reason| format!("{} {reason}", board.id))?;
                 }
             }

@@ -32,10 +32,10 @@ use solder_core::wal::{Record, Wal};
 use test_support::sim_disk::{Faults, SimDisk};
 
 pub(super) use self::content::Content;
-use super::checkers::Verdict;
-use super::checkers::marks::Marks;
-use super::checkers::promises::Promises;
-use super::checkers::raft_safety::View;
+use super::Verdict;
+use super::checkers::commit_marker::CommitMarkerChecker;
+use super::checkers::durability::DurabilityChecker;
+use super::checkers::raft_safety::RaftState;
 use super::database::Database;
 use super::knobs::Timing;
 use super::pilot::Pilot;
@@ -52,7 +52,7 @@ pub(super) struct Board {
     pub(super) disk: SimDisk,
     pub(super) database: Database,
     /// The marks of committed entries that are on this disk.
-    marks: Marks,
+    marks: CommitMarkerChecker,
     starts: StartHistory,
     /// How much slower the board's clock is than a normal one, in percent.
     pub(super) slow_clock: u64,
@@ -80,7 +80,7 @@ pub(super) struct Board {
 pub(super) struct Image {
     disk: SimDisk,
     database: Database,
-    marks: Marks,
+    marks: CommitMarkerChecker,
     starts: StartHistory,
 }
 
@@ -113,7 +113,7 @@ pub(super) struct Running {
     /// The records of the log's current write, which are not durable yet. `promises` knows what is
     /// durable.
     writing: Vec<Record>,
-    promises: Promises,
+    promises: DurabilityChecker,
     /// What this board remembers about others.
     memories: BTreeMap<NodeId, PeerMemory>,
     pub(super) pilot: Pilot,
@@ -224,7 +224,7 @@ impl World {
         let event = running.reports.pop_front().expect("one for each step");
         if let Event::Transfer(TransferDone::Finished { at, .. }) = &event {
             self.report.caught_up += 1;
-            self.safety.placed(id, at.index)?;
+            self.safety.on_snapshot(id, at.index)?;
         }
         self.feed(id, event)
     }
@@ -291,7 +291,7 @@ impl World {
             Effect::Apply(entries) => {
                 let term = self.running(id).expect("it runs").replica.node().term();
                 for entry in &entries {
-                    self.safety.committed(id, term, entry)?;
+                    self.safety.on_commit(id, term, entry)?;
                 }
                 self.running(id).expect("it runs").work.push_back(Work::Apply(entries.into()));
             }
@@ -324,15 +324,17 @@ impl World {
             // no longer prove it.
             Message::AppendAccepted { .. } if *term < running.replica.node().term() => Ok(()),
             Message::AppendAccepted { matched } => match running.replica.node().term_at(*matched) {
-                Some(of) => {
-                    running.promises.acknowledges(EntryId { term: of, index: *matched }, *term)
-                }
+                Some(of) => running
+                    .promises
+                    .check_ack(EntryId { term: of, index: *matched }, *term)
+                    .map_err(String::from),
                 // The entry is older than the log in memory, so it is durable.
                 None => Ok(()),
             },
-            Message::VoteResponse { pre: false, granted: true } => {
-                running.promises.votes(HardState { term: *term, vote: Some(*to) })
-            }
+            Message::VoteResponse { pre: false, granted: true } => running
+                .promises
+                .check_vote(HardState { term: *term, vote: Some(*to) })
+                .map_err(String::from),
             Message::Relay(_) if self.knobs.released == Some(to.0) => {
                 Err(format!("sends {message:?} to a released build"))
             }
@@ -360,13 +362,13 @@ impl World {
             return Err(format!("{id} has {} writes wait for its disk", running.appends.len()));
         }
         let (node, view) = (running.replica.node(), view_of(id, running));
-        self.safety.stepped(&view, |entry| node.term_at(entry.index) == Some(entry.term))
+        Ok(self.safety.on_step(&view, |entry| node.term_at(entry.index) == Some(entry.term))?)
     }
 }
 
-pub(super) fn view_of(id: NodeId, running: &Running) -> View {
+pub(super) fn view_of(id: NodeId, running: &Running) -> RaftState {
     let node = running.replica.node();
-    View {
+    RaftState {
         node: id,
         term: node.term(),
         is_leader: node.role() == Role::Leader,

@@ -4,7 +4,7 @@ use solder_base::types::{NodeId, Term};
 use solder_core::raft::PeerMemory;
 use solder_core::replica::Event;
 
-use super::super::checkers::Verdict;
+use super::super::Verdict;
 use super::super::knobs::{MILLI, SECOND};
 use super::super::world::{Happening, World};
 

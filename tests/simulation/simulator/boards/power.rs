@@ -9,9 +9,9 @@ use solder_core::store::{self, Store, StoreError};
 use solder_core::wal::{self, Record, Recovered, Wal, WalError};
 use test_support::sim_disk::SimDisk;
 
-use super::super::checkers::Verdict;
-use super::super::checkers::marks::Marks;
-use super::super::checkers::promises::Promises;
+use super::super::Verdict;
+use super::super::checkers::commit_marker::CommitMarkerChecker;
+use super::super::checkers::durability::DurabilityChecker;
 use super::super::database::Database;
 use super::super::knobs::{Bounds, MILLI, SECOND, Timing};
 use super::super::pilot::Pilot;
@@ -32,7 +32,7 @@ impl World {
             genesis,
             disk: SimDisk::new(),
             database: Database::new(self.knobs.lmdb),
-            marks: Marks::default(),
+            marks: CommitMarkerChecker::default(),
             starts: StartHistory::default(),
             start: ProcessStart::NONE,
             life: 0,
@@ -56,11 +56,11 @@ impl World {
         match self.boot(id) {
             Ok(running) => {
                 let applied = running.store.applied().index;
-                self.safety.started(id, applied)?;
+                self.safety.on_start(id, applied)?;
                 let node = running.replica.node();
                 trace::tell(self.now, || format!("{id} starts: {}", trace::state(node)));
                 if !node.is_catching_up() {
-                    let verdict = self.boards[&id].marks.started(node.commit());
+                    let verdict = self.boards[&id].marks.check_start(node.commit());
                     verdict.map_err(|reason| format!("{id} {reason}"))?;
                 }
                 self.boards.get_mut(&id).expect("it is there").running = Some(running);
@@ -120,7 +120,7 @@ impl World {
             wal.sync()?;
         }
         let on_disk = boot.restored.entries.iter().map(|entry| entry.id);
-        let promises = Promises::new(store.applied().index, on_disk, hard_state);
+        let promises = DurabilityChecker::new(store.applied().index, on_disk, hard_state);
         let options = replica_options(id, &bounds, board.timing, bugs);
         let replica = Replica::new(options, boot, self.rng.fork());
         Ok(Running {

@@ -8,7 +8,7 @@ use solder_base::types::{Entry, EntryId, KeyRange, KeyRev, NodeId, Payload};
 use solder_core::replica::{Event, TransferDone, TransferJob, jobs};
 use solder_core::store::{SliceLimits, StoreError};
 
-use super::super::checkers::Verdict;
+use super::super::Verdict;
 use super::super::knobs::MILLI;
 use super::super::world::World;
 use super::{Step, Work};
@@ -60,7 +60,7 @@ impl World {
                 self.members_changed(entry.id, &members);
             }
             entries.pop_front();
-            self.safety.applied(id, index, hash)?;
+            self.safety.on_apply(id, index, hash)?;
             self.learn(id)?;
         }
         let full = !entries.is_empty();
@@ -92,7 +92,7 @@ impl World {
     fn learn(&mut self, id: NodeId) -> Verdict {
         let store = &self.boards[&id].running.as_ref().expect("it runs").store;
         self.report.committed = self.report.committed.max(store.applied().index.0);
-        let known = self.truth.last();
+        let known = self.truth.last_revision();
         if store.revision() <= known {
             return Ok(());
         }
@@ -104,7 +104,7 @@ impl World {
                 .map_err(|error| format!("{id} cannot tell what it has just applied: {error}"))?;
             told.extend(slice.events.into_iter().map(crate::simulator::clients::event_of));
             if slice.done {
-                return self.truth.learn(&told);
+                return Ok(self.truth.merge(&told)?);
             }
             from = slice.next;
         }
@@ -145,11 +145,11 @@ impl World {
 
     /// A transfer has filled the store up to and including `at`.
     fn placed(&mut self, id: NodeId, at: EntryId, hash: u32) -> Verdict {
-        self.safety.applied(id, at.index, hash)?;
+        self.safety.on_apply(id, at.index, hash)?;
         let running = self.running(id).expect("it runs");
         let flushed = running.store.flushed().index;
         assert_eq!(flushed, at.index, "a board that caught up has it on its disk");
-        running.promises.filled(at);
+        running.promises.on_snapshot_synced(at);
         Ok(())
     }
 }

@@ -1,0 +1,45 @@
+//! Tests the checker that compares a member's commit index with the commit markers in its WAL.
+//! `EntryId::new` takes a term and an index.
+
+use solder_base::types::{EntryId, Index};
+
+use super::assert_anomaly;
+use crate::checkers::Anomaly;
+use crate::checkers::commit_marker::CommitMarkerChecker;
+
+/// Returns the checker of a disk on which entry 7 of term 2 is marked as committed.
+fn marked_at_7() -> CommitMarkerChecker {
+    let mut checker = CommitMarkerChecker::default();
+    checker.on_marker_synced(EntryId::new(2, 7), |id| id.index == Index(7)).unwrap();
+    checker
+}
+
+#[test]
+fn member_must_start_at_or_after_the_marker() {
+    CommitMarkerChecker::default().check_start(Index(0)).unwrap();
+
+    let checker = marked_at_7();
+    checker.check_start(Index(7)).unwrap();
+    checker.check_start(Index(9)).unwrap();
+    assert_anomaly(checker.check_start(Index(6)), Anomaly::CommitMarkerIgnored);
+}
+
+#[test]
+fn lower_marker_does_not_replace_a_higher_one() {
+    let mut checker = marked_at_7();
+    checker.on_marker_synced(EntryId::new(2, 6), |_| true).unwrap();
+
+    assert_anomaly(checker.check_start(Index(6)), Anomaly::CommitMarkerIgnored);
+}
+
+#[test]
+fn rejects_marker_whose_entry_is_not_on_disk() {
+    let result = marked_at_7().on_marker_synced(EntryId::new(2, 8), |_| false);
+    assert_anomaly(result, Anomaly::EntryNotDurable);
+}
+
+#[test]
+fn rejects_markers_for_two_entries_at_one_index() {
+    let result = marked_at_7().on_marker_synced(EntryId::new(3, 7), |_| true);
+    assert_anomaly(result, Anomaly::ConflictingCommitMarkers);
+}

@@ -1,0 +1,71 @@
+//! Tests the checker that requires votes and acknowledged entries to be on disk.
+//! `EntryId::new` takes a term and an index.
+
+use solder_base::types::{EntryId, HardState, Index, NodeId, Term};
+
+use super::assert_anomaly;
+use crate::checkers::Anomaly;
+use crate::checkers::durability::DurabilityChecker;
+
+const A: NodeId = NodeId(1);
+const B: NodeId = NodeId(2);
+
+fn vote(term: Term, candidate: NodeId) -> HardState {
+    HardState { term, vote: Some(candidate) }
+}
+
+/// Returns the checker of a member that voted for A in term 2. Its store has the entries up to 3,
+/// and its WAL has entries 4 and 5 of term 1.
+fn checker() -> DurabilityChecker {
+    DurabilityChecker::new(Index(3), [EntryId::new(1, 4), EntryId::new(1, 5)], vote(Term(2), A))
+}
+
+#[test]
+fn accepts_ack_of_stored_recovered_or_synced_entry() {
+    let mut checker = checker();
+    checker.on_entry_synced(EntryId::new(2, 5));
+
+    for id in [EntryId::new(1, 2), EntryId::new(1, 4), EntryId::new(2, 5)] {
+        checker.check_ack(id, Term(2)).unwrap();
+    }
+}
+
+#[test]
+fn rejects_ack_of_unsynced_entry() {
+    assert_anomaly(checker().check_ack(EntryId::new(1, 6), Term(2)), Anomaly::EntryNotDurable);
+}
+
+#[test]
+fn rejects_ack_in_unsynced_term() {
+    assert_anomaly(checker().check_ack(EntryId::new(1, 5), Term(3)), Anomaly::TermNotDurable);
+}
+
+#[test]
+fn rejects_ack_of_replaced_or_truncated_entry() {
+    let mut checker = checker();
+    checker.on_entry_synced(EntryId::new(2, 4));
+
+    assert_anomaly(checker.check_ack(EntryId::new(1, 4), Term(2)), Anomaly::EntryNotDurable);
+    assert_anomaly(checker.check_ack(EntryId::new(1, 5), Term(2)), Anomaly::EntryNotDurable);
+}
+
+#[test]
+fn log_start_makes_entries_up_to_it_durable() {
+    let mut checker = checker();
+    checker.on_log_start_synced(EntryId::new(2, 9));
+
+    checker.check_ack(EntryId::new(2, 9), Term(2)).unwrap();
+    assert_anomaly(checker.check_ack(EntryId::new(2, 10), Term(2)), Anomaly::EntryNotDurable);
+}
+
+#[test]
+fn accepts_synced_vote_and_vote_in_earlier_term() {
+    checker().check_vote(vote(Term(2), A)).unwrap();
+    checker().check_vote(vote(Term(1), B)).unwrap();
+}
+
+#[test]
+fn rejects_unsynced_vote() {
+    assert_anomaly(checker().check_vote(vote(Term(2), B)), Anomaly::VoteNotDurable);
+    assert_anomaly(checker().check_vote(vote(Term(3), A)), Anomaly::VoteNotDurable);
+}
