@@ -1,50 +1,55 @@
-//! Clusters of real processes, each member in a network namespace of its own, under load and with
-//! faults.
+//! Tests real clusters under load while faults are injected, in the style of Jepsen.
 //!
-//! ```text
-//!   clients at all members: put, get, txn, compact --> History --+
-//!   leases, kept for a while and then left                       +--> judges
-//!   large writes now and then
-//!   watches, resumed at any member that answers   --> Truth -----+
-//!        ^
-//!   faults: links cut in one direction or both, cables pulled, kill -9, SIGSTOP, restarts, disks full or slow
-//! ```
+//! Each member is a process in its own network namespace, so a test can drop the packets between
+//! any two members. The tests need root and `ip`, and are skipped without them.
 //!
-//! The tests need root and `ip`. Without them, they print a message and test nothing. `SEED=..`
-//! repeats the actions (not their results), and `ROUNDS=..` is for long runs.
-//! `SOLDER_UNDER_TEST=/usr/bin/etcd` checks the tests themselves.
+//! | Module | Purpose |
+//! |---|---|
+//! | `random_faults` | Tests: random combinations of all faults |
+//! | `failover`, `partitions`, `recovery`, `disks` | Tests: one fault with a known outcome |
+//! | `locks` | Tests: mutual exclusion while leaders fail |
+//! | `workload` | Runs clients, and checks that their results are consistent |
+//! | `nemesis`, `operations`, `slow_disk` | Inject the faults |
+//! | `availability` | Measures how long writes are interrupted |
+//!
+//! `ROUNDS` sets the length of a test. `SEED` repeats its random choices, but not its timing. To
+//! validate the tests themselves, run them with `SOLDER_UNDER_TEST=/usr/bin/etcd`.
 
-mod boards;
-mod bulk;
-mod inject;
-mod knobs;
-mod leases;
+mod availability;
+mod disks;
+mod failover;
 mod locks;
-mod pauses;
-mod scenes;
+mod nemesis;
+mod operations;
+mod partitions;
+mod random_faults;
+mod recovery;
 mod slow_disk;
-mod story;
+mod workload;
 
-use test_support::random::{rounds, seed};
-use test_support::skip::print_uncaptured;
+use std::net::SocketAddr;
 
-/// Short timeouts, so that a test has many elections.
-const QUICK: [&str; 2] = ["--heartbeat-interval=50", "--election-timeout=500"];
+use test_support::Cluster;
 
-fn by_chance(test: &str, members: usize, rounds: u64) {
-    let seed = seed();
-    print_uncaptured(&format!(
-        "{test}: again with SEED={seed} ROUNDS={rounds} cargo test --test integration {test}"
-    ));
-    story::by_chance(members, seed, rounds, &QUICK);
+/// Short Raft timeouts, so that a test gets through many elections.
+const FAST_ELECTIONS: [&str; 2] = ["--heartbeat-interval=50", "--election-timeout=500"];
+
+/// Starts a cluster whose members all have these flags. Returns `None` if the test must be skipped.
+fn start_cluster(size: usize, flags: &[&str]) -> Option<Cluster> {
+    stopped_cluster(size, flags).map(Cluster::bootstrap)
 }
 
-#[test]
-fn three_members_with_random_faults() {
-    by_chance("three_members_with_random_faults", 3, rounds(4, 8));
+/// Like [`start_cluster`], but only configures the members.
+fn stopped_cluster(size: usize, flags: &[&str]) -> Option<Cluster> {
+    let mut cluster = Cluster::in_namespaces(size)?;
+    cluster.flags = flags.iter().map(|flag| flag.to_string()).collect();
+    cluster.configure_all();
+    Some(cluster)
 }
 
-#[test]
-fn five_members_with_random_faults() {
-    by_chance("five_members_with_random_faults", 5, rounds(2, 4));
+/// Rotates the addresses by a client's number, so that clients start at different members.
+fn rotated(addresses: &[SocketAddr], client: usize) -> Vec<SocketAddr> {
+    let mut rotated = addresses.to_vec();
+    rotated.rotate_left(client % addresses.len());
+    rotated
 }

@@ -1,89 +1,91 @@
-//! A disk that hangs most of the time: a file system on a loop device, frozen and thawed in turn.
+//! A disk whose writes stall, like those of a worn SD card.
+//!
+//! The disk is an ext4 file system on a loop device. `fsfreeze` blocks all writes to it until it is
+//! unfrozen.
 
-use std::fs::File;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::Command;
+use std::thread;
 use std::time::Duration;
 
 use tempfile::TempDir;
 use test_support::skip;
 
-const BYTES: u64 = 256 << 20;
+use crate::storage::history::stop_flag::StopFlag;
 
-pub(crate) struct SlowDisk {
-    place: TempDir,
-}
+const SIZE_BYTES: u64 = 256 << 20;
 
-/// The disk is slow until this is dropped.
-pub(crate) struct Stutter {
-    stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
+pub(super) struct SlowDisk {
+    /// Holds the image file and the mount point.
+    dir: TempDir,
 }
 
 impl SlowDisk {
-    /// A disk that is fast for now. `None`, with a message, if this machine cannot provide one.
-    pub(crate) fn mount() -> Option<SlowDisk> {
-        (skip::require_root("to mount a file system") && skip::require_programs(&["mkfs.ext4"]))
-            .then_some(())?;
-        let disk = SlowDisk { place: TempDir::new().expect("a temporary directory") };
-        let image = disk.place.path().join("image");
-        File::create(&image).and_then(|file| file.set_len(BYTES)).expect("a sparse file");
-        std::fs::create_dir(disk.path()).expect("a directory");
-        let made = run(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image))
-            && run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(disk.path()));
-        if !made {
+    /// Mounts a disk that works normally for now. Returns `None` if the test must be skipped.
+    pub(super) fn mount() -> Option<SlowDisk> {
+        if !skip::require_root("to mount a file system") || !skip::require_programs(&["mkfs.ext4"])
+        {
+            return None;
+        }
+
+        let disk = SlowDisk { dir: TempDir::new().unwrap() };
+        let image = disk.dir.path().join("image");
+        File::create(&image).unwrap().set_len(SIZE_BYTES).unwrap();
+        fs::create_dir(disk.path()).unwrap();
+
+        let is_mounted = succeeds(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image))
+            && succeeds(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(disk.path()));
+        if !is_mounted {
             skip::unsupported("the kernel cannot mount ext4 on a loop device");
             return None;
         }
         Some(disk)
     }
 
-    pub(crate) fn path(&self) -> PathBuf {
-        self.place.path().join("disk")
+    pub(super) fn path(&self) -> PathBuf {
+        self.dir.path().join("disk")
     }
 
-    /// From now on, writes are blocked for this time, again and again.
-    pub(crate) fn stutter(&self, still: Duration) -> Stutter {
-        let stop = Arc::new(AtomicBool::new(false));
-        let (path, stopped) = (self.path(), stop.clone());
-        assert!(
-            freeze(&path, "--freeze") && freeze(&path, "--unfreeze"),
-            "a disk cannot be frozen"
-        );
-        let thread = thread::spawn(move || {
-            while !stopped.load(Ordering::Relaxed) {
-                let is_frozen = freeze(&path, "--freeze");
-                thread::sleep(still);
-                assert!(!is_frozen || freeze(&path, "--unfreeze"), "a disk stays frozen");
-                thread::sleep(still / 8);
-            }
+    /// Runs `scenario` while the disk repeatedly stalls for this long, with short breaks.
+    pub(super) fn stall_during(&self, stall: Duration, scenario: impl FnOnce()) {
+        assert!(self.freeze() && self.unfreeze(), "fsfreeze does not work");
+
+        let stop = StopFlag::default();
+        thread::scope(|scope| {
+            let _stop_stalls = stop.set_on_drop();
+            scope.spawn(|| self.stall_repeatedly(stall, &stop));
+            scenario();
         });
-        Stutter { stop, thread: Some(thread) }
     }
-}
 
-impl Drop for Stutter {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        let ended = self.thread.take().map(JoinHandle::join);
-        assert!(thread::panicking() || matches!(ended, Some(Ok(()))), "a disk stays frozen");
+    fn stall_repeatedly(&self, stall: Duration, stop: &StopFlag) {
+        while !stop.is_set() {
+            let is_frozen = self.freeze();
+            thread::sleep(stall);
+            if is_frozen {
+                assert!(self.unfreeze(), "cannot unfreeze the disk");
+            }
+            thread::sleep(stall / 8);
+        }
+    }
+
+    fn freeze(&self) -> bool {
+        succeeds(Command::new("fsfreeze").arg("--freeze").arg(self.path()))
+    }
+
+    fn unfreeze(&self) -> bool {
+        succeeds(Command::new("fsfreeze").arg("--unfreeze").arg(self.path()))
     }
 }
 
 impl Drop for SlowDisk {
     fn drop(&mut self) {
-        run(Command::new("umount").arg("-l").arg(self.path()));
+        // A lazy unmount works even if a server still has files open.
+        succeeds(Command::new("umount").arg("-l").arg(self.path()));
     }
 }
 
-fn freeze(path: &Path, how: &str) -> bool {
-    run(Command::new("fsfreeze").arg(how).arg(path))
-}
-
-fn run(command: &mut Command) -> bool {
-    let status = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status();
-    status.is_ok_and(|status| status.success())
+fn succeeds(command: &mut Command) -> bool {
+    command.output().is_ok_and(|output| output.status.success())
 }

@@ -1,94 +1,90 @@
-//! Checks that clients of the running binary see a consistent history, although it is killed again
-//! and again.
+//! Checks that a single server stays linearizable while it is repeatedly killed and restarted.
 //!
-//! ```text
-//!   6 clients: put, delete, get, get in the past, compare-and-put, compact  --> History --+
-//!   kill -9, restart                                                                     +--> linearizable::judge
-//!   a watch from the first revision on                                     --> Truth ----+
-//! ```
+//! Concurrent clients make random calls and record them in a history. A watch collects every change
+//! that the server commits. At the end, the linearizability checker compares the two.
 //!
-//! The judge is the simulator's. A call without an answer may have taken effect, once, at any later
-//! time. `ROUNDS=50` is for the long run, and `SEED=..` repeats the clients' calls (not their
-//! results).
+//! `ROUNDS` sets the number of restarts. `SEED` repeats the random choices, but not the timing.
+//! The tests in `cluster::faults` reuse the submodules.
 
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+pub(crate) mod client;
+pub(crate) mod failover;
+pub(crate) mod stop_flag;
+
 use std::thread;
 use std::time::Duration;
 
 use solder_base::types::{KeyRev, Revision};
-use tempfile::TempDir;
-use test_support::checkers::linearizable::judge;
-use test_support::checkers::truth::{EMPTY, Event, Truth};
-use test_support::random::{env_number, seed};
-use test_support::server::Server;
+use test_support::checkers::event_log::{Event, EventLog, INITIAL_REVISION};
+use test_support::checkers::linearizability;
 use test_support::watch::{Change, ResumingWatch};
+use test_support::{Server, random};
 
-use super::history::clerk::{Book, Clerk, KEYS};
-
-pub(crate) mod clerk;
+use self::client::{HistoryClient, KEY_PREFIX, KEYS, Recorder};
+use self::stop_flag::StopFlag;
 
 const CLIENTS: u64 = 6;
 
-/// The prefix of all keys.
-const PREFIX: &[u8] = b"h/";
-
 #[test]
-fn clients_see_a_consistent_history() {
-    let (rounds, seed) = (env_number("ROUNDS").unwrap_or(5_u64), seed());
-    println!("SEED={seed}");
-    let home = TempDir::new().expect("a temporary directory");
-    let mut server = Server::in_dir(home.path());
-    server.start();
-    let address = server.address();
-    let first = EMPTY.next().0;
-    let mut watch = ResumingWatch::new(address, PREFIX, first);
-    let (book, stop) = (Mutex::new(Book::default()), AtomicBool::new(false));
-    thread::scope(|scope| {
-        let (watch, book, stop) = (&watch, &book, &stop);
-        for client in 0..CLIENTS {
-            scope.spawn(move || {
-                let mut clerk = Clerk::new(client, &[address], seed);
-                while !stop.load(Ordering::Relaxed) {
-                    clerk.call(book, watch.last_revision());
-                }
-            });
-        }
-        let mut rng = fastrand::Rng::with_seed(seed);
-        for _ in 0..rounds {
-            thread::sleep(Duration::from_millis(rng.u64(100..1000)));
-            server.kill();
-            thread::sleep(Duration::from_millis(rng.u64(0..200)));
-            server.start();
-        }
-        thread::sleep(Duration::from_millis(300));
-        stop.store(true, Ordering::Relaxed);
-    });
-    Clerk::new(CLIENTS, &[address], seed).look_at_all(&book);
+fn history_is_linearizable_across_crashes() {
+    let seed = random::seed();
+    let mut server = Server::new().started();
+    let addresses = [server.address()];
+    let mut watch = ResumingWatch::new(server.address(), KEY_PREFIX, INITIAL_REVISION.next().0);
+    let recorder = Recorder::default();
 
-    let last = server.client().get(KEYS[0]).expect("it serves").revision;
-    let history = book.into_inner().expect("no thread panicked").history;
-    let truth = truth(&watch.wait_for_revision(last));
-    assert_eq!(truth.last(), Revision(last), "the watch ends elsewhere than the store");
-    let answered = history.calls().iter().filter(|call| call.answered.is_some()).count();
+    let stop = StopFlag::default();
+    thread::scope(|scope| {
+        let _stop_clients = stop.set_on_drop();
+        for id in 0..CLIENTS {
+            let client = HistoryClient::new(id, &addresses, seed, &recorder);
+            scope.spawn(|| run_client(client, &watch, &stop));
+        }
+        crash_repeatedly(&mut server, seed);
+    });
+    HistoryClient::new(CLIENTS, &addresses, seed, &recorder).read_all_keys();
+
+    let last_revision = server.client().get(KEYS[0]).unwrap().revision;
+    let log = event_log(&watch.wait_for_revision(last_revision));
+    assert_eq!(log.last_revision(), Revision(last_revision));
+
+    let history = recorder.into_history();
     println!(
-        "{} calls, {} without an answer, {last} revisions, watch resumed {} times",
+        "{} calls, {} indeterminate, {last_revision} revisions, watch resumed {} times",
         history.calls().len(),
-        history.calls().len() - answered,
+        history.indeterminate_count(),
         watch.connection_count() - 1
     );
-    judge(&history, Some(&truth)).unwrap_or_else(|why| panic!("SEED={seed}: {why}"));
+    linearizability::check(&history, Some(&log)).unwrap();
 }
 
-/// The events of a watch, if they are possible.
-fn truth(changes: &[Change]) -> Truth {
-    let event = |change: &Change| Event {
+fn run_client(mut client: HistoryClient<'_>, watch: &ResumingWatch, stop: &StopFlag) {
+    while !stop.is_set() {
+        client.make_random_call(watch.last_revision());
+    }
+}
+
+fn crash_repeatedly(server: &mut Server, seed: u64) {
+    let mut rng = fastrand::Rng::with_seed(seed);
+    for _ in 0..random::rounds(5, 5) {
+        thread::sleep(Duration::from_millis(rng.u64(100..1000)));
+        server.kill();
+        thread::sleep(Duration::from_millis(rng.u64(0..200)));
+        server.start();
+    }
+    // Let the clients use the last process too.
+    thread::sleep(Duration::from_millis(300));
+}
+
+fn event_log(changes: &[Change]) -> EventLog {
+    // Every call changes at most one key, so each event is the first in its revision.
+    let to_event = |change: &Change| Event {
         at: KeyRev::new(change.revision, 0),
         key: change.key.as_slice().into(),
-        value: change.value.as_ref().map(|value| value.as_slice().into()),
+        value: change.value.as_deref().map(Into::into),
     };
-    let events: Vec<Event> = changes.iter().map(event).collect();
-    let mut truth = Truth::default();
-    truth.learn(&events).unwrap_or_else(|why| panic!("the watch: {why}"));
-    truth
+    let events: Vec<Event> = changes.iter().map(to_event).collect();
+
+    let mut log = EventLog::default();
+    log.merge(&events).unwrap();
+    log
 }

@@ -1,0 +1,81 @@
+//! Tests how a cluster behaves while links between its members are cut.
+
+use std::thread;
+use std::time::Duration;
+
+use serde_json::json;
+use test_support::client::b64;
+use test_support::skip::print_uncaptured;
+use test_support::wait::{self, TIMEOUT};
+use test_support::{Client, Cluster};
+
+use super::availability::{measure_downtime, wait_for_write};
+use super::{FAST_ELECTIONS, operations, start_cluster};
+
+/// A follower that cannot reach the leader, but can reach other members, must not disrupt the
+/// cluster with one election after another.
+#[test]
+fn partial_partition_does_not_cause_repeated_elections() {
+    for size in [3, 5] {
+        let Some(mut cluster) = start_cluster(size, &FAST_ELECTIONS) else { return };
+        let leader = cluster.newest_leader();
+        let term_before = cluster.wait_for_status(leader).term;
+
+        let downtime = measure_downtime(&mut cluster, |cluster| cut_off_follower(cluster, leader));
+
+        let term_after = cluster.wait_for_status(cluster.newest_leader()).term;
+        let summary = format!("downtime {downtime:?}, terms {term_before} to {term_after}");
+        print_uncaptured(&format!("partial partition of {size} members: {summary}"));
+        assert!(term_after <= term_before + 2, "{summary}");
+        // The partition lasted this long, so some writes must have succeeded during it.
+        assert!(downtime < Duration::from_secs(5), "{summary}");
+    }
+}
+
+/// Cuts a follower's link to the leader, and later also drops another follower's packets to it.
+/// Each phase lasts several election timeouts. Heals the network after five seconds.
+fn cut_off_follower(cluster: &Cluster, leader: usize) {
+    let followers = cluster.all_but(leader);
+
+    cluster.net().cut_both(leader, followers[0]);
+    thread::sleep(Duration::from_secs(3));
+
+    cluster.net().cut(followers[1], followers[0]);
+    thread::sleep(Duration::from_secs(2));
+
+    cluster.net().heal_all();
+    thread::sleep(Duration::from_millis(500));
+}
+
+#[test]
+fn isolated_leader_serves_only_serializable_reads() {
+    let Some(mut cluster) = start_cluster(3, &FAST_ELECTIONS) else { return };
+    let leader = cluster.newest_leader();
+    cluster.put(leader, "k", "old");
+
+    cluster.isolate(leader);
+
+    // This takes several election timeouts, so it covers the time before and after the leader
+    // notices that it is isolated.
+    let mut client = cluster.client(leader).with_timeout(Duration::from_millis(100));
+    for _ in 0..10 {
+        assert_eq!(serializable_read(cluster.client(leader), b"k"), b"old");
+        assert!(client.put(b"k", b"new").is_err(), "a write succeeded without a quorum");
+        assert!(client.get(b"k").is_err(), "a linearizable read succeeded without a quorum");
+    }
+
+    // The majority elects a new leader, and the old one steps down.
+    wait_for_write(&cluster.addresses_but(leader));
+    wait::until("the isolated leader steps down", || cluster.wait_for_status(leader).leader == 0);
+    assert_eq!(serializable_read(cluster.client(leader), b"k"), b"old");
+
+    // After the partition, all members converge.
+    operations::heal(&mut cluster);
+    let revision = cluster.client(leader).retry(TIMEOUT, |client| client.get(b"k")).revision;
+    cluster.assert_equal_at(revision);
+}
+
+fn serializable_read(client: Client, key: &[u8]) -> Vec<u8> {
+    let request = json!({"key": b64(key), "serializable": true});
+    client.with_timeout(TIMEOUT).range(&request).unwrap().kvs.remove(0).value
+}

@@ -1,0 +1,84 @@
+//! Runs the workload against a randomly configured cluster, while injecting random faults.
+//!
+//! Each round injects up to four overlapping faults, and then heals them. The cluster must accept
+//! writes again after every round. At the end, everything that the clients saw must be consistent,
+//! and no member may use too much memory.
+
+use fastrand::Rng;
+use test_support::{Cluster, random};
+
+use super::availability::wait_for_write;
+use super::nemesis::Nemesis;
+use super::workload::Workload;
+use super::{FAST_ELECTIONS, stopped_cluster};
+
+/// The limit for a debug build. It allows for two Raft log tails, unflushed changes, and the
+/// requests and responses in flight.
+const MEMORY_BYTES_MAX: u64 = 64 << 20;
+
+/// The low values make rare events frequent: flushes, new WAL segments, and write stalls.
+const STORAGE_FLAGS: [(&str, &[&str]); 4] = [
+    ("--flush-interval", &["50ms", "1s", "5m"]),
+    ("--flush-pages-max", &["64", "1024"]),
+    ("--pending-bytes-max", &["262144", "4194304"]),
+    ("--wal-segment-bytes", &["2097152", "4194304"]),
+];
+
+#[test]
+fn three_members_stay_consistent() {
+    run_with_random_faults(3, random::rounds(4, 8));
+}
+
+#[test]
+fn five_members_stay_consistent() {
+    run_with_random_faults(5, random::rounds(2, 4));
+}
+
+fn run_with_random_faults(size: usize, rounds: u64) {
+    let seed = random::seed();
+    let mut rng = Rng::with_seed(seed);
+    let Some(mut cluster) = start_random_cluster(size, &mut rng) else { return };
+
+    let workload = Workload::new(&cluster, seed);
+    workload.run_during(&mut cluster, |cluster| inject_faults(cluster, rng, rounds));
+
+    for member in cluster.all() {
+        let bytes = cluster.server(member).usage().anonymous_bytes().unwrap();
+        assert!(bytes < MEMORY_BYTES_MAX, "member {member} uses {bytes} bytes of memory");
+    }
+    workload.verify(&cluster);
+}
+
+fn start_random_cluster(size: usize, rng: &mut Rng) -> Option<Cluster> {
+    let mut cluster = stopped_cluster(size, &FAST_ELECTIONS)?;
+    if rng.bool() {
+        cluster.use_tls();
+    }
+    for (flag, values) in STORAGE_FLAGS {
+        cluster.flags.push(format!("{flag}={}", values[rng.usize(..values.len())]));
+    }
+
+    println!("flags: {:?}", cluster.flags);
+    Some(cluster.bootstrap())
+}
+
+fn inject_faults(cluster: &mut Cluster, rng: Rng, rounds: u64) {
+    let addresses = cluster.addresses();
+    let mut nemesis = Nemesis::new(cluster, rng);
+
+    for round in 0..rounds {
+        let faults = nemesis.choose_faults();
+        println!("round {round}: {faults:?}");
+
+        for (index, fault) in faults.into_iter().enumerate() {
+            // Only the first fault of a round can count on there being a leader.
+            if index == 0 || fault.works_without_leader() {
+                nemesis.inject(fault);
+                nemesis.sleep();
+            }
+        }
+
+        nemesis.heal();
+        wait_for_write(&addresses);
+    }
+}
