@@ -1,353 +1,280 @@
-//! Defragmenting: the file shrinks to the pages in use, and no data is lost, whatever goes wrong.
+//! Tests defragmentation, which shrinks LMDB's file to the pages in use.
+//!
+//! A background job writes a compact copy of `data.mdb` to `data.mdb.copy`. The store then checks
+//! the copy and renames it over the original. No failure along the way may lose data.
 
-use std::fs;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::{fs, thread};
 
-use solder_base::types::*;
-use solder_core::store::*;
-use tempfile::TempDir;
+use solder_base::types::KeyRange;
+use solder_core::store::{DefragmentReport, Defragmented, LmdbOptions, StoreError};
 use test_support::fault::SmallDisk;
+use test_support::golden;
 
-const HEADROOM_BYTES: u64 = 256 << 10;
-const OPTIONS: LmdbOptions =
-    LmdbOptions { map_bytes: 1 << 20, map_bytes_max: 1 << 30, headroom_bytes: HEADROOM_BYTES };
-const LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 1 << 20 };
+use super::commands::delete_range;
+use super::fixture::{ALL_SYNCED, StoreFixture, redact_dir, temp_dir};
 
-fn dir() -> TempDir {
-    let memory = Path::new("/dev/shm");
-    let dir = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
-    dir.expect("a directory")
-}
-
-/// A process that another test starts holds all open files and locks of this one between fork and
-/// exec.
-fn open_lmdb(dir: &Path) -> Lmdb {
-    loop {
-        match Lmdb::open(dir, &OPTIONS) {
-            Err(StoreError::InUse { .. }) => std::thread::yield_now(),
-            opened => return opened.expect("LMDB opens"),
-        }
-    }
-}
-
-struct Board {
-    dir: PathBuf,
-    backend: Arc<Lmdb>,
-    store: Store,
-}
-
-impl Board {
-    fn open(dir: &Path) -> Board {
-        let backend = Arc::new(open_lmdb(dir));
-        let mut store = Store::open(backend.clone(), Options::default()).expect("the store opens");
-        if !store.is_initialised() {
-            store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("room");
-        }
-        Board { dir: dir.to_path_buf(), backend, store }
-    }
-
-    fn crash(self) -> Board {
-        let dir = self.dir.clone();
-        drop(self);
-        Board::open(&dir)
-    }
-
-    /// A store that had much data, and has little now.
-    fn with_holes(dir: &Path) -> Board {
-        let mut board = Board::open(dir);
-        for n in 0..2000 {
-            board.put(&format!("key-{n:04}"), vec![n as u8; 700]);
-            board.flush();
-        }
-        let range = KeyRange::new(b"key-0100", b"key-2000");
-        board.apply(&Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false }));
-        board.put("last", b"1".to_vec());
-        board.compact();
-        board
-    }
-
-    fn compact(&mut self) {
-        self.apply(&Command::Compact { revision: self.store.revision() });
-        self.flush();
-    }
-
-    fn apply(&mut self, command: &Command) {
-        let id = EntryId { term: Term(1), index: self.store.applied().index.next() };
-        let payload = Payload::Command { id: ProposalId::default(), data: command.encode() };
-        self.store.apply_fully(&Entry { id, payload }).expect("applied");
-    }
-
-    fn put(&mut self, key: &str, value: Vec<u8>) {
-        self.apply(&Command::Put(PutRequest {
-            key: key.into(),
-            value: value.into(),
-            ..PutRequest::default()
-        }));
-    }
-
-    fn flush(&mut self) {
-        while let Some(job) = self.store.start_flush(Index(u64::MAX)) {
-            self.store.finish_flush(job.run(&*self.backend)).expect("room");
-        }
-    }
-
-    fn defragment(&mut self) -> Result<Defragmented, StoreError> {
-        let job = self.store.start_defragment().expect("nothing is under way");
-        self.store.finish_defragment(job.run(&*self.backend))
-    }
-
-    fn hash(&self) -> RevisionHash {
-        let mut cursor = self.store.hash_at(Revision(0)).expect("now");
-        loop {
-            if let Some(hash) = self.store.hash(&mut cursor, LIMITS).expect("readable") {
-                return hash;
-            }
-        }
-    }
-
-    fn data(&self) -> PathBuf {
-        self.dir.join("data.mdb")
-    }
-
-    fn copy(&self) -> PathBuf {
-        self.dir.join("data.mdb.copy")
-    }
-}
-
-fn len(path: &Path) -> u64 {
-    fs::metadata(path).expect("it is there").len()
-}
+const LMDB_OPTIONS: LmdbOptions =
+    LmdbOptions { map_bytes: 1 << 20, map_bytes_max: 1 << 30, headroom_bytes: 256 << 10 };
 
 #[test]
-fn disk_space_is_given_back() {
-    let dir = dir();
-    let mut board = Board::with_holes(dir.path());
-    let (hash, before) = (board.hash(), board.store.usage());
-    assert_eq!(before.file_bytes, len(&board.data()));
+fn shrinks_the_file_and_keeps_the_data() {
+    let dir = temp_dir();
+    let dir = dir.path();
+    let mut fixture = fragmented_store(dir);
+    let hash = fixture.hash();
+    let before = fixture.store.usage();
+    assert_eq!(before.file_bytes, file_size(&data_file(dir)));
     assert!(before.file_bytes > 8 * before.used_bytes, "{before:?}");
 
-    let done = board.defragment().expect("room");
-    assert_eq!((done.before, done.after), (before, board.store.usage()));
-    assert_eq!(done.after.file_bytes, len(&board.data()));
-    assert!(
-        done.after.file_bytes <= done.after.used_bytes + 4 * u64::from(before.page_bytes),
-        "{done:?}"
-    );
-    assert!(!board.copy().exists());
-    assert_eq!(board.hash(), hash);
-    let blocks_bytes = fs::metadata(board.data()).expect("it is there").blocks() * 512;
-    assert!(
-        blocks_bytes >= done.after.file_bytes + HEADROOM_BYTES,
-        "{blocks_bytes} bytes have their blocks"
-    );
+    let report = defragment(&mut fixture).unwrap();
 
+    let after = fixture.store.usage();
+    assert_eq!((report.before, report.after), (before, after));
+    assert_eq!(after.file_bytes, file_size(&data_file(dir)));
+    assert!(after.file_bytes <= after.used_bytes + 4 * u64::from(before.page_bytes), "{after:?}");
+    assert!(!copy_file(dir).exists());
+    assert_eq!(fixture.hash(), hash);
+
+    // The new file has its headroom preallocated.
+    let allocated_bytes = fs::metadata(data_file(dir)).unwrap().blocks() * 512;
+    assert!(allocated_bytes >= after.file_bytes + LMDB_OPTIONS.headroom_bytes, "{allocated_bytes}");
+
+    // The new file can grow, be defragmented again, and be reopened.
     for n in 0..500 {
-        board.put(&format!("new-{n}"), vec![n as u8; 700]);
-        board.flush();
+        put_and_flush(&mut fixture, &format!("new-{n}"), &[n as u8; 700]);
     }
-    let hash = board.hash();
-    board.defragment().expect("room");
-    assert_eq!(board.hash(), hash);
-    let board = board.crash();
-    assert_eq!((board.hash(), board.store.flushed()), (hash, board.store.applied()));
+    let hash = fixture.hash();
+    defragment(&mut fixture).unwrap();
+    assert_eq!(fixture.hash(), hash);
+    let fixture = restart(fixture, dir);
+    assert_eq!(fixture.hash(), hash);
+    assert_eq!(fixture.store.flushed(), fixture.store.applied());
 }
 
-/// The usual way out of a full store compacts at the revision of a large delete, whose removal
-/// takes many slices.
+/// Flushes wait while the copy is written, so the new changes are only in memory. They must survive
+/// the switch to the new file.
 #[test]
-fn removal_includes_what_the_compacted_revision_has_deleted() {
-    let dir = dir();
-    let mut board = Board::open(dir.path());
-    for n in 0..2000 {
-        board.put(&format!("key-{n:04}"), vec![n as u8; 700]);
-        board.flush();
+fn puts_and_reads_continue_during_the_copy() {
+    let dir = temp_dir();
+    let mut fixture = fragmented_store(dir.path());
+    fixture.put("pending before", "1");
+    let flushed = fixture.store.flushed();
+
+    let job = fixture.store.start_defragment().unwrap();
+    assert!(fixture.store.start_defragment().is_none());
+    assert!(fixture.store.start_flush(ALL_SYNCED).is_none());
+    let backend = fixture.backend.clone();
+    let copy_thread = thread::spawn(move || job.run(&*backend));
+
+    let mut puts = 0;
+    while puts < 100 || !copy_thread.is_finished() {
+        fixture.put(format!("meanwhile-{puts}"), [1; 100]);
+        puts += 1;
+        assert!(fixture.get("key-0001").is_some());
+        assert!(!fixture.store.flush_due());
+        assert!(fixture.store.start_flush(ALL_SYNCED).is_none());
     }
-    board.apply(&Command::DeleteRange(DeleteRangeRequest {
-        range: KeyRange::all(),
-        prev_kv: false,
-    }));
-    assert!(board.store.is_gc_done(board.store.compacted()) && !board.store.is_gc_pending());
-    let revision = board.store.revision();
-    let pin = board.store.pin(Revision(2));
-    board.apply(&Command::Compact { revision });
-    assert!(board.store.is_gc_pending(), "the compaction waits for a flush");
-    board.flush();
-    assert!(!board.store.is_gc_done(revision) && !board.store.is_gc_pending(), "the pin stops it");
-    board.store.unpin(pin);
 
-    let mut slices = 0;
-    while let Some(job) = board.store.start_flush(Index(u64::MAX)) {
-        assert!(
-            !board.store.is_gc_done(revision) && board.store.is_gc_pending(),
-            "after {slices} slices"
-        );
-        board.store.finish_flush(job.run(&*board.backend)).expect("room");
-        slices += 1;
-    }
-    assert!(slices > 1, "one slice has removed everything");
-    assert!(board.crash().store.is_gc_done(revision));
-}
+    let hash = fixture.hash();
+    fixture.store.finish_defragment(copy_thread.join().unwrap()).unwrap();
+    assert_eq!(fixture.hash(), hash);
+    assert_eq!(fixture.store.flushed(), flushed);
 
-/// Puts and reads go on while the copy is made, without flushes. The pending changes must survive
-/// the exchange of the files.
-#[test]
-fn puts_continue_while_the_copy_is_made() {
-    let dir = dir();
-    let mut board = Board::with_holes(dir.path());
-    board.put("pending before", b"1".to_vec());
-    let flushed = board.store.flushed();
-    let job = board.store.start_defragment().expect("nothing is under way");
-    assert!(
-        board.store.start_defragment().is_none()
-            && board.store.start_flush(Index(u64::MAX)).is_none()
-    );
-    let backend = board.backend.clone();
-    let copying = std::thread::spawn(move || job.run(&*backend));
-    let mut n = 0;
-    while n < 100 || !copying.is_finished() {
-        board.put(&format!("meanwhile-{n}"), vec![1; 100]);
-        let now = KeyRev::end_of(board.store.revision());
-        assert!(board.store.get(b"key-0001", now).expect("readable").is_some());
-        assert!(!board.store.flush_due() && board.store.start_flush(Index(u64::MAX)).is_none());
-        n += 1;
-    }
-    let hash = board.hash();
-    board.store.finish_defragment(copying.join().expect("no panic")).expect("room");
-    assert_eq!((board.hash(), board.store.flushed()), (hash, flushed));
-    board.flush();
-    assert_eq!(board.store.flushed(), board.store.applied());
-    assert_eq!(board.crash().hash(), hash);
+    fixture.flush();
+    assert_eq!(fixture.store.flushed(), fixture.store.applied());
+    assert_eq!(restart(fixture, dir.path()).hash(), hash);
 }
 
 #[test]
-fn a_crash_leaves_the_old_file_or_the_new_one() {
-    let dir = dir();
-    let board = Board::with_holes(dir.path());
-    let (hash, old_bytes) = (board.hash(), len(&board.data()));
+fn crash_leaves_either_the_old_file_or_the_new_one() {
+    let dir = temp_dir();
+    let dir = dir.path();
+    let fixture = fragmented_store(dir);
+    let hash = fixture.hash();
+    let old_size = file_size(&data_file(dir));
+    let assert_unchanged = |fixture: &StoreFixture| {
+        assert!(!copy_file(dir).exists());
+        assert_eq!(fixture.hash(), hash);
+        assert_eq!(file_size(&data_file(dir)), old_size);
+    };
 
-    // The crash is while the copy is made, so there is a part of it.
-    fs::write(board.copy(), vec![0; 100_000]).expect("room");
-    let mut board = board.crash();
-    assert!(!board.copy().exists(), "the rest of a copy is removed");
-    assert_eq!((board.hash(), len(&board.data())), (hash, old_bytes));
+    // Crash while the copy is being written.
+    fs::write(copy_file(dir), vec![0; 100_000]).unwrap();
+    let mut fixture = restart(fixture, dir);
+    assert_unchanged(&fixture);
 
-    // The crash is before the rename.
-    let job = board.store.start_defragment().expect("nothing is under way");
-    job.run(&*board.backend).expect("room");
-    assert!(len(&board.copy()) < old_bytes / 4);
-    let mut board = board.crash();
-    assert!(!board.copy().exists());
-    assert_eq!((board.hash(), len(&board.data())), (hash, old_bytes));
+    // Crash when the copy is complete, but before the rename.
+    write_copy(&mut fixture);
+    assert!(file_size(&copy_file(dir)) < old_size / 4);
+    let mut fixture = restart(fixture, dir);
+    assert_unchanged(&fixture);
 
-    // The crash is after the rename.
-    let job = board.store.start_defragment().expect("nothing is under way");
-    job.run(&*board.backend).expect("room");
-    let (copy, data) = (board.copy(), board.data());
-    drop(board);
-    fs::rename(copy, data).expect("it is there");
-    let mut board = Board::open(dir.path());
-    assert_eq!(board.hash(), hash);
-    assert!(len(&board.data()) < old_bytes / 4);
-    board.put("more", b"1".to_vec());
-    board.flush();
-    board.defragment().expect("room");
-}
+    // Crash just after the rename.
+    write_copy(&mut fixture);
+    drop(fixture);
+    fs::rename(copy_file(dir), data_file(dir)).unwrap();
+    let mut fixture = StoreFixture::on_lmdb(dir, &LMDB_OPTIONS);
+    assert_eq!(fixture.hash(), hash);
+    assert!(file_size(&data_file(dir)) < old_size / 4);
 
-/// The job's result was lost, or it failed: the store goes on, and the next job starts from the
-/// beginning.
-#[test]
-fn a_failed_job_can_be_repeated() {
-    let dir = dir();
-    let mut board = Board::with_holes(dir.path());
-    let hash = board.hash();
-    board.store.start_defragment().expect("nothing is under way");
-    let full = StoreError::Full { what: "as a test wants it".into() };
-    assert!(matches!(board.store.finish_defragment(Err(full)), Err(StoreError::Full { .. })));
-    board.put("more", b"1".to_vec());
-    board.flush();
-    board.defragment().expect("room");
-    assert_ne!(board.hash(), hash);
-}
-
-/// The disk fills up while the copy is written.
-#[test]
-fn a_copy_that_does_not_fit_is_removed() {
-    let dir = dir();
-    let mut board = Board::with_holes(dir.path());
-    let hash = board.hash();
-    std::os::unix::fs::symlink("/dev/full", board.copy()).expect("room");
-    let error = board.defragment().expect_err("nothing can be written");
-    assert!(
-        matches!(error, StoreError::Full { .. }) && error.to_string().contains("Free some space"),
-        "{error}"
-    );
-    assert!(fs::symlink_metadata(board.copy()).is_err(), "what was written of it is removed");
-    board.put("more", b"1".to_vec());
-    board.flush();
-    assert_ne!(board.hash(), hash);
-    let hash = board.hash();
-    board.defragment().expect("room");
-    assert_eq!(board.hash(), hash);
+    put_and_flush(&mut fixture, "more", b"1");
+    defragment(&mut fixture).unwrap();
 }
 
 #[test]
-fn a_wrong_copy_is_refused() {
-    let dir = dir();
-    let mut board = Board::with_holes(dir.path());
-    let job = board.store.start_defragment().expect("nothing is under way");
-    let report = job.run(&*board.backend).expect("room");
-    let aside = dir.path().join("aside");
-    fs::copy(board.copy(), &aside).expect("room");
-    board.store.finish_defragment(Ok(report)).expect("it is as it was made");
-    board.put("more", b"1".to_vec());
-    board.flush();
-    let (hash, job) = (board.hash(), board.store.start_defragment().expect("nothing is under way"));
-    let report = job.run(&*board.backend).expect("room");
-    fs::rename(aside, board.copy()).expect("it is there");
-    let error = board.store.finish_defragment(Ok(report)).expect_err("it is older");
-    assert!(error.to_string().contains("the defragmented copy ends at entry"), "{error}");
-    let board = board.crash();
-    assert_eq!(board.hash(), hash);
-    assert!(!board.copy().exists());
+fn failed_job_can_be_retried() {
+    let dir = temp_dir();
+    let mut fixture = fragmented_store(dir.path());
+    let old_hash = fixture.hash();
+
+    fixture.store.start_defragment().unwrap();
+    let result = fixture.store.finish_defragment(Err(StoreError::Full { what: "injected".into() }));
+    assert!(matches!(result, Err(StoreError::Full { .. })));
+
+    put_and_flush(&mut fixture, "more", b"1");
+    defragment(&mut fixture).unwrap();
+    assert_ne!(fixture.hash(), old_hash);
 }
 
 #[test]
-fn a_full_disk_is_reported_before_the_copy() {
-    let Some(dir) = SmallDisk::mount(16 << 20) else { return };
-    let mut board = Board::open(&dir.path().join("db"));
-    for n in 0..1000 {
-        board.put(&format!("key-{n:04}"), vec![n as u8; 1500]);
-        board.flush();
-    }
-    let ballast = dir.path().join("ballast");
-    fs::write(&ballast, vec![0; 16 << 20]).expect_err("it fills the disk");
-    let used_bytes = board.store.usage().used_bytes;
-    let error = board.defragment().expect_err("nothing is free");
+fn deletes_the_copy_if_the_disk_fills_up() {
+    let dir = temp_dir();
+    let dir = dir.path();
+    let mut fixture = fragmented_store(dir);
+    let old_hash = fixture.hash();
+
+    // Every write to /dev/full fails with ENOSPC.
+    symlink("/dev/full", copy_file(dir)).unwrap();
+    let error = defragment(&mut fixture).unwrap_err();
     assert!(matches!(error, StoreError::Full { .. }), "{error}");
-    let told = error.to_string();
-    assert!(
-        told.contains("bytes of disk space") && told.contains("are free. Free some space"),
-        "{told}"
-    );
-    let needed: u64 = told
-        .split(" needs ")
-        .nth(1)
-        .expect("how much")
-        .split(' ')
-        .next()
-        .expect("a number")
-        .parse()
-        .expect("a number");
-    assert!((used_bytes..used_bytes + (64 << 10)).contains(&needed), "{told}");
-    assert!(!board.copy().exists());
-    board.put("more", b"1".to_vec());
-    board.flush();
-    let hash = board.hash();
-    // Deleting would not free the space while a process that another test has just forked still has
-    // the file open.
-    fs::write(&ballast, "").expect("it is there");
-    board.defragment().expect("there is room now");
-    assert_eq!(board.hash(), hash);
+    golden::assert_message("error", &redact_dir(&error, dir));
+    assert!(fs::symlink_metadata(copy_file(dir)).is_err());
+
+    // The store still accepts writes, and the next attempt succeeds.
+    put_and_flush(&mut fixture, "more", b"1");
+    let hash = fixture.hash();
+    assert_ne!(hash, old_hash);
+    defragment(&mut fixture).unwrap();
+    assert_eq!(fixture.hash(), hash);
+}
+
+#[test]
+fn rejects_a_stale_copy() {
+    let dir = temp_dir();
+    let dir = dir.path();
+    let mut fixture = fragmented_store(dir);
+
+    // Keep the copy of a first defragmentation, and then change the store.
+    let stale_copy = dir.join("stale");
+    let report = write_copy(&mut fixture);
+    fs::copy(copy_file(dir), &stale_copy).unwrap();
+    fixture.store.finish_defragment(Ok(report)).unwrap();
+    put_and_flush(&mut fixture, "more", b"1");
+    let hash = fixture.hash();
+
+    // Substitute it for the copy of a second defragmentation.
+    let report = write_copy(&mut fixture);
+    fs::rename(stale_copy, copy_file(dir)).unwrap();
+    let error = fixture.store.finish_defragment(Ok(report)).unwrap_err();
+
+    golden::assert_message("error", &error.to_string());
+    assert_eq!(restart(fixture, dir).hash(), hash);
+    assert!(!copy_file(dir).exists());
+}
+
+#[test]
+fn checks_free_space_before_copying() {
+    let Some(disk) = SmallDisk::mount(16 << 20) else { return };
+    let dir = disk.path().join("db");
+    let mut fixture = StoreFixture::on_lmdb(&dir, &LMDB_OPTIONS);
+    for n in 0..1000 {
+        put_and_flush(&mut fixture, &format!("key-{n:04}"), &[n as u8; 1500]);
+    }
+    let filler = disk.path().join("filler");
+    fs::write(&filler, vec![0; 16 << 20]).expect_err("the disk should fill up");
+    let used_bytes = fixture.store.usage().used_bytes;
+
+    let error = defragment(&mut fixture).unwrap_err();
+
+    // The message has two numbers: the space needed, and the free space.
+    assert!(matches!(error, StoreError::Full { .. }), "{error}");
+    let (message, numbers) = extract_numbers(&redact_dir(&error, &dir));
+    golden::assert_message("error", &message);
+    assert!((used_bytes..used_bytes + (64 << 10)).contains(&numbers[0]), "{error}");
+    assert!(!copy_file(&dir).exists());
+
+    // The preallocated headroom still allows writes.
+    put_and_flush(&mut fixture, "more", b"1");
+    let hash = fixture.hash();
+
+    // Truncate the file. Deleting it frees no space while another test's forked child has it open.
+    fs::write(&filler, "").unwrap();
+    defragment(&mut fixture).unwrap();
+    assert_eq!(fixture.hash(), hash);
+}
+
+/// Returns a store whose file is mostly free pages: 1900 of its 2000 keys have been deleted.
+fn fragmented_store(dir: &Path) -> StoreFixture {
+    let mut fixture = StoreFixture::on_lmdb(dir, &LMDB_OPTIONS);
+    for n in 0..2000 {
+        put_and_flush(&mut fixture, &format!("key-{n:04}"), &[n as u8; 700]);
+    }
+    fixture.apply_ok(&delete_range(KeyRange::new(b"key-0100", b"key-2000")));
+
+    // A compaction keeps the tombstones at its revision, so compact at a later one.
+    fixture.put("last", "1");
+    fixture.compact_all();
+    fixture.flush();
+    fixture
+}
+
+fn put_and_flush(fixture: &mut StoreFixture, key: &str, value: &[u8]) {
+    fixture.put(key, value);
+    fixture.flush();
+}
+
+fn defragment(fixture: &mut StoreFixture) -> Result<Defragmented, StoreError> {
+    let job = fixture.store.start_defragment().unwrap();
+    fixture.store.finish_defragment(job.run(&*fixture.backend))
+}
+
+/// Runs a defragmentation up to, but not including, the rename.
+fn write_copy(fixture: &mut StoreFixture) -> DefragmentReport {
+    let job = fixture.store.start_defragment().unwrap();
+    job.run(&*fixture.backend).unwrap()
+}
+
+/// Closes the database without a flush, and opens it again.
+fn restart(fixture: StoreFixture, dir: &Path) -> StoreFixture {
+    drop(fixture);
+    StoreFixture::on_lmdb(dir, &LMDB_OPTIONS)
+}
+
+fn data_file(dir: &Path) -> PathBuf {
+    dir.join("data.mdb")
+}
+
+fn copy_file(dir: &Path) -> PathBuf {
+    dir.join("data.mdb.copy")
+}
+
+fn file_size(path: &Path) -> u64 {
+    fs::metadata(path).unwrap().len()
+}
+
+/// Returns the message with a placeholder for each number, and the numbers.
+fn extract_numbers(message: &str) -> (String, Vec<u64>) {
+    let mut words = Vec::new();
+    let mut numbers = Vec::new();
+    for word in message.split(' ') {
+        if let Ok(number) = word.parse() {
+            numbers.push(number);
+            words.push("<number>");
+        } else {
+            words.push(word);
+        }
+    }
+    (words.join(" "), numbers)
 }

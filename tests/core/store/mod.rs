@@ -1,10 +1,19 @@
-//! The MVCC store, on LMDB and on a simulated database.
+//! Tests of the MVCC store, on LMDB and on the in-memory `SimBackend`.
+//!
+//! `scripts` shows the store's behaviour by example, and is the best place to start. `model` checks
+//! the same behaviour with random commands and faults. The other modules test one feature each.
 
-mod ahead;
-mod bytes;
-mod damage;
+pub(crate) mod commands;
+pub(crate) mod fixture;
+
+mod apply;
+mod corruption;
 mod defragment;
+mod format;
+mod gc;
+mod interrupted_flush;
 mod lmdb;
+mod lmdb_space;
 mod model;
-mod parts;
+mod partial_apply;
 mod scripts;

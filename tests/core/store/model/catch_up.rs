@@ -1,324 +1,377 @@
-//! One seed: a board that is far behind gets the store's content from two senders in turns, while
-//! these apply, flush and remove, and all of them crash now and then. At the end it must have the
-//! same content as the senders. Then it becomes a sender itself, for one of those two.
+//! Simulates a store that has fallen behind, and catches up by a transfer from another store.
+//!
+//! In a *transfer*, a sender sends its records in *slices*, and then a *tail* with the rest of its
+//! state. The receiver's *cursor* marks its progress. All the while, the senders keep applying,
+//! compacting and flushing. Slices are lost or duplicated, any store may crash, and an aborted
+//! transfer resumes from either sender. The receiver must still end up with the senders' content.
+//!
+//! Each seed has two catch-ups. The first receiver is a sender in the second, which checks that a
+//! transferred store can be transferred again.
 
-use solder_base::types::*;
-use solder_core::store::*;
+use solder_base::types::{AlarmKind, Bugs, Index, KeyRange, KeyRev, NodeId, Revision};
+use solder_core::store::{
+    ApplyStatus, ReceiveResult, RevRecord, Store, Table, TransferId, TransferSlice, TransferTail,
+};
 
-use super::machine::{Machine, Subject, hash};
+use super::driver::Driver;
+use super::faulty_store::{BackendKind, FaultyStore, Power};
+use crate::store::commands::{clear_alarm, compact, put};
+use crate::store::fixture::{LATEST, LIMITS, hash_at};
 
-/// One of the three boards.
-type Who = usize;
+/// A catch-up that needs this many steps is stuck.
+const STEPS_MAX: u64 = 20_000;
 
-const LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 1 << 20 };
+/// Runs one seed. Panics if a check fails.
+pub(super) fn run(seed: u64, bugs: Bugs) {
+    let mut sim = CatchUpSim::new(seed, bugs);
 
+    // All stores share a first part of the history.
+    for _ in 0..sim.driver.generator.rng.u64(..60) {
+        sim.driver.apply_random_entry(&mut sim.nodes);
+        sim.flush_random_nodes();
+    }
+
+    sim.fall_behind();
+    sim.catch_up();
+
+    std::mem::swap(&mut sim.receiver, &mut sim.follower);
+    sim.fall_behind();
+    sim.catch_up();
+
+    // After the transfers, all stores must apply new entries and collect garbage in the same way.
+    for _ in 0..5 {
+        sim.driver.apply_random_entry(&mut sim.nodes);
+    }
+    sim.check_receiver_is_up_to_date();
+    sim.compact_everything();
+    sim.check_receiver_is_up_to_date();
+    sim.check_no_rows_leaked();
+}
+
+/// An index into `CatchUpSim::nodes`.
+type NodeIndex = usize;
+
+/// The sender that applies each entry immediately.
+const LEADER: NodeIndex = 0;
+
+#[derive(Clone, Copy)]
 struct Transfer {
-    sender: Who,
+    sender: NodeIndex,
     id: TransferId,
     cursor: KeyRev,
 }
 
-struct Scene {
-    machine: Machine,
-    boards: [Subject; 3],
-    receiver: Who,
-    /// The leader, and a follower that applies at its own speed.
-    senders: [Who; 2],
+struct CatchUpSim {
+    driver: Driver,
+    nodes: [FaultyStore; 3],
+    /// The other sender, which lags a few entries behind the leader.
+    follower: NodeIndex,
+    receiver: NodeIndex,
     transfer: Option<Transfer>,
-    transfers: u64,
-    /// After this many steps there are no more faults, so that the run ends.
-    calm_after: u64,
-    steps: u64,
+    last_transfer_id: u64,
 }
 
-pub(crate) fn run(seed: u64, bugs: Bugs) -> u64 {
-    let mut machine = Machine::new(seed);
-    let on_lmdb = seed.is_multiple_of(16);
-    let chance = &mut machine.chance;
-    let boards = [false, false, on_lmdb].map(|on_lmdb| Subject::new(chance, on_lmdb, bugs));
-    let mut scene = Scene {
-        machine,
-        boards,
-        receiver: 2,
-        senders: [0, 1],
-        transfer: None,
-        transfers: 0,
-        calm_after: 0,
-        steps: 0,
-    };
-    let together = scene.machine.chance.rng.u64(..60);
-    for _ in 0..together {
-        scene.machine.apply(&mut scene.boards);
-        scene.flush_some();
+impl CatchUpSim {
+    fn new(seed: u64, bugs: Bugs) -> CatchUpSim {
+        let mut driver = Driver::new(seed);
+        let backends = [BackendKind::Sim, BackendKind::Sim, BackendKind::for_seed(seed)];
+        let nodes = backends.map(|kind| FaultyStore::new(&mut driver.generator, kind, bugs));
+        CatchUpSim { driver, nodes, follower: 1, receiver: 2, transfer: None, last_transfer_id: 0 }
     }
-    scene.catch_up();
-    scene.receiver = 1;
-    scene.senders = [0, 2];
-    scene.catch_up();
-    scene.check_end();
-    scene.steps
-}
 
-impl Scene {
+    fn store(&self, node: NodeIndex) -> &Store {
+        self.nodes[node].store()
+    }
+
+    fn store_mut(&mut self, node: NodeIndex) -> &mut Store {
+        self.nodes[node].store_mut()
+    }
+
+    /// Lets the leader get ahead of the receiver by at least one entry.
+    fn fall_behind(&mut self) {
+        for _ in 0..=self.driver.generator.rng.u64(..120) {
+            self.apply_on_leader();
+            self.flush_random_nodes();
+        }
+
+        self.apply_a_few_entries(self.receiver);
+        if self.store(self.receiver).applied() == self.store(LEADER).applied() {
+            self.apply_on_leader();
+        }
+        self.flush_random_nodes();
+    }
+
+    /// Runs transfers until one completes. Crashes and new entries stop after a random number of
+    /// steps, so that a transfer can finish.
     fn catch_up(&mut self) {
-        let away = 1 + self.machine.chance.rng.u64(..120);
-        for _ in 0..away {
-            self.apply_one();
-            self.flush_some();
-        }
-        self.apply_in_part(self.receiver);
-        if self.boards[self.receiver].store.applied()
-            == self.boards[self.senders[0]].store.applied()
-        {
-            // Transfers are only for boards that are behind.
-            self.apply_one();
-        }
-        self.flush_some();
-        self.calm_after = self.steps + self.machine.chance.rng.u64(..150);
-        let limit = self.steps + 20_000;
-        while !self.step() {
-            assert!(self.steps < limit, "the transfer does not end");
-        }
-        self.check_equal();
-    }
+        let faulty_steps = self.driver.generator.rng.u64(..150);
+        for step in 1..=STEPS_MAX {
+            let has_faults = step < faulty_steps;
+            if has_faults {
+                self.advance_senders();
+                self.inject_random_fault();
+            }
 
-    /// Applies the next entry on the first sender. The others have it in their log, for later.
-    fn apply_one(&mut self) {
-        let leader = self.senders[0];
-        let crashes = self.boards[leader].crashes;
-        self.machine.apply(&mut self.boards[leader..=leader]);
-        if self.boards[leader].crashes > crashes {
-            self.forget_transfer(leader);
-        }
-    }
-
-    /// Applies some of the entries that a board lacks, and perhaps only a part of the last one.
-    fn apply_in_part(&mut self, board: Who) {
-        let Subject { store, .. } = &mut self.boards[board];
-        let (applied, entries) = (store.applied().index.0 as usize, self.machine.log.entries.len());
-        self.machine
-            .log
-            .replay_up_to(store, (applied + self.machine.chance.rng.usize(..4)).min(entries));
-        for _ in 0..self.machine.chance.rng.usize(..4) {
-            let next = self.machine.log.entries.get(store.applied().index.0 as usize);
-            if let Some(entry) = next
-                && let ApplyStatus::Paused = store.apply(entry).expect("an entry")
+            let Some(transfer) = self.transfer else {
+                self.begin_transfer();
+                continue;
+            };
+            if let Some(tail) = self.send_slice(transfer, has_faults)
+                && self.send_tail(transfer.sender, &tail) != ReceiveResult::SenderBehind
             {
-                assert!(store.partly_applied().is_some_and(|(half_done, _)| half_done == entry.id));
+                self.check_transfer_result(transfer.sender, &tail);
+                self.end_transfer();
+                self.check_receiver_is_up_to_date();
+                return;
             }
         }
+        panic!("the receiver has not caught up after {STEPS_MAX} steps");
+    }
+}
+
+// The transfer protocol.
+impl CatchUpSim {
+    /// Starts or resumes a transfer from a random sender, unless that sender is busy.
+    fn begin_transfer(&mut self) {
+        let sender = self.driver.generator.pick(&[LEADER, self.follower]);
+        self.last_transfer_id += 1;
+        let id = TransferId(self.last_transfer_id);
+
+        let Some(base) = self.store_mut(sender).pin_transfer(id) else { return };
+        let cursor = self.store_mut(self.receiver).receive_begin(base).unwrap();
+        self.acknowledge(Transfer { sender, id, cursor });
     }
 
-    fn flush_some(&mut self) {
-        for board in 0..self.boards.len() {
-            let chance = &mut self.machine.chance;
-            if chance.one_in(3) && self.boards[board].flush(chance) {
-                self.crash(board);
-            }
-        }
+    /// Tells the sender the receiver's cursor, up to which it may now collect garbage.
+    fn acknowledge(&mut self, transfer: Transfer) {
+        self.store_mut(transfer.sender).move_transfer(transfer.id, transfer.cursor);
+        self.transfer = Some(transfer);
     }
 
-    fn crash(&mut self, board: usize) {
-        let applied = self.boards[board].store.applied().index.0 as usize;
-        self.boards[board].crash();
-        let store = &mut self.boards[board].store;
-        if store.receive_mark().is_none() {
-            self.machine.log.replay_up_to(store, applied);
+    /// Sends the next slice. Returns the tail if this was the last slice and it arrived.
+    fn send_slice(&mut self, transfer: Transfer, has_faults: bool) -> Option<TransferTail> {
+        let bytes_max = self.driver.generator.rng.u64(..2000);
+        let sender = self.store(transfer.sender);
+        let slice = sender.transfer_slice(transfer.cursor, bytes_max).unwrap();
+        let tail = slice.done.then(|| sender.transfer_tail().unwrap());
+
+        // While the slice is in flight, a store may flush, and crash during the flush.
+        if has_faults && self.driver.generator.one_in(6) {
+            self.flush_random_nodes();
         }
-        self.forget_transfer(board);
+        if self.transfer.is_none() || self.store(self.receiver).receive_mark().is_none() {
+            return None;
+        }
+
+        let is_lost = self.driver.generator.one_in(10);
+        if is_lost {
+            let next = self.store(transfer.sender).transfer_slice(slice.next, bytes_max).unwrap();
+            self.check_gap_is_detected(&slice, &next, tail.as_ref());
+            return None;
+        }
+
+        let cursor = self.store_mut(self.receiver).receive_slice(&slice).unwrap();
+        let is_duplicated = self.driver.generator.one_in(10);
+        if is_duplicated {
+            assert_eq!(self.store_mut(self.receiver).receive_slice(&slice).unwrap(), cursor);
+        }
+        self.acknowledge(Transfer { cursor, ..transfer });
+        tail
     }
 
-    /// Neither side remembers the transfer.
-    fn forget_transfer(&mut self, board: Who) {
-        if let Some(transfer) =
-            self.transfer.take_if(|transfer| transfer.sender == board || board == self.receiver)
-        {
-            self.boards[transfer.sender].store.unpin_transfer(transfer.id);
+    /// Delivers the tail. If the sender turns out to be behind the receiver, the sender applies the
+    /// rest of the log, so that a later attempt can succeed.
+    fn send_tail(&mut self, sender: NodeIndex, tail: &TransferTail) -> ReceiveResult {
+        let result = self.store_mut(self.receiver).receive_finish(tail).unwrap();
+        if result == ReceiveResult::SenderBehind {
+            self.driver.log.replay(self.nodes[sender].store_mut());
         }
+        result
     }
 
-    /// Returns true once the receiver is complete.
-    fn step(&mut self) -> bool {
-        self.steps += 1;
-        if self.steps < self.calm_after {
-            self.disturb();
+    /// Forgets the current transfer, whether it has completed or not.
+    fn end_transfer(&mut self) {
+        if let Some(transfer) = self.transfer.take() {
+            self.store_mut(transfer.sender).unpin_transfer(transfer.id);
         }
-        let Some(Transfer { sender, id, cursor }) = self.transfer else {
-            self.begin();
-            return false;
-        };
-        let bytes_max = self.machine.chance.rng.u64(..2000);
-        let slice = self.boards[sender].store.transfer_slice(cursor, bytes_max).expect("readable");
-        let tail = slice.done.then(|| self.boards[sender].store.transfer_tail().expect("readable"));
-        if self.steps < self.calm_after && self.machine.chance.one_in(6) {
-            // The slice is on its way meanwhile.
-            self.flush_some();
+    }
+}
+
+// Concurrent activity and faults.
+impl CatchUpSim {
+    fn advance_senders(&mut self) {
+        for _ in 0..self.driver.generator.rng.usize(..4) {
+            self.apply_on_leader();
         }
-        let receiver = &mut self.boards[self.receiver].store;
-        if receiver.receive_mark().is_none() || self.transfer.is_none() {
-            return false;
-        }
-        if self.machine.chance.one_in(10) {
-            // The slice is lost. The receiver must accept neither the next one nor a tail in its
-            // place.
-            let lost = !slice.records.is_empty();
-            let next =
-                self.boards[sender].store.transfer_slice(slice.next, bytes_max).expect("readable");
-            let receiver = &mut self.boards[self.receiver].store;
-            assert!(!lost || receiver.receive_slice(&next).expect("room") < slice.next);
-            if let Some(tail) = tail.filter(|_| lost) {
-                let end = receiver.receive_finish(&tail).expect("room");
-                assert!(
-                    matches!(end, ReceiveResult::SliceMissing | ReceiveResult::SenderBehind),
-                    "{end:?}"
-                );
-            }
-            return false;
-        }
-        let cursor = receiver.receive_slice(&slice).expect("room");
-        if self.machine.chance.one_in(10) {
-            assert_eq!(receiver.receive_slice(&slice).expect("room"), cursor, "again");
-        }
-        self.boards[sender].store.move_transfer(id, cursor);
-        self.transfer = Some(Transfer { sender, id, cursor });
-        tail.is_some_and(|tail| self.finish(sender, &tail))
+
+        let lag = self.driver.generator.rng.usize(..20) as u64;
+        let last = Index(self.driver.log.last_index().0.saturating_sub(lag));
+        self.driver.log.replay_up_to(self.nodes[self.follower].store_mut(), last);
+        self.apply_a_few_entries(self.follower);
+
+        self.flush_random_nodes();
     }
 
-    fn begin(&mut self) {
-        let sender = self.senders[self.machine.chance.rng.usize(..2)];
-        self.transfers += 1;
-        let id = TransferId(self.transfers);
-        let Some(base) = self.boards[sender].store.pin_transfer(id) else { return };
-        let cursor = self.boards[self.receiver].store.receive_begin(base).expect("room");
-        self.boards[sender].store.move_transfer(id, cursor);
-        self.transfer = Some(Transfer { sender, id, cursor });
-    }
-
-    fn disturb(&mut self) {
-        for _ in 0..self.machine.chance.rng.usize(..4) {
-            self.apply_one();
-        }
-        let entries = self.machine.log.entries.len();
-        let upto = entries - self.machine.chance.rng.usize(..20).min(entries);
-        let follower = self.senders[1];
-        self.machine.log.replay_up_to(&mut self.boards[follower].store, upto);
-        self.apply_in_part(follower);
-        self.flush_some();
-        match self.machine.chance.rng.u8(..30) {
-            0 => self.crash(self.senders[0]),
-            1 => self.crash(self.senders[1]),
+    fn inject_random_fault(&mut self) {
+        match self.driver.generator.rng.u8(..30) {
+            0 => self.crash(LEADER),
+            1 => self.crash(self.follower),
             2 | 3 => self.crash(self.receiver),
-            4 => {
-                if let Some(Transfer { sender, id, .. }) = self.transfer.take() {
-                    self.boards[sender].store.unpin_transfer(id);
-                }
-            }
+            4 => self.end_transfer(),
             _ => {}
         }
     }
 
-    fn finish(&mut self, sender: Who, tail: &TransferTail) -> bool {
-        if self.boards[self.receiver].store.receive_finish(tail).expect("room")
-            == ReceiveResult::SenderBehind
-        {
-            // The sender will have applied more when it is asked again.
-            self.machine.log.replay(&mut self.boards[sender].store);
-            return false;
-        }
-        let store = &self.boards[self.receiver].store;
-        assert_eq!(store.applied(), tail.at);
-        assert_eq!(store.state_hash(), self.machine.log.hashes[tail.at.index.0 as usize - 1]);
-        assert_eq!(store.receive_mark(), None);
-        assert_eq!(store.transfer_tail().expect("readable"), *tail);
-        self.check_same(sender);
-        let Transfer { sender, id, .. } = self.transfer.take().expect("it has just ended");
-        self.boards[sender].store.unpin_transfer(id);
-        true
-    }
-
-    /// Checks that sender and receiver are at the same entry, and give the same answers.
-    fn check_same(&self, sender: Who) {
-        let [sender, receiver] = [sender, self.receiver].map(|board| &self.boards[board].store);
-        assert_eq!(sender.applied(), receiver.applied());
-        let history = |store: &Store| {
-            let from = KeyRev::new(store.compacted().0.max(0), 0);
-            let slice = store.history(from, &KeyRange::all(), LIMITS).expect("not compacted");
-            assert!(slice.done);
-            slice.events
-        };
-        assert_eq!(history(receiver), history(sender));
-        assert_eq!(hash(receiver, Revision(0), LIMITS), hash(sender, Revision(0), LIMITS));
-        if sender.partly_applied().is_some() {
-            // The keys of a lease disappear one by one, so they may differ here.
-            return;
-        }
-        for (id, _) in sender.leases().expect("readable") {
-            let keys = |store: &Store| store.lease_keys(id, None, 1000).expect("readable");
-            assert_eq!(keys(receiver), keys(sender), "lease {id}");
+    /// Appends a random entry to the log. Only the leader applies it, and may crash while it does.
+    fn apply_on_leader(&mut self) {
+        let crashes_before = self.nodes[LEADER].crashes;
+        self.driver.apply_random_entry(&mut self.nodes[LEADER..=LEADER]);
+        if self.nodes[LEADER].crashes > crashes_before {
+            self.abort_transfer_of(LEADER);
         }
     }
 
-    fn check_end(&mut self) {
-        for _ in 0..5 {
-            self.machine.apply(&mut self.boards);
-        }
-        self.check_equal();
-        self.clear_alarms();
-        self.compact_all();
-        self.check_equal();
-        let counts = self.boards.each_ref().map(count);
-        assert!(
-            counts.iter().all(|count| *count == counts[0]),
-            "records that are never removed: {counts:?}"
-        );
-    }
+    /// Applies a few of the entries that a store lacks. The last may be left partly applied.
+    fn apply_a_few_entries(&mut self, node: NodeIndex) {
+        let Driver { log, generator, .. } = &mut self.driver;
+        let store = self.nodes[node].store_mut();
 
-    fn check_equal(&mut self) {
-        for board in &mut self.boards {
-            self.machine.log.replay(&mut board.store);
-        }
-        let oldest = self.machine.model.compacted.0.max(1);
-        for revision in oldest..=self.machine.model.revision.0 {
-            let revision = Revision(revision);
-            let expected = hash(&self.boards[0].store, revision, LIMITS);
-            assert_eq!(
-                hash(&self.boards[self.receiver].store, revision, LIMITS),
-                expected,
-                "at {revision}"
-            );
-        }
-        for _ in 0..40 {
-            self.machine.check_all(&self.boards[self.receiver].store);
+        let whole_entries = generator.rng.usize(..4) as u64;
+        let last = Index(store.applied().index.0 + whole_entries).min(log.last_index());
+        log.replay_up_to(store, last);
+
+        for _ in 0..generator.rng.usize(..4) {
+            let Some(entry) = log.next_entry_for(store) else { break };
+            if let ApplyStatus::Paused = store.apply(entry).unwrap() {
+                let (paused_entry, _) = store.partly_applied().unwrap();
+                assert_eq!(paused_entry, entry.id);
+            }
         }
     }
 
-    fn clear_alarms(&mut self) {
+    fn flush_random_nodes(&mut self) {
+        for node in 0..self.nodes.len() {
+            let generator = &mut self.driver.generator;
+            if generator.one_in(3) && self.nodes[node].flush(generator) == Power::Lost {
+                self.crash(node);
+            }
+        }
+    }
+
+    /// Crashes a store. It then replays the entries that it lost, unless it is mid-transfer.
+    fn crash(&mut self, node: NodeIndex) {
+        let applied = self.store(node).applied().index;
+        self.nodes[node].crash();
+        if self.store(node).receive_mark().is_none() {
+            self.driver.log.replay_up_to(self.nodes[node].store_mut(), applied);
+        }
+        self.abort_transfer_of(node);
+    }
+
+    /// Ends the current transfer if the crashed node took part in it.
+    fn abort_transfer_of(&mut self, crashed: NodeIndex) {
+        let is_sender = self.transfer.is_some_and(|transfer| transfer.sender == crashed);
+        if is_sender || crashed == self.receiver {
+            self.end_transfer();
+        }
+    }
+
+    /// Compacts the whole history on all stores, and lets them finish garbage collection.
+    fn compact_everything(&mut self) {
+        // An alarm would reject the commands below.
         for kind in [AlarmKind::Corrupt, AlarmKind::NoSpace] {
-            let alarm = AlarmRequest { action: AlarmAction::Deactivate, member: NodeId(1), kind };
-            self.machine.apply_command(Command::Alarm(alarm), &mut self.boards);
+            self.driver.apply_command(&clear_alarm(NodeId(1), kind), &mut self.nodes);
         }
-    }
 
-    /// Compacts twice, because a tombstone at the compacted revision is removed only by the next
-    /// compaction. Then waits for removal.
-    fn compact_all(&mut self) {
+        // Compact twice, because a compaction keeps the tombstones at its revision.
         for key in ["x", "y"] {
-            let put = PutRequest { key: key.into(), ..PutRequest::default() };
-            self.machine.apply_command(Command::Put(put), &mut self.boards);
-            let revision = self.machine.model.revision;
-            self.machine.apply_command(Command::Compact { revision }, &mut self.boards);
-            for board in &mut self.boards {
-                while let Some(job) = board.store.start_flush(Index(u64::MAX)) {
-                    let result = job.run(&*board.backend);
-                    board.store.finish_flush(result).expect("room");
-                }
+            self.driver.apply_command(&put(key, ""), &mut self.nodes);
+            self.driver.apply_command(&compact(self.driver.model.revision), &mut self.nodes);
+            for node in &mut self.nodes {
+                node.fixture.flush();
             }
         }
     }
 }
 
-fn count(board: &Subject) -> [usize; 3] {
-    let snapshot = board.backend.read().expect("readable");
-    [Table::Keys, Table::Revs, Table::LeaseKeys]
-        .map(|table| snapshot.scan(table, &[]).expect("readable").count())
+// Checks.
+impl CatchUpSim {
+    /// After records were lost, the receiver must accept neither the next slice nor the tail.
+    fn check_gap_is_detected(
+        &mut self,
+        lost: &TransferSlice,
+        next: &TransferSlice,
+        tail: Option<&TransferTail>,
+    ) {
+        if lost.records.is_empty() {
+            return;
+        }
+
+        let receiver = self.store_mut(self.receiver);
+        assert!(receiver.receive_slice(next).unwrap() < lost.next);
+        if let Some(tail) = tail {
+            let result = receiver.receive_finish(tail).unwrap();
+            let is_rejected =
+                matches!(result, ReceiveResult::SliceMissing | ReceiveResult::SenderBehind);
+            assert!(is_rejected, "{result:?}");
+        }
+    }
+
+    /// Right after a transfer, the receiver must have exactly the sender's state.
+    fn check_transfer_result(&self, sender: NodeIndex, tail: &TransferTail) {
+        let sender = self.store(sender);
+        let receiver = self.store(self.receiver);
+
+        assert_eq!(receiver.receive_mark(), None);
+        assert_eq!(receiver.applied(), tail.at);
+        assert_eq!(receiver.applied(), sender.applied());
+        assert_eq!(receiver.state_hash(), self.driver.log.state_hash_after(tail.at.index));
+        assert_eq!(receiver.transfer_tail().unwrap(), *tail);
+        assert_eq!(full_history(receiver), full_history(sender));
+        assert_eq!(hash_at(receiver, LATEST, LIMITS), hash_at(sender, LATEST, LIMITS));
+
+        // A partly applied entry has already attached or detached some of the sender's keys.
+        if sender.partly_applied().is_none() {
+            for (id, _) in sender.leases().unwrap() {
+                let expected = sender.lease_keys(id, None, 1000).unwrap();
+                assert_eq!(receiver.lease_keys(id, None, 1000).unwrap(), expected, "lease {id}");
+            }
+        }
+    }
+
+    /// Lets all stores apply the whole log. Then compares the receiver's hash at every revision
+    /// with the leader's, and its reads with the model.
+    fn check_receiver_is_up_to_date(&mut self) {
+        for node in &mut self.nodes {
+            self.driver.log.replay(node.store_mut());
+        }
+
+        let receiver = self.nodes[self.receiver].store();
+        let model = &self.driver.model;
+        for revision in (model.compacted.0.max(1)..=model.revision.0).map(Revision) {
+            let expected = hash_at(self.store(LEADER), revision, LIMITS);
+            assert_eq!(hash_at(receiver, revision, LIMITS), expected, "at {revision}");
+        }
+        for _ in 0..40 {
+            self.driver.check_random_read(receiver);
+        }
+    }
+
+    /// A transfer must not leave rows behind that garbage collection never deletes.
+    fn check_no_rows_leaked(&self) {
+        for table in [Table::Keys, Table::Revs, Table::LeaseKeys] {
+            let expected = self.nodes[LEADER].fixture.count_rows(table);
+            for node in &self.nodes {
+                assert_eq!(node.fixture.count_rows(table), expected, "rows in {table:?}");
+            }
+        }
+    }
+}
+
+/// Returns all changes since the last compaction.
+fn full_history(store: &Store) -> Vec<RevRecord> {
+    let start = KeyRev::new(store.compacted().0.max(0), 0);
+    let slice = store.history(start, &KeyRange::all(), LIMITS).unwrap();
+    assert!(slice.done);
+    slice.events
 }

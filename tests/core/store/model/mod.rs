@@ -1,76 +1,90 @@
-//! Compares the store with a model that is too simple to be wrong. Both must give the same answers,
-//! whatever happens to the store: flushes, crashes, compaction, full disks and full maps.
+//! Compares the store with a simple reference model, under random commands, reads and faults.
 //!
-//! `SEED=n` runs one seed, `SEEDS=a..b` runs several, and `OPERATIONS=n` sets the number of
-//! operations in a seed. For a seed that fails, the test prints the command line that repeats it.
-
-use test_support::random;
+//! The model is a list of all changes, with no database, flushes or garbage collection (GC). Each
+//! seed applies the same entries to the model and to several stores. In between, the stores flush,
+//! defragment, run out of space and crash, each at its own times. None of that may be visible:
+//! every outcome and every read must equal the model's.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `workload`, `catch_up` | The two simulations. Each has a `run` function for one seed |
+//! | `driver` | Applies entries to the model and the stores, and compares the outcomes |
+//! | `checks`, `pinned_reads` | Compare random reads with the model |
+//! | `faulty_store` | A store whose background jobs fail at random |
+//! | `generator` | Random commands and requests |
+//! | `reference` | The model |
+//!
+//! `SEED=n` runs one seed, and `SEEDS=a..b` several. `OPERATIONS=n` sets the length of a workload.
 
 mod catch_up;
-mod chance;
-mod machine;
+mod checks;
+mod driver;
+mod faulty_store;
+mod generator;
+mod pinned_reads;
 mod reference;
+mod workload;
 
 use std::ops::Range;
 use std::panic;
 
 use solder_base::types::{Bug, Bugs};
+use test_support::random;
 
-/// CI runs more seeds. A thousand of them have more than half a million operations.
 const SEEDS: Range<u64> = 0..150;
-
-fn for_each_seed(
-    test: &str,
-    all: Range<u64>,
-    run: impl Fn(u64) -> u64 + panic::RefUnwindSafe,
-) -> u64 {
-    random::seed_range(all)
-        .map(|seed| match panic::catch_unwind(|| run(seed)) {
-            Ok(operations) => operations,
-            Err(cause) => {
-                eprintln!("\nto repeat: SEED={seed} cargo test --test core {test}\n");
-                panic::resume_unwind(cause)
-            }
-        })
-        .sum()
-}
+const OPERATIONS_PER_SEED: u64 = 800;
 
 #[test]
-fn the_store_answers_as_the_model_does() {
-    let operations = for_each_seed("the_store_answers_as_the_model_does", SEEDS, |seed| {
-        machine::run(seed, Bugs::default())
-    });
-    println!("{operations} operations");
-    if random::seed_range(SEEDS).count() >= 1000 && std::env::var_os("OPERATIONS").is_none() {
-        assert!(operations >= 500_000, "{operations} operations");
+fn store_matches_the_model() {
+    let seeds = random::seed_range(SEEDS);
+    let custom_length = random::env_number("OPERATIONS");
+    let length = custom_length.unwrap_or(OPERATIONS_PER_SEED);
+
+    let mut total = 0;
+    random::run_seeds(
+        seeds.clone(),
+        |seed| Ok(workload::run(seed, Bugs::default(), length)),
+        |operations| total += operations,
+    );
+
+    // CI's long run must cover at least half a million operations.
+    println!("{total} operations");
+    if seeds.count() >= 1000 && custom_length.is_none() {
+        assert!(total >= 500_000, "only {total} operations");
     }
 }
 
 #[test]
-fn a_board_that_catches_up_ends_with_the_same_content() {
-    for_each_seed("a_board_that_catches_up_ends_with_the_same_content", SEEDS, |seed| {
-        catch_up::run(seed, Bugs::default())
+fn lagging_store_catches_up_to_the_same_content() {
+    let simulate = |seed| {
+        catch_up::run(seed, Bugs::default());
+        Ok(())
+    };
+    random::run_seeds(random::seed_range(SEEDS), simulate, |()| {});
+}
+
+/// The bug: a flush does not write the applied index in the same transaction as the data.
+#[test]
+fn bug_applied_twice_is_found() {
+    assert_some_seed_fails(|seed| {
+        workload::run(seed, Bugs::only(Bug::AppliedTwice), OPERATIONS_PER_SEED);
     });
 }
 
-/// Checks that the tests above can find a bug: with one bug put into the store on purpose, some
-/// seed must fail.
-fn is_found(bug: Bug, run: impl Fn(u64, Bugs) -> u64 + panic::RefUnwindSafe) {
-    let fails = |seed: &u64| panic::catch_unwind(|| run(*seed, Bugs::only(bug))).is_err();
+/// The bug: GC deletes records that a transfer has yet to send.
+#[test]
+fn bug_compact_past_transfer_is_found() {
+    assert_some_seed_fails(|seed| catch_up::run(seed, Bugs::only(Bug::CompactPastTransfer)));
+}
+
+/// Checks that a simulation detects a deliberate bug in the store.
+fn assert_some_seed_fails(simulate: fn(u64)) {
     // About one seed in a hundred finds the rarest bug.
-    let found = (0..2000).find(fails);
-    println!(
-        "{bug:?} is found by seed {}",
-        found.unwrap_or_else(|| panic!("{bug:?} is not found"))
-    );
-}
-
-#[test]
-fn an_applied_index_beside_the_transaction_is_found() {
-    is_found(Bug::AppliedTwice, machine::run);
-}
-
-#[test]
-fn removal_that_passes_a_transfer_is_found() {
-    is_found(Bug::CompactPastTransfer, catch_up::run);
+    for seed in 0..2000 {
+        if panic::catch_unwind(|| simulate(seed)).is_err() {
+            println!("seed {seed} finds the bug");
+            return;
+        }
+    }
+    panic!("no seed finds the bug");
 }
