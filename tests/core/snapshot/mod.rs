@@ -1,0 +1,12 @@
+//! Tests of snapshots, the backup files of `solder snapshot save` and `solder snapshot restore`.
+//!
+//! A snapshot holds one state of the store, whatever happens while it is saved. Restoring it
+//! recreates that state as a new cluster, and a damaged snapshot is rejected.
+
+mod fixture;
+
+mod format;
+mod offline;
+mod restore;
+mod restore_dir;
+mod save;

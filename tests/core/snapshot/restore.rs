@@ -1,0 +1,296 @@
+//! Tests what a restore puts into the new data directory.
+//!
+//! A restore starts a new cluster. It keeps the keys, history, leases and users of the snapshot,
+//! replaces the cluster ID and the members, and creates an empty write-ahead log (WAL).
+
+use std::fs;
+
+use fastrand::Rng;
+use solder_base::types::{
+    AuthState, ClusterId, Entry, EntryId, Error, HardState, KeyRange, KeyRev, LeaseId, Membership,
+    MembershipChange, NodeId, Payload, Revision, Term, USERS_ROW,
+};
+use solder_core::replica::boot::{self, RecoveredLog};
+use solder_core::snapshot::{
+    InternalKeys, RestoreOptions, SnapshotCursor, SnapshotScope, count_keys,
+};
+use solder_core::store::{ReadError, Store};
+use solder_core::wal::{Record, StoreCheckpoint, Wal, WalDirectory, WalError};
+use test_support::golden;
+
+use super::fixture::{
+    NEW_CLUSTER, NEW_MEMBER, OLD_CLUSTER, OLD_MEMBER, SAMPLE_LEARNER, SAMPLE_LEASE, SnapshotFile,
+    clear_sample_alarm, empty_store, open_store, read_chunks, restore_options, sample_store,
+    snapshot_bytes, wal_options, with_sha256, writable_sample_store,
+};
+use crate::store::commands::{
+    add_user, delete, delete_range, grant_lease, membership_payload, put_with_lease, revoke_lease,
+};
+use crate::store::fixture::{LIMITS, hash_at, redact_dir};
+
+#[test]
+fn restored_store_has_the_same_data() {
+    let mut original = sample_store();
+    let file = SnapshotFile::of(&original.store);
+
+    let report = file.restore().unwrap();
+
+    assert_eq!(report.applied, original.store.applied());
+    assert_eq!(report.revision, original.store.revision());
+    let mut restored = open_store(&file.data_dir);
+    assert_same_data(&restored.store, &original.store);
+
+    // The stores stay equal after more writes, a compaction and garbage collection.
+    for fixture in [&mut original, &mut restored] {
+        clear_sample_alarm(fixture);
+        fixture.apply_ok(&put_with_lease("a", "4", SAMPLE_LEASE));
+        fixture.apply_ok(&delete_range(KeyRange::all()));
+        fixture.compact_all();
+        fixture.apply_ok(&revoke_lease(SAMPLE_LEASE));
+        fixture.flush();
+    }
+    assert_same_data(&restored.store, &original.store);
+}
+
+#[test]
+fn restored_store_belongs_to_a_new_cluster() {
+    let file = SnapshotFile::of(&sample_store().store);
+
+    file.restore().unwrap();
+
+    assert_eq!(fs::read_to_string(file.data_dir.join("member.toml")).unwrap(), "member config");
+    assert!(!file.staging_dir.exists());
+    let store = open_store(&file.data_dir).store;
+    assert_eq!(store.cluster(), NEW_CLUSTER);
+    assert_eq!(*store.membership(), Membership::from_voters([NEW_MEMBER]));
+    assert_eq!(store.members().unwrap(), restore_options().members);
+    assert_eq!(store.alarms().count(), 0);
+    assert_eq!(store.receive_mark(), None);
+}
+
+/// Users are stored as a special row of the `members` table, whose other rows are replaced.
+#[test]
+fn restores_users_but_not_members() {
+    let mut original = sample_store();
+    original.apply_ok(&add_user("alice"));
+    let file = SnapshotFile::of(&original.store);
+
+    file.restore().unwrap();
+
+    let rows = open_store(&file.data_dir).store.members().unwrap();
+    let [(NEW_MEMBER, _), (USERS_ROW, users_row)] = &rows[..] else { panic!("{rows:?}") };
+    let auth = AuthState::decode(users_row).unwrap();
+    assert!(auth.users.contains_key("alice"));
+    assert_eq!(auth.revision, 2);
+}
+
+/// If the new cluster reuses the old certificate authority (CA), the old members' certificates stay
+/// valid. Those members must be marked as removed, or they would be accepted as new members.
+#[test]
+fn reusing_the_ca_marks_old_members_as_removed() {
+    let former_member = NodeId(5);
+    let mut original = sample_store();
+    original.apply_payload(membership_payload(MembershipChange::AddLearner(former_member), ""));
+    original.apply_payload(membership_payload(MembershipChange::Remove(former_member), ""));
+    let file = SnapshotFile::of(&original.store);
+    let with_ca_of =
+        |cluster| RestoreOptions { source_cluster: Some(cluster), ..restore_options() };
+
+    let error = file.restore_with(&with_ca_of(ClusterId(0xc5))).unwrap_err();
+    golden::assert_message("CA of another cluster", &redact_dir(&error, file.dir.path()));
+    file.assert_nothing_restored();
+
+    file.restore_with(&with_ca_of(OLD_CLUSTER)).unwrap();
+    let removed = [OLD_MEMBER, former_member, SAMPLE_LEARNER].into();
+    let expected = Membership { removed, ..Membership::from_voters([NEW_MEMBER]) };
+    assert_eq!(*open_store(&file.data_dir).store.membership(), expected);
+}
+
+/// Internal keys hold access tokens. A restore can take them from the current store instead of the
+/// snapshot, so that a token that was revoked since the backup stays revoked.
+#[test]
+fn replaces_internal_keys_on_request() {
+    let revoked_token_lease = LeaseId(50);
+    let mut original = writable_sample_store();
+    original.apply_ok(&grant_lease(revoked_token_lease, 100));
+    original.apply_ok(&put_with_lease("/_solder/access/lost", "1", revoked_token_lease));
+    original.put("/_solder/access/phone", "1");
+    let snapshot = snapshot_bytes(&original.store);
+    let saved_revision = original.store.revision();
+
+    // After the backup, one token is revoked and another is created.
+    original.apply_ok(&delete("/_solder/access/lost"));
+    original.apply_ok(&grant_lease(LeaseId(51), 100));
+    original.apply_ok(&put_with_lease("/_solder/access/new", "2", LeaseId(51)));
+    let current_keys = InternalKeys::from_store(&original.store).unwrap();
+    assert_eq!(current_keys.rows.len(), 2);
+    assert_eq!(current_keys.leases.len(), 1);
+
+    // Writing the replacement keys takes one revision, unless there are none.
+    let cases = [(current_keys, saved_revision.next()), (InternalKeys::default(), saved_revision)];
+    for (keys, expected_revision) in cases {
+        let file = SnapshotFile::with_bytes(&snapshot);
+        let options = RestoreOptions { internal_keys: Some(keys.clone()), ..restore_options() };
+        assert_eq!(file.restore_with(&options).unwrap().revision, expected_revision);
+
+        let store = open_store(&file.data_dir).store;
+        assert_eq!(InternalKeys::from_store(&store).unwrap(), keys);
+        assert_eq!(store.lease(revoked_token_lease).unwrap(), None);
+
+        // The sample's lease and its two keys belong to clients, and are kept.
+        assert!(store.lease(SAMPLE_LEASE).unwrap().is_some());
+        drop(store);
+        assert_eq!(count_keys(&file.data_dir).unwrap(), 2);
+    }
+}
+
+#[test]
+fn restored_wal_starts_where_the_store_ends() {
+    let file = SnapshotFile::of(&sample_store().store);
+    let applied = file.restore().unwrap().applied;
+    let members = Membership::from_voters([NEW_MEMBER]);
+    let checkpoint =
+        StoreCheckpoint { applied: applied.index, catching_up: false, members: &members };
+    let open_wal = |cluster, member| {
+        let disk = WalDirectory::open(file.data_dir.join("wal")).unwrap();
+        Wal::open(disk, wal_options(cluster, member), checkpoint, Rng::with_seed(2))
+    };
+
+    // The WAL belongs to the new member of the new cluster.
+    assert!(matches!(open_wal(OLD_CLUSTER, NEW_MEMBER), Err(WalError::Foreign { .. })));
+    assert!(matches!(open_wal(NEW_CLUSTER, OLD_MEMBER), Err(WalError::Foreign { .. })));
+
+    // It is empty.
+    let (mut wal, recovered) = open_wal(NEW_CLUSTER, NEW_MEMBER).unwrap();
+    assert_eq!(recovered.start, applied);
+    assert_eq!(recovered.entries, []);
+    assert_eq!(recovered.warning, None);
+    assert_eq!(recovered.hard_state, HardState { term: Term(3), vote: None });
+
+    // It accepts the entry that follows the snapshot.
+    let id = EntryId { term: Term(4), index: applied.index.next() };
+    let entry = Entry { id, payload: Payload::Empty };
+    wal.write(&[Record::Entry(entry.clone())], &members).unwrap();
+    wal.sync().unwrap();
+    drop(wal);
+    let (_, recovered) = open_wal(NEW_CLUSTER, NEW_MEMBER).unwrap();
+    assert_eq!(recovered.start, applied);
+    assert_eq!(recovered.entries, [entry]);
+
+    // A server that starts on this directory finds no gap between the store and the WAL.
+    let log = RecoveredLog {
+        hard_state: recovered.hard_state,
+        start: recovered.start,
+        entries: Vec::new(),
+        committed: None,
+    };
+    let boot = boot::reconcile(&open_store(&file.data_dir).store, log).unwrap();
+    assert_eq!(boot.log_start, None);
+    assert_eq!(boot.restored.applied, applied);
+}
+
+/// With `--bump-revision --mark-compacted`, no client sees a revision twice, and all watches have
+/// to start again.
+#[test]
+fn bumps_the_revision_and_marks_it_compacted() {
+    let original = sample_store();
+    let file = SnapshotFile::of(&original.store);
+    let options =
+        RestoreOptions { bump_revision: 1_000_000, mark_compacted: true, ..restore_options() };
+    let bumped = Revision(original.store.revision().0 + 1_000_000);
+
+    assert_eq!(file.restore_with(&options).unwrap().revision, bumped);
+
+    let mut restored = open_store(&file.data_dir);
+    assert_eq!(restored.store.revision(), bumped);
+    assert_eq!(restored.store.compacted(), bumped);
+    let history = restored.store.history(KeyRev::new(20, 0), &KeyRange::all(), LIMITS);
+    assert!(matches!(history, Err(ReadError::Refused(Error::Compacted(at))) if at == bumped));
+
+    // An existing key keeps its revision, and survives garbage collection.
+    restored.flush();
+    let record = restored.get("a").unwrap();
+    assert_eq!(record.value, "3".into());
+    assert_eq!(record.rev, KeyRev::new(8, 0));
+
+    // New writes continue from the bumped revision.
+    restored.put("a", "4");
+    let record = restored.get("a").unwrap();
+    assert_eq!(record.rev.main, bumped.next());
+    assert_eq!(record.version, 4);
+
+    // The store can be saved and restored again, despite the gap in its revisions.
+    assert_eq!(SnapshotFile::of(&restored.store).restore().unwrap().revision, bumped.next());
+}
+
+#[test]
+fn rejects_a_revision_bump_that_overflows() {
+    let file = SnapshotFile::of(&sample_store().store);
+
+    let result =
+        file.restore_with(&RestoreOptions { bump_revision: u64::MAX, ..restore_options() });
+
+    assert!(result.is_err());
+    file.assert_nothing_restored();
+}
+
+#[test]
+fn restores_an_empty_store() {
+    let file = SnapshotFile::of(&empty_store().store);
+    let summary = file.verify().unwrap();
+    assert_eq!(summary.revision, Revision(1));
+    assert_eq!(summary.compacted, Revision(-1));
+    assert_eq!(summary.total_keys, 0);
+
+    file.restore().unwrap();
+
+    let mut restored = open_store(&file.data_dir);
+    restored.put("a", "1");
+    assert_eq!(restored.store.revision(), Revision(2));
+}
+
+/// The store needs many chunks to save, and many blocks and transactions to restore.
+#[test]
+fn restores_a_large_store() {
+    let mut original = empty_store();
+    for n in 0..3000u32 {
+        // The multiplication makes the order of keys differ from the order of revisions.
+        original.put(format!("key-{:08x}", n.wrapping_mul(0x9e37_79b9)), [n as u8; 900]);
+        if n % 500 == 0 {
+            original.put("huge", vec![n as u8; 1 << 20]);
+        }
+        if original.store.pending_full() {
+            original.flush();
+        }
+    }
+    let mut cursor = SnapshotCursor::begin(&original.store, SnapshotScope::Full).unwrap();
+    let stream = read_chunks(&original.store, &mut cursor, usize::MAX, 32 << 10);
+    let file = SnapshotFile::with_bytes(&with_sha256(stream));
+
+    assert_eq!(file.restore().unwrap().records, 3006);
+    assert_eq!(open_store(&file.data_dir).hash(), original.hash());
+}
+
+/// Compares everything that clients can read: every revision, the history, and the leases.
+#[track_caller]
+fn assert_same_data(actual: &Store, expected: &Store) {
+    assert_eq!(actual.revision(), expected.revision());
+    assert_eq!(actual.compacted(), expected.compacted());
+    assert_eq!(actual.state_hash(), expected.state_hash());
+
+    let oldest = expected.compacted().0.max(1);
+    for revision in (oldest..=expected.revision().0).map(Revision) {
+        let hash = |store| hash_at(store, revision, LIMITS).unwrap();
+        assert_eq!(hash(actual), hash(expected));
+    }
+
+    let history =
+        |store: &Store| store.history(KeyRev::new(oldest, 0), &KeyRange::all(), LIMITS).unwrap();
+    assert_eq!(history(actual).events, history(expected).events);
+
+    assert_eq!(actual.leases().unwrap(), expected.leases().unwrap());
+    for (id, _) in expected.leases().unwrap() {
+        let keys = |store: &Store| store.lease_keys(id, None, 100).unwrap();
+        assert_eq!(keys(actual), keys(expected), "lease {id}");
+    }
+}
