@@ -1,82 +1,59 @@
-//! A server in a process without free descriptors. The limit applies to the whole process, so this
-//! test has one of its own.
+//! When the process runs out of file descriptors, `accept` fails immediately. The server must not
+//! retry in a busy loop, and must recover when descriptors are free again.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::thread;
+use std::time::Duration;
 
 use rustix::net::{self, AddressFamily, SocketType};
 use rustix::process::{Resource, Rlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
-use smol::{LocalExecutor, channel};
-use solder_server::http::*;
-use test_support::program;
+use test_support::http::{Connection, Request};
+use test_support::{program, wait};
 
-struct Hello;
-
-impl Handler for Hello {
-    async fn handle(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
-        exchange.reply(ResponseHead { status: 200, content_type: "", headers: &[] }, b"hello").await
-    }
-}
-
-fn cpu() -> Duration {
-    let time = clock_gettime(ClockId::ProcessCPUTime);
-    Duration::new(time.tv_sec.cast_unsigned(), u32::try_from(time.tv_nsec).expect("below a second"))
-}
-
-/// The answer, which may be empty.
-fn ask(address: SocketAddr) -> String {
-    let mut answer = String::new();
-    if let Ok(mut client) = TcpStream::connect(address) {
-        client.set_read_timeout(Some(Duration::from_secs(5))).expect("open");
-        client
-            .write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-            .expect("open");
-        let _ = client.read_to_string(&mut answer);
-    }
-    answer
-}
+use super::fixture::{GET_IGNORE, HttpFixture, assert_served};
 
 #[test]
-fn a_server_without_descriptors_waits_without_using_the_processor() {
+fn waits_for_free_descriptors_without_a_busy_loop() {
+    // The descriptor limit and the CPU time belong to the whole process.
     if !program::in_own_process() {
         return;
     }
-    let listener = Listener::bind(([127, 0, 0, 1], 0).into(), false).expect("a free port");
-    let address = listener.address().tcp().expect("a TCP listener");
-    let (stop, stopped) = channel::bounded::<()>(1);
-    let server = std::thread::spawn(move || {
-        let executor = Rc::new(LocalExecutor::new());
-        let stop = async move { _ = stopped.recv().await };
-        let serving = HttpServer::new(Options::default(), Rc::new(Hello), executor.clone())
-            .serve(vec![listener], stop);
-        async_io::block_on(executor.run(serving));
-    });
-    let answer = ask(address);
-    assert!(answer.ends_with("hello"), "{answer:?}");
+    let server = HttpFixture::start();
+    assert_served(&server.round_trip(GET_IGNORE));
 
-    let socket =
-        || net::socket(AddressFamily::INET, SocketType::STREAM, None).expect("a descriptor");
-    let clients: Vec<OwnedFd> = (0..20).map(|_| socket()).collect();
-    // The next free number can be lower, if the server has only now closed the first connection.
-    let highest = clients.iter().map(AsRawFd::as_raw_fd).max().expect("a client");
-    let next = u64::try_from(highest + 1).expect("a descriptor");
-    setrlimit(Resource::Nofile, Rlimit { current: Some(next), maximum: Some(next) })
-        .expect("less is allowed");
-    clients.iter().for_each(|client| net::connect(client, &address).expect("it listens"));
-    let before = cpu();
-    std::thread::sleep(Duration::from_secs(1));
-    let burnt = cpu() - before;
-    assert!(burnt < Duration::from_millis(300), "{burnt:?} in a second of waiting");
+    let clients = use_up_descriptors();
+    for client in &clients {
+        net::connect(client, &server.address).unwrap();
+    }
+
+    let cpu_time_before = cpu_time();
+    thread::sleep(Duration::from_secs(1));
+    let used = cpu_time() - cpu_time_before;
+    assert!(used < Duration::from_millis(300), "used {used:?} of CPU time in one second");
 
     drop(clients);
-    let start = Instant::now();
-    while !ask(address).ends_with("hello") {
-        assert!(start.elapsed() < Duration::from_secs(20), "it never recovered");
+    let response = wait::until_ok(wait::TIMEOUT, || {
+        Connection::open(server.address)?.unchecked().call(&Request::get("/ignore"))
+    });
+    assert_served(response.text());
+}
+
+/// Opens some sockets, then lowers the limit so that no higher descriptor can be opened.
+fn use_up_descriptors() -> Vec<OwnedFd> {
+    let mut sockets = Vec::new();
+    for _ in 0..20 {
+        sockets.push(net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap());
     }
-    stop.try_send(()).expect("it is told once");
-    server.join().expect("no panic");
+
+    // The last socket may have reused a low number that the server has only just closed.
+    let highest = sockets.iter().map(AsRawFd::as_raw_fd).max().unwrap();
+    let limit = Some(u64::try_from(highest + 1).unwrap());
+    setrlimit(Resource::Nofile, Rlimit { current: limit, maximum: limit }).unwrap();
+    sockets
+}
+
+fn cpu_time() -> Duration {
+    let time = clock_gettime(ClockId::ProcessCPUTime);
+    Duration::new(time.tv_sec.cast_unsigned(), u32::try_from(time.tv_nsec).unwrap())
 }

@@ -1,11 +1,15 @@
-//! The HTTP server against real sockets.
+//! Tests of the HTTP/1.1 server alone. A small test handler takes the place of Solder's API.
 
-mod answers;
 mod descriptors;
-mod hostile;
-mod random;
-mod refusals;
-mod server;
-mod stop;
+mod fixture;
+mod fuzz;
+mod handler;
+mod limits;
+mod malformed_requests;
+mod origins;
+mod responses;
+mod shutdown;
+mod timeouts;
 mod tls;
+pub(crate) mod tls_setup;
 mod websockets;

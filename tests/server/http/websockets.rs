@@ -1,144 +1,167 @@
-//! WebSockets, from the handshake to the end.
+//! WebSockets (RFC 6455): the handshake, messages, invalid frames and closing.
+//!
+//! The test handler echoes each message of up to 64 KiB as text, and closes the socket when it
+//! receives `close`.
 
 use std::net::TcpStream;
 use std::time::Duration;
 
-use async_io::Async;
-use async_tungstenite::tungstenite::Message;
-use async_tungstenite::tungstenite::protocol::CloseFrame;
-use async_tungstenite::{WebSocketStream, client_async};
-use futures_lite::StreamExt;
-use solder_server::http::*;
+use async_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use async_tungstenite::tungstenite::{self, Error, Message, WebSocket};
+use solder_server::http::Limits;
 use test_support::http::Connection;
 
-use super::server::*;
+use super::fixture::{HttpFixture, assert_status, without_cors};
 
-type Socket = WebSocketStream<Async<TcpStream>>;
+/// The key is the example from RFC 6455 section 1.3.
+pub(super) const UPGRADE_REQUEST: &str = "GET /websocket HTTP/1.1\r\n\
+    Host: localhost\r\n\
+    Upgrade: websocket\r\n\
+    Connection: Upgrade\r\n\
+    Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\
+    Sec-WebSocket-Version: 13\r\n\r\n";
 
-async fn open(server: &Server) -> Socket {
-    let stream = Async::<TcpStream>::connect(server.address).await.expect("it listens");
-    client_async(format!("ws://{}/websocket", server.address), stream).await.expect("a handshake").0
+/// Connects with a WebSocket library.
+fn open(server: &HttpFixture) -> WebSocket<TcpStream> {
+    let stream = server.connect().socket().try_clone().unwrap();
+    let url = format!("ws://{}/websocket", server.address);
+    let (socket, _response) = tungstenite::client(url, stream).unwrap();
+    socket
 }
 
-async fn next(socket: &mut Socket) -> Message {
-    socket.next().await.expect("open").expect("a message")
-}
+/// Performs the handshake by hand, so that the test can send raw frames.
+fn open_raw(server: &HttpFixture) -> Connection {
+    // The server must also accept these spellings of the two headers.
+    let request = UPGRADE_REQUEST
+        .replace("Upgrade: websocket", "Upgrade: WebSocket")
+        .replace("Connection: Upgrade", "Connection: keep-alive, Upgrade");
+    // A frame that arrives together with the request must not be lost.
+    let text_frame = b"\x81\x82\0\0\0\0hi";
+    let mut client = server.connect_and_send([request.as_bytes(), text_frame].concat());
 
-fn code(message: &Message) -> u16 {
-    match message {
-        Message::Close(Some(CloseFrame { code, .. })) => (*code).into(),
-        other => panic!("no end: {other:?}"),
-    }
-}
-
-#[test]
-fn messages_in_both_directions() {
-    let server = Server::start(Options::default());
-    wait(async {
-        let mut socket = open(&server).await;
-        for text in ["one", "", &"x".repeat(60_000), "\u{fc}"] {
-            socket.send(Message::text(text)).await.expect("open");
-            assert_eq!(next(&mut socket).await, Message::text(text));
-        }
-        socket.send(Message::Ping(b"are you there"[..].into())).await.expect("open");
-        assert_eq!(next(&mut socket).await, Message::Pong(b"are you there"[..].into()));
-        socket.send(Message::binary(b"bytes".as_slice())).await.expect("open");
-        assert_eq!(next(&mut socket).await, Message::text("bytes"));
-    });
-}
-
-#[test]
-fn either_side_may_end_the_connection() {
-    let server = Server::start(Options::default());
-    wait(async {
-        let mut socket = open(&server).await;
-        socket.close(None).await.expect("open");
-        assert!(matches!(next(&mut socket).await, Message::Close(_)), "the end is answered");
-        assert!(socket.next().await.is_none());
-
-        let mut socket = open(&server).await;
-        socket.send(Message::text("close")).await.expect("open");
-        assert_eq!(code(&next(&mut socket).await), 1000);
-        assert!(socket.next().await.is_none());
-    });
-}
-
-#[test]
-fn the_end_of_the_server_is_announced() {
-    let mut server = Server::start(Options::default());
-    let mut socket = wait(open(&server));
-    wait(async {
-        socket.send(Message::text("x")).await.expect("open");
-        next(&mut socket).await;
-    });
-    server.wish_to_stop();
-    assert_eq!(code(&wait(next(&mut socket))), 1001);
-    server.wait();
-}
-
-#[test]
-fn the_size_of_messages_is_limited() {
-    let server = Server::start(Options::default());
-    wait(async {
-        let mut socket = open(&server).await;
-        // The server may close the connection before everything is sent.
-        let _ = socket.send(Message::text("x".repeat(100_000))).await;
-        assert!(!matches!(socket.next().await, Some(Ok(Message::Text(_)))), "it was taken");
-    });
-}
-
-#[test]
-fn an_incomplete_message_does_not_delay_the_end() {
-    let limits = Limits { body_timeout: Duration::from_millis(200), ..Limits::default() };
-    let server = Server::with_limits(limits);
-    let mut client = handshake(&server);
-    // A text frame of 100 bytes, masked with zeros. Only three of them are sent.
-    client.write(b"\x81\xe4\0\0\0\0abc");
-    assert_eq!(client.read_to_end(), "");
-}
-
-/// A handshake by hand, with the example of RFC 6455 section 1.3.
-fn handshake(server: &Server) -> Connection {
-    let mut client = server.connect();
-    client.write(
-        b"GET /websocket HTTP/1.1\r\nHost: localhost\r\nUpgrade: WebSocket\r\nConnection: keep-alive, Upgrade\r\n\
-        Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n\x81\x82\0\0\0\0hi",
-    );
     assert_eq!(
         without_cors(&client.read_to("\r\n\r\n")),
         "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n\
         Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\nConnection: Upgrade\r\n\r\n"
     );
-    // Data that was sent right after the handshake is not lost.
     assert_eq!(client.read(4), b"\x81\x02hi");
     client
 }
 
+fn read_close_code(socket: &mut WebSocket<TcpStream>) -> CloseCode {
+    match socket.read().unwrap() {
+        Message::Close(Some(frame)) => frame.code,
+        other => panic!("expected a close frame, got {other:?}"),
+    }
+}
+
 #[test]
-fn invalid_frames_end_the_connection() {
-    let server = Server::start(Options::default());
-    // Unmasked; a reserved bit; an unknown opcode; a continuation of nothing; invalid text.
-    for frame in [
-        &b"\x81\x02hi"[..],
-        b"\xc1\x82\0\0\0\0hi",
-        b"\x83\x82\0\0\0\0hi",
-        b"\x80\x82\0\0\0\0hi",
-        b"\x81\x82\0\0\0\0\xff\xff",
-        b"\x81\xff\xff\xff\xff\xff\xff\xff\xff\xff\0\0\0\0",
-    ] {
-        let mut client = handshake(&server);
+fn exchanges_text_ping_and_binary_messages() {
+    let server = HttpFixture::start();
+    let mut socket = open(&server);
+
+    for text in ["one", "", &"x".repeat(60_000), "\u{fc}"] {
+        socket.send(Message::text(text)).unwrap();
+        assert_eq!(socket.read().unwrap(), Message::text(text));
+    }
+
+    socket.send(Message::Ping("payload".into())).unwrap();
+    assert_eq!(socket.read().unwrap(), Message::Pong("payload".into()));
+
+    socket.send(Message::binary(b"bytes".as_slice())).unwrap();
+    assert_eq!(socket.read().unwrap(), Message::text("bytes"));
+}
+
+#[test]
+fn acknowledges_a_close_frame_from_the_client() {
+    let server = HttpFixture::start();
+    let mut socket = open(&server);
+
+    socket.close(None).unwrap();
+
+    assert!(socket.read().unwrap().is_close());
+    assert!(matches!(socket.read(), Err(Error::ConnectionClosed)));
+}
+
+#[test]
+fn the_handler_can_close_the_socket() {
+    let server = HttpFixture::start();
+    let mut socket = open(&server);
+
+    socket.send(Message::text("close")).unwrap();
+
+    assert_eq!(read_close_code(&mut socket), CloseCode::Normal);
+    assert!(matches!(socket.read(), Err(Error::ConnectionClosed)));
+}
+
+#[test]
+fn sends_going_away_when_the_server_stops() {
+    let mut server = HttpFixture::start();
+    let mut socket = open(&server);
+    socket.send(Message::text("x")).unwrap();
+    socket.read().unwrap();
+
+    server.signal_stop();
+
+    assert_eq!(read_close_code(&mut socket), CloseCode::Away);
+    server.stop();
+}
+
+#[test]
+fn rejects_oversized_messages() {
+    let server = HttpFixture::start();
+    let mut socket = open(&server);
+
+    // The server may close the connection before everything is sent.
+    let _ = socket.send(Message::text("x".repeat(100_000)));
+
+    match socket.read() {
+        Ok(message) => assert!(!message.is_text(), "the server echoed the message"),
+        Err(Error::Io(error)) => {
+            assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "timed out")
+        }
+        Err(_) => {}
+    }
+}
+
+#[test]
+fn an_incomplete_message_times_out() {
+    let limits = Limits { body_timeout: Duration::from_millis(200), ..Limits::default() };
+    let server = HttpFixture::with_limits(limits);
+    let mut client = open_raw(&server);
+
+    // A text frame of 100 bytes, masked with zeros. Only three of the bytes are sent.
+    client.write(b"\x81\xe4\0\0\0\0abc");
+
+    assert_eq!(client.read_to_end(), "");
+}
+
+#[test]
+fn invalid_frames_close_the_connection() {
+    let server = HttpFixture::start();
+    let frames: [&[u8]; 6] = [
+        b"\x81\x02hi",                                       // No mask.
+        b"\xc1\x82\0\0\0\0hi",                               // A reserved bit is set.
+        b"\x83\x82\0\0\0\0hi",                               // Unknown opcode.
+        b"\x80\x82\0\0\0\0hi",       // A continuation without a first frame.
+        b"\x81\x82\0\0\0\0\xff\xff", // Invalid UTF-8.
+        b"\x81\xff\xff\xff\xff\xff\xff\xff\xff\xff\0\0\0\0", // The length is u64::MAX.
+    ];
+
+    for frame in frames {
+        let mut client = open_raw(&server);
         client.write(frame);
+        // This times out and panics if the connection stays open.
         client.read_to_end();
     }
 }
 
 #[test]
-fn bad_handshakes_are_refused() {
-    let server = Server::start(Options::default());
-    let good = "GET /websocket HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
-        Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n";
-    assert!(server.ask(good.as_bytes()).starts_with("HTTP/1.1 101 "));
-    for (from, to, status) in [
+fn rejects_invalid_handshakes() {
+    let server = HttpFixture::start();
+    assert_status(&server.round_trip(UPGRADE_REQUEST), "101 Switching Protocols");
+
+    for (original, replacement, status) in [
         ("Version: 13", "Version: 8", "426 Upgrade Required"),
         ("Sec-WebSocket-Version: 13\r\n", "", "426 Upgrade Required"),
         ("Connection: Upgrade\r\n", "", "400 Bad Request"),
@@ -147,7 +170,7 @@ fn bad_handshakes_are_refused() {
         ("GET", "POST", "400 Bad Request"),
         ("Upgrade: websocket", "Upgrade: h2c", "400 Bad Request"),
     ] {
-        let answer = server.ask(good.replace(from, to).as_bytes());
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status}\r\n")), "{to:?}: {answer}");
+        let request = UPGRADE_REQUEST.replace(original, replacement);
+        assert_status(&server.round_trip(request), status);
     }
 }
