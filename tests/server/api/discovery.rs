@@ -1,392 +1,390 @@
-//! Discovery: the rules that etcd's client relies on.
+//! etcd's v2 discovery service, with which new members find each other.
+//!
+//! `/new?size=N` creates a token for a cluster of N members. Each member registers at `/TOKEN/ID`,
+//! and long-polls `/TOKEN?wait=true` for the others. Every token has its own index, which starts at
+//! 1 and increases with each registration.
 
+use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use solder_server::api::{self, DiscoveryOptions};
+use test_support::golden;
 use test_support::http::Response;
-use test_support::wait::until;
 
-use super::server::Server;
+use super::client::{items, json_body};
+use super::fixture::ApiFixture;
 
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded";
 
-/// The duration of polls that end without an event; the others are answered much earlier.
-const SHORT: Duration = Duration::from_millis(300);
+// The error codes of etcd's v2 API.
+const KEY_NOT_FOUND: u64 = 100;
+const KEY_EXISTS: u64 = 105;
+const READ_ONLY: u64 = 107;
+const INDEX_NOT_A_NUMBER: u64 = 203;
+const INVALID_FIELD: u64 = 209;
+const INVALID_FORM: u64 = 210;
 
-fn start() -> Server {
-    with(DiscoveryOptions::default())
+fn server_with(discovery: DiscoveryOptions) -> ApiFixture {
+    ApiFixture::with_options(api::Options { discovery, ..api::Options::default() })
 }
 
-fn with(discovery: DiscoveryOptions) -> Server {
-    Server::with(api::Options { discovery, ..api::Options::default() })
+/// Creates a token, and returns its path: `/TOKEN`.
+fn new_token(server: &ApiFixture, size: u8) -> String {
+    token_path(&server.get(&format!("/new?size={size}")))
 }
 
-fn get(server: &Server, path: &str) -> Response {
-    server.send("GET", path, &[], b"")
+#[track_caller]
+fn token_path(response: &Response) -> String {
+    assert_eq!(response.status, 200, "{}", response.text());
+    assert_eq!(response.header("content-type"), Some("text/plain; charset=utf-8"));
+    // The URL uses the `Host` header of the request.
+    response.text().strip_prefix("http://localhost").unwrap().to_owned()
 }
 
-/// The path `/<token>` of a new token.
-fn token(server: &Server, size: u8) -> String {
-    let answer = get(server, &format!("/new?size={size}"));
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.text().strip_prefix("http://localhost").expect("the Host that was asked").to_owned()
+fn register(server: &ApiFixture, token: &str, id: u32) -> Response {
+    let form = format!("value=m{id}%3Dhttp%3A%2F%2F127.0.0.1%3A{id}");
+    server.send("PUT", &format!("{token}/{id}?prevExist=false"), &[FORM], form)
 }
 
-fn put(server: &Server, token: &str, id: &str) -> Response {
-    let value = format!("value=m{id}%3Dhttp%3A%2F%2F127.0.0.1%3A{id}");
-    server.send("PUT", &format!("{token}/{id}?prevExist=false"), &[FORM], value.as_bytes())
+/// Returns the node that `register` creates at this index.
+fn member_node(token: &str, id: u32, index: u64) -> Value {
+    json!({
+        "key": format!("{token}/{id}"),
+        "value": format!("m{id}=http://127.0.0.1:{id}"),
+        "modifiedIndex": index,
+        "createdIndex": index,
+    })
 }
 
-fn index(answer: &Response) -> &str {
-    answer.header("x-etcd-index").expect("X-Etcd-Index")
+fn poll_path(token: &str, index: u64) -> String {
+    format!("{token}?recursive=true&wait=true&waitIndex={index}")
 }
 
-fn json_of(answer: &Response) -> Value {
-    assert_eq!(answer.header("content-type"), Some("application/json"));
-    serde_json::from_slice(&answer.body)
-        .unwrap_or_else(|error| panic!("{error}: {}", answer.text()))
+fn v2_body(response: &Response) -> Value {
+    assert_eq!(response.header("content-type"), Some("application/json"));
+    json_body(response)
 }
 
-fn node(token: &str, id: &str, index: u64) -> Value {
-    let value = format!("m{id}=http://127.0.0.1:{id}");
-    json!({"key": format!("{token}/{id}"), "value": value, "modifiedIndex": index, "createdIndex": index})
+#[track_caller]
+fn assert_status_and_index(response: &Response, status: u16, index: u64) {
+    assert_eq!(response.status, status, "{}", response.text());
+    assert_eq!(response.header("x-etcd-index"), Some(&*index.to_string()));
 }
 
-/// Status, code and cause.
-fn refusal(answer: &Response) -> (u16, u64, String) {
-    let body = json_of(answer);
+/// Checks an error response, and returns its `cause` field.
+#[track_caller]
+fn assert_error(response: &Response, status: u16, code: u64) -> String {
+    let body = v2_body(response);
+    assert_eq!(response.status, status, "{body}");
+    assert_eq!(body["errorCode"], code, "{body}");
     assert!(body["message"].is_string() && body["index"].is_u64(), "{body}");
-    (answer.status, body["errorCode"].as_u64().unwrap(), body["cause"].as_str().unwrap().to_owned())
+    body["cause"].as_str().unwrap().to_owned()
 }
 
-/// All requests of a member in order, with answers that etcd's client was observed to accept.
+/// Sends the requests of etcd's client in order. That client accepts exactly these responses.
 #[test]
-fn the_requests_of_a_member() {
-    let server = start();
-    let token = token(&server, 2);
-    assert!(
-        token.len() == 33 && token[1..].bytes().all(|byte| b"0123456789abcdef".contains(&byte)),
-        "{token}"
-    );
-    let options = "quorum=false&recursive=false&sorted=false";
+fn serves_the_requests_of_the_first_etcd_member() {
+    let server = ApiFixture::start();
+    let token = new_token(&server, 2);
+    assert_eq!(token.len(), 1 + 32, "{token}");
+    assert!(token[1..].chars().all(|digit| "0123456789abcdef".contains(digit)), "{token}");
+    let query = "quorum=false&recursive=false&sorted=false";
 
-    let size = get(&server, &format!("{token}/_config/size?{options}"));
-    assert_eq!((size.status, index(&size)), (200, "1"));
-    let text = format!(
-        r#"{{"action":"get","node":{{"key":"{token}/_config/size","value":"2","modifiedIndex":1,"createdIndex":1}}}}"#
-    );
-    assert_eq!(size.text().trim_end(), text);
-    let empty = get(&server, &format!("{token}?{options}"));
-    assert_eq!((empty.status, index(&empty)), (200, "1"));
-    let text = format!(
-        r#"{{"action":"get","node":{{"key":"{token}","dir":true,"modifiedIndex":1,"createdIndex":1}}}}"#
-    );
-    assert_eq!(empty.text().trim_end(), text);
+    let size = server.get(&format!("{token}/_config/size?{query}"));
+    assert_status_and_index(&size, 200, 1);
+    let expected = r#"{"action":"get","node":{"key":"/TOKEN/_config/size","value":"2","modifiedIndex":1,"createdIndex":1}}"#;
+    assert_eq!(size.text().trim_end(), expected.replace("/TOKEN", &token));
 
-    let created = put(&server, &token, "7001");
-    assert_eq!((created.status, index(&created)), (201, "2"));
-    let text = format!(
-        r#"{{"action":"create","node":{{"key":"{token}/7001","value":"m7001=http://127.0.0.1:7001","modifiedIndex":2,"createdIndex":2}}}}"#
-    );
-    assert_eq!(created.text().trim_end(), text);
-    // The member's own registration is returned at once, because it is in the past.
-    let own = get(&server, &format!("{token}/7001?recursive=false&wait=true&waitIndex=2"));
-    assert_eq!((own.status, own.text()), (200, &*format!("{text}\n")));
+    let members = server.get(&format!("{token}?{query}"));
+    assert_status_and_index(&members, 200, 1);
+    let expected =
+        r#"{"action":"get","node":{"key":"/TOKEN","dir":true,"modifiedIndex":1,"createdIndex":1}}"#;
+    assert_eq!(members.text().trim_end(), expected.replace("/TOKEN", &token));
 
-    assert_eq!(put(&server, &token, "7000").status, 201);
-    for path in [token.clone(), format!("{token}/"), format!("{token}?{options}")] {
-        let all = get(&server, &path);
-        assert_eq!((all.status, index(&all)), (200, "3"));
-        let nodes = json!([node(&token, "7001", 2), node(&token, "7000", 3)]);
-        assert_eq!(json_of(&all)["node"]["nodes"], nodes, "in the order of their coming");
+    let created = register(&server, &token, 7001);
+    assert_status_and_index(&created, 201, 2);
+    let expected = r#"{"action":"create","node":{"key":"/TOKEN/7001","value":"m7001=http://127.0.0.1:7001","modifiedIndex":2,"createdIndex":2}}"#;
+    let expected = expected.replace("/TOKEN", &token);
+    assert_eq!(created.text().trim_end(), expected);
+
+    // The member waits for its own registration, which has already happened.
+    let poll = server.get(&format!("{token}/7001?recursive=false&wait=true&waitIndex=2"));
+    assert_eq!(poll.status, 200);
+    assert_eq!(poll.text(), expected + "\n");
+}
+
+#[test]
+fn lists_members_in_the_order_of_registration() {
+    let server = ApiFixture::start();
+    let token = new_token(&server, 2);
+    assert_eq!(register(&server, &token, 7001).status, 201);
+    assert_eq!(register(&server, &token, 7000).status, 201);
+    let first = member_node(&token, 7001, 2);
+    let second = member_node(&token, 7000, 3);
+
+    for suffix in ["", "/", "?quorum=false&recursive=false&sorted=false"] {
+        let members = server.get(&format!("{token}{suffix}"));
+        assert_status_and_index(&members, 200, 3);
+        assert_eq!(v2_body(&members)["node"]["nodes"], json!([first, second]));
     }
-    let next = get(&server, &format!("{token}?recursive=true&wait=true&waitIndex=3"));
-    assert_eq!(json_of(&next), json!({"action": "create", "node": node(&token, "7000", 3)}));
-    let one = get(&server, &format!("{token}/7000"));
-    assert_eq!(json_of(&one), json!({"action": "get", "node": node(&token, "7000", 3)}));
-    let head = server.send("HEAD", &token, &[], b"");
-    assert_eq!((head.status, index(&head)), (200, "3"));
+    assert_status_and_index(&server.send("HEAD", &token, &[], ""), 200, 3);
+
+    let by_index = server.get(&poll_path(&token, 3));
+    assert_eq!(v2_body(&by_index), json!({"action": "create", "node": second}));
+    let by_id = server.get(&format!("{token}/7000"));
+    assert_eq!(v2_body(&by_id), json!({"action": "get", "node": second}));
 }
 
 #[test]
-fn sizes() {
-    let server = start();
-    let made = |query: &str| {
-        let answer = get(&server, &format!("/new{query}"));
-        let token = answer.text().strip_prefix("http://localhost").map(str::to_owned);
-        (answer, token)
+fn the_cluster_size_is_1_to_9_and_defaults_to_3() {
+    let server = ApiFixture::start();
+    let size_of = |created: Response| {
+        let size = server.get(&format!("{}/_config/size", token_path(&created)));
+        v2_body(&size)["node"]["value"].take()
     };
+
     for (query, size) in
         [("", "3"), ("?size=", "3"), ("?size=1", "1"), ("?size=9", "9"), ("?size=09", "9")]
     {
-        let (answer, token) = made(query);
-        assert_eq!(answer.header("content-type"), Some("text/plain; charset=utf-8"));
-        let told = get(&server, &format!("{}/_config/size", token.expect(query)));
-        assert_eq!(json_of(&told)["node"]["value"], size, "{query}");
+        assert_eq!(size_of(server.get(&format!("/new{query}"))), size, "{query}");
     }
-    for bad in ["0", "10", "-1", "x", "3.0", "%2B3", "99999999999999999999"] {
-        let (answer, _) = made(&format!("?size={bad}"));
-        assert_eq!(answer.status, 400, "{bad}");
-        assert!(answer.text().contains("from 1 to 9"), "{bad}: {}", answer.text());
+    assert_eq!(size_of(server.send("POST", "/new", &[FORM], "size=5")), "5");
+
+    for invalid in ["0", "10", "-1", "x", "3.0", "%2B3", "99999999999999999999"] {
+        let response = server.get(&format!("/new?size={invalid}"));
+        assert_eq!(response.status, 400, "{invalid}");
+        golden::assert_message(invalid, response.text());
     }
-    let (misspelt, _) = made("?sise=5");
-    assert_eq!(misspelt.status, 400, "{}", misspelt.text());
-    let posted = server.send("POST", "/new", &[FORM], b"size=5");
-    let token = posted.text().strip_prefix("http://localhost").expect("a URL");
-    assert_eq!(json_of(&get(&server, &format!("{token}/_config/size")))["node"]["value"], "5");
+    assert_eq!(server.get("/new?sise=5").status, 400);
+}
+
+#[test]
+fn new_rejects_other_methods_and_cross_site_requests() {
+    let server = ApiFixture::start();
+
     for method in ["HEAD", "PUT", "DELETE"] {
-        let answer = server.send(method, "/new", &[], b"");
-        assert_eq!((answer.status, answer.header("allow")), (405, Some("GET, POST")), "{method}");
+        let response = server.send(method, "/new", &[], "");
+        assert_eq!(response.status, 405, "{method}");
+        assert_eq!(response.header("allow"), Some("GET, POST"));
     }
-    let page = server.send("GET", "/new", &["Sec-Fetch-Site: cross-site"], b"");
-    assert_eq!(page.status, 403);
-    assert_eq!(server.send("GET", "/new", &["Sec-Fetch-Site: none"], b"").status, 200);
+
+    assert_eq!(server.send("GET", "/new", &["Sec-Fetch-Site: cross-site"], "").status, 403);
+    assert_eq!(server.send("GET", "/new", &["Sec-Fetch-Site: none"], "").status, 200);
 }
 
+const MEMBER_FORM: &str = "value=a%3Dhttp://b:1";
+
+/// The method, path and body of a request, and the expected status and error code. `/TOKEN` stands
+/// for a token that has the member 1, and `/UNKNOWN` for a token that does not exist.
+const INVALID_REQUESTS: &[(&str, &str, &str, u16, u64)] = &[
+    ("GET", "/UNKNOWN", "", 404, KEY_NOT_FOUND),
+    ("GET", "/UNKNOWN/_config/size", "", 404, KEY_NOT_FOUND),
+    ("GET", "/UNKNOWN?wait=true&waitIndex=2", "", 404, KEY_NOT_FOUND),
+    ("PUT", "/UNKNOWN/1?prevExist=false", MEMBER_FORM, 404, KEY_NOT_FOUND),
+    ("GET", "/TOKEN/2", "", 404, KEY_NOT_FOUND),
+    ("GET", "/TOKEN/_config", "", 404, KEY_NOT_FOUND),
+    ("GET", "/TOKEN/a/b", "", 404, KEY_NOT_FOUND),
+    ("PUT", "/TOKEN/1?prevExist=false", MEMBER_FORM, 412, KEY_EXISTS),
+    ("PUT", "/TOKEN/1", MEMBER_FORM, 412, KEY_EXISTS),
+    ("PUT", "/TOKEN/1?prevExist=true", MEMBER_FORM, 400, INVALID_FIELD),
+    ("PUT", "/TOKEN/2", "", 400, INVALID_FORM),
+    ("PUT", "/TOKEN/2", "value=a%3Dhttp://b:1&ttl=5", 400, INVALID_FORM),
+    ("PUT", "/TOKEN/2", "value=%zz", 400, INVALID_FORM),
+    ("PUT", "/TOKEN/2", "value=a", 400, INVALID_FIELD),
+    ("PUT", "/TOKEN/a%20b", MEMBER_FORM, 400, INVALID_FIELD),
+    ("PUT", "/TOKEN", MEMBER_FORM, 403, READ_ONLY),
+    ("PUT", "/TOKEN/_config/size", "value=5", 403, READ_ONLY),
+    ("DELETE", "/TOKEN/1", "", 403, READ_ONLY),
+    ("DELETE", "/TOKEN", "", 403, READ_ONLY),
+    ("POST", "/TOKEN", "", 405, READ_ONLY),
+    ("GET", "/TOKEN?wait=yes", "", 400, INVALID_FIELD),
+    ("GET", "/TOKEN?wait=true&waitIndex=-1", "", 400, INDEX_NOT_A_NUMBER),
+];
+
 #[test]
-fn invalid_requests_are_refused() {
-    let server = start();
-    let token = token(&server, 1);
-    assert_eq!(put(&server, &token, "1").status, 201);
-    let unknown = "/00000000000000000000000000000000";
-    let cases = [
-        ("GET", unknown.to_owned(), "", (404, 100), "/_config/size"),
-        ("GET", format!("{unknown}/_config/size"), "", (404, 100), "/_config/size"),
-        ("GET", format!("{unknown}?wait=true&waitIndex=2"), "", (404, 100), "/_config/size"),
-        (
-            "PUT",
-            format!("{unknown}/1?prevExist=false"),
-            "value=a%3Dhttp://b:1",
-            (404, 100),
-            "/_config/size",
-        ),
-        ("GET", format!("{token}/2"), "", (404, 100), "/2"),
-        ("GET", format!("{token}/_config"), "", (404, 100), "/_config"),
-        ("GET", format!("{token}/a/b"), "", (404, 100), "/a/b"),
-        ("PUT", format!("{token}/1?prevExist=false"), "value=a%3Dhttp://b:1", (412, 105), "/1"),
-        ("PUT", format!("{token}/1"), "value=a%3Dhttp://b:1", (412, 105), "/1"),
-        (
-            "PUT",
-            format!("{token}/1?prevExist=true"),
-            "value=a%3Dhttp://b:1",
-            (400, 209),
-            "prevExist=false",
-        ),
-        ("PUT", format!("{token}/2"), "", (400, 210), "one field"),
-        ("PUT", format!("{token}/2"), "value=a%3Dhttp://b:1&ttl=5", (400, 210), "one field"),
-        ("PUT", format!("{token}/2"), "value=%zz", (400, 210), "encoded"),
-        ("PUT", format!("{token}/2"), "value=a", (400, 209), "NAME=URL"),
-        ("PUT", format!("{token}/a%20b"), "value=a%3Dhttp://b:1", (400, 209), "letters"),
-        ("PUT", token.clone(), "value=a%3Dhttp://b:1", (403, 107), "cannot be changed"),
-        ("PUT", format!("{token}/_config/size"), "value=5", (403, 107), "cannot be changed"),
-        ("DELETE", format!("{token}/1"), "", (403, 107), "cannot be removed"),
-        ("DELETE", token.clone(), "", (403, 107), "cannot be removed"),
-        ("POST", token.clone(), "", (405, 107), "GET and PUT"),
-        ("GET", format!("{token}?wait=yes"), "", (400, 209), "\"wait\""),
-        ("GET", format!("{token}?wait=true&waitIndex=-1"), "", (400, 203), "\"waitIndex\""),
-    ];
-    for (method, path, body, expected, cause) in cases {
-        let answer = server.send(method, &path, &[FORM], body.as_bytes());
-        let (status, code, why) = refusal(&answer);
-        assert_eq!((status, code), expected, "{method} {path} {body}: {why}");
-        assert!(why.contains(cause), "{method} {path} {body}: {why}");
+fn rejects_invalid_requests_without_changing_the_token() {
+    let server = ApiFixture::start();
+    let token = new_token(&server, 1);
+    assert_eq!(register(&server, &token, 1).status, 201);
+    let unknown = format!("/{}", "0".repeat(32));
+
+    for &(method, template, body, status, code) in INVALID_REQUESTS {
+        let path = template.replace("/TOKEN", &token).replace("/UNKNOWN", &unknown);
+        let response = server.send(method, &path, &[FORM], body);
+
+        let cause = assert_error(&response, status, code).replace(&token, "/TOKEN");
+        golden::assert_message(&format!("{method} {template} {body}"), &cause);
     }
-    let posted = server.send("POST", &token, &[FORM], b"");
-    assert_eq!(posted.header("allow"), Some("GET, HEAD, PUT"));
-    let long = server.send("PUT", &format!("{token}/2"), &[FORM], &vec![b'a'; 5000]);
-    assert_eq!(refusal(&long).1, 210);
-    assert_eq!(index(&get(&server, &token)), "2", "nothing has changed");
+    assert_eq!(server.send("POST", &token, &[FORM], "").header("allow"), Some("GET, HEAD, PUT"));
+    let too_long = server.send("PUT", &format!("{token}/2"), &[FORM], "a".repeat(5000));
+    assert_eq!(v2_body(&too_long)["errorCode"], INVALID_FORM);
+
+    assert_status_and_index(&server.get(&token), 200, 2);
 }
 
-/// A member that comes too late learns that from its place. But the size of a token is limited.
+/// A surplus member may register, because its position in the list shows it that the cluster is
+/// full. But a token must not grow without bound.
 #[test]
-fn a_token_has_a_limited_number_of_members() {
-    let server = start();
-    let token = token(&server, 2);
+fn limits_the_registrations_of_a_token() {
+    let server = ApiFixture::start();
+    let token = new_token(&server, 2);
     for id in 1..=18 {
-        assert_eq!(put(&server, &token, &id.to_string()).status, 201, "{id}");
+        assert_eq!(register(&server, &token, id).status, 201, "{id}");
     }
-    let (status, code, cause) = refusal(&put(&server, &token, "19"));
-    assert_eq!((status, code), (403, 107), "{cause}");
-    assert!(
-        ["18 members", "cluster of 2", "new token"].iter().all(|fact| cause.contains(fact)),
-        "{cause}"
-    );
-    assert_eq!(index(&get(&server, &token)), "19");
+
+    let response = register(&server, &token, 19);
+
+    golden::assert_message("cause", &assert_error(&response, 403, READ_ONLY));
+    assert_status_and_index(&server.get(&token), 200, 19);
 }
 
 #[test]
-fn polls_are_answered_when_a_member_registers() {
-    let server = start();
-    let token = token(&server, 3);
-    assert_eq!(put(&server, &token, "1").status, 201);
-    let mut waiting: Vec<_> = [
-        format!("{token}?recursive=true&wait=true&waitIndex=3"),
+fn polls_return_when_a_member_registers() {
+    let server = ApiFixture::start();
+    let token = new_token(&server, 3);
+    assert_eq!(register(&server, &token, 1).status, 201);
+    let paths = [
+        poll_path(&token, 3),
         format!("{token}?wait=true"),
         format!("{token}/2?recursive=false&wait=true&waitIndex=3"),
-    ]
-    .iter()
-    .map(|path| {
-        let mut client = server.connect();
-        client.request("GET", path, &[], b"");
-        client
-    })
-    .collect();
-    // A poll without an index would miss a member that registers before the poll has started.
-    until("the server has started the polls", || {
-        get(&server, "/metrics").text().contains("\netcd_debugging_mvcc_watch_stream_total 3\n")
-    });
-    for client in &mut waiting {
-        assert!(client.is_quiet());
-    }
-    // Keys that other requests put below the token are no registrations.
-    let name = token.trim_start_matches('/');
+    ];
+    let mut polls = paths.map(|path| server.start_request("GET", &path, &[], ""));
+    // The poll without an index would miss a member that registers before the poll has started.
+    server.wait_for_watch_streams(3);
+
+    // Other keys below the token's prefix are not registrations.
     for key in ["_config/note", "members/_config", "other"] {
-        let path = format!("/kv//_etcd/registry/{name}/{key}");
-        assert_eq!(server.send("PUT", &path, &[], b"x=http://x").status, 200);
+        server.put(&format!("/_etcd/registry{token}/{key}"), "x=http://x");
     }
-    for client in &mut waiting {
-        assert!(client.is_quiet());
+    for poll in &mut polls {
+        assert!(poll.is_quiet());
     }
-    assert_eq!(put(&server, &token, "2").status, 201);
-    for client in &mut waiting {
-        let answer = client.receive();
-        assert_eq!((answer.status, index(&answer)), (200, "3"));
-        assert_eq!(json_of(&answer), json!({"action": "create", "node": node(&token, "2", 3)}));
+
+    assert_eq!(register(&server, &token, 2).status, 201);
+    for poll in &mut polls {
+        let response = poll.receive();
+        assert_status_and_index(&response, 200, 3);
+        assert_eq!(
+            v2_body(&response),
+            json!({"action": "create", "node": member_node(&token, 2, 3)})
+        );
     }
-    // The connection can still be used.
-    waiting[0].request("GET", &token, &[], b"");
-    assert_eq!(index(&waiting[0].receive()), "3");
+
+    // The connection is still usable.
+    assert_status_and_index(&polls[0].send("GET", &token, &[], b""), 200, 3);
 }
 
 #[test]
-fn a_poll_without_an_event_ends() {
-    let server = with(DiscoveryOptions { poll_timeout: SHORT, ..DiscoveryOptions::default() });
-    let token = token(&server, 3);
-    assert_eq!(put(&server, &token, "1").status, 201);
-    for path in [
-        format!("{token}?recursive=true&wait=true&waitIndex=3"),
-        format!("{token}/1?wait=true&waitIndex=3"),
-    ] {
-        let begun = Instant::now();
-        let answer = get(&server, &path);
-        assert_eq!((answer.status, index(&answer), answer.text()), (200, "2", ""), "{path}");
-        assert!(begun.elapsed() >= SHORT, "{path}: {:?}", begun.elapsed());
+fn a_poll_times_out_with_an_empty_body() {
+    let poll_timeout = Duration::from_millis(300);
+    let server = server_with(DiscoveryOptions { poll_timeout, ..DiscoveryOptions::default() });
+    let token = new_token(&server, 3);
+    assert_eq!(register(&server, &token, 1).status, 201);
+
+    for path in [poll_path(&token, 3), format!("{token}/1?wait=true&waitIndex=3")] {
+        let start = Instant::now();
+        let response = server.get(&path);
+
+        assert!(start.elapsed() >= poll_timeout, "{path}: {:?}", start.elapsed());
+        assert_status_and_index(&response, 200, 2);
+        assert_eq!(response.text(), "");
     }
 }
 
-/// Waiting polls do not prevent a board from stopping, and they get a proper end.
 #[test]
-fn a_poll_ends_with_the_server() {
-    let server = start();
-    let token = token(&server, 3);
-    let mut waiting = server.connect();
-    waiting.request("GET", &format!("{token}?recursive=true&wait=true&waitIndex=2"), &[], b"");
-    until("the server has started the poll", || {
-        get(&server, "/metrics").text().contains("\netcd_debugging_mvcc_watch_stream_total 1\n")
+fn a_poll_returns_an_empty_body_when_the_server_stops() {
+    let server = ApiFixture::start();
+    let token = new_token(&server, 3);
+    let mut poll = server.start_request("GET", &poll_path(&token, 2), &[], "");
+    server.wait_for_watch_streams(1);
+    assert!(poll.is_quiet());
+
+    server.signal_stop();
+
+    let response = poll.receive();
+    assert_eq!(response.status, 200);
+    assert_eq!(response.text(), "");
+}
+
+#[test]
+fn concurrent_registrations_get_consecutive_indexes() {
+    let server = &ApiFixture::start();
+    let token = &new_token(server, 9);
+
+    let responses = thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for id in 1..=9 {
+            threads.push(scope.spawn(move || register(server, token, id)));
+        }
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<_>>()
     });
-    assert!(waiting.is_quiet());
-    let stopping = thread::spawn(move || drop(server));
-    let answer = waiting.receive();
-    assert_eq!((answer.status, answer.text()), (200, ""));
-    stopping.join().unwrap();
-}
 
-/// Nine members register at the same moment. They get nine places, and every reader sees each of
-/// them once, in the same order.
-#[test]
-fn nine_simultaneous_registrations() {
-    let server = start();
-    let token = token(&server, 9);
-    let places: Vec<u64> = thread::scope(|scope| {
-        let coming: Vec<_> = (1..=9)
-            .map(|id| {
-                let (server, token) = (server.connect(), &token);
-                scope.spawn(move || {
-                    let mut server = server;
-                    let body = format!("value=m{id}%3Dhttp%3A%2F%2F127.0.0.1%3A{id}");
-                    let path = format!("{token}/{id}?prevExist=false");
-                    let answer = server.send("PUT", &path, &[FORM], body.as_bytes());
-                    assert_eq!(answer.status, 201, "{}", answer.text());
-                    json_of(&answer)["node"]["createdIndex"].as_u64().unwrap()
-                })
-            })
-            .collect();
-        coming.into_iter().map(|one| one.join().unwrap()).collect()
-    });
-    let mut sorted = places.clone();
-    sorted.sort_unstable();
-    assert_eq!(sorted, (2..=10).collect::<Vec<_>>());
-    let mut order: Vec<(u64, u64)> =
-        places.iter().zip(1..).map(|(&place, id)| (place, id)).collect();
-    order.sort_unstable();
-    let expected: Vec<Value> =
-        order.iter().map(|(place, id)| node(&token, &id.to_string(), *place)).collect();
-    let all = get(&server, &token);
-    assert_eq!(json_of(&all)["node"]["nodes"], json!(expected));
-    for (place, expected) in (2..).zip(&expected) {
-        let told = get(&server, &format!("{token}?recursive=true&wait=true&waitIndex={place}"));
-        assert_eq!(json_of(&told)["node"], *expected);
+    let mut nodes_by_index = BTreeMap::new();
+    for (id, response) in (1..).zip(responses) {
+        assert_eq!(response.status, 201, "{}", response.text());
+        let index = v2_body(&response)["node"]["createdIndex"].as_u64().unwrap();
+        nodes_by_index.insert(index, member_node(token, id, index));
+    }
+    assert!(nodes_by_index.keys().copied().eq(2..=10), "{nodes_by_index:?}");
+
+    // The list and the polls report the same order.
+    let nodes: Vec<_> = nodes_by_index.values().collect();
+    assert_eq!(v2_body(&server.get(token))["node"]["nodes"], json!(nodes));
+    for (index, node) in nodes_by_index {
+        assert_eq!(v2_body(&server.get(&poll_path(token, index)))["node"], node);
     }
 }
 
-/// All keys of a token belong to a lease of one week. When it expires they are deleted, and waiting
-/// clients are told.
 #[test]
-fn the_end_of_a_token() {
-    let server = start();
-    let token = token(&server, 3);
-    assert_eq!(put(&server, &token, "1").status, 201);
-    let (_, leases) = server.post("/v3/lease/leases", "{}");
-    let [lease] = &leases["leases"].as_array().unwrap()[..] else { panic!("{leases}") };
-    let id = lease["ID"].as_str().unwrap();
-    let (_, left) =
-        server.post("/v3/lease/timetolive", &json!({"ID": id, "keys": true}).to_string());
-    assert_eq!(left["grantedTTL"], "604800");
-    assert_eq!(left["keys"].as_array().unwrap().len(), 3, "{left}");
-    let mut waiting = server.connect();
-    waiting.request("GET", &format!("{token}?recursive=true&wait=true&waitIndex=3"), &[], b"");
-    assert!(waiting.is_quiet());
-    assert_eq!(server.post("/v3/lease/revoke", &json!({"ID": id}).to_string()).0, 200);
-    assert_eq!(refusal(&waiting.receive()), (404, 100, format!("{token}/_config/size")));
-    assert_eq!(refusal(&get(&server, &token)).1, 100);
-    assert_eq!(refusal(&put(&server, &token, "2")).1, 100);
-    let (_, rest) = server.post("/v3/kv/range", r#"{"key":"AA==","range_end":"AA=="}"#);
-    assert_eq!(rest.get("kvs"), None, "{rest}");
+fn a_token_is_deleted_with_its_one_week_lease() {
+    let server = ApiFixture::start();
+    let token = new_token(&server, 3);
+    assert_eq!(register(&server, &token, 1).status, 201);
+
+    let [lease_id] = server.lease_ids()[..] else { panic!("expected exactly one lease") };
+    let lease =
+        server.call("/v3/lease/timetolive", json!({"ID": lease_id.to_string(), "keys": true}));
+    assert_eq!(lease["grantedTTL"], (7 * 24 * 60 * 60).to_string());
+    assert_eq!(items(&lease["keys"]).len(), 3, "{lease}");
+
+    let mut poll = server.start_request("GET", &poll_path(&token, 3), &[], "");
+    assert!(poll.is_quiet());
+    server.revoke_lease(lease_id);
+
+    assert_eq!(assert_error(&poll.receive(), 404, KEY_NOT_FOUND), format!("{token}/_config/size"));
+    assert_error(&server.get(&token), 404, KEY_NOT_FOUND);
+    assert_error(&register(&server, &token, 2), 404, KEY_NOT_FOUND);
+    assert_eq!(server.get("/kv/?prefix").text(), "", "keys were left behind");
 }
 
 #[test]
-fn the_number_of_tokens_is_limited() {
-    let server = with(DiscoveryOptions { tokens_max: 2, ..DiscoveryOptions::default() });
-    let first = token(&server, 3);
+fn limits_the_number_of_tokens() {
+    let server = server_with(DiscoveryOptions { tokens_max: 2, ..DiscoveryOptions::default() });
+    let first = new_token(&server, 3);
     // Members do not count as tokens.
-    assert_eq!(put(&server, &first, "1").status, 201);
-    token(&server, 3);
-    let refused = get(&server, "/new");
-    let text = refused.text();
-    assert_eq!(refused.status, 503, "{text}");
-    assert!(text.contains("2 discovery tokens") && text.contains("7 days"), "{text}");
-    let (_, leases) = server.post("/v3/lease/leases", "{}");
-    assert_eq!(
-        leases["leases"].as_array().unwrap().len(),
-        2,
-        "nothing is left of what was refused"
-    );
-    let id = &leases["leases"][0]["ID"];
-    assert_eq!(server.post("/v3/lease/revoke", &json!({"ID": id}).to_string()).0, 200);
-    token(&server, 3);
+    assert_eq!(register(&server, &first, 1).status, 201);
+    new_token(&server, 3);
+
+    let response = server.get("/new");
+    assert_eq!(response.status, 503);
+    golden::assert_message("third token", response.text());
+    let leases = server.lease_ids();
+    assert_eq!(leases.len(), 2, "the rejected request leaked a lease");
+
+    server.revoke_lease(leases[0]);
+    new_token(&server, 3);
 }
 
-/// A service that only does discovery gives strangers no access to a store.
 #[test]
-fn a_discovery_only_service() {
-    let server = with(DiscoveryOptions { standalone: true, ..DiscoveryOptions::default() });
-    let token = token(&server, 3);
-    assert_eq!(put(&server, &token, "1").status, 201);
+fn a_standalone_discovery_service_does_not_expose_the_store() {
+    let server = server_with(DiscoveryOptions { standalone: true, ..DiscoveryOptions::default() });
+    let token = new_token(&server, 3);
+    assert_eq!(register(&server, &token, 1).status, 201);
+
     for path in ["/health", "/version", "/metrics", "/readyz", &token] {
-        assert_eq!(get(&server, path).status, 200, "{path}");
+        assert_eq!(server.get(path).status, 200, "{path}");
     }
     for (method, path) in [
         ("POST", "/v3/kv/range"),
@@ -399,6 +397,6 @@ fn a_discovery_only_service() {
         ("GET", "/v3/"),
         ("GET", "/v3/kv/../kv/range"),
     ] {
-        assert_eq!(server.send(method, path, &[], b"{}").status, 404, "{method} {path}");
+        assert_eq!(server.send(method, path, &[], "{}").status, 404, "{method} {path}");
     }
 }

@@ -1,94 +1,112 @@
-//! Headers that change what a request means, or who may make it.
+//! Headers that change how the API handles a request: timeouts, proxies and credentials.
 
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use test_support::assert_contains;
+use test_support::client::b64;
 
-use super::permissions::secret;
-use super::server::Server;
-use super::sockets::Socket;
+use super::fixture::ApiFixture;
+use super::websocket_client::WebSocketClient;
 
-const RANGE: &[u8] = br#"{"key":"YQ=="}"#;
+/// Requests for the key `a`.
+const RANGE: &str = r#"{"key":"YQ=="}"#;
+const WATCH: &str = r#"{"create_request":{"key":"YQ=="}}"#;
+
+/// The message of etcd, which clients match.
+const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
 
 #[test]
-fn a_request_ends_after_the_clients_timeout() {
-    let server = Server::start();
-    let with = |timeout: &str, path: &str, body: &[u8]| {
-        let answer = server.send("POST", path, &[&format!("Grpc-Timeout: {timeout}")], body);
-        (answer.status, answer.text().to_owned())
+fn validates_the_grpc_timeout_header() {
+    let server = ApiFixture::start();
+    let range = |timeout| {
+        server.send("POST", "/v3/kv/range", &[&format!("Grpc-Timeout: {timeout}")], RANGE)
     };
-    for good in ["5S", "20000m", "1H", "0S"] {
-        assert_eq!(with(good, "/v3/kv/range", RANGE).0, 200, "{good}");
+
+    for valid in ["5S", "20000m", "1H", "0S"] {
+        assert_eq!(range(valid).status, 200, "{valid}");
     }
-    for bad in ["x", "5", "5s"] {
-        let (status, text) = with(bad, "/v3/kv/range", RANGE);
-        assert!(status == 400 && text.contains(&format!("invalid grpc-timeout: {bad}")), "{text}");
+    for invalid in ["x", "5", "5s"] {
+        let response = range(invalid);
+        assert_eq!(response.status, 400, "{invalid}");
+        assert_contains(response.text(), &format!("invalid grpc-timeout: {invalid}"));
     }
-    assert_eq!(server.post("/v3/lock/lock", r#"{"name":"bA=="}"#).0, 200);
-    // The second one would wait for ever.
-    let begun = Instant::now();
-    let (status, text) = with("200m", "/v3/lock/lock", br#"{"name":"bA=="}"#);
-    assert!(status == 504 && text.contains("context deadline exceeded"), "{status} {text}");
-    assert!(begun.elapsed() >= Duration::from_millis(200));
-    let (status, text) = with("200m", "/v3/watch", br#"{"create_request":{"key":"YQ=="}}"#);
-    let lines: Vec<&str> = text.lines().collect();
-    assert_eq!((status, lines.len()), (200, 2), "{text}");
-    assert!(
-        lines[0].contains(r#""created":true"#) && lines[1].contains("context deadline exceeded"),
-        "{text}"
-    );
 }
 
 #[test]
-fn streams_are_not_collected_by_proxies() {
-    let server = Server::start();
-    let unbuffered = |method: &str, path: &str, body: &[u8]| {
-        let mut client = server.connect();
-        client.request(method, path, &[], body);
-        client.head().1.iter().any(|(name, value)| name == "x-accel-buffering" && value == "no")
-    };
-    assert!(unbuffered("POST", "/v3/watch", br#"{"create_request":{"key":"YQ=="}}"#));
-    assert!(unbuffered("GET", "/kv/a?watch", b""));
-    assert!(unbuffered("GET", "/page/events?show=boards", b""));
-    assert!(!unbuffered("POST", "/v3/kv/range", RANGE));
+fn grpc_timeout_ends_a_blocked_call() {
+    let server = ApiFixture::start();
+    let lock = json!({"name": b64(b"door")});
+    server.call("/v3/lock/lock", &lock);
+
+    let start = Instant::now();
+    let response = server.send("POST", "/v3/lock/lock", &["Grpc-Timeout: 200m"], lock.to_string());
+
+    assert!(start.elapsed() >= Duration::from_millis(200));
+    assert_eq!(response.status, 504);
+    assert_contains(response.text(), DEADLINE_EXCEEDED);
 }
 
 #[test]
-fn a_forwarded_request_needs_a_credential() {
-    let server = Server::secured();
-    let (status, access) = server.post("/v3/cluster/access", r#"{"name":"tester"}"#);
-    assert_eq!(status, 200, "{access}");
-    let secret = secret(&access);
-    let good = format!("Authorization: Bearer tester.{secret}");
-    let wrong = format!("Authorization: Bearer tester.{}", "0".repeat(32));
-    let status = |method: &str, path: &str, headers: &[&str]| {
-        server.send(method, path, headers, RANGE).status
+fn grpc_timeout_ends_a_stream_with_an_error_message() {
+    let server = ApiFixture::start();
+
+    let response = server.send("POST", "/v3/watch", &["Grpc-Timeout: 200m"], WATCH);
+
+    assert_eq!(response.status, 200);
+    let messages: Vec<&str> = response.text().lines().collect();
+    assert_eq!(messages.len(), 2, "{messages:?}");
+    assert_contains(messages[0], r#""created":true"#);
+    assert_contains(messages[1], DEADLINE_EXCEEDED);
+}
+
+#[test]
+fn only_streams_disable_proxy_buffering() {
+    let server = ApiFixture::start();
+    let disables_buffering = |method, path, body| {
+        let (_status, headers) = server.start_request(method, path, &[], body).head();
+        headers.contains(&("x-accel-buffering".to_owned(), "no".to_owned()))
     };
+
+    assert!(disables_buffering("POST", "/v3/watch", WATCH));
+    assert!(disables_buffering("GET", "/kv/a?watch", ""));
+    assert!(disables_buffering("GET", "/page/events?show=boards", ""));
+    assert!(!disables_buffering("POST", "/v3/kv/range", RANGE));
+}
+
+/// Local clients need no credential, but a request from a local proxy may come from anywhere.
+#[test]
+fn a_forwarded_request_needs_an_access_token() {
+    let server = ApiFixture::with_https();
+    let token = server.create_access_token(json!({"name": "tester"}));
+    let valid = format!("Authorization: Bearer {token}");
+    let invalid = format!("Authorization: Bearer tester.{}", "0".repeat(32));
+
     for forwarded in ["X-Forwarded-For: 10.0.0.9", "FORWARDED: for=10.0.0.9", "via: 1.1 proxy"] {
         for (method, path) in [("POST", "/v3/kv/range"), ("GET", "/kv/?prefix"), ("GET", "/self")] {
-            assert_eq!(status(method, path, &[]), 200, "{path}");
-            assert_eq!(status(method, path, &[forwarded]), 401, "{path} with {forwarded}");
-            assert_eq!(status(method, path, &[forwarded, &wrong]), 401, "{path} with {forwarded}");
-            assert_eq!(status(method, path, &[forwarded, &good]), 200, "{path} with {forwarded}");
+            let status = |headers: &[&str]| server.send(method, path, headers, RANGE).status;
+            assert_eq!(status(&[]), 200, "{path}");
+            assert_eq!(status(&[forwarded]), 401, "{path} with {forwarded}");
+            assert_eq!(status(&[forwarded, &invalid]), 401, "{path} with {forwarded}");
+            assert_eq!(status(&[forwarded, &valid]), 200, "{path} with {forwarded}");
         }
     }
 }
 
+/// A script in a browser cannot set the `Authorization` header of a WebSocket.
 #[test]
-fn a_script_in_a_browser_sends_its_token_as_a_protocol() {
-    let server = Server::secured();
-    let (_, access) = server.post("/v3/cluster/access", r#"{"name":"tester"}"#);
-    let secret = secret(&access);
-    let protocol = format!("Sec-WebSocket-Protocol: Bearer, tester.{secret}");
-    let (mut socket, headers) =
-        Socket::open_with(&server, "/v3/kv/range", &["X-Forwarded-For: 10.0.0.9", &protocol]);
-    // Otherwise the browser would close the connection.
-    assert!(
-        headers.contains(&("sec-websocket-protocol".to_owned(), "Bearer".to_owned())),
-        "{headers:?}"
-    );
-    socket.say(json!({"key": "YQ=="}));
-    assert!(socket.hear()["header"]["revision"].is_string());
-    let headers = Socket::open_with(&server, "/v3/kv/range", &[]).1;
-    assert!(!headers.iter().any(|(name, _)| name == "sec-websocket-protocol"), "{headers:?}");
+fn accepts_an_access_token_as_a_websocket_subprotocol() {
+    let server = ApiFixture::with_https();
+    let token = server.create_access_token(json!({"name": "tester"}));
+    let headers =
+        ["X-Forwarded-For: 10.0.0.9", &format!("Sec-WebSocket-Protocol: Bearer, {token}")];
+
+    // A browser closes the connection unless the server selects one of the offered subprotocols.
+    let mut socket = WebSocketClient::open_with_headers(&server, "/v3/kv/range", &headers);
+    assert_eq!(socket.response_header("sec-websocket-protocol"), Some("Bearer"));
+    socket.send(json!({"key": b64(b"a")}));
+    assert!(socket.receive()["header"]["revision"].is_string());
+
+    let without_token = WebSocketClient::open(&server, "/v3/kv/range");
+    assert_eq!(without_token.response_header("sec-websocket-protocol"), None);
 }

@@ -1,168 +1,182 @@
-//! A revision with very many events is one message in any form of transport, and nothing else is
-//! sent before its end.
+//! Watching a revision that has thousands of events.
+//!
+//! The server sends such a revision in pieces to save memory. On every transport, the pieces must
+//! form one message, and no other message may come between them.
+
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use test_support::client::b64;
 use test_support::http::Connection;
 
-use super::server::Server;
-use super::sockets::Socket;
+use super::client::{int64, items, prefix_range, with_fields};
+use super::fixture::ApiFixture;
+use super::websocket_client::{OPCODE_CONTINUATION, OPCODE_TEXT, WebSocketClient};
 
-const KEYS: usize = 3000;
+const KEY_COUNT: usize = 3000;
 
-/// Puts some keys and deletes them all at once. Returns the revision of the delete.
-fn wiped(server: &Server) -> i64 {
-    for hundred in 0..KEYS / 100 {
-        let put = |number: usize| {
-            let key = solder_base64(&format!("k/{number:05}"));
-            json!({"request_put": {"key": key, "value": "dmFsdWU="}})
-        };
-        let puts: Vec<Value> = (hundred * 100..(hundred + 1) * 100).map(put).collect();
-        assert_eq!(server.post("/v3/kv/txn", &json!({"success": puts}).to_string()).0, 200);
-    }
-    let (_, deleted) = server.post("/v3/kv/deleterange", r#"{"key":"ay8=","range_end":"azA="}"#);
-    assert_eq!(deleted["deleted"], KEYS.to_string());
-    deleted["header"]["revision"].as_str().unwrap().parse().unwrap()
+fn key(index: usize) -> String {
+    format!("k/{index:05}")
 }
 
-fn solder_base64(text: &str) -> String {
-    let mut out = Vec::new();
-    solder_client::rpc::base64(&mut out, text.as_bytes());
-    String::from_utf8(out).unwrap().trim_matches('"').to_owned()
+/// Puts many keys, deletes them with one request, and returns the revision of the delete.
+fn create_large_revision(server: &ApiFixture) -> i64 {
+    server.put_all((0..KEY_COUNT).map(key), "value");
+    let response = server.call("/v3/kv/deleterange", prefix_range("k/"));
+    assert_eq!(response["deleted"], KEY_COUNT.to_string());
+    int64(&response["header"]["revision"])
 }
 
-fn watch(start: i64, more: &Value) -> Value {
-    let mut create = json!({"key": "ay8=", "range_end": "azA=", "start_revision": start});
-    create.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-    json!({"create_request": create})
+/// Returns a request to watch all these keys.
+fn watch_request(options: Value) -> Value {
+    json!({"create_request": with_fields(prefix_range("k/"), options)})
 }
 
-fn begin(server: &Server, requests: &[Value]) -> Connection {
-    let mut client = server.connect();
-    let body: String = requests.iter().map(Value::to_string).collect();
-    client.request("POST", "/v3/watch", &[], body.as_bytes());
-    assert_eq!(client.head().0, 200);
-    for _ in requests.iter().filter(|request| request.get("create_request").is_some()) {
-        assert_eq!(client.message()["result"]["created"], true);
-    }
-    client
-}
-
-/// Checks that there is an event for each key, in order.
-fn check_all(events: &[Value], revision: i64) {
-    assert_eq!(events.len(), KEYS);
-    for (number, event) in events.iter().enumerate() {
-        assert_eq!(event["type"], "DELETE");
-        assert_eq!(event["kv"]["key"], solder_base64(&format!("k/{number:05}")), "{number}");
-        assert_eq!(event["kv"]["mod_revision"], revision.to_string());
-    }
+fn start_watch(server: &ApiFixture, options: Value) -> Connection {
+    let mut stream = server.watch(&[watch_request(options)]);
+    assert_eq!(stream.message()["result"]["created"], true);
+    stream
 }
 
 fn events(message: &Value) -> &[Value] {
     message["result"]["events"].as_array().unwrap()
 }
 
+#[track_caller]
+fn assert_deletes_all_keys(events: &[Value], revision: i64) {
+    assert_eq!(events.len(), KEY_COUNT);
+    for (index, event) in events.iter().enumerate() {
+        assert_eq!(event["type"], "DELETE");
+        assert_eq!(event["kv"]["key"], b64(key(index).as_bytes()), "{index}");
+        assert_eq!(int64(&event["kv"]["mod_revision"]), revision);
+    }
+}
+
 #[test]
-fn one_message_in_many_chunks() {
-    let server = Server::start();
-    let revision = wiped(&server);
-    let more = json!({"prev_kv": true, "watch_id": 7});
-    let requests = [
-        watch(revision, &more),
-        watch(revision, &json!({"watch_id": 8})),
-        watch(revision, &json!({"watch_id": 9, "filters": ["NODELETE"]})),
+fn watches_on_one_stream_do_not_interleave_their_chunks() {
+    const WITH_PREV_KV: i64 = 7;
+    let server = ApiFixture::start();
+    let revision = create_large_revision(&server);
+    let mut stream = server.watch(&[
+        watch_request(
+            json!({"start_revision": revision, "watch_id": WITH_PREV_KV, "prev_kv": true}),
+        ),
+        watch_request(json!({"start_revision": revision, "watch_id": 8})),
+        watch_request(json!({"start_revision": revision, "watch_id": 9, "filters": ["NODELETE"]})),
         json!({"progress_request": {}}),
-    ];
-    let mut client = begin(&server, &requests);
-    server.post("/v3/kv/put", r#"{"key":"ay8="}"#);
-    let mut last = std::collections::BTreeMap::new();
-    while last.len() < 3 {
-        let (message, chunks) = client.long_message();
-        let id = message["result"]["watch_id"].as_str().unwrap().to_owned();
-        let is_put = events(&message).iter().all(|event| event.get("type").is_none());
-        if is_put {
-            assert_eq!(events(&message).len(), 1);
-            last.insert(id, message);
+    ]);
+    for _ in 0..3 {
+        assert_eq!(stream.message()["result"]["created"], true);
+    }
+
+    // A watch has caught up when it has received this put.
+    server.put("k/", "");
+    let mut caught_up = BTreeSet::new();
+    while caught_up.len() < 3 {
+        let (message, chunk_count) = stream.long_message();
+        let watch_id = int64(&message["result"]["watch_id"]);
+        let events = events(&message);
+
+        // etcd's JSON omits the type of a put.
+        if events.iter().all(|event| event.get("type").is_none()) {
+            assert_eq!(events.len(), 1);
+            caught_up.insert(watch_id);
             continue;
         }
-        assert!(chunks > 2, "{chunks} chunks");
-        assert_eq!(message["result"]["header"]["revision"], revision.to_string());
-        assert!(message["result"].get("fragment").is_none());
-        check_all(events(&message), revision);
-        let has_prev = events(&message).iter().all(|event| event["prev_kv"]["value"] == "dmFsdWU=");
-        assert_eq!(has_prev, id == "7");
+
+        assert!(chunk_count > 2, "{chunk_count} chunks");
+        assert_eq!(int64(&message["result"]["header"]["revision"]), revision);
+        assert_eq!(message["result"].get("fragment"), None);
+        assert_deletes_all_keys(events, revision);
+        let has_prev_kv = events.iter().all(|event| event["prev_kv"]["value"] == b64(b"value"));
+        assert_eq!(has_prev_kv, watch_id == WITH_PREV_KV);
     }
-    let (progress, _) = client.long_message();
+
+    let (progress, _) = stream.long_message();
     assert_eq!(progress["result"]["watch_id"], "-1");
-    assert_eq!(progress["result"]["header"]["revision"], (revision + 1).to_string());
+    assert_eq!(int64(&progress["result"]["header"]["revision"]), revision + 1);
 }
 
 #[test]
-fn live_watchers_get_the_same() {
-    let server = Server::start();
-    let mut live = begin(&server, &[watch(0, &json!({"filters": ["NOPUT"]}))]);
-    let revision = wiped(&server);
-    check_all(events(&live.long_message().0), revision);
+fn a_watch_that_is_already_running_receives_one_message() {
+    let server = ApiFixture::start();
+    let mut stream = start_watch(&server, json!({"filters": ["NOPUT"]}));
+
+    let revision = create_large_revision(&server);
+
+    let (message, _) = stream.long_message();
+    assert_deletes_all_keys(events(&message), revision);
 }
 
 #[test]
-fn fragments_on_request() {
-    let server = Server::start();
-    let revision = wiped(&server);
-    let mut client = begin(&server, &[watch(revision, &json!({"fragment": true}))]);
-    let (mut all, mut more) = (Vec::new(), true);
-    while more {
-        let message = client.message();
+fn sends_several_messages_if_the_client_requests_fragments() {
+    let server = ApiFixture::start();
+    let revision = create_large_revision(&server);
+    let mut stream = start_watch(&server, json!({"start_revision": revision, "fragment": true}));
+
+    let mut all_events = Vec::new();
+    loop {
+        let message = stream.message();
         assert!(!events(&message).is_empty());
-        all.extend_from_slice(events(&message));
-        more = message["result"].get("fragment") == Some(&json!(true));
+        all_events.extend_from_slice(events(&message));
+        if message["result"]["fragment"] != true {
+            break;
+        }
     }
-    check_all(&all, revision);
-    server.post("/v3/kv/put", r#"{"key":"ay8="}"#);
-    assert_eq!(events(&client.message()).len(), 1);
+    assert_deletes_all_keys(&all_events, revision);
+
+    server.put("k/", "");
+    assert_eq!(events(&stream.message()).len(), 1);
 }
 
 #[test]
-fn one_message_in_many_frames() {
-    let server = Server::start();
-    let revision = wiped(&server);
-    let mut socket = Socket::open(&server, "/v3/watch");
-    socket.say(watch(revision, &json!({})));
-    assert_eq!(socket.hear()["result"]["created"], true);
-    // Requests that arrive before or during the message are answered after it.
-    let (mut text, mut frames, mut is_last) = (Vec::new(), 0, false);
-    while !is_last {
-        let (last, opcode, part) = socket.part();
-        assert_eq!(opcode, u8::from(frames == 0), "a text frame, then those that continue it");
-        if frames == 0 {
-            socket.say(json!({"cancel_request": {}}));
-        }
-        (is_last, frames) = (last, frames + 1);
-        text.extend(part);
+fn a_websocket_receives_one_message_in_many_frames() {
+    let server = ApiFixture::start();
+    let revision = create_large_revision(&server);
+    let mut socket = WebSocketClient::open(&server, "/v3/watch");
+    socket.send(watch_request(json!({"start_revision": revision})));
+    assert_eq!(socket.receive()["result"]["created"], true);
+
+    // The response to this request must wait for the end of the large message.
+    let mut frames = vec![socket.receive_frame()];
+    socket.send(json!({"cancel_request": {}}));
+    while !frames.last().unwrap().is_final {
+        frames.push(socket.receive_frame());
     }
-    assert!(frames > 2, "{frames} frames");
-    check_all(events(&serde_json::from_slice(&text).unwrap()), revision);
-    assert_eq!(socket.hear()["result"]["canceled"], true);
+
+    assert!(frames.len() > 2, "{} frames", frames.len());
+    assert_eq!(frames[0].opcode, OPCODE_TEXT);
+    assert!(frames[1..].iter().all(|frame| frame.opcode == OPCODE_CONTINUATION));
+    let payload: Vec<u8> = frames.into_iter().flat_map(|frame| frame.payload).collect();
+    let message: Value = serde_json::from_slice(&payload).unwrap();
+    assert_deletes_all_keys(items(&message["result"]["events"]), revision);
+    assert_eq!(socket.receive()["result"]["canceled"], true);
 }
 
+/// Resumes a stream of server-sent events just before `revision`, and reads that revision.
+fn read_server_sent_events(server: &ApiFixture, revision: i64) -> String {
+    let header = format!("Last-Event-ID: {}", revision - 1);
+    let mut stream = server.open_stream("GET", "/kv/k/?watch&prefix", &[&header], "");
+
+    let mut text = String::new();
+    while !text.contains(&format!("\nid: {revision}\n")) {
+        text += str::from_utf8(&stream.chunk().unwrap()).unwrap();
+    }
+    text
+}
+
+/// A client that reconnects in the middle of a revision therefore receives all of it again.
 #[test]
-fn as_server_sent_events_only_the_last_part_has_the_id() {
-    let server = Server::start();
-    let revision = wiped(&server);
-    let read = |id: i64, until: &str| {
-        let mut client = server.connect();
-        let header = format!("Last-Event-ID: {id}");
-        client.request("GET", "/kv/k/?watch&prefix", &[&header], b"");
-        assert_eq!(client.head().0, 200);
-        let mut text = String::new();
-        while !text.contains(until) {
-            text += std::str::from_utf8(&client.chunk().unwrap()).unwrap();
-        }
-        text
-    };
-    let text = read(revision - 1, &format!("\nid: {revision}\n"));
-    assert_eq!(text.matches("event: delete").count(), KEYS);
-    assert_eq!(text.matches("id: ").count(), 1, "a reconnect within a revision repeats all of it");
-    server.send("PUT", "/kv/k/a", &[], b"1");
-    let text = read(revision, &format!("\nid: {}\n", revision + 1));
-    assert_eq!((text.matches("event: delete").count(), text.matches("event: put").count()), (0, 1));
+fn only_the_last_server_sent_event_of_a_revision_has_an_id() {
+    let server = ApiFixture::start();
+    let revision = create_large_revision(&server);
+
+    let text = read_server_sent_events(&server, revision);
+    assert_eq!(text.matches("event: delete").count(), KEY_COUNT);
+    assert_eq!(text.matches("id: ").count(), 1);
+
+    server.put("k/a", "1");
+    let text = read_server_sent_events(&server, revision + 1);
+    assert_eq!(text.matches("event: delete").count(), 0);
+    assert_eq!(text.matches("event: put").count(), 1);
 }

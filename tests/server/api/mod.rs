@@ -1,25 +1,28 @@
-//! The API over real sockets, with a server in this process: tests that the recorded cases in
-//! `tests/api/conformance` do not cover.
+//! Tests of Solder's API that the recorded cases in `tests/api/conformance` do not cover.
+//!
+//! Each test starts a single-member cluster in this process with [`fixture::ApiFixture`], and
+//! connects to it over TCP.
 
-mod calls;
+mod auth;
+mod client;
 mod discovery;
-#[cfg(feature = "grpc")]
+mod elections;
+mod fixture;
 mod grpc;
 mod headers;
-mod large;
+mod https_client;
+mod json_gateway;
+mod large_responses;
 mod large_revisions;
-mod page;
-mod permissions;
-mod private;
+mod locks;
+mod private_keys;
 mod raw_values;
-mod server;
 mod service_instances;
 mod services;
-mod sockets;
 mod stream_memory;
-mod stream_permissions;
 mod streams;
-mod turns;
-mod users;
 mod watch_limit;
 mod wear;
+mod web_ui;
+mod websocket_client;
+mod websockets;

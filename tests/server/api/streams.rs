@@ -1,156 +1,159 @@
-//! Streams over plain HTTP.
+//! Streams over plain HTTP/1.1: watches, server-sent events and snapshots.
 
 use serde_json::json;
+use sha2::{Digest, Sha256};
+use solder_client::rpc::{self, SnapshotResponse, StreamMessage};
+use test_support::client::b64;
 use test_support::http::Connection;
-use test_support::wait::until;
 
-use super::server::Server;
+use super::client::{int64, items};
+use super::fixture::ApiFixture;
 
-fn watch(server: &Server, body: &str) -> Connection {
-    let mut client = server.connect();
-    client.request("POST", "/v3/watch", &[], body.as_bytes());
-    let (status, headers) = client.head();
+/// `Connection::message` checks that each message is exactly one HTTP chunk.
+#[test]
+fn two_watches_share_a_stream_with_one_message_per_chunk() {
+    let server = ApiFixture::start();
+    let plain = json!({"create_request": {"key": b64(b"a")}});
+    let with_prev_kv = json!({"create_request": {"key": b64(b"a"), "prev_kv": true}});
+    let mut stream =
+        server.start_request("POST", "/v3/watch", &[], format!("{plain}{with_prev_kv}"));
+    let (status, headers) = stream.head();
     assert_eq!(status, 200);
     assert!(headers.contains(&("transfer-encoding".to_owned(), "chunked".to_owned())));
-    client
+    // etcd's JSON omits the watch ID 0.
+    assert_eq!(stream.message()["result"].get("watch_id"), None);
+    assert_eq!(stream.message()["result"]["watch_id"], "1");
+
+    server.put("a", "1");
+    server.put("a", "2");
+
+    let mut events_by_watch = [Vec::new(), Vec::new()];
+    while events_by_watch.iter().any(|events| events.len() < 2) {
+        let result = &stream.message()["result"];
+        let watch_id = int64(&result["watch_id"]) as usize;
+        events_by_watch[watch_id].extend_from_slice(items(&result["events"]));
+    }
+    let [plain_events, prev_kv_events] = events_by_watch;
+    assert_eq!(plain_events[1].get("prev_kv"), None);
+    assert_eq!(prev_kv_events[0].get("prev_kv"), None);
+    assert_eq!(prev_kv_events[1]["prev_kv"]["value"], b64(b"1"));
+    assert_eq!(prev_kv_events[1]["kv"], plain_events[1]["kv"]);
 }
 
 #[test]
-fn one_message_is_one_chunk() {
-    let server = Server::start();
-    let mut client = watch(
-        &server,
-        r#"{"create_request":{"key":"YQ=="}}{"create_request":{"key":"YQ==","prev_kv":true}}"#,
-    );
-    assert_eq!(client.message()["result"].get("watch_id"), None);
-    assert_eq!(client.message()["result"]["watch_id"], "1");
-    for value in ["MQ==", "Mg=="] {
-        server.post("/v3/kv/put", &format!(r#"{{"key":"YQ==","value":"{value}"}}"#));
-    }
-    let mut seen = [Vec::new(), Vec::new()];
-    while seen.iter().map(Vec::len).sum::<usize>() < 4 {
-        let message = client.message();
-        let watch = usize::from(message["result"].get("watch_id").is_some());
-        seen[watch].extend(message["result"]["events"].as_array().unwrap().iter().cloned());
-    }
-    assert_eq!(seen[0][1].get("prev_kv"), None);
-    assert_eq!(seen[1][0].get("prev_kv"), None);
-    assert_eq!(seen[1][1]["prev_kv"]["value"], "MQ==");
-    assert_eq!(seen[1][1]["kv"], seen[0][1]["kv"]);
-}
+fn rejects_an_invalid_first_request_with_status_400() {
+    let server = ApiFixture::start();
 
-#[test]
-fn an_invalid_first_document_is_refused_at_once() {
-    let server = Server::start();
     for path in ["/v3/watch", "/v3/lease/keepalive", "/v3/maintenance/snapshot"] {
-        let (status, body) = server.post(path, "junk");
-        assert_eq!((status, &body["error"]["code"]), (400, &json!(3)), "{path}");
+        let response = server.try_call(path, "junk");
+        assert_eq!(response.status, 400, "{path}");
+        assert_eq!(response.body["error"]["code"], 3, "{path}");
     }
 }
 
-/// Even if there were no events for the watch until then.
 #[test]
-fn progress_is_sent_once_a_watch_has_caught_up() {
-    let server = Server::start();
-    server.post("/v3/kv/put", r#"{"key":"YQ=="}"#);
-    let body = r#"{"create_request":{"key":"Yg==","start_revision":1}}{"progress_request":{}}"#;
-    let mut client = watch(&server, body);
-    assert_eq!(client.message()["result"]["created"], true);
-    let progress = client.message();
+fn sends_progress_when_a_watch_catches_up_without_any_events() {
+    let server = ApiFixture::start();
+    server.put("unwatched", "");
+
+    let mut stream = server.watch(&[
+        json!({"create_request": {"key": b64(b"b"), "start_revision": 1}}),
+        json!({"progress_request": {}}),
+    ]);
+
+    assert_eq!(stream.message()["result"]["created"], true);
+    let progress = stream.message();
     assert_eq!(progress["result"]["watch_id"], "-1");
     assert_eq!(progress["result"]["header"]["revision"], "2");
-    assert!(client.is_quiet());
+    assert!(stream.is_quiet());
 }
 
 #[test]
-fn a_stream_without_watches_waits() {
-    let server = Server::start();
-    let mut client = server.connect();
-    client.request("POST", "/v3/watch", &[], b"{}");
-    until("the server has started the call", || {
-        let metrics = server.send("GET", "/metrics", &[], b"");
-        metrics.text().contains("\netcd_debugging_mvcc_watch_stream_total 1\n")
-    });
-    assert!(client.is_quiet());
-    // When the server stops, the stream has a proper end.
-    let stopping = std::thread::spawn(move || drop(server));
-    assert_eq!(client.head().0, 200);
-    assert_eq!(client.chunk(), None);
-    stopping.join().unwrap();
+fn a_stream_without_watches_stays_open_and_ends_cleanly_on_shutdown() {
+    let server = ApiFixture::start();
+    let mut stream = server.start_request("POST", "/v3/watch", &[], "{}");
+    server.wait_for_watch_streams(1);
+    assert!(stream.is_quiet());
+
+    server.signal_stop();
+
+    let (status, _headers) = stream.head();
+    assert_eq!(status, 200);
+    assert_eq!(stream.chunk(), None);
 }
 
 #[test]
-fn large_events_are_split_if_the_client_requests_fragments() {
-    let server = Server::start();
-    let value = "A".repeat(1 << 20);
-    let body = r#"{"create_request":{"key":"YQ==","range_end":"ZQ==","start_revision":2,"fragment":true}}"#;
-    for key in ["YQ==", "Yg==", "Yw==", "ZA=="] {
-        let (status, _) =
-            server.post("/v3/kv/put", &format!(r#"{{"key":"{key}","value":"{value}"}}"#));
-        assert_eq!(status, 200);
+fn splits_large_events_if_the_client_requests_fragments() {
+    let server = ApiFixture::start();
+    // Each value has 1 MiB in base64.
+    for key in ["a", "b", "c", "d"] {
+        server.put(key, &"\0".repeat(768 << 10));
     }
-    let mut client = watch(&server, body);
-    assert_eq!(client.message()["result"]["created"], true);
-    let mut count = 0;
-    while count < 4 {
-        let message = client.message();
-        count += message["result"]["events"].as_array().unwrap().len();
+
+    let watch =
+        json!({"key": b64(b"a"), "range_end": b64(b"e"), "start_revision": 2, "fragment": true});
+    let mut stream = server.watch(&[json!({"create_request": watch})]);
+
+    assert_eq!(stream.message()["result"]["created"], true);
+    let mut event_count = 0;
+    while event_count < 4 {
+        let message = stream.message();
         assert!(message.to_string().len() < 3 << 20);
+        event_count += message["result"]["events"].as_array().unwrap().len();
     }
 }
 
+/// Reads `count` server-sent events or comments. Each of them ends with an empty line.
+fn read_events(stream: &mut Connection, count: usize) -> String {
+    let mut text = String::new();
+    while text.matches("\n\n").count() < count {
+        text += str::from_utf8(&stream.chunk().unwrap()).unwrap();
+    }
+    text
+}
+
 #[test]
-fn server_sent_events() {
-    let server = Server::start();
-    server.send("PUT", "/kv/p/a", &[], b"1");
-    let mut client = server.connect();
-    client.request("GET", "/kv/p/?watch&prefix&rev=2", &[], b"");
-    let (status, headers) = client.head();
+fn streams_server_sent_events_and_resumes_after_the_last_event_id() {
+    let put_event = "event: put\ndata: {\"key\":\"p/a\",\"value\":\"1\",\"rev\":2}\nid: 2\n\n";
+    let delete_event = "event: delete\ndata: {\"key\":\"p/a\",\"rev\":3}\nid: 3\n\n";
+    let server = ApiFixture::start();
+    server.put("p/a", "1");
+
+    let mut stream = server.start_request("GET", "/kv/p/?watch&prefix&rev=2", &[], "");
+    let (status, headers) = stream.head();
     assert_eq!(status, 200);
     assert!(headers.contains(&("content-type".to_owned(), "text/event-stream".to_owned())));
-    let mut text = |count: usize| {
-        let mut text = String::new();
-        while text.matches("\n\n").count() < count {
-            text += std::str::from_utf8(&client.chunk().unwrap()).unwrap();
-        }
-        text
-    };
-    let first = "event: put\ndata: {\"key\":\"p/a\",\"value\":\"1\",\"rev\":2}\nid: 2\n\n";
-    assert_eq!(text(2), format!(": watching from revision 2\n\n{first}"));
-    server.send("DELETE", "/kv/p/?prefix", &[], b"");
-    assert_eq!(text(1), "event: delete\ndata: {\"key\":\"p/a\",\"rev\":3}\nid: 3\n\n");
-    // A returning client continues after its last event, whatever the URL says.
-    let mut client = server.connect();
-    client.request("GET", "/kv/p/?watch&prefix&rev=1", &["Last-Event-ID: 2"], b"");
-    client.head();
-    assert_eq!(client.chunk().unwrap(), b": watching from revision 3\n\n");
-    assert_eq!(
-        client.chunk().unwrap(),
-        b"event: delete\ndata: {\"key\":\"p/a\",\"rev\":3}\nid: 3\n\n"
-    );
+    assert_eq!(read_events(&mut stream, 2), format!(": watching from revision 2\n\n{put_event}"));
+
+    server.send_ok("DELETE", "/kv/p/?prefix", "");
+    assert_eq!(read_events(&mut stream, 1), delete_event);
+
+    // A browser reconnects with the original URL, so the header takes precedence over `rev`.
+    let mut resumed =
+        server.open_stream("GET", "/kv/p/?watch&prefix&rev=1", &["Last-Event-ID: 2"], "");
+    assert_eq!(resumed.chunk().unwrap(), b": watching from revision 3\n\n");
+    assert_eq!(resumed.chunk().unwrap(), delete_event.as_bytes());
 }
 
 #[test]
-fn a_snapshot_ends_with_its_hash() {
-    use sha2::{Digest, Sha256};
-    use solder_client::rpc::{SnapshotResponse, StreamMessage, decode};
+fn a_snapshot_ends_with_its_sha256() {
+    let server = ApiFixture::start();
+    server.send_ok("PUT", "/kv/a", vec![7; 100_000]);
 
-    let server = Server::start();
-    server.send("PUT", "/kv/a", &[], &vec![7; 100_000]);
-    let answer = server.send("POST", "/v3/maintenance/snapshot", &[], b"{}");
-    assert_eq!(answer.status, 200);
-    let lines = answer.body.split(|&byte| byte == b'\n').filter(|line| !line.is_empty());
-    let mut pieces: Vec<SnapshotResponse> = lines
-        .map(|line| decode::<StreamMessage<SnapshotResponse>>(line).unwrap().result.unwrap())
-        .collect();
-    let last = pieces.pop().unwrap();
-    let mut digest = Sha256::new();
-    for piece in &pieces {
-        assert!(piece.blob.len() <= 32 << 10);
-        digest.update(&piece.blob[..]);
+    let mut messages = Vec::new();
+    for line in server.send_ok("POST", "/v3/maintenance/snapshot", "{}").lines() {
+        let message: StreamMessage<SnapshotResponse> = rpc::decode(line.as_bytes()).unwrap();
+        messages.push(message.result.unwrap());
     }
-    assert_eq!((last.remaining_bytes, &last.blob[..]), (0, &digest.finalize()[..]));
-    // etcd's tools look for a hash only in such a file.
-    let bytes: usize = pieces.iter().map(|piece| piece.blob.len()).sum();
-    assert_eq!((bytes + last.blob.len()) % 512, 32);
+
+    let last = messages.pop().unwrap();
+    let mut data = Vec::new();
+    for message in messages {
+        assert!(message.blob.len() <= 32 << 10);
+        data.extend_from_slice(&message.blob);
+    }
+    assert_eq!(last.remaining_bytes, 0);
+    assert_eq!(last.blob[..], Sha256::digest(&data)[..]);
+    // etcd's tools only look for a hash after a whole number of 512-byte blocks.
+    assert_eq!(data.len() % 512, 0);
 }

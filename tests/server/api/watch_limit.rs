@@ -1,23 +1,24 @@
-//! The limit on the watches of all streams together.
+//! The limit on the number of watches, which applies to all streams together.
 
 use serde_json::{Value, json};
 use solder_server::api;
 use test_support::client::b64;
-use test_support::wait::until;
+use test_support::{golden, wait};
 
-use super::server::Server;
-use super::sockets::Socket;
+use super::fixture::ApiFixture;
+use super::websocket_client::WebSocketClient;
 
-fn server_with_limit(watches_max: usize) -> Server {
-    Server::with(api::Options { watches_max, ..api::Options::default() })
+fn server_with_limit(watches_max: usize) -> ApiFixture {
+    ApiFixture::with_options(api::Options { watches_max, ..api::Options::default() })
 }
 
-/// Requests a watch, and returns the reason if the server refuses it.
-fn create_watch(socket: &mut Socket) -> Result<(), String> {
-    socket.say(json!({"create_request": {"key": b64(b"a")}}));
-    outcome(&socket.hear())
+/// Requests a watch, and returns the reason if the server rejects it.
+fn create_watch(socket: &mut WebSocketClient) -> Result<(), String> {
+    socket.send(json!({"create_request": {"key": b64(b"a")}}));
+    outcome(&socket.receive())
 }
 
+/// As in etcd, a rejected watch is reported as created, with a cancel reason.
 fn outcome(response: &Value) -> Result<(), String> {
     assert_eq!(response["result"]["created"], true, "{response}");
     match response["result"]["cancel_reason"].as_str() {
@@ -27,34 +28,31 @@ fn outcome(response: &Value) -> Result<(), String> {
 }
 
 #[test]
-fn a_watch_over_the_limit_is_refused_until_another_ends() {
+fn rejects_a_watch_over_the_limit_until_another_ends() {
     let server = server_with_limit(2);
-    let mut first = Socket::open(&server, "/v3/watch");
-    let mut second = Socket::open(&server, "/v3/watch");
+    let mut first = WebSocketClient::open(&server, "/v3/watch");
+    let mut second = WebSocketClient::open(&server, "/v3/watch");
     create_watch(&mut first).unwrap();
     create_watch(&mut first).unwrap();
 
-    let reason = create_watch(&mut second).unwrap_err();
-    assert!(reason.contains("too many watches on this member (limit 2)"), "{reason}");
+    golden::assert_message("cancel reason", &create_watch(&mut second).unwrap_err());
 
-    first.say(json!({"cancel_request": {"watch_id": 0}}));
-    assert_eq!(first.hear()["result"]["canceled"], true);
+    first.send(json!({"cancel_request": {"watch_id": 0}}));
+    assert_eq!(first.receive()["result"]["canceled"], true);
     create_watch(&mut second).unwrap();
     create_watch(&mut second).unwrap_err();
 
     drop(first);
-    until("the closed stream's watch is released", || create_watch(&mut second).is_ok());
+    wait::until("the closed stream's watch is released", || create_watch(&mut second).is_ok());
 }
 
 #[test]
 fn a_watch_of_a_long_key_counts_several_times() {
     let server = server_with_limit(5);
-    let request = json!({"create_request": {"key": b64(&[b'k'; 1000])}}).to_string();
+    let request = json!({"create_request": {"key": b64(&[b'k'; 1000])}});
 
-    let mut client = server.connect();
-    client.request("POST", "/v3/watch", &[], request.repeat(2).as_bytes());
-    assert_eq!(client.head().0, 200);
+    let mut stream = server.watch(&[request.clone(), request]);
 
-    outcome(&client.message()).unwrap();
-    outcome(&client.message()).unwrap_err();
+    outcome(&stream.message()).unwrap();
+    outcome(&stream.message()).unwrap_err();
 }

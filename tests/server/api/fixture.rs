@@ -1,0 +1,176 @@
+//! Runs a single-member cluster and its API on a thread of the test's process.
+//!
+//! The methods that send requests to it are in `client.rs` and `https_client.rs`.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::mpsc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use serde_json::json;
+use smol::LocalExecutor;
+use smol::channel::{Receiver, Sender};
+use solder_base::tls::ClientPolicy;
+use solder_base::types::{Command, LeaseId, PutRequest};
+use solder_edge::services::{self, HealthyNames, ServiceSettings, ServicesHandle};
+use solder_node::member::{Cluster, Member};
+use solder_node::{board, startup};
+use solder_server::api::{self, Api};
+use solder_server::http::{self, Listener};
+use tempfile::TempDir;
+use test_support::wait;
+
+use crate::http::tls_setup::server_certificate;
+
+pub(super) const INVITATION_KEY: &str = "/_solder/join/0123456789abcdef";
+pub(super) const INVITATION_LEASE: LeaseId = LeaseId(77);
+
+#[derive(Default)]
+pub(super) struct FixtureConfig {
+    pub(super) api: api::Options,
+    pub(super) http: http::Options,
+    /// Stores [`INVITATION_KEY`] at revision 2, attached to [`INVITATION_LEASE`].
+    pub(super) has_invitation: bool,
+}
+
+/// A running API server. Dropping it stops the server.
+pub(super) struct ApiFixture {
+    pub(super) address: SocketAddr,
+    stop_signal: Sender<()>,
+    thread: Option<JoinHandle<()>>,
+    _dir: TempDir,
+}
+
+impl ApiFixture {
+    pub(super) fn start() -> ApiFixture {
+        ApiFixture::with_config(FixtureConfig::default())
+    }
+
+    pub(super) fn with_options(api: api::Options) -> ApiFixture {
+        ApiFixture::with_config(FixtureConfig { api, ..FixtureConfig::default() })
+    }
+
+    pub(super) fn with_limits(limits: http::Limits) -> ApiFixture {
+        let http = http::Options { limits, ..http::Options::default() };
+        ApiFixture::with_config(FixtureConfig { http, ..FixtureConfig::default() })
+    }
+
+    pub(super) fn with_invitation() -> ApiFixture {
+        ApiFixture::with_config(FixtureConfig { has_invitation: true, ..FixtureConfig::default() })
+    }
+
+    /// Also serves HTTPS, which requires an access token. Plain HTTP still needs none.
+    pub(super) fn with_https() -> ApiFixture {
+        let policy = ClientPolicy { requires_certificate: true, ..ClientPolicy::default() };
+        let mut config = FixtureConfig::default();
+        config.http.certificate = Some(server_certificate(Vec::new(), policy));
+        ApiFixture::with_config(config)
+    }
+
+    /// Starts the server, and waits until it can serve reads.
+    pub(super) fn with_config(config: FixtureConfig) -> ApiFixture {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().to_owned();
+        let (stop_signal, stop_receiver) = smol::channel::bounded(1);
+        let (ready_sender, ready) = mpsc::channel();
+
+        let thread = thread::spawn(move || run_server(config, path, ready_sender, stop_receiver));
+
+        let address = ready.recv_timeout(wait::TIMEOUT).unwrap();
+        ApiFixture { address, stop_signal, thread: Some(thread), _dir: dir }
+    }
+
+    /// Starts the shutdown, without waiting for it.
+    pub(super) fn signal_stop(&self) {
+        self.stop_signal.close();
+    }
+}
+
+impl Drop for ApiFixture {
+    fn drop(&mut self) {
+        self.signal_stop();
+        let result = self.thread.take().unwrap().join();
+        if !thread::panicking() {
+            result.unwrap();
+        }
+    }
+}
+
+/// Sends the server's address to `ready` once the member is up, and serves until `stop` closes.
+fn run_server(
+    config: FixtureConfig,
+    dir: PathBuf,
+    ready: mpsc::Sender<SocketAddr>,
+    stop: Receiver<()>,
+) {
+    let mut options = board::Options::new(dir.join("data"));
+    // As if an administrator had provided the certificate, so that the board needs no CA.
+    options.https.pin = config.http.certificate.is_some().then_some([0; 32]);
+    let (member, engine) = startup::open(options).unwrap().start(None);
+    let requires_tls = false;
+    let listener = Listener::bind(([127, 0, 0, 1], 0).into(), requires_tls).unwrap();
+
+    let executor = Rc::new(LocalExecutor::new());
+    let task_executor = executor.clone();
+    let _serving = executor.spawn(async move {
+        while member.read_barrier().await.is_err() {
+            smol::Timer::after(Duration::from_millis(5)).await;
+        }
+        if config.has_invitation {
+            store_invitation(&member).await;
+        }
+        ready.send(listener.address().tcp().unwrap()).unwrap();
+
+        let (api, _tasks) = start_api(&member, config.api, dir, &task_executor);
+        let server = api::Frontend::Clients(api).into_server(config.http, task_executor);
+        server.serve(vec![listener], async move { _ = stop.recv().await }).await;
+        member.stop().await;
+    });
+    smol::block_on(executor.run(engine)).unwrap();
+}
+
+/// Creates the API and its background tasks, as the daemon does. Dropping a task cancels it.
+fn start_api(
+    member: &Member,
+    options: api::Options,
+    dir: PathBuf,
+    executor: &LocalExecutor<'static>,
+) -> (Rc<Api>, Vec<smol::Task<()>>) {
+    let (services, requests) = ServicesHandle::new();
+    let names = Rc::new(HealthyNames::default());
+    let run_services =
+        services::run(Cluster::new(member), ServiceSettings::default(), dir, requests, names);
+
+    let api = Rc::new(Api::new(member.clone(), options).with_services(services));
+    api::serve_board_calls(&api);
+    let catalog = api.catalog();
+
+    let tasks = vec![
+        executor.spawn(run_services),
+        executor.spawn(async move { catalog.follow().await }),
+        executor.spawn(api::watch_wear(api.clone())),
+    ];
+    (api, tasks)
+}
+
+async fn store_invitation(member: &Member) {
+    let invitation = json!({
+        "public": "00".repeat(32),
+        "role": "auto",
+        "uses": 0,
+        "used": 0,
+        "cluster": member.header().cluster.to_string(),
+    });
+    let put = PutRequest {
+        key: INVITATION_KEY.as_bytes().into(),
+        value: invitation.to_string().into_bytes().into(),
+        lease: INVITATION_LEASE,
+        ..PutRequest::default()
+    };
+
+    let grant = Command::LeaseGrant { id: INVITATION_LEASE, ttl_s: 1000 };
+    member.propose_internal(grant).await.unwrap();
+    member.propose_internal(Command::Put(put)).await.unwrap();
+}

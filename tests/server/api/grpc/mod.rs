@@ -1,0 +1,10 @@
+//! The gRPC API, which etcd's own clients use.
+
+mod client;
+mod errors;
+mod etcd_clients;
+mod limits;
+mod load;
+mod requests;
+mod same_as_json;
+mod streams;
