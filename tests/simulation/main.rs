@@ -7,6 +7,7 @@
 //! SEEDS=0..500000 cargo test --profile soak --test simulation seeds   about an hour
 //! ```
 
+mod checker_tests;
 mod simulator;
 
 use std::ops::Range;

@@ -76,11 +76,7 @@ fn target_flag() -> String {
     let program = env::current_exe().unwrap_or_default();
     let file_name = program.file_name().unwrap_or_default().to_string_lossy();
     let target = file_name.split('-').next().unwrap_or_default();
-    if target.starts_with("solder_") || target == "test_support" {
-        "--lib".to_owned()
-    } else {
-        format!("--test {target}")
-    }
+    if target.starts_with("solder_") { "--lib".to_owned() } else { format!("--test {target}") }
 }
 
 /// If the test is failing, prints the end of this log and saves all of it. Call it from `drop`.

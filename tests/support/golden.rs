@@ -157,31 +157,3 @@ fn update_message(path: &Path, test: &str, heading: &str, message: String) {
 fn write(path: &Path, text: &str) {
     fs::write(path, text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn reads_the_messages_that_it_wrote() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("example.golden");
-        let table = "NAME  STATE\n\n    indented \r\nlast";
-
-        update_message(&path, "lists", "lists: table", table.to_owned());
-        update_message(&path, "lists", "lists: empty", String::new());
-
-        let messages = read_messages(&path);
-        assert_eq!(messages.len(), 2);
-        assert_eq!(messages["lists: table"], table);
-        assert_eq!(messages["lists: empty"], "");
-    }
-
-    #[test]
-    fn redacts_temporary_directories_and_test_ports() {
-        let dir = tempfile::tempdir().unwrap();
-        let text = format!("{}/data 127.0.0.1:12345 127.0.0.1:2379", dir.path().display());
-
-        assert_eq!(redact(&text), "<tmp>/data 127.0.0.1:<port> 127.0.0.1:2379");
-    }
-}

@@ -26,8 +26,6 @@ pub mod linearizability;
 pub mod liveness;
 pub mod raft_safety;
 pub mod roles;
-#[cfg(test)]
-mod tests;
 mod violation;
 pub mod watch;
 

@@ -77,6 +77,7 @@ impl Network {
 
     fn build(&self) -> Result<(), String> {
         ip(&format!("netns add {}-hub", self.name))?;
+        self.ip_at_hub("link set lo up")?;
         self.ip_at_hub("link add name switch type bridge")?;
         self.ip_at_hub("address add 10.77.0.254/24 dev switch")?;
         self.ip_at_hub("link set switch up")?;

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use solder_base::types::{Bytes, KeyRev, Revision};
 
-use crate::checkers::CheckResult;
-use crate::checkers::event_log::{Event, EventLog, INITIAL_REVISION};
-use crate::checkers::history::{Call, Completion, History, KeyValue, Op, ReadAt, Response};
+use test_support::checkers::CheckResult;
+use test_support::checkers::event_log::{Event, EventLog, INITIAL_REVISION};
+use test_support::checkers::history::{Call, Completion, History, KeyValue, Op, ReadAt, Response};
 
 /// The calls of a generated run, and the store that executed them.
 #[derive(Debug)]

@@ -13,10 +13,10 @@ use std::ops::Range;
 
 use solder_base::types::{Bytes, KeyRev, Revision};
 
-use crate::checkers::event_log::{Event, EventLog};
-use crate::checkers::history::{History, KeyValue, Op, ReadAt, Response};
-use crate::checkers::tests::assert_anomaly;
-use crate::checkers::{Anomaly, CheckResult, linearizability};
+use crate::checker_tests::assert_anomaly;
+use test_support::checkers::event_log::{Event, EventLog};
+use test_support::checkers::history::{History, KeyValue, Op, ReadAt, Response};
+use test_support::checkers::{Anomaly, CheckResult, linearizability};
 
 const KEY: &[u8] = b"k";
 

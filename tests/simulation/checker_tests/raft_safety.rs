@@ -6,8 +6,8 @@
 use solder_base::types::{Bytes, Entry, EntryId, Index, NodeId, Payload, ProposalId, Term};
 
 use super::{assert_anomaly, assert_anomaly_about};
-use crate::checkers::Anomaly::*;
-use crate::checkers::raft_safety::{RaftSafetyChecker, RaftState};
+use test_support::checkers::Anomaly::*;
+use test_support::checkers::raft_safety::{RaftSafetyChecker, RaftState};
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);

@@ -3,8 +3,8 @@
 use solder_base::types::{Index, NodeId, Term};
 
 use super::assert_anomaly_about;
-use crate::checkers::Anomaly;
-use crate::checkers::liveness::{MemberStatus, RecoveryDeadline};
+use test_support::checkers::Anomaly;
+use test_support::checkers::liveness::{MemberStatus, RecoveryDeadline};
 
 const FAULTS_END: u64 = 100;
 const TIMEOUT: u64 = 50;

@@ -3,8 +3,8 @@
 use solder_base::types::{KeyRev, Revision};
 
 use super::assert_anomaly;
-use crate::checkers::Anomaly;
-use crate::checkers::event_log::{Event, EventLog};
+use test_support::checkers::Anomaly;
+use test_support::checkers::event_log::{Event, EventLog};
 
 /// `sub` is the event's position within its revision.
 fn put(revision: i64, sub: u32, value: &str) -> Event {

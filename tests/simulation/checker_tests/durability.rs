@@ -4,8 +4,8 @@
 use solder_base::types::{EntryId, HardState, Index, NodeId, Term};
 
 use super::assert_anomaly;
-use crate::checkers::Anomaly;
-use crate::checkers::durability::DurabilityChecker;
+use test_support::checkers::Anomaly;
+use test_support::checkers::durability::DurabilityChecker;
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);

@@ -4,8 +4,8 @@
 use solder_base::types::{EntryId, Index};
 
 use super::assert_anomaly;
-use crate::checkers::Anomaly;
-use crate::checkers::commit_marker::CommitMarkerChecker;
+use test_support::checkers::Anomaly;
+use test_support::checkers::commit_marker::CommitMarkerChecker;
 
 /// Returns the checker of a disk on which entry 7 of term 2 is marked as committed.
 fn marked_at_7() -> CommitMarkerChecker {

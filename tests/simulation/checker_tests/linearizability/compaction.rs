@@ -4,8 +4,8 @@
 //! header. Compacting revision 3 discards revision 2, and keeps revision 3.
 
 use super::scenario::*;
-use crate::checkers::Anomaly::*;
-use crate::checkers::history::Response::{Compacted, Rejected};
+use test_support::checkers::Anomaly::*;
+use test_support::checkers::history::Response::{Compacted, Rejected};
 
 fn three_puts() -> Scenario {
     Scenario::new().call(put("a"), wrote(2)).call(put("b"), wrote(3)).call(put("c"), wrote(4))

@@ -7,9 +7,9 @@
 use solder_base::types::Revision;
 
 use super::scenario::*;
-use crate::checkers::Anomaly::*;
-use crate::checkers::event_log::Event;
-use crate::checkers::history::{KeyValue, Response};
+use test_support::checkers::Anomaly::*;
+use test_support::checkers::event_log::Event;
+use test_support::checkers::history::{KeyValue, Response};
 
 fn one_put() -> Scenario {
     Scenario::new().call(put("a"), wrote(2))

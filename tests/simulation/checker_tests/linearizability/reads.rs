@@ -6,8 +6,8 @@
 use solder_base::types::Revision;
 
 use super::scenario::*;
-use crate::checkers::Anomaly::*;
-use crate::checkers::history::{KeyValue, Op};
+use test_support::checkers::Anomaly::*;
+use test_support::checkers::history::{KeyValue, Op};
 
 fn two_puts() -> Scenario {
     Scenario::new().call(put("a"), wrote(2)).call(put("b"), wrote(3))

@@ -4,8 +4,8 @@
 //! header. An indeterminate call is one that got no response, so it may have deleted the key.
 
 use super::scenario::*;
-use crate::checkers::Anomaly::*;
-use crate::checkers::history::Response;
+use test_support::checkers::Anomaly::*;
+use test_support::checkers::history::Response;
 
 fn one_put() -> Scenario {
     Scenario::new().call(put("a"), wrote(2))

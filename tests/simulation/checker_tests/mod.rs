@@ -11,7 +11,7 @@ mod watch;
 
 use std::fmt::Debug;
 
-use crate::checkers::{Anomaly, CheckResult, Violation};
+use test_support::checkers::{Anomaly, CheckResult, Violation};
 
 #[track_caller]
 fn assert_anomaly<T: Debug>(result: CheckResult<T>, expected: Anomaly) -> Violation {
@@ -23,5 +23,5 @@ fn assert_anomaly<T: Debug>(result: CheckResult<T>, expected: Anomaly) -> Violat
 /// Also asserts that the details include `datum`, such as the id of the offending entry.
 #[track_caller]
 fn assert_anomaly_about<T: Debug>(result: CheckResult<T>, expected: Anomaly, datum: &str) {
-    crate::assert_contains(&assert_anomaly(result, expected).details, datum);
+    test_support::assert_contains(&assert_anomaly(result, expected).details, datum);
 }

@@ -7,8 +7,8 @@ use fastrand::Rng;
 use solder_base::types::{Bytes, Revision};
 
 use super::generator::{Execution, random_key};
-use crate::checkers::event_log::INITIAL_REVISION;
-use crate::checkers::history::{Call, Completion, KeyValue, Op, ReadAt, Response};
+use test_support::checkers::event_log::INITIAL_REVISION;
+use test_support::checkers::history::{Call, Completion, KeyValue, Op, ReadAt, Response};
 
 pub(super) struct Mutation {
     pub(super) name: &'static str,

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use solder_base::types::NodeId;
 
 use super::assert_anomaly;
-use crate::checkers::roles::{RoleCounts, check_quorum_kept};
-use crate::checkers::{Anomaly, CheckResult};
+use test_support::checkers::roles::{RoleCounts, check_quorum_kept};
+use test_support::checkers::{Anomaly, CheckResult};
 
 const SETTLED: RoleCounts = RoleCounts { voters: 3, dead_voters: 0, learners: 1, voters_max: 5 };
 

@@ -9,9 +9,9 @@
 use solder_base::types::{KeyRange, KeyRev, Revision};
 
 use super::assert_anomaly;
-use crate::checkers::event_log::{Event, EventLog};
-use crate::checkers::watch::WatchChecker;
-use crate::checkers::{Anomaly, CheckResult};
+use test_support::checkers::event_log::{Event, EventLog};
+use test_support::checkers::watch::WatchChecker;
+use test_support::checkers::{Anomaly, CheckResult};
 
 /// Returns a put of `key`. `sub` is the event's position within its revision.
 fn put(revision: i64, sub: u32, key: &str) -> Event {

@@ -10,7 +10,7 @@ use fastrand::Rng;
 
 use super::generator::Execution;
 use super::mutations::{MUTATIONS, Mutation};
-use crate::checkers::linearizability;
+use test_support::checkers::linearizability;
 
 /// The detection rates are calibrated for these seeds, so the environment cannot change them.
 const SEEDS: Range<u64> = 0..3_000;
