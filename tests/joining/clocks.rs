@@ -1,5 +1,8 @@
-//! Tests boards whose clocks are corrected. libfaketime shifts each server's clock, and a directory
-//! replaces the files that tell it about boots and NTP.
+//! Boards without a real-time clock boot with a wrong time, and NTP corrects it later. That must
+//! neither shorten nor extend the lifetime of tokens, and stored times must follow the correction.
+//!
+//! libfaketime shifts each server's clock. A directory replaces the files from which the server
+//! learns about reboots and NTP. A clock is *confirmed* once NTP reports that it is synchronized.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -7,125 +10,135 @@ use std::{env, fs};
 
 use serde_json::{Value, json};
 use solder_base::logging::format_utc;
+use solder_base::system::{if_exists, write_atomic};
 use test_support::cluster::unsigned;
-use test_support::skip;
-use test_support::wait::until;
+use test_support::{skip, wait};
 
-use super::site::Site;
+use super::fixture::{CLIENT_PORT, LanFixture};
 
 /// Longer than any test takes, and much shorter than the corrections.
 const TOLERANCE_S: u64 = 1800;
 
-const NTP_MARKER: &str = "run/systemd/timesync/synchronized";
-
-struct FakeClock(PathBuf);
+/// One board's clock. An offset is the difference from the real time, such as `-3d`.
+struct FakeClock {
+    dir: PathBuf,
+}
 
 impl FakeClock {
-    fn write(&self, file: &str, text: &str) {
-        let path = self.0.join(file);
-        fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
-        solder_base::system::write_atomic(&path, text).expect("free space");
-    }
-
-    /// `offset` is the difference from the real time, such as `-3d`.
+    /// Makes the clock jump, without a confirmation.
     fn set(&self, offset: &str) {
         self.write("offset", offset);
     }
 
+    /// Makes the clock jump, and confirms it.
     fn synchronize(&self, offset: &str) {
         self.set(offset);
-        self.write(NTP_MARKER, "");
+        self.write("run/systemd/timesync/synchronized", "");
     }
 
+    /// Simulates a reboot, after which the clock is unconfirmed.
     fn boot(&self, offset: &str) {
-        solder_base::system::if_exists(fs::remove_dir_all(self.0.join("run")))
-            .expect("a writable directory");
-        fs::create_dir_all(self.0.join("run")).expect("a directory");
+        if_exists(fs::remove_dir_all(self.dir.join("run"))).unwrap();
+        fs::create_dir_all(self.dir.join("run")).unwrap();
         self.write("proc/sys/kernel/random/boot_id", &fastrand::u64(..).to_string());
         self.set(offset);
     }
+
+    fn write(&self, file: &str, text: &str) {
+        let path = self.dir.join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        write_atomic(&path, text).unwrap();
+    }
 }
 
-/// Creates stopped boards whose unconfirmed clocks have these offsets.
-fn boards<const N: usize>(offsets: [&str; N]) -> Option<(Site, [FakeClock; N])> {
-    if env::var_os("SOLDER_RUNNER").is_some()
-        || !cfg!(all(target_env = "gnu", target_pointer_width = "64"))
-    {
+/// Creates stopped boards whose unconfirmed clocks have these offsets. Returns `None` if the test
+/// must be skipped.
+fn boards_with_clocks<const N: usize>(offsets: [&str; N]) -> Option<(LanFixture, [FakeClock; N])> {
+    let library = find_libfaketime()?;
+    let mut lan = LanFixture::new(N)?;
+
+    let clocks = std::array::from_fn(|board| FakeClock { dir: lan.dir(board).join("clock") });
+    for (board, clock) in clocks.iter().enumerate() {
+        clock.boot(offsets[board]);
+        let dir = clock.dir.to_str().unwrap();
+        lan.set_env(board, "LD_PRELOAD", &library);
+        lan.set_env(board, "FAKETIME_TIMESTAMP_FILE", &format!("{dir}/offset"));
+        lan.set_env(board, "FAKETIME_NO_CACHE", "1");
+        lan.set_env(board, "FAKETIME_DONT_FAKE_MONOTONIC", "1");
+        lan.set_env(board, "RUNTIME_DIRECTORY", &format!("{dir}/run"));
+        lan.set_env(board, "SOLDER_TEST_CLOCK_ROOT", dir);
+    }
+    Some((lan, clocks))
+}
+
+fn find_libfaketime() -> Option<String> {
+    let is_emulated = env::var_os("SOLDER_RUNNER").is_some();
+    if is_emulated || !cfg!(all(target_env = "gnu", target_pointer_width = "64")) {
         skip::unsupported("libfaketime needs a native build with glibc");
         return None;
     }
+
     let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", env::consts::ARCH);
     if !Path::new(&library).exists() {
         skip::missing("the package faketime");
         return None;
     }
-
-    let mut site = Site::build(N)?;
-    let clocks = std::array::from_fn(|board| {
-        let clock = FakeClock(site.scratch.path().join(format!("clock{board}")));
-        clock.boot(offsets[board]);
-        let root = clock.0.display().to_string();
-        for (name, value) in [
-            ("LD_PRELOAD", library.as_str()),
-            ("FAKETIME_TIMESTAMP_FILE", &format!("{root}/offset")),
-            ("FAKETIME_NO_CACHE", "1"),
-            ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
-            ("RUNTIME_DIRECTORY", &format!("{root}/run")),
-            ("SOLDER_TEST_CLOCK_ROOT", &root),
-        ] {
-            site.boards[board].set_env(name, value);
-        }
-        clock
-    });
-    Some((site, clocks))
+    Some(library)
 }
 
-fn start(site: &mut Site, flags: &[&str]) {
-    site.serve(0, flags);
-    site.wait_until_serving(0);
+/// Creates an access token, and returns it in the form for an `Authorization` header.
+fn new_token(lan: &LanFixture, board: usize, name: &str, ttl: &str) -> String {
+    let url = lan.cli(board).ok(["access", "new", name, "--ttl", ttl]);
+    let (_, fragment) = url.split_once(&format!("/access/{name}#")).unwrap();
+    let (secret, _fingerprint) = fragment.split_once('.').unwrap();
+    format!("{name}.{secret}")
 }
 
-fn run(site: &Site, board: usize, arguments: &[&str]) -> String {
-    let result = site.command(board, arguments);
-    assert_eq!(result.status, 0, "{arguments:?}: {result:?}");
-    result.output
+/// Returns whether a board accepts an access token over HTTPS.
+fn accepts(lan: &LanFixture, board: usize, token: &str) -> bool {
+    let origin = format!("https://{}", lan.net().address(board, CLIENT_PORT));
+    accepts_at(lan, board, &origin, token)
 }
 
-/// Returns the bearer token.
-fn new_token(site: &Site, board: usize, name: &str, ttl: &str) -> String {
-    let output = run(site, board, &["access", "new", name, "--ttl", ttl]);
-    let (_, rest) = output.split_once(&format!("/access/{name}#")).expect("a URL");
-    format!("{name}.{}", rest.split_once('.').expect("a secret").0)
-}
-
-/// Returns whether a board accepts the token for a read that needs no quorum.
-fn accepts(site: &Site, board: usize, token: &str) -> bool {
-    accepts_at(site, board, &format!("https://{}", site.net().address(board, 2379)), token)
-}
-
-fn accepts_at(site: &Site, board: usize, origin: &str, token: &str) -> bool {
+/// The request is a serializable read, so it needs no quorum.
+fn accepts_at(lan: &LanFixture, board: usize, origin: &str, token: &str) -> bool {
     let header = format!("Authorization: Bearer {token}");
     let body = r#"{"key":"YQ==","serializable":true}"#;
-    let url = &format!("{origin}/v3/kv/range");
-    let mut status = String::new();
-    until("the board responds", || {
-        status = site
-            .curl(board, &["-o", "/dev/null", "-w", "%{http_code}", "-H", &header, "-d", body, url])
-            .output;
-        status == "200" || status == "401"
-    });
-    status == "200"
+    let url = format!("{origin}/v3/kv/range");
+    let args = ["-o", "/dev/null", "-w", "%{http_code}", "-H", &header, "-d", body, &url];
+
+    lan.curl(board).wait_for(args, |status| status == "200" || status == "401") == "200"
 }
 
-/// Tokens are hidden from clients, so this searches the WAL.
-fn has_dated_token(site: &Site) -> bool {
-    let segments = fs::read_dir(site.boards[0].data_dir().join("wal")).expect("a WAL");
-    let mut contents = segments.flatten().filter_map(|segment| fs::read(segment.path()).ok());
-    contents.any(|bytes| String::from_utf8_lossy(&bytes).contains("until_s"))
+/// Returns whether board 0 has stored an absolute expiry time for a token. Clients cannot read
+/// tokens, so this searches the WAL.
+fn has_stored_expiry_time(lan: &LanFixture) -> bool {
+    let contents = read_files(&lan.data_dir(0).join("wal"));
+    assert!(!contents.is_empty(), "there is no WAL");
+    contents.iter().any(|segment| segment.contains("until_s"))
+}
+
+/// Returns the Unix times of all entries in board 0's saved device history.
+fn history_times(lan: &LanFixture) -> Vec<u64> {
+    let mut times = Vec::new();
+    for file in read_files(&lan.data_dir(0).join("past")) {
+        for line in file.lines() {
+            let entry: Value = serde_json::from_str(line).unwrap_or_default();
+            times.extend(entry[0].as_u64());
+        }
+    }
+    times
+}
+
+/// Reads the files in a directory. A running server may create and delete them meanwhile.
+fn read_files(dir: &Path) -> Vec<String> {
+    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
+    let contents = entries.flatten().filter_map(|entry| fs::read(entry.path()).ok());
+    contents.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).collect()
 }
 
 fn now_s() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().expect("the clock is set").as_secs()
+    SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs()
 }
 
 fn is_recent(unix_s: u64) -> bool {
@@ -134,160 +147,158 @@ fn is_recent(unix_s: u64) -> bool {
 
 #[test]
 fn corrections_do_not_shorten_tokens_or_invitations() {
-    let Some((mut site, clocks)) = boards(["-3d", "-9d", "+9d"]) else { return };
-    start(&mut site, &[]);
-    let url = site.invite(0, &[]);
-    site.join(1, &url);
-    let tokens = [new_token(&site, 0, "leader", "48h"), new_token(&site, 1, "learner", "48h")];
-    assert!(accepts(&site, 0, &tokens[0]));
+    let Some((mut lan, clocks)) = boards_with_clocks(["-3d", "-9d", "+9d"]) else { return };
+    lan.start_with(0, &[]);
+    let url = lan.invite(0, &[]);
+    lan.join(1, &url);
+    let leader_token = new_token(&lan, 0, "leader", "48h");
+    let learner_token = new_token(&lan, 1, "learner", "48h");
+    assert!(accepts(&lan, 0, &leader_token));
 
+    // Both clocks jump past the expiry times, one of them after a reboot.
     clocks[0].synchronize("+0");
-    assert!(accepts(&site, 0, &tokens[0]));
-    site.boards[1].kill();
+    assert!(accepts(&lan, 0, &leader_token));
+    lan.kill(1);
     clocks[1].boot("-9d");
-    site.join(1, &url);
+    lan.restart(1);
     clocks[1].synchronize("+0");
 
-    site.join(2, &url);
-    for board in site.all() {
-        until("the tokens work", || tokens.iter().all(|token| accepts(&site, board, token)));
+    lan.join(2, &url);
+    for board in lan.all() {
+        wait::until("the board accepts both tokens", || {
+            accepts(&lan, board, &leader_token) && accepts(&lan, board, &learner_token)
+        });
     }
 }
 
 #[test]
-fn downtime_counts_once_a_confirmed_clock_has_dated_the_token() {
-    let Some((mut site, [clock])) = boards(["-3d"]) else { return };
-    start(&mut site, &[]);
-    let token = new_token(&site, 0, "guest", "48h");
+fn downtime_counts_once_a_confirmed_clock_has_set_the_expiry_time() {
+    let Some((mut lan, [clock])) = boards_with_clocks(["-3d"]) else { return };
+    lan.start_with(0, &[]);
+    let token = new_token(&lan, 0, "guest", "48h");
+    assert!(!has_stored_expiry_time(&lan));
 
-    assert!(!has_dated_token(&site));
     clock.synchronize("+0");
-    until("the token has a date", || has_dated_token(&site));
-    run(&site, 0, &["put", "committed", "yes"]);
+    wait::until("the token has an expiry time", || has_stored_expiry_time(&lan));
+    // Once this write is acknowledged, the expiry time is committed too.
+    lan.cli(0).ok("put committed yes");
 
-    for (offset, is_valid) in [("+47h", true), ("+49h", false)] {
-        site.boards[0].kill();
-        clock.boot(offset);
-        clock.synchronize(offset);
-        start(&mut site, &[]);
-        assert_eq!(accepts(&site, 0, &token), is_valid, "at {offset}");
+    for (downtime, is_valid) in [("+47h", true), ("+49h", false)] {
+        lan.kill(0);
+        clock.boot(downtime);
+        clock.synchronize(downtime);
+        lan.restart(0);
+        assert_eq!(accepts(&lan, 0, &token), is_valid, "after {downtime}");
     }
-    until("the token is deleted", || !run(&site, 0, &["access", "list"]).contains("guest"));
+    lan.cli(0).wait_for("access list", |list| !list.contains("guest"));
 }
 
 #[test]
 fn a_token_survives_the_correction_of_a_wrongly_confirmed_clock() {
-    let Some((mut site, [clock])) = boards(["-3d"]) else { return };
+    let Some((mut lan, [clock])) = boards_with_clocks(["-3d"]) else { return };
     clock.synchronize("-3d");
-    start(&mut site, &[]);
-    let token = new_token(&site, 0, "guest", "48h");
+    lan.start_with(0, &[]);
+    let token = new_token(&lan, 0, "guest", "48h");
 
     clock.set("+0");
-    assert!(accepts(&site, 0, &token));
+
+    assert!(accepts(&lan, 0, &token));
 }
 
 #[test]
-fn a_token_expires_for_good_without_ntp_or_a_quorum() {
-    let Some((mut site, clocks)) = boards(["+0", "+0"]) else { return };
-    start(&mut site, &[]);
-    let url = site.invite(0, &[]);
-    site.join(1, &url);
-    let lasting = new_token(&site, 0, "lasting", "48h");
-    let brief = new_token(&site, 0, "brief", "20s");
-    until("the learner has the token", || accepts(&site, 1, &brief));
+fn a_token_expires_permanently_without_ntp_or_a_quorum() {
+    let Some((mut lan, clocks)) = boards_with_clocks(["+0", "+0"]) else { return };
+    lan.start_with(0, &[]);
+    let url = lan.invite(0, &[]);
+    lan.join(1, &url);
+    let long_lived = new_token(&lan, 0, "long", "48h");
+    let short_lived = new_token(&lan, 0, "short", "20s");
+    wait::until("the learner has the token", || accepts(&lan, 1, &short_lived));
 
-    site.boards[0].kill();
+    // The only voter goes offline, and the learner's clock jumps back.
+    lan.kill(0);
     clocks[1].set("-3d");
-    until("the token expires", || !accepts(&site, 1, &brief));
-    until("the expiry is saved", || site.boards[1].data_dir().join("tls/expired-tokens").exists());
+    wait::until("the token expires", || !accepts(&lan, 1, &short_lived));
+    wait::until("the expiry is saved", || lan.tls_dir(1).join("expired-tokens").exists());
 
-    site.boards[1].terminate();
+    lan.stop(1);
     clocks[1].boot("-3d");
-    site.boards[1].spawn();
-    until("the learner has loaded its tokens", || accepts(&site, 1, &lasting));
-    assert!(!accepts(&site, 1, &brief));
+    lan.spawn(1);
+    wait::until("the learner has loaded its tokens", || accepts(&lan, 1, &long_lived));
+    assert!(!accepts(&lan, 1, &short_lived));
 }
 
 #[test]
 fn a_jwt_lasts_for_its_ttl_whatever_the_clock_shows() {
-    let Some((mut site, [clock])) = boards(["+0"]) else { return };
-    clock.write("key", "secret");
-    let jwt =
-        format!("--auth-token=jwt,priv-key={}/key,sign-method=HS256,ttl=15s", clock.0.display());
-    start(&mut site, &[&jwt, "--bcrypt-cost=4"]);
-    run(&site, 0, &["user", "add", "root:password"]);
-    run(&site, 0, &["user", "grant-role", "root", "root"]);
-    run(&site, 0, &["auth", "enable"]);
-    let login =
-        site.ask(0, "/v3/auth/authenticate", &json!({"name": "root", "password": "password"}));
-    let login = login.expect("a login");
-    let token = login["token"].as_str().expect("a token");
+    const ORIGIN: &str = "http://127.0.0.1:2379";
+    let Some((mut lan, [clock])) = boards_with_clocks(["+0"]) else { return };
+    let key = lan.dir(0).join("jwt-key");
+    fs::write(&key, "secret").unwrap();
+    let jwt_flag = format!("--auth-token=jwt,priv-key={},sign-method=HS256,ttl=15s", key.display());
+    lan.start_with(0, &[&jwt_flag, "--bcrypt-cost=4"]);
+    lan.cli(0).ok("user add root:password");
+    lan.cli(0).ok("user grant-role root root");
+    lan.cli(0).ok("auth enable");
+
+    let credentials = json!({"name": "root", "password": "password"});
+    let login = lan.client(0).call("/v3/auth/authenticate", &credentials).unwrap();
+    let token = login["token"].as_str().unwrap();
 
     clock.set("+3d");
-    assert!(accepts_at(&site, 0, "http://127.0.0.1:2379", token));
-    clock.set("-3d");
-    until("the login expires", || !accepts_at(&site, 0, "http://127.0.0.1:2379", token));
-}
+    assert!(accepts_at(&lan, 0, ORIGIN, token));
 
-/// The times of all saved entries of the device history.
-fn history_times(site: &Site) -> Vec<u64> {
-    let mut times = Vec::new();
-    for file in fs::read_dir(site.boards[0].data_dir().join("past")).into_iter().flatten().flatten()
-    {
-        let text = fs::read_to_string(file.path()).unwrap_or_default();
-        times.extend(
-            text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()?[0].as_u64()),
-        );
-    }
-    times
+    clock.set("-3d");
+    wait::until("the JWT expires", || !accepts_at(&lan, 0, ORIGIN, token));
 }
 
 #[test]
-fn saved_history_moves_only_with_the_clock_that_dated_it() {
-    let Some((mut site, [clock])) = boards(["+0"]) else { return };
-    clock.write(
-        "solder.toml",
-        "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n",
-    );
-    let config = format!("--config-file={}/solder.toml", clock.0.display());
+fn a_correction_shifts_only_the_history_of_the_current_boot() {
+    let Some((mut lan, [clock])) = boards_with_clocks(["+0"]) else { return };
+    let config = lan.dir(0).join("solder.toml");
+    let lamp = "gpio = 'simulated'\ndevices.lamp = { line = 'GPIO17', direction = 'output' }\n";
+    fs::write(&config, lamp).unwrap();
 
-    // Each correction must leave the entries of the earlier boots in place.
+    // If the second correction also shifted the first boot's entries, they would be wrong again.
     for offset in ["-3d", "+5d"] {
         clock.boot(offset);
-        start(&mut site, &[&config]);
-        until("the lamp is on", || site.command(0, &["gpio", "set", "n1/lamp", "on"]).status == 0);
-        site.boards[0].terminate();
-        let before = history_times(&site);
-        assert!(before.iter().any(|at_s| !is_recent(*at_s)), "{before:?}");
+        lan.start_with(0, &["--config-file", config.to_str().unwrap()]);
+        lan.cli(0).retry("gpio set n1/lamp on");
+        lan.stop(0);
+        let before = history_times(&lan);
+        assert!(!before.iter().copied().all(is_recent), "{before:?}");
 
         clock.set("+0");
-        start(&mut site, &[&config]);
-        until("the saved entries are corrected", || {
-            history_times(&site).into_iter().all(is_recent)
-        });
-        site.boards[0].terminate();
-        let after = history_times(&site);
+        lan.restart(0);
+        wait::until("the history is corrected", || history_times(&lan).into_iter().all(is_recent));
+        lan.stop(0);
+        let after = history_times(&lan);
         assert!(after.len() >= before.len() && after.iter().copied().all(is_recent), "{after:?}");
     }
 }
 
+/// Returns the UTC time since which the service `web` has been failing.
+fn failing_since(lan: &LanFixture) -> Option<String> {
+    let value = lan.cli(0).ok("get services/web/n1 --print-value-only");
+    let instance: Value = serde_json::from_str(&value).ok()?;
+    instance["since"].as_str().map(str::to_owned)
+}
+
 #[test]
 fn the_times_of_roles_and_failed_services_follow_a_correction() {
-    let Some((mut site, clocks)) = boards(["-3d", "+0"]) else { return };
-    start(&mut site, &[]);
-    let url = site.invite(0, &[]);
-    site.join(1, &url);
-    run(&site, 0, &["service", "add", "web", "--port", "9"]);
-    let failing_since = || {
-        let value = run(&site, 0, &["get", "services/web/n1", "--print-value-only"]);
-        Some(serde_json::from_str::<Value>(&value).ok()?["since"].as_str()?.to_owned())
-    };
-    until("the service fails", || failing_since().is_some());
+    let Some((mut lan, clocks)) = boards_with_clocks(["-3d", "+0"]) else { return };
+    lan.start_with(0, &[]);
+    let url = lan.invite(0, &[]);
+    lan.join(1, &url);
+    // Nothing listens on this port of the board.
+    lan.cli(0).ok("service add web --port 9");
+    wait::until("the service fails", || failing_since(&lan).is_some());
 
     clocks[0].set("+0");
-    until("the failure is recent", || failing_since() > Some(format_utc(now_s() - TOLERANCE_S)));
-    until("both roles are recent", || {
-        let response = site.ask(1, "/v3/cluster/roles", &json!({})).unwrap_or_default();
+
+    let recently = format_utc(now_s() - TOLERANCE_S);
+    wait::until("the failure is recent", || failing_since(&lan).as_ref() > Some(&recently));
+    wait::until("both roles are recent", || {
+        let response = lan.call(1, "/v3/cluster/roles", &json!({}));
         let roles = response["roles"].as_array().into_iter().flatten();
         roles.filter(|role| is_recent(unsigned(&role["since"]))).count() == 2
     });

@@ -4,19 +4,51 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use test_support::client::Client;
-use test_support::cluster::Cluster;
 use test_support::random::{env_number, rounds};
-use test_support::skip::print_uncaptured;
+use test_support::{Client, Cluster};
 
-use super::scale::Fleet;
+use super::fixture::loopback;
 
 const VOTERS: usize = 3;
 const WRITERS: usize = 8;
 
+#[test]
+fn a_learner_fails_no_request_while_the_voters_restart() {
+    let learners = env_number("LEARNERS").unwrap_or(2);
+    let mut cluster = loopback::form_cluster(VOTERS, "");
+    loopback::add_learners(&mut cluster, learners, "");
+    let is_done = &AtomicBool::new(false);
+
+    // The scope fails the test if any of its threads panics.
+    thread::scope(|scope| {
+        for writer in 0..WRITERS {
+            let client = cluster.client(VOTERS + writer % learners);
+            scope.spawn(move || write_and_verify(client, &format!("key{writer}"), is_done));
+        }
+
+        // A separate thread, so that the writers also stop if a restart fails.
+        let result = scope.spawn(|| restart_voters(&mut cluster)).join();
+        is_done.store(true, Ordering::Relaxed);
+        result.expect("all voters have restarted");
+    });
+}
+
+/// Restarts every voter once in each round, beginning with the leader.
+fn restart_voters(cluster: &mut Cluster) {
+    for _ in 0..rounds(2, 4) {
+        let leader = cluster.leader();
+        for offset in 0..VOTERS {
+            let voter = (leader + offset) % VOTERS;
+            cluster.terminate(voter);
+            cluster.spawn(voter);
+            cluster.wait_until_serving(voter);
+        }
+    }
+}
+
 /// Writes a key and reads it back until `is_done`. A key's version counts the puts that were
-/// applied, so a lost or repeated put shows in the next read. Returns the number of puts.
-fn write_and_verify(mut client: Client, key: &str, is_done: &AtomicBool) -> i64 {
+/// applied, so a lost or repeated put shows in the next read.
+fn write_and_verify(mut client: Client, key: &str, is_done: &AtomicBool) {
     let mut puts = 0;
 
     while !is_done.load(Ordering::Relaxed) {
@@ -30,55 +62,8 @@ fn write_and_verify(mut client: Client, key: &str, is_done: &AtomicBool) -> i64 
     }
 
     assert_eq!(version(&mut client, key), puts, "each put of {key} is applied once");
-    puts
 }
 
 fn version(client: &mut Client, key: &str) -> i64 {
     client.get(key.as_bytes()).expect("every get succeeds").kvs[0].version
-}
-
-/// Restarts every voter once, beginning with the leader.
-fn restart_voters(cluster: &mut Cluster) {
-    let leader = cluster.leader();
-    for offset in 0..VOTERS {
-        let voter = (leader + offset) % VOTERS;
-        cluster.terminate(voter);
-        cluster.spawn(voter);
-        cluster.wait_until_serving(voter);
-    }
-}
-
-#[test]
-fn a_learner_fails_no_request_while_the_voters_restart() {
-    let learners = env_number("LEARNERS").unwrap_or(2);
-    let mut cluster = Fleet::found(VOTERS, false).grow(learners).cluster;
-    let is_done = AtomicBool::new(false);
-
-    let clients: Vec<Client> =
-        (0..WRITERS).map(|writer| cluster.client(VOTERS + writer % learners)).collect();
-
-    let puts: i64 = thread::scope(|scope| {
-        let writers: Vec<_> = clients
-            .into_iter()
-            .enumerate()
-            .map(|(writer, client)| {
-                let is_done = &is_done;
-                scope.spawn(move || write_and_verify(client, &format!("key{writer}"), is_done))
-            })
-            .collect();
-
-        // A separate thread, so that the writers also stop if a restart fails.
-        let restarts = scope.spawn(|| {
-            for _ in 0..rounds(2, 4) {
-                restart_voters(&mut cluster);
-            }
-        });
-        let restarted = restarts.join();
-        is_done.store(true, Ordering::Relaxed);
-        restarted.expect("all voters have restarted");
-
-        writers.into_iter().map(|writer| writer.join().expect("no request has failed")).sum()
-    });
-
-    print_uncaptured(&format!("{puts} puts during the rolling restarts"));
 }

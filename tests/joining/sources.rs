@@ -1,114 +1,149 @@
-//! Learners are fed by other members than the leader, also while those are killed and stopped.
+//! To spare the leader, a learner receives its entries from another member, called its *source*.
+//! Watches on learners must miss nothing when a source crashes or freezes.
 //!
 //! `LEARNERS=40 ROUNDS=150` is for a long run.
 
 use std::collections::BTreeMap;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use rustix::process::Signal;
 use serde_json::json;
-use test_support::client::CallError;
-use test_support::cluster::{Cluster, unsigned};
+use test_support::cluster::unsigned;
 use test_support::http::{Connection, Request};
-use test_support::random::env_number;
-use test_support::skip::print_uncaptured;
-use test_support::wait::until_ok;
 use test_support::watch::ResumingWatch;
+use test_support::{Client, Cluster, assert_contains, random, wait};
 
-use super::scale::{Fleet, solder};
+use super::fixture::loopback;
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const VOTERS: usize = 3;
+const FIRST_LEARNER: usize = VOTERS;
+const LEARNERS_PER_SOURCE_MAX: usize = 8;
+const KEY: &[u8] = b"k";
 
-/// Waits until the leader feeds no learner. Gives the places of the sources, each with the number
-/// of its learners.
-fn sources(cluster: &Cluster, ids: &[u64]) -> BTreeMap<usize, usize> {
-    cluster.boards[3].client().retry(PATIENCE, |client| {
-        let answer = client.call("/v3/cluster/positions", &json!({}))?;
-        let place = |id| ids.iter().position(|known| *known == unsigned(id));
-        let positions = answer["positions"].as_array().into_iter().flatten();
-        let fed: BTreeMap<usize, usize> =
-            positions.filter_map(|one| place(&one["ID"]).zip(place(&one["source"]))).collect();
-        let mut sources = BTreeMap::new();
-        for learner in 3..ids.len() {
-            // Only the leader has no source.
-            let source = fed.get(&learner).filter(|source| fed.contains_key(source));
-            *sources
-                .entry(*source.ok_or_else(|| CallError::NotSent(format!("{fed:?}")))?)
-                .or_default() += 1;
+/// A learner that has lost a source can stay with the leader for a long time.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
+
+#[test]
+fn watches_on_learners_survive_failures_of_their_sources() {
+    let mut cluster = start_cluster();
+    let ids: Vec<u64> = (0..cluster.size()).map(|member| cluster.id(member)).collect();
+    wait_for_sources(&cluster, &ids);
+    assert_learner_reports_sources(&cluster);
+
+    let mut watches = Vec::new();
+    for address in cluster.addresses() {
+        watches.push(ResumingWatch::new(address, KEY, 1));
+    }
+
+    let mut rng = fastrand::Rng::with_seed(1);
+    for round in 0..random::rounds(3, 3) {
+        let sources = wait_for_sources(&cluster, &ids);
+        assert!(sources.values().all(|&count| count <= LEARNERS_PER_SOURCE_MAX), "{sources:?}");
+        let victim = rng.choice(sources.into_keys()).unwrap();
+        let other_voter = (victim + 1) % VOTERS;
+
+        // The source fails during a burst of writes. A frozen process keeps its connections open,
+        // like a board that has lost power.
+        let burst_client = cluster.client(other_voter);
+        let burst = thread::spawn(move || write_burst(burst_client));
+        thread::sleep(Duration::from_millis(rng.u64(..100)));
+        if round % 3 == 2 {
+            cluster.pause(victim);
+        } else {
+            cluster.kill(victim);
         }
-        Ok(sources)
+
+        // All other members receive new writes while the source is still down.
+        let revision = put(&cluster, other_voter, b"after");
+        for member in cluster.all_but(victim) {
+            wait::until_ok(RECOVERY_TIMEOUT, || {
+                let received = watches[member].last_revision();
+                if received >= revision { Ok(()) } else { Err(format!("m{member} at {received}")) }
+            });
+        }
+
+        cluster.kill(victim);
+        cluster.server_mut(victim).start();
+        burst.join().unwrap();
+        assert_same_events(&mut watches, put(&cluster, other_voter, b"last"));
+    }
+}
+
+fn start_cluster() -> Cluster {
+    // A learner leaves a source whose heartbeat is three intervals late, and then stays with the
+    // leader for longer each time. With the default interval, a busy machine causes that.
+    let mut cluster = loopback::form_cluster(VOTERS, "");
+    cluster.cli(0).ok("cluster set --heartbeat-interval=400 --election-timeout=4000");
+
+    loopback::add_learners(&mut cluster, random::env_number("LEARNERS").unwrap_or(4), "");
+    cluster
+}
+
+/// Waits until every learner has a source other than the leader. `ids` has each member's ID.
+/// Returns the index of each source, and how many learners it feeds.
+fn wait_for_sources(cluster: &Cluster, ids: &[u64]) -> BTreeMap<usize, usize> {
+    wait::until_ok(RECOVERY_TIMEOUT, || {
+        let source_of = read_sources(cluster, ids);
+
+        let mut learner_counts = BTreeMap::new();
+        for learner in FIRST_LEARNER..ids.len() {
+            match source_of.get(&learner) {
+                // Only the leader has no source itself.
+                Some(&source) if source_of.contains_key(&source) => {
+                    *learner_counts.entry(source).or_default() += 1;
+                }
+                _ => return Err(source_of),
+            }
+        }
+        Ok(learner_counts)
     })
 }
 
-#[test]
-fn watches_on_learners_outlive_their_sources() {
-    // A learner leaves a source whose heartbeat is three intervals late, and then stays with the
-    // leader for longer each time. With the default interval, a busy machine causes that.
-    let voters = Fleet::found(3, false);
-    let endpoint = format!("--endpoints={}", voters.cluster.address(0));
-    solder(&["cluster", "set", "--heartbeat-interval=400", "--election-timeout=4000", &endpoint]);
+/// Maps the index of each member to the index of its source.
+fn read_sources(cluster: &Cluster, ids: &[u64]) -> BTreeMap<usize, usize> {
+    let index_of = |id: u64| ids.iter().position(|&known| known == id);
+    let response = cluster.call(FIRST_LEARNER, "/v3/cluster/positions", &json!({}));
 
-    let mut cluster = voters.grow(env_number("LEARNERS").unwrap_or(4)).cluster;
-    let status = |place: usize| {
-        cluster.boards[place]
-            .client()
-            .retry(PATIENCE, |client| client.call("/v3/maintenance/status", &json!({})))
-    };
-    let ids: Vec<u64> = (0..cluster.boards.len())
-        .map(|place| unsigned(&status(place)["header"]["member_id"]))
-        .collect();
-    sources(&cluster, &ids);
-    let learner = cluster.boards[3].address();
-    until_ok(PATIENCE, || {
-        let list = solder(&["member", "list", "--positions", "--endpoints", &learner.to_string()]);
-        if list.matches(", from m").count() == ids.len() - 1 { Ok(()) } else { Err(list) }
-    });
-    let metrics = Connection::open(learner)
-        .and_then(|mut connection| connection.call(&Request::get("/metrics")));
-    assert!(metrics.expect("it serves").text().contains("\nsolder_source{source="));
-    let mut watches: Vec<ResumingWatch> =
-        cluster.boards.iter().map(|member| ResumingWatch::new(member.address(), b"k", 1)).collect();
-    let (mut chance, mut events, mut longest) =
-        (fastrand::Rng::with_seed(1), 0, [Duration::ZERO; 2]);
-    for round in 0..env_number("ROUNDS").unwrap_or(3_usize) {
-        let sources = sources(&cluster, &ids);
-        assert!(sources.values().all(|count| *count <= 8), "{sources:?}");
-        let victim = chance.choice(sources.into_keys()).expect("a source");
-        let voter = &cluster.boards[(victim + 1) % 3];
-        let (mut client, mut load, is_stopped) = (voter.client(), voter.client(), round % 3 == 2);
-        // A put that fails may count or not: the watches are compared with each other.
-        let load = thread::spawn(move || {
-            (0..300).for_each(|step: u32| drop(load.put(b"k", &step.to_be_bytes())))
-        });
-        thread::sleep(Duration::from_millis(chance.u64(..100)));
-        let begun = Instant::now();
-        // A stopped process closes no connection, like a board without power.
-        cluster.boards[victim].signal(if is_stopped { Signal::STOP } else { Signal::KILL });
-        let revision = client.retry(PATIENCE, |client| client.put(b"k", b"after"));
-        while watches
-            .iter()
-            .enumerate()
-            .any(|(place, watch)| place != victim && watch.last_revision() < revision)
+    let mut source_of = BTreeMap::new();
+    for position in response["positions"].as_array().into_iter().flatten() {
+        if let Some(member) = index_of(unsigned(&position["ID"]))
+            && let Some(source) = index_of(unsigned(&position["source"]))
         {
-            assert!(begun.elapsed() < PATIENCE, "round {round}: a learner is not fed again");
-            thread::sleep(Duration::from_millis(5));
+            source_of.insert(member, source);
         }
-        longest[usize::from(is_stopped)] = longest[usize::from(is_stopped)].max(begun.elapsed());
-        cluster.boards[victim].kill();
-        cluster.boards[victim].start();
-        load.join().expect("no panic");
-        let last = client.retry(PATIENCE, |client| client.put(b"k", b"last"));
-        let told: Vec<_> = watches.iter_mut().map(|watch| watch.wait_for_revision(last)).collect();
-        assert!(told[0].is_sorted_by(|one, next| one.revision < next.revision), "round {round}");
-        assert!(
-            told.iter().all(|changes| *changes == told[0]),
-            "round {round}: the watches differ"
-        );
-        events += told[0].len();
     }
-    let [killed, stopped] = longest;
-    print_uncaptured(&format!(
-        "{events} events on each member; all were fed again within {killed:.2?} after a kill, {stopped:.2?} after a stop"
-    ));
+    source_of
+}
+
+fn assert_learner_reports_sources(cluster: &Cluster) {
+    // Every member but the leader has a source, such as "from m1".
+    cluster.cli(FIRST_LEARNER).wait_for("member list --positions", |list| {
+        list.matches(", from m").count() == cluster.size() - 1
+    });
+
+    let mut connection = Connection::open(cluster.address(FIRST_LEARNER)).unwrap();
+    let metrics = connection.call(&Request::get("/metrics")).unwrap();
+    assert_contains(metrics.text(), "\nsolder_source{source=");
+}
+
+/// A failed put may or may not be applied. That is fine: the watches only have to agree.
+fn write_burst(mut client: Client) {
+    for number in 0..300_u32 {
+        let _ = client.put(KEY, &number.to_be_bytes());
+    }
+}
+
+/// Returns the revision of the write.
+fn put(cluster: &Cluster, member: usize, value: &[u8]) -> i64 {
+    cluster.client(member).retry(RECOVERY_TIMEOUT, |client| client.put(KEY, value))
+}
+
+/// Checks that all watches have received the same events up to `revision`, in order.
+fn assert_same_events(watches: &mut [ResumingWatch], revision: i64) {
+    let expected = watches[0].wait_for_revision(revision);
+    assert!(expected.is_sorted_by(|event, next| event.revision < next.revision));
+
+    for (member, watch) in watches.iter_mut().enumerate().skip(1) {
+        assert!(watch.wait_for_revision(revision) == expected, "m{member} differs from m0");
+    }
 }

@@ -1,0 +1,160 @@
+//! How a member handles join requests. The tests send the requests themselves, from the machine of
+//! board 1, so they can repeat a request or make it invalid.
+
+use std::time::Duration;
+
+use async_io::block_on;
+use solder_base::types::{Bytes, Command, MemberRow, NodeId};
+use solder_node::join::{Discovery, JoinUrl};
+use solder_node::peer::{JoinClient, JoinCredentials, JoinRequest, JoinResponse, TlsIdentity};
+use test_support::{assert_contains, wait};
+
+use crate::joining::fixture::{InviteUrl, LanFixture, assert_wording};
+
+/// Returns the key pair of the imaginary board that listens on this port of board 1's machine.
+fn identity(lan: &LanFixture, port: u16) -> TlsIdentity {
+    TlsIdentity::open_or_create(&lan.dir(1).join(format!("tls-{port}"))).unwrap()
+}
+
+/// Returns a valid request of the imaginary board at this port. Its host name is `new`.
+fn join_request(lan: &LanFixture, port: u16) -> JoinRequest {
+    JoinRequest {
+        name: "new".to_owned(),
+        is_default_name: true,
+        suffix: "0002".to_owned(),
+        public_key: identity(lan, port).public_key(),
+        peer_urls: vec![format!("https://{}", lan.net().address(1, port))],
+        client_urls: Vec::new(),
+        board: Bytes::default(),
+        level: Command::supported_level(),
+    }
+}
+
+fn send(lan: &LanFixture, url: &str, request: &JoinRequest) -> JoinResponse {
+    let JoinUrl { discovery, token, secret, .. } = JoinUrl::parse(url).unwrap();
+    let Discovery::Members { hosts, pin } = discovery else { panic!("{discovery:?}") };
+    let credentials = JoinCredentials { token, secret, ca_fingerprint: Some(pin) };
+
+    lan.net().run_inside(1, || {
+        let client = JoinClient::new().unwrap();
+        let connection = block_on(client.connect(&hosts[0])).unwrap();
+        block_on(client.join(connection, &credentials, request, Duration::from_secs(20))).unwrap()
+    })
+}
+
+/// The response to an accepted request.
+struct Admission {
+    id: NodeId,
+    name: String,
+    members: Vec<(NodeId, MemberRow)>,
+}
+
+#[track_caller]
+fn expect_admission(response: JoinResponse) -> Admission {
+    let JoinResponse::Welcome { member, name, member_list, .. } = response else {
+        panic!("{response:?}");
+    };
+    let entries = member_list.members.iter();
+    let members = entries.map(|entry| (entry.id, MemberRow::decode(&entry.row).unwrap())).collect();
+    Admission { id: member, name, members }
+}
+
+/// Returns the reason.
+#[track_caller]
+fn expect_rejection(response: JoinResponse) -> String {
+    let JoinResponse::Refused { why } = response else { panic!("{response:?}") };
+    why
+}
+
+/// Returns the invitation's line in `solder invite --list`.
+fn list_entry(lan: &LanFixture, url: &str) -> String {
+    let id = InviteUrl::parse(url).id;
+    let list = lan.cli(0).ok("invite --list");
+    list.lines().find(|line| line.contains(&id)).unwrap().to_owned()
+}
+
+/// A board repeats its request if the response is lost.
+#[test]
+fn a_repeated_request_adds_one_member_and_counts_as_one_use() {
+    let Some(mut lan) = LanFixture::new(2) else { return };
+    lan.start_and_invite(&[]);
+    let url = lan.invite(0, &["--uses=2"]);
+    let request = join_request(&lan, 2380);
+
+    let admissions = [(); 3].map(|()| expect_admission(send(&lan, &url, &request)));
+
+    let first = &admissions[0];
+    for admission in &admissions {
+        assert_eq!(admission.id, first.id);
+        assert_eq!(admission.name, first.name);
+
+        // Members are identified by the SHA-256 of their key, so each entry needs one.
+        assert_eq!(admission.members.len(), 2);
+        assert!(admission.members.iter().all(|(_, row)| row.key.len() == 32));
+        let (_, own_row) = admission.members.iter().find(|(id, _)| *id == first.id).unwrap();
+        assert_eq!(own_row.key, identity(&lan, 2380).key_hash());
+    }
+    assert_eq!(lan.members(0).len(), 2);
+    assert_contains(&list_entry(&lan, &url), "1 of 2");
+
+    // A request with another key is from another board.
+    let second = expect_admission(send(&lan, &url, &join_request(&lan, 2390)));
+    assert_ne!(second.id, first.id);
+    assert_eq!(second.name, "new-0002");
+    assert_wording("third board", &expect_rejection(send(&lan, &url, &join_request(&lan, 2391))));
+}
+
+/// The sender has proved only that it knows the secret.
+#[test]
+fn rejects_invalid_requests_before_storing_anything() {
+    let Some(mut lan) = LanFixture::new(2) else { return };
+    let url = lan.start_and_invite(&[]);
+    let valid = || join_request(&lan, 2380);
+
+    for name in ["", "a,b=http://c", "a\nb", &"n".repeat(65)] {
+        let request = JoinRequest { name: name.to_owned(), ..valid() };
+        assert_wording(&format!("name {name:?}"), &expect_rejection(send(&lan, &url, &request)));
+    }
+    for peer_url in ["http://10.77.0.2:2380", "https://10.77.0.2:2380/x", ""] {
+        let request = JoinRequest { peer_urls: vec![peer_url.to_owned()], ..valid() };
+        assert_wording(&format!("URL {peer_url:?}"), &expect_rejection(send(&lan, &url, &request)));
+    }
+    // The rest of this message changes with each feature level.
+    let old_version = JoinRequest { level: 1, ..valid() };
+    assert_contains(&expect_rejection(send(&lan, &url, &old_version)), "Upgrade Solder");
+
+    assert_eq!(lan.members(0).len(), 1);
+    assert_contains(&list_entry(&lan, &url), " 0");
+    expect_admission(send(&lan, &url, &valid()));
+}
+
+#[test]
+fn a_board_gets_its_old_name_once_the_member_with_its_hardware_is_offline() {
+    let Some(mut lan) = LanFixture::new(3) else { return };
+    let url = lan.start_and_invite(&[]);
+    lan.join(2, &url);
+    let join_as_n3 = |lan: &LanFixture, port: u16, hardware_id: &Bytes| {
+        let request = JoinRequest {
+            name: "n3".to_owned(),
+            board: hardware_id.clone(),
+            ..join_request(lan, port)
+        };
+        expect_admission(send(lan, &url, &request))
+    };
+
+    let other_hardware = join_as_n3(&lan, 2380, &Bytes::from("another board"));
+    assert_eq!(other_hardware.name, "n3-0002");
+    let (_, n3) = other_hardware.members.iter().find(|(_, row)| row.name == "n3").unwrap();
+    assert_eq!(n3.board.len(), 16);
+
+    let same_hardware = join_as_n3(&lan, 2390, &n3.board);
+    assert!(same_hardware.name.starts_with("n3-"), "{}", same_hardware.name);
+
+    // The leader needs a moment to notice that n3 is offline. Each attempt needs a new key.
+    lan.kill(2);
+    let mut port = 2400;
+    wait::until("the name n3 is reused", || {
+        port += 1;
+        join_as_n3(&lan, port, &n3.board).name == "n3"
+    });
+}

@@ -1,0 +1,11 @@
+//! How a cluster keeps its member list healthy after boards have joined: who votes, and what
+//! happens when a board goes offline, loses its data, or is replaced.
+
+mod ca_key;
+mod key_renewal;
+mod lost_data;
+mod never_contacted;
+mod offline_boards;
+mod renaming;
+mod replace_flag;
+mod voters;

@@ -1,0 +1,74 @@
+//! If a board or a device is renamed in the config file, its commands, schedules and wires follow.
+
+use std::fs;
+
+use test_support::wait;
+
+use crate::joining::fixture::LanFixture;
+
+const ORIGINAL_CONFIG: &str = r#"
+name = "kitchen"
+devices.button = { line = "GPIO27" }
+"#;
+
+/// Renames the board and the button, and gives GPIO17 a name.
+const RENAMED_CONFIG: &str = r#"
+name = "hall"
+devices.lamp = { line = "GPIO17", direction = "output" }
+devices.bell = { line = "GPIO27" }
+"#;
+
+/// Renames the lamp again. An output with `longest-on` must start in the off state.
+const LIMITED_CONFIG: &str = r#"
+name = "hall"
+devices.light = { line = "GPIO17", direction = "output", longest-on = "1h" }
+"#;
+
+fn restart_with_config(lan: &mut LanFixture, config: &str) {
+    let file = lan.dir(0).join("solder.toml");
+    fs::write(&file, format!("gpio = \"simulated\"\n{config}")).unwrap();
+    lan.kill(0);
+    lan.start_with(0, &["--config-file", file.to_str().unwrap()]);
+}
+
+#[test]
+fn commands_schedules_and_wires_follow_a_new_name() {
+    let Some(mut lan) = LanFixture::new(2) else { return };
+    let first = lan.cli(0);
+    let second = lan.cli(1);
+
+    // A button toggles an output on its own board, and an output on another board.
+    restart_with_config(&mut lan, ORIGINAL_CONFIG);
+    lan.wait_for_device("kitchen/button", "off");
+    first.ok("gpio set kitchen/GPIO17 on");
+    first.ok("gpio wire kitchen/button kitchen/GPIO17 --toggle");
+    first.ok("put devices/kitchen/GPIO17/schedule 'paused 18:00 to 23:00'");
+    let url = lan.invite(0, &[]);
+    lan.start_with(1, &["--discovery", &url, "--gpio=simulated"]);
+    second.ok("gpio set n2/GPIO5 off");
+    second.ok("gpio wire kitchen/button n2/GPIO5 --toggle");
+
+    restart_with_config(&mut lan, RENAMED_CONFIG);
+    lan.wait_for_device("hall/lamp", "on");
+    assert_eq!(first.ok("get --prefix --keys-only devices/kitchen").trim(), "");
+    first.ok("gpio press hall/bell");
+    lan.wait_for_device("hall/lamp", "off");
+
+    // The other board counts presses only once it has read the input under its new name.
+    wait::until("the wire toggles n2/GPIO5", || {
+        let is_on = second.ok("gpio get n2/GPIO5").trim() == "on";
+        if !is_on {
+            first.ok("gpio press hall/bell");
+        }
+        is_on
+    });
+
+    // The wire and the schedule follow again, but the "on" command does not.
+    first.ok("gpio set hall/lamp on");
+    restart_with_config(&mut lan, LIMITED_CONFIG);
+    lan.wait_for_device("hall/light", "off");
+    lan.wait_for_device("hall/light/set", "off");
+    let wires = first.ok("get --prefix --keys-only devices/hall/light/wire/");
+    assert_eq!(wires.trim(), "devices/hall/light/wire/hall/bell");
+    lan.wait_for_device("hall/light/schedule", "paused 18:00 to 23:00");
+}

@@ -1,0 +1,212 @@
+//! The mDNS and DNS-SD records that a board publishes for itself and for its services. A board
+//! publishes them through avahi if avahi is running, and otherwise responds to queries itself.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use domain::base::Rtype;
+use test_support::assert_contains;
+
+use crate::joining::fixture::mdns::{self, Question};
+use crate::joining::fixture::{Avahi, LanFixture};
+
+const BROWSE_MEMBERS: Question<'_> = ("_solder._tcp.local", Rtype::PTR);
+const BROWSE_SERVICE_TYPES: Question<'_> = ("_services._dns-sd._udp.local", Rtype::PTR);
+const SERVICE_TYPE_RECORD: &str = "_services._dns-sd._udp.local PTR _solder._tcp.local";
+
+const LOG_MEMBER_PUBLISHED: &str = "as \"n1\" through avahi";
+const LOG_SERVICE_PUBLISHED: &str = "on this network as";
+const LOG_NAME_USED_BY_NEIGHBOUR: &str = "shop.local for the service shop: 10.77.0.2 already has";
+const LOG_NAME_USED_BY_HOST: &str = "n1.local already resolves";
+
+#[derive(Clone, Copy, PartialEq)]
+enum Responder {
+    BuiltIn,
+    Avahi,
+}
+
+fn add_service(lan: &LanFixture, board: usize, name: &str) {
+    lan.cli(board).ok(format!("service add {name} --port 80 --check off"));
+}
+
+/// Waits until `board` responds that `name` has this IPv4 address. Returns all of its records.
+#[track_caller]
+fn wait_for_address(lan: &LanFixture, board: usize, name: &str, address: &str) -> Vec<String> {
+    mdns::wait_for_record(lan, board, &[(name, Rtype::A)], &format!("{name} A {address}")).records
+}
+
+#[test]
+fn the_built_in_responder_publishes_the_member_but_no_host_name() {
+    let Some(mut lan) = LanFixture::new(2) else { return };
+    // The member on the host n1 has the name of another host.
+    lan.start_and_invite(&["--discovery", "mdns", "--name", "n2"]);
+
+    let pointer = "_solder._tcp.local PTR n2._solder._tcp.local";
+    let response = mdns::wait_for_record(&lan, 0, &[BROWSE_MEMBERS], pointer);
+
+    assert_eq!(response.id, mdns::QUERY_ID);
+    assert_eq!(response.questions, ["_solder._tcp.local"]);
+    let host = format!("solder-{:016x}.local", lan.id(0));
+    let srv = format!("n2._solder._tcp.local SRV {host} 2380");
+    assert!(response.records.contains(&srv), "{response:?}");
+    assert!(response.records.contains(&format!("{host} A 10.77.0.1")), "{response:?}");
+
+    // The last question makes the board respond, which shows that it ignores the first two.
+    let questions = [("n1.local", Rtype::A), ("n2.local", Rtype::A), BROWSE_SERVICE_TYPES];
+    let response = mdns::wait_for_record(&lan, 0, &questions, SERVICE_TYPE_RECORD);
+    assert_eq!(response.records, [SERVICE_TYPE_RECORD]);
+}
+
+#[test]
+fn avahi_publishes_the_member_and_keeps_its_name() {
+    let Some(mut lan) = LanFixture::new(3) else { return };
+    let Some(mut avahi) = Avahi::start(&mut lan, 0) else { return };
+    lan.start_and_invite(&["--discovery", "mdns"]);
+    lan.wait_for_log(0, LOG_MEMBER_PUBLISHED);
+
+    // A neighbour without avahi has the same member name, and must publish another one.
+    lan.spawn_with(1, &["--discovery", "mdns", "--name", "n1"]);
+    let condition = lan.server(1).wait_for_condition("other-cluster-nearby");
+    assert_contains(condition["details"].as_str().unwrap(), "10.77.0.1:2380");
+    let renamed = "_solder._tcp.local PTR n1 (2)._solder._tcp.local";
+    mdns::wait_for_record(&lan, 1, &[BROWSE_MEMBERS], renamed);
+
+    // Only avahi responds for the host name.
+    let questions = [("n1.local", Rtype::A), BROWSE_SERVICE_TYPES];
+    let response = mdns::wait_for_record(&lan, 1, &questions, SERVICE_TYPE_RECORD);
+    assert_eq!(response.records, [SERVICE_TYPE_RECORD]);
+    wait_for_address(&lan, 0, "n1.local", "10.77.0.1");
+
+    // A second socket on the mDNS port would take unicast packets away from avahi.
+    assert_eq!(mdns::socket_count(&lan, 0), 1);
+
+    // The member publishes itself again after avahi restarts, and new boards find it.
+    avahi.restart();
+    mdns::wait_for_record(&lan, 0, &[BROWSE_MEMBERS], "n1._solder._tcp.local SRV n1.local 2380");
+    let url = lan.invite_for_mdns(0);
+    lan.kill(1);
+    lan.join(2, &url);
+}
+
+#[test]
+fn avahi_publishes_service_names_that_are_not_taken() {
+    let Some(mut lan) = LanFixture::new(3) else { return };
+    let Some(mut avahi) = Avahi::start(&mut lan, 0) else { return };
+    lan.start_with(0, &[]);
+    lan.start_with(1, &[]);
+
+    add_service(&lan, 0, "web");
+    wait_for_address(&lan, 0, "web.local", "10.77.0.1");
+    avahi.restart();
+    wait_for_address(&lan, 0, "web.local", "10.77.0.1");
+
+    // Board 1 is another cluster.
+    add_service(&lan, 1, "shop");
+    wait_for_address(&lan, 1, "shop.local", "10.77.0.2");
+    add_service(&lan, 0, "shop");
+    lan.wait_for_log(0, LOG_NAME_USED_BY_NEIGHBOUR);
+
+    add_service(&lan, 0, "n1");
+    lan.wait_for_log(0, LOG_NAME_USED_BY_HOST);
+}
+
+#[test]
+fn the_built_in_responder_publishes_a_service_of_another_machine() {
+    let Some(mut lan) = LanFixture::new(2) else { return };
+    check_external_service(&mut lan);
+}
+
+#[test]
+fn avahi_publishes_a_service_of_another_machine() {
+    let Some(mut lan) = LanFixture::new(2) else { return };
+    let Some(_avahi) = Avahi::start(&mut lan, 0) else { return };
+    check_external_service(&mut lan);
+}
+
+fn check_external_service(lan: &mut LanFixture) {
+    lan.start_with(0, &["--dns", "127.0.0.1:8600"]);
+    lan.cli(0).ok("service add nas --address 10.77.0.9 --port 445 --check off");
+
+    // The host name is the machine's address in hexadecimal.
+    let host = "solder-0a4d0009.local";
+    let srv = format!("nas on n1._nas._tcp.local SRV {host} 445");
+    mdns::wait_for_record(lan, 0, &[("_nas._tcp.local", Rtype::PTR)], &srv);
+    wait_for_address(lan, 0, host, "10.77.0.9");
+    wait_for_address(lan, 0, "nas.local", "10.77.0.9");
+}
+
+#[test]
+fn the_built_in_responder_publishes_a_service_over_ipv6() {
+    check_ipv6_service(Responder::BuiltIn);
+}
+
+#[test]
+fn avahi_publishes_a_service_over_ipv6() {
+    check_ipv6_service(Responder::Avahi);
+}
+
+fn check_ipv6_service(responder: Responder) {
+    let Some(mut lan) = LanFixture::new(2) else { return };
+    if !lan.switch_to_ipv6() {
+        return;
+    }
+    let _avahi;
+    if responder == Responder::Avahi {
+        let Some(avahi) = Avahi::start(&mut lan, 0) else { return };
+        _avahi = avahi;
+    }
+    lan.start_with(0, &[]);
+
+    add_service(&lan, 0, "web");
+
+    mdns::wait_for_record(&lan, 0, &[("web.local", Rtype::AAAA)], "web.local AAAA fd77::1");
+    lan.wait_for_log(0, &format!("{LOG_SERVICE_PUBLISHED} web.local"));
+}
+
+#[test]
+fn the_built_in_responder_publishes_the_right_address_on_each_network() {
+    check_two_networks(Responder::BuiltIn);
+}
+
+#[test]
+fn avahi_publishes_the_right_address_on_each_network() {
+    check_two_networks(Responder::Avahi);
+}
+
+/// The board is on the LAN, and also runs a Wi-Fi access point. It has more services than fit into
+/// one of avahi's record groups.
+fn check_two_networks(responder: Responder) {
+    const BOARD_ON_WIFI: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 1);
+    const CLIENT_ON_WIFI: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 9);
+
+    let Some(mut lan) = LanFixture::new(2) else { return };
+    lan.net().link_directly([0, 1], "wlan0", [BOARD_ON_WIFI, CLIENT_ON_WIFI]);
+    lan.net().add_default_route(0);
+    let _avahi;
+    if responder == Responder::Avahi {
+        let Some(avahi) = Avahi::start(&mut lan, 0) else { return };
+        _avahi = avahi;
+    }
+    // With a shortened lease, a busy machine can lose all the names and start over.
+    lan.server_mut(0).use_real_time();
+    lan.start_with(0, &[]);
+
+    for number in 0..40 {
+        add_service(&lan, 0, &format!("web{number}"));
+        // One update for each name is enough to trigger avahi's rate limit.
+        if responder == Responder::Avahi {
+            lan.wait_for_log(0, &format!("{LOG_SERVICE_PUBLISHED} web{number}.local"));
+        }
+    }
+
+    for name in ["web0.local", "web39.local"] {
+        assert_eq!(wait_for_address(&lan, 0, name, "10.77.0.1"), [format!("{name} A 10.77.0.1")]);
+
+        let record = format!("{name} A {BOARD_ON_WIFI}");
+        let source = IpAddr::V4(CLIENT_ON_WIFI);
+        let board = IpAddr::V4(BOARD_ON_WIFI);
+        let response =
+            mdns::wait_for_record_between(&lan, source, board, &[(name, Rtype::A)], &record);
+        assert_eq!(response.records, [record]);
+    }
+    lan.wait_for_log(0, &format!("{LOG_SERVICE_PUBLISHED} web39.local"));
+}

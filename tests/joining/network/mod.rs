@@ -1,0 +1,10 @@
+//! How boards and services find each other on a LAN: changing addresses, several interfaces, IPv6,
+//! mDNS and DNS.
+
+mod address_changes;
+mod dns;
+mod interfaces;
+mod mdns_discovery;
+mod mdns_records;
+mod service_health;
+mod stale_urls;

@@ -1,0 +1,92 @@
+//! Formats the measurements of each cluster as a Markdown row. `benches/figures` parses the cells.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::counters::Cost;
+
+pub(super) const HEADER: &str = "\
+    | members | puts/s | leader per put: CPU, bytes, packets | all members per put: CPU \
+    | to the last board | anonymous memory, idle: voter, learner | after the puts \
+    | idle leader: packets/min, wake-ups/min, CPU, bytes written | idle learner | busiest learner |\n\
+    |---|---|---|---|---|---|---|---|---|---|";
+
+pub(super) struct Row {
+    /// The cluster's entry in `CLUSTERS`.
+    pub(super) spec: String,
+    pub(super) idle: IdleCost,
+    pub(super) idle_memory: Memory,
+    /// From a put until every member has received it.
+    pub(super) propagation_time: Duration,
+    pub(super) load: LoadCost,
+    pub(super) loaded_memory: Memory,
+}
+
+/// Learners are ranked by their number of packets.
+pub(super) struct IdleCost {
+    pub(super) duration: Duration,
+    pub(super) leader: Cost,
+    pub(super) median_learner: Option<Cost>,
+    pub(super) busiest_learner: Option<Cost>,
+}
+
+pub(super) struct LoadCost {
+    pub(super) puts: u64,
+    pub(super) duration: Duration,
+    pub(super) leader: Cost,
+    pub(super) total_cpu: Duration,
+}
+
+/// The median anonymous memory of a member.
+pub(super) struct Memory {
+    pub(super) voter_bytes: u64,
+    pub(super) learner_bytes: Option<u64>,
+}
+
+impl fmt::Display for Row {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Row { idle, load, .. } = self;
+        let puts = load.puts as f64;
+
+        let cells = [
+            self.spec.clone(),
+            format!("{:.0}", puts / load.duration.as_secs_f64()),
+            format!(
+                "{:.0} µs, {:.0}, {:.2}",
+                load.leader.cpu.as_micros() as f64 / puts,
+                load.leader.sent_bytes as f64 / puts,
+                load.leader.packets as f64 / puts,
+            ),
+            format!("{:.0} µs", load.total_cpu.as_micros() as f64 / puts),
+            format!("{:.1} ms", self.propagation_time.as_secs_f64() * 1e3),
+            self.idle_memory.to_string(),
+            self.loaded_memory.to_string(),
+            idle_cell(Some(idle.leader), idle.duration),
+            idle_cell(idle.median_learner, idle.duration),
+            idle_cell(idle.busiest_learner, idle.duration),
+        ];
+        write!(f, "| {} |", cells.join(" | "))
+    }
+}
+
+fn idle_cell(cost: Option<Cost>, duration: Duration) -> String {
+    let Some(cost) = cost else { return String::new() };
+    let minutes = duration.as_secs_f64() / 60.0;
+    format!(
+        "{:.0}, {:.0}, {:.2} %, {}",
+        cost.packets as f64 / minutes,
+        cost.wakeups as f64 / minutes,
+        cost.cpu.as_secs_f64() / duration.as_secs_f64() * 100.0,
+        cost.disk_bytes,
+    )
+}
+
+impl fmt::Display for Memory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.1}", self.voter_bytes as f64 / 1e6)?;
+        if let Some(bytes) = self.learner_bytes {
+            write!(f, ", {:.1}", bytes as f64 / 1e6)?;
+        }
+        write!(f, " MB")
+    }
+}
