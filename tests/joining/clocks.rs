@@ -130,7 +130,7 @@ fn history_times(lan: &LanFixture) -> Vec<u64> {
     times
 }
 
-/// Reads the files in a directory. A running server may create and delete them meanwhile.
+/// Reads the files in a directory. A running server may create and delete them at any time.
 fn read_files(dir: &Path) -> Vec<String> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let contents = entries.flatten().filter_map(|entry| fs::read(entry.path()).ok());

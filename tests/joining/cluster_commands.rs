@@ -155,7 +155,9 @@ fn a_follower_and_a_learner_can_move_the_leader() {
     // A learner cannot become the leader, whether the request is direct or relayed.
     for board in [wait_for_leader(&lan), LEARNER] {
         let error = lan.cli(board).fails(["move-leader", NAMES[OTHER_LEARNER]]);
-        assert_wording("to a learner", &error);
+        // A relayed error begins with the leader's name.
+        let reason = error.find("etcdserver:").map_or(error.as_str(), |start| &error[start..]);
+        assert_wording("to a learner", reason);
     }
 
     // etcd's own call still works only on the leader.

@@ -1,8 +1,8 @@
 //! Machines that are not members, such as a laptop or a phone, use the cluster over HTTPS with an
-//! access token. Each board also has a token of its own for requests to the other boards.
+//! access token. Each board also has its own token for requests to the other boards.
 //!
-//! An access URL has the form `https://HOSTS/access/NAME#SECRET.FINGERPRINT`. The fingerprint
-//! identifies the CA that signs the boards' HTTPS certificates.
+//! The URL of an access token has the form `https://HOSTS/access/NAME#SECRET.FINGERPRINT`. The
+//! fingerprint identifies the CA that signs the boards' HTTPS certificates.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ fn origin(lan: &LanFixture, board: usize) -> String {
     format!("https://{}", lan.net().address(board, CLIENT_PORT))
 }
 
-/// Returns an access URL whose only host is this board.
+/// Returns a token's URL with this board as its only host.
 fn url_for_board(lan: &LanFixture, board: usize, access_url: &str) -> String {
     let (_, token) = access_url.trim().split_once("/access/").unwrap();
     format!("{}/access/{token}", origin(lan, board))
@@ -107,7 +107,8 @@ fn a_laptop_logs_in_and_fails_over_until_its_token_is_revoked() {
     // Revoking the token ends an open watch. The command warns about the offline board.
     let watch = laptop.spawn("watch a --rev 1 --dial-timeout 1min");
     watch.wait_for_stdout(|events| events.contains('2'));
-    assert_wording("revoke", &notes_of(&lan, 1, "access revoke laptop"));
+    let warning = notes_of(&lan, 1, "access revoke laptop");
+    assert!(warning.starts_with("Warning:") && warning.contains(": n1"), "{warning}");
     assert_revoked(&watch.wait_within(Duration::from_secs(10)));
 
     assert_revoked(&laptop.run("get a"));
@@ -143,6 +144,9 @@ impl Browser<'_> {
 #[test]
 fn the_web_ui_fails_over_with_one_time_login_codes() {
     const LOGGED_IN: &str = r#"{"access":"phone"}"#;
+    const INVALID_CODE: &str = "already used";
+    const NOT_A_BOARD: &str = "only a board of this cluster";
+
     let Some((mut lan, _)) = start_cluster() else { return };
     let notes = notes_of(&lan, 0, "access new phone");
     let (_, code) = notes.split_whitespace().find_map(|word| word.split_once("/#")).unwrap();
@@ -158,14 +162,14 @@ fn the_web_ui_fails_over_with_one_time_login_codes() {
     // A code works only on its own board, and only once.
     lan.kill(0);
     let browser = Browser { lan: &lan };
-    assert_wording("code of another board", &browser.login(other_board, code));
+    assert_contains(&browser.login(other_board, code), INVALID_CODE);
     assert_eq!(browser.login(fallback, code), LOGGED_IN);
     assert_contains(&browser.get(&format!("{fallback}/page/board")), "\"version\"");
-    assert_wording("used code", &browser.login(fallback, code));
+    assert_contains(&browser.login(fallback, code), INVALID_CODE);
 
-    // Only a board may deposit such a code.
+    // Only a board may request such a code.
     let response = browser.post(&format!("{fallback}/page/keep"), &json!({"token": "x.00"}));
-    assert_wording("deposit by a client", &response);
+    assert_contains(&response, NOT_A_BOARD);
 }
 
 #[test]

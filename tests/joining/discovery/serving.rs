@@ -1,4 +1,4 @@
-//! Where discovery tokens are served, how they are stored, and who may create them.
+//! Where discovery tokens are served, how they are stored, and which clients may create them.
 
 use solder_base::types::limits::DISCOVERY_BURST_MAX;
 use test_support::http::{Connection, Request};

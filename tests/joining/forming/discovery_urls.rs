@@ -1,6 +1,6 @@
 //! Discovery URLs with several hosts or with mistakes, and tokens that other programs also use.
 //!
-//! A discovery URL has the form `http://HOSTS/TOKEN#SECRET`. Anyone who knows the token can
+//! A discovery URL has the form `http://HOSTS/TOKEN#SECRET`. Any client with the token can
 //! register, but boards count only the registrations that prove knowledge of the secret.
 
 use std::net::SocketAddr;
@@ -39,7 +39,7 @@ fn register_without_secret(lan: &LanFixture, url: &str, id: &str) {
     assert_eq!(response.status, 201, "{}", response.text());
 }
 
-/// Returns how long board 0 takes to form a cluster of its own. It must not be running.
+/// Returns how long board 0 takes to form a one-member cluster. It must not be running.
 fn time_to_form(lan: &mut LanFixture, url: &str) -> Duration {
     let start = Instant::now();
     lan.join(0, url);

@@ -17,7 +17,7 @@ fn form_without_third_board(lan: &mut LanFixture) -> String {
     lan.spawn_joining([0], &url);
     lan.wait_for_log(0, log::CREATING_CLUSTER);
 
-    // The founder is down meanwhile, so that it cannot admit board 2.
+    // The founder is down while they register, so that it cannot admit board 2.
     lan.kill(0);
     for board in [1, 2] {
         lan.spawn_joining([board], &url);

@@ -127,7 +127,7 @@ fn time_until_a_new_board_serves() {
             let start = Instant::now();
             lan.join(board, &url);
             let elapsed = start.elapsed();
-            print_uncaptured(&format!("a blank board serves after {elapsed:?}, with {keys} keys"));
+            print_uncaptured(&format!("a new board serves after {elapsed:?}, with {keys} keys"));
             assert!(elapsed < Duration::from_secs(3), "{elapsed:?}");
         }
     }

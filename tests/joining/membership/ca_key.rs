@@ -223,7 +223,7 @@ fn old_invite_urls_work_only_if_the_ca_key_is_restored() {
     lan.join(3, &url);
     lan.assert_one_cluster_of(&[0, 2, 3], Voters(3));
 
-    // Board 1 still has the old cluster's data. It is not a member, and does no harm.
+    // Board 1 still has the old cluster's data. It is not a member, and the cluster ignores it.
     lan.spawn(1);
     assert!(!lan.can_read(1));
     lan.assert_one_cluster_of(&[0, 2, 3], Voters(3));

@@ -1,5 +1,5 @@
-//! How a cluster keeps its member list healthy after boards have joined: who votes, and what
-//! happens when a board goes offline, loses its data, or is replaced.
+//! How a cluster keeps its member list healthy after boards have joined: which boards vote, and
+//! what happens when a board goes offline, loses its data, or is replaced.
 
 mod ca_key;
 mod key_renewal;

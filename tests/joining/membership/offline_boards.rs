@@ -75,7 +75,8 @@ fn an_offline_board_returns_after_all_other_members_have_changed() {
     let offline = voting_followers(&lan, leader)[0];
     let wiped = lan.all_but(leader).into_iter().find(|&board| board != offline).unwrap();
 
-    // Meanwhile, a learner is promoted, a board rejoins with a new ID, and the leader restarts.
+    // While the board is offline, a learner is promoted, another board rejoins with a new ID, and
+    // the leader restarts.
     kill_and_wait_for_replacement(&mut lan, offline, leader);
     lan.kill(wiped);
     lan.wipe(wiped);
