@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use test_support::program::write_script;
 use test_support::wait::{TIMEOUT, until, until_ok};
 
-use crate::cluster::members::commands::{ok, run_at};
+use crate::devices::legacy::{ok, run_at};
 use crate::devices::reload::{
     LAMP, PUMP, lines_of, reload, reload_count, remove_file, request_reload, start, switch_on,
     wait_for_state, wait_until_held, write_file,

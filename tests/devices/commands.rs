@@ -13,7 +13,7 @@ use test_support::program::skip_on_etcd;
 use test_support::server::free_address;
 use test_support::wait::until;
 
-use crate::cluster::members::commands::{ok, run_at};
+use crate::devices::legacy::{ok, run_at};
 
 const LAMP: &str = "devices/m0/GPIO6";
 

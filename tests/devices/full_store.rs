@@ -10,7 +10,7 @@ use test_support::program::skip_on_etcd;
 use test_support::wait::until;
 
 use super::commands::is;
-use crate::cluster::members::commands::{ok, run_at};
+use crate::devices::legacy::{ok, run_at};
 
 const OUTPUTS: &str = r#"
 [devices.heater]

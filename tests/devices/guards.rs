@@ -12,7 +12,7 @@ use test_support::server::free_address;
 use test_support::wait::{TIMEOUT, until, until_ok};
 
 use super::commands::{is, pigpio};
-use crate::cluster::members::commands::{ok, run_at};
+use crate::devices::legacy::{ok, run_at};
 
 const PIGPIO_SET_MODE: u32 = 0;
 const PIGPIO_SET_PULL: u32 = 2;

@@ -13,7 +13,7 @@ use test_support::wait::{until, until_ok};
 
 use super::commands::{assert_sets, lists};
 use crate::cli::board::{Board, assert_fields, last_error_code};
-use crate::cluster::members::commands::run_at;
+use crate::devices::legacy::run_at;
 
 const DEVICES: &str = r#"
 gpio = "simulated"

@@ -11,6 +11,7 @@ mod exits;
 mod full_store;
 mod guards;
 mod json_output;
+pub(crate) mod legacy;
 mod mqtt;
 mod pigpio;
 mod recipes;

@@ -18,7 +18,7 @@ use test_support::wait::until;
 
 use super::commands::{is, lists, value};
 use super::full_store;
-use crate::cluster::members::commands::{ok, run_at};
+use crate::devices::legacy::{ok, run_at};
 
 const CONNECT: u8 = 1;
 const PUBLISH: u8 = 3;

@@ -12,7 +12,7 @@ use test_support::server::free_address;
 use test_support::wait::until;
 
 use super::commands::{is, pigpio, reported};
-use crate::cluster::members::commands::ok;
+use crate::devices::legacy::ok;
 
 const MODE: u32 = 0;
 const GET_MODE: u32 = 1;

@@ -10,7 +10,7 @@ use test_support::server::free_address;
 use test_support::wait::until;
 
 use super::commands::{is, pigpio};
-use crate::cluster::members::commands::{ok, run_at};
+use crate::devices::legacy::{ok, run_at};
 
 /// `relay NAME LEVEL` appends the level to the file `NAME`. It waits while `NAME.hold` exists, and
 /// fails while `NAME.broken` exists.

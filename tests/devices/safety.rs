@@ -9,7 +9,7 @@ use test_support::program::{skip_on_etcd, write_script};
 use test_support::wait::until;
 
 use super::commands::{assert_sets, is};
-use crate::cluster::members::commands::{ok, run_at};
+use crate::devices::legacy::{ok, run_at};
 
 /// Three boards. The first has outputs that programs switch.
 struct Shed {

@@ -7,7 +7,7 @@ use test_support::program::skip_on_etcd;
 use test_support::wait::{TIMEOUT, until_ok};
 
 use super::commands::is;
-use crate::cluster::members::commands::run_at;
+use crate::devices::legacy::run_at;
 
 const CONFIG: &str = "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n";
 
