@@ -10,6 +10,8 @@ use test_support::program::skip_on_etcd;
 use test_support::wait::until;
 
 const RETENTION: &str = "SOLDER_AUTO_COMPACTION_RETENTION";
+
+/// The gRPC code of a read at a compacted revision.
 const OUT_OF_RANGE: i64 = 11;
 
 /// Writes a key twice, and returns a revision before the second write.
@@ -36,9 +38,11 @@ fn a_follower_compacts_only_if_the_leader_has_no_setting() {
     cluster.set_env(learner, RETENTION, "1s");
     cluster.stop(learner);
     cluster.spawn(learner);
+
     let revision = write_history(&cluster);
     until("the learner has compacted", || is_compacted(&cluster, revision));
 
+    // Any setting of the leader overrides the learner's, including "0", which disables compaction.
     for retention in ["0", "1h"] {
         cluster.set_env(0, RETENTION, retention);
         cluster.stop(0);
@@ -47,13 +51,15 @@ fn a_follower_compacts_only_if_the_leader_has_no_setting() {
         until("the learner has the history", || {
             cluster.wait_for_status(learner).revision > revision
         });
+
+        // With the learner's setting, the history would be compacted within this time.
         sleep(Duration::from_secs(3));
         assert!(!is_compacted(&cluster, revision), "the leader's retention is {retention}");
     }
 }
 
 #[test]
-fn a_board_that_never_runs_for_a_whole_period_compacts() {
+fn compacts_even_if_restarted_more_often_than_the_retention_period() {
     if skip_on_etcd() {
         return;
     }
@@ -61,6 +67,7 @@ fn a_board_that_never_runs_for_a_whole_period_compacts() {
     let started = Instant::now();
     let revision = write_history(&cluster);
 
+    // Each process runs for only a third of the retention period.
     for _ in 0..30 {
         sleep(Duration::from_secs(2));
         if is_compacted(&cluster, revision) {

@@ -1,21 +1,28 @@
-//! Requests beyond the defaults of `--max-request-bytes` and `--max-txn-ops`.
+//! Requests that exceed the defaults of `--max-request-bytes` and `--max-txn-ops`.
+//!
+//! Version 0.2 cannot replicate such requests. So a cluster accepts them only once all members are
+//! newer, and the first such request rules out a downgrade.
 
 use std::fs;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use test_support::client::{CallError, b64, revision};
-use test_support::cluster::Cluster;
-use test_support::program;
 use test_support::program::skip_on_etcd;
-use test_support::server::Server;
-use test_support::wait::{until, until_ok};
+use test_support::{Cli, Cluster, Server, golden, wait};
 
 const HIGH_LIMITS: [&str; 2] = ["--max-request-bytes=10485760", "--max-txn-ops=20000"];
+const DEFAULT_MAX_TXN_OPS: usize = 128;
+const TOO_MANY_OPS: &str = "etcdserver: too many operations in txn request";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// More than a WAL segment, and more than version 0.2 allows in a peer message or a snapshot block.
 const LARGE_BYTES: usize = 4_300_000;
+
+/// This variable makes the test binary act like another version.
+const VERSION_VARIABLE: &str = "SOLDER_TEST_LEVEL";
+const VERSION_0_2: &str = "1";
+const CURRENT_VERSION: &str = "2";
 
 fn puts(count: usize) -> Vec<Value> {
     let put = |number| json!({"request_put": {"key": b64(format!("k{number}").as_bytes())}});
@@ -26,117 +33,111 @@ fn txn(server: &Server, ops: &[Value]) -> Result<Value, CallError> {
     server.client().with_timeout(TIMEOUT).call("/v3/kv/txn", &json!({"success": ops}))
 }
 
-fn is_refused<T>(result: &Result<T, CallError>, text: &str) -> bool {
-    matches!(result, Err(CallError::Rejected { message, .. }) if message.contains(text))
+/// Sends a transaction that must never succeed, and returns the message of its rejection.
+#[track_caller]
+fn rejected_txn(server: &Server, ops: &[Value]) -> String {
+    wait::until_ok(wait::TIMEOUT, || match txn(server, ops).unwrap_err() {
+        CallError::Rejected { message, .. } => Ok(message),
+        temporary => Err(temporary),
+    })
 }
 
 fn forbids_downgrade(server: &Server) -> bool {
-    let identity = fs::read_to_string(server.data_dir().join("member.toml")).expect("member.toml");
+    let identity = fs::read_to_string(server.data_dir().join("member.toml")).unwrap();
     identity.contains("has_large_requests = true")
 }
 
-/// Gives the next start of a member the feature level of version 0.2, or the current level.
-fn set_old_version(cluster: &mut Cluster, member: usize, is_old: bool) {
-    cluster.set_env(member, "SOLDER_TEST_LEVEL", if is_old { "1" } else { "2" });
-}
-
-/// The entries of a member's WAL in which members have published their rows.
-fn published_rows(server: &Server) -> Vec<String> {
-    let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
-    let output = command.args(["wal", "dump"]).arg(server.data_dir()).output().expect("solder");
-
-    let dump = String::from_utf8_lossy(&output.stdout);
+/// Returns the WAL entries in which members have published their name and feature level.
+fn publish_entries(server: &Server) -> Vec<String> {
+    let dump = Cli::new().run(["wal", "dump", server.data_dir().to_str().unwrap()]).stdout;
     dump.lines().filter(|line| line.contains("publish ")).map(str::to_owned).collect()
 }
 
-fn run_solder(args: &[&str]) {
-    let output =
-        program::command(env!("CARGO_BIN_EXE_solder")).args(args).output().expect("solder");
-    assert!(output.status.success(), "{output:?}");
-}
-
 #[test]
-fn large_requests_wait_until_all_members_are_upgraded() {
+fn rejects_large_requests_until_all_members_are_upgraded() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::named(&["new", "old"]);
-    cluster.configure(0, &[0, 1], &HIGH_LIMITS);
-    cluster.configure(1, &[0, 1], &[]);
-    set_old_version(&mut cluster, 1, true);
+    let members = ["new", "old"];
+    let mut cluster = Cluster::named(&members);
+    cluster.configure("new", &members, &HIGH_LIMITS);
+    cluster.configure("old", &members, &[]);
+    cluster.set_env("old", VERSION_VARIABLE, VERSION_0_2);
     cluster.start_all();
+    wait::until("both members are listed", || cluster.member_ids("new").keys().eq(members));
 
-    until("the large transaction is refused", || {
-        let result = txn(cluster.server(0), &puts(129));
-        assert!(result.is_err());
-        is_refused(&result, "needs Solder 0.3 on every member")
-    });
+    let over_default_limit = puts(DEFAULT_MAX_TXN_OPS + 1);
+    let error = rejected_txn(cluster.server("new"), &over_default_limit);
+    golden::assert_message("old member", &error);
 
-    cluster.terminate(1);
-    set_old_version(&mut cluster, 1, false);
+    // The upgrade and the higher limits alone still allow a downgrade.
+    cluster.terminate("old");
+    cluster.set_env("old", VERSION_VARIABLE, CURRENT_VERSION);
     cluster.start_all();
-    until_ok(TIMEOUT, || txn(cluster.server(0), &puts(128)));
-    assert!(!forbids_downgrade(cluster.server(0)), "the settings alone change nothing");
+    wait::until_ok(TIMEOUT, || txn(cluster.server("new"), &puts(DEFAULT_MAX_TXN_OPS)));
+    assert!(!forbids_downgrade(cluster.server("new")));
 
-    let response = until_ok(TIMEOUT, || txn(cluster.server(0), &puts(1500)));
-    cluster.assert_equal_at(revision(&response).expect("a revision"));
-    until("the other member records the level", || forbids_downgrade(cluster.server(1)));
-    assert!(is_refused(&txn(cluster.server(1), &puts(129)), "too many operations"));
+    // A member with default limits replicates a large request, but does not accept one from a
+    // client.
+    let response = wait::until_ok(TIMEOUT, || txn(cluster.server("new"), &puts(1500)));
+    cluster.assert_equal_at(revision(&response).unwrap());
+    wait::until("a downgrade is ruled out", || forbids_downgrade(cluster.server("old")));
+    assert_eq!(rejected_txn(cluster.server("old"), &over_default_limit), TOO_MANY_OPS);
 
-    cluster.terminate(1);
-    set_old_version(&mut cluster, 1, true);
-    cluster.spawn(1);
-    let message = cluster.exit_message(1);
-    assert!(message.contains("Install the version"), "{message}");
+    cluster.terminate("old");
+    cluster.set_env("old", VERSION_VARIABLE, VERSION_0_2);
+    cluster.spawn("old");
+    golden::assert_message("downgrade", &cluster.exit_message("old"));
 }
 
 #[test]
-fn a_large_value_survives_a_crash_a_transfer_and_a_restore() {
+fn large_value_survives_a_crash_a_transfer_and_a_restore() {
     if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::single_member(&HIGH_LIMITS);
     let value = vec![b'x'; LARGE_BYTES];
-    until_ok(TIMEOUT, || cluster.client(0).with_timeout(TIMEOUT).put(b"large", &value));
+    wait::until_ok(TIMEOUT, || cluster.client(0).with_timeout(TIMEOUT).put(b"large", &value));
+
     cluster.kill(0);
     cluster.start_all();
 
     let (learner, _) = cluster.join_learner();
     let request = json!({"key": b64(b"large"), "serializable": true, "keys_only": true});
-    until("the learner has the key", || {
+    wait::until("the learner has the key", || {
         cluster.client(learner).range(&request).is_ok_and(|found| found.kvs.len() == 1)
     });
 
-    let home = tempfile::tempdir().expect("a directory");
-    let snapshot = home.path().join("snapshot").display().to_string();
-    let mut restored = Server::in_dir(home.path());
-    run_solder(&["snapshot", "save", &snapshot, &format!("--endpoints={}", cluster.address(0))]);
-    let data_dir = format!("--data-dir={}", restored.data_dir().display());
-    run_solder(&["snapshot", "restore", &snapshot, &data_dir]);
+    let mut restored = Server::new();
+    let cli = cluster.cli(0).current_dir(restored.dir());
+    cli.ok("snapshot save snapshot.db");
+    cli.ok(format!("snapshot restore snapshot.db --data-dir={}", restored.data_dir().display()));
     restored.start();
 
-    let found = until_ok(TIMEOUT, || restored.client().with_timeout(TIMEOUT).get(b"large"));
-    assert!(found.kvs[0].value == value);
-    until("the restored member records the level", || forbids_downgrade(&restored));
+    let found = wait::until_ok(TIMEOUT, || restored.client().with_timeout(TIMEOUT).get(b"large"));
+    assert!(found.kvs[0].value == value, "the restored value differs");
+    wait::until("a downgrade is ruled out", || forbids_downgrade(&restored));
 }
 
 /// A leader of version 0.2 that removes itself adopts the lowest level that the others published.
+/// Version 0.2 supports feature levels up to 4.
 #[test]
 fn members_with_default_limits_publish_a_level_that_older_versions_support() {
     if skip_on_etcd() {
         return;
     }
-    let names = ["first", "second"];
-    let mut cluster = Cluster::named(&names);
-    cluster.configure(0, &[0, 1], &[]);
-    cluster.configure(1, &[0, 1], &[]);
+    let mut cluster = Cluster::named(&["first", "second"]);
+    cluster.configure_all();
     cluster.start_all();
 
-    until("both members have published their rows", || {
-        let rows = published_rows(cluster.server(0));
-        assert!(rows.iter().all(|row| row.contains(" level=4 ")), "{rows:#?}");
-        names.iter().all(|name| rows.iter().any(|row| row.contains(name)))
-    });
+    for name in ["first", "second"] {
+        wait::until("the member has published its level", || {
+            publish_entries(cluster.server(0)).iter().any(|entry| entry.contains(name))
+        });
+    }
+
+    let entries = publish_entries(cluster.server(0));
+    assert!(entries.iter().all(|entry| entry.contains(" level=4 ")), "{entries:#?}");
 }
 
 #[test]
@@ -146,10 +147,11 @@ fn default_limits_never_rule_out_a_downgrade() {
     }
     let server = Server::new().started();
 
-    // Skipping the hidden keys adds two operations to this transaction.
-    let mut ops = puts(127);
+    // The range includes Solder's hidden keys. The server splits the delete to skip them, which
+    // adds two operations and exceeds the limit.
+    let mut ops = puts(DEFAULT_MAX_TXN_OPS - 1);
     ops.push(json!({"request_delete_range": {"key": b64(b"!"), "range_end": b64(b"a")}}));
 
-    assert!(is_refused(&txn(&server, &ops), "too many operations"));
+    assert_eq!(rejected_txn(&server, &ops), TOO_MANY_OPS);
     assert!(!forbids_downgrade(&server));
 }

@@ -1,68 +1,97 @@
-//! The product's long waits at their real length. All other tests shorten them.
+//! Solder's long waits at their real length. Most other tests shorten them.
 //!
 //! Each test checks that the wait ends, and that it does not end early. A busy machine can only
 //! make it end later.
 
 use std::fs;
+use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use test_support::client::{b64, prefix_end};
-use test_support::cluster::Cluster;
 use test_support::program::skip_on_etcd;
-use test_support::wait::{TIMEOUT, until_ok};
+use test_support::{Cluster, wait};
 
-/// Three members, of which `c` has this config file.
-fn cluster_with(config: &str) -> Cluster {
+use super::helpers::requests::elements;
+
+/// Starts the members `a`, `b` and `c`. Only `c` gets the config file.
+fn start_cluster(config: &str) -> Cluster {
     let mut cluster = Cluster::named(&["a", "b", "c"]);
-    cluster.boards.iter_mut().for_each(|board| board.use_real_time());
-    let file = cluster.dir("c").join("solder.toml");
-    fs::write(&file, config).expect("a file");
-    cluster.set_env("c", "SOLDER_CONFIG_FILE", file.to_str().expect("text"));
+    for server in &mut cluster.boards {
+        server.use_real_time();
+    }
+
+    let config_file = cluster.dir("c").join("solder.toml");
+    fs::write(&config_file, config).unwrap();
+    cluster.set_env("c", "SOLDER_CONFIG_FILE", config_file.to_str().unwrap());
     cluster.bootstrap()
 }
 
-/// Kills `c` once it has a key with a lease below `prefix`. Checks the lease's TTL, and that the
-/// key lasts at least half as long: a lease is renewed after at most a third of its TTL.
-fn assert_outlives_its_board(mut cluster: Cluster, prefix: &str, ttl: Duration) {
-    let lease = |cluster: &Cluster| {
-        let range = json!({"key": b64(prefix.as_bytes()), "range_end": b64(&prefix_end(prefix.as_bytes()))});
-        let answer = cluster.call("a", "/v3/kv/range", &range);
-        answer["kvs"].as_array().into_iter().flatten().find_map(|key| key.get("lease").cloned())
-    };
-    let id = until_ok(TIMEOUT, || lease(&cluster).ok_or("no key has a lease"));
-    let granted = cluster.call("a", "/v3/lease/timetolive", &json!({"ID": id}));
-    assert_eq!(granted["grantedTTL"], ttl.as_secs().to_string());
+/// Returns the ID of a lease that is attached to a key with this prefix.
+fn find_lease(cluster: &Cluster, prefix: &[u8]) -> Option<Value> {
+    let request = json!({"key": b64(prefix), "range_end": b64(&prefix_end(prefix))});
+    let response = cluster.call("a", "/v3/kv/range", &request);
+    elements(&response["kvs"]).iter().find_map(|key| key.get("lease").cloned())
+}
+
+/// Checks that `c` publishes a key with this prefix and TTL. Then kills `c`, and waits until the
+/// key expires.
+fn assert_key_expires_after_crash(mut cluster: Cluster, prefix: &[u8], ttl: Duration) {
+    let id = wait::until_ok(wait::TIMEOUT, || find_lease(&cluster, prefix).ok_or("no lease"));
+    let lease = cluster.call("a", "/v3/lease/timetolive", &json!({"ID": id}));
+    assert_eq!(lease["grantedTTL"], ttl.as_secs().to_string());
+
     cluster.kill("c");
-    let killed = Instant::now();
-    until_ok(ttl + TIMEOUT, || lease(&cluster).map_or(Ok(()), Err));
-    assert!(killed.elapsed() >= ttl / 2, "the key expired after {:?}", killed.elapsed());
+    let killed_at = Instant::now();
+    wait::until_ok(ttl + wait::TIMEOUT, || match find_lease(&cluster, prefix) {
+        Some(id) => Err(format!("lease {id} has not expired")),
+        None => Ok(()),
+    });
+
+    // A lease is renewed after at most a third of its TTL, so more than half of the TTL was left.
+    let elapsed = killed_at.elapsed();
+    assert!(elapsed >= ttl / 2, "the key expired after {elapsed:?}");
 }
 
 #[test]
-fn a_voter_can_be_added_after_5_s_of_stable_connections() {
+fn voter_can_be_added_after_5_s_of_stable_connections() {
     let start = Instant::now();
-    let mut cluster = cluster_with("");
-    let fourth = cluster.add_board("d");
-    cluster.add_member("a", fourth, false);
+    let mut cluster = start_cluster("");
+    cluster.add_board("d");
+
+    // This retries until the cluster accepts the request.
+    let is_learner = false;
+    cluster.add_member("a", "d", is_learner);
+
     assert!(start.elapsed() >= Duration::from_secs(5), "added after {:?}", start.elapsed());
 }
 
 #[test]
-fn a_service_outlives_its_board_by_6_s() {
-    if !skip_on_etcd() {
-        let cluster = cluster_with("[services.web]\nport = 8080\n");
-        assert_outlives_its_board(cluster, "services/", Duration::from_secs(6));
+fn service_expires_6_s_after_its_board_dies() {
+    if skip_on_etcd() {
+        return;
     }
+    let service = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = service.local_addr().unwrap().port();
+    let cluster = start_cluster(&format!("[services.web]\nport = {port}\n"));
+
+    assert_key_expires_after_crash(cluster, b"services/", Duration::from_secs(6));
 }
 
 #[test]
 #[cfg(feature = "gpio")]
-fn a_device_state_outlives_its_board_by_60_s() {
-    if !skip_on_etcd() {
-        let cluster = cluster_with(
-            "gpio = \"simulated\"\n[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n",
-        );
-        assert_outlives_its_board(cluster, "devices/", Duration::from_secs(60));
+fn device_state_expires_60_s_after_its_board_dies() {
+    if skip_on_etcd() {
+        return;
     }
+    let cluster = start_cluster(
+        r#"
+        gpio = "simulated"
+        [devices.lamp]
+        line = "GPIO17"
+        direction = "output"
+        "#,
+    );
+
+    assert_key_expires_after_crash(cluster, b"devices/", Duration::from_secs(60));
 }

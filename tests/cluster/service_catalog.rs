@@ -1,4 +1,7 @@
-//! How the service catalog follows the store: fresh reads, hidden keys, members and its size limit.
+//! The service catalog is a cache of the keys `services/SERVICE/BOARD`, each of which describes one
+//! instance. These tests check that it follows the store and the member list.
+//!
+//! A drain takes an instance or a whole board out of service. Drains are stored in hidden keys.
 
 use serde_json::{Value, json};
 use test_support::client::b64;
@@ -8,10 +11,15 @@ use test_support::program::skip_on_etcd;
 use test_support::server::Server;
 use test_support::wait::until;
 
+use super::helpers::requests::{next_message, open_watch};
+
 const ADDRESS: &str = "127.0.0.1:9000";
 
+/// Logged when the catalog stops caching instances.
+const CACHE_DROPPED_LOG: &str = "more than 4000 instances";
+
 fn connect(server: &Server) -> Connection {
-    Connection::open(server.address()).expect("the server runs")
+    Connection::open(server.address()).unwrap()
 }
 
 fn send(server: &Server, method: &str, path: &str) -> Response {
@@ -21,16 +29,17 @@ fn send(server: &Server, method: &str, path: &str) -> Response {
 }
 
 fn get(server: &Server, path: &str) -> Value {
-    serde_json::from_slice(&send(server, "GET", path).body).expect("JSON")
+    serde_json::from_slice(&send(server, "GET", path).body).unwrap()
 }
 
+/// Returns the Consul index of the service `web`: the revision of its last change.
 fn index_of_web(server: &Server) -> i64 {
     let response = send(server, "GET", "/v1/health/service/web");
-    response.header("x-consul-index").expect("an index").parse().expect("a number")
+    response.header("x-consul-index").unwrap().parse().unwrap()
 }
 
 #[test]
-fn a_lookup_sees_the_last_write_and_a_restart_does_not_lower_its_index() {
+fn lookup_index_follows_the_last_write_and_survives_a_restart() {
     if skip_on_etcd() {
         return;
     }
@@ -38,15 +47,16 @@ fn a_lookup_sees_the_last_write_and_a_restart_does_not_lower_its_index() {
     let mut client = server.client();
     assert_eq!(get(&server, "/services"), json!({}));
 
-    let added_at = client.put(b"services/web/nas", ADDRESS.as_bytes()).expect("a put");
+    let added_at = client.put(b"services/web/nas", ADDRESS.as_bytes()).unwrap();
     assert_eq!(index_of_web(&server), added_at);
 
+    // Keys that do not describe an instance leave the index unchanged.
     for unrelated in [&b"lamp"[..], b"services/web/note", b"services/\xff/nas"] {
-        client.put(unrelated, b"not an address").expect("a put");
+        client.put(unrelated, b"not an address").unwrap();
         assert_eq!(index_of_web(&server), added_at);
     }
 
-    client.delete(b"services/web/nas").expect("a delete");
+    client.delete(b"services/web/nas").unwrap();
     assert_eq!(get(&server, "/services"), json!({}));
     let removed_at = index_of_web(&server);
     assert!(removed_at > added_at);
@@ -62,18 +72,15 @@ fn a_client_that_watches_all_keys_does_not_see_drains() {
         return;
     }
     let server = Server::new().args(["--name=hall"]).started();
-    let mut watch = connect(&server);
-    let request = json!({"create_request": {"key": b64(b"\0"), "range_end": b64(b"\0")}});
-    watch.request("POST", "/v3/watch", &[], request.to_string().as_bytes());
-    watch.head();
-    assert_eq!(watch.message()["result"]["created"], true);
+    let all_keys = json!({"key": b64(b"\0"), "range_end": b64(b"\0")});
+    let mut watch = open_watch(server.address(), &[], &all_keys);
 
     send(&server, "PUT", "/drains/hall");
     assert_eq!(get(&server, "/drains")[0]["board"], "hall");
     send(&server, "DELETE", "/drains/hall");
-    server.client().put(b"lamp", b"on").expect("a put");
+    server.client().put(b"lamp", b"on").unwrap();
 
-    assert_eq!(watch.message()["result"]["events"][0]["kv"]["key"], b64(b"lamp"));
+    assert_eq!(next_message(&mut watch)["result"]["events"][0]["kv"]["key"], b64(b"lamp"));
 }
 
 #[test]
@@ -111,21 +118,24 @@ fn lookups_stay_correct_with_too_many_instances_for_the_cache() {
     let mut client = server.client();
     let first_index = index_of_web(&server);
 
+    // 4100 instances exceed the limit of the cache.
     for service in 0..41 {
-        let put = |machine| {
-            let key = format!("services/job{service}/machine{machine}");
-            json!({"request_put": {"key": b64(key.as_bytes()), "value": b64(ADDRESS.as_bytes())}})
-        };
-        let puts: Vec<_> = (0..100).map(put).collect();
-        client.call("/v3/kv/txn", &json!({"success": puts})).expect("a transaction");
+        let mut puts = Vec::new();
+        for board in 0..100 {
+            let key = b64(format!("services/job{service}/board{board}").as_bytes());
+            puts.push(json!({"request_put": {"key": key, "value": b64(ADDRESS.as_bytes())}}));
+        }
+        client.call("/v3/kv/txn", &json!({"success": puts})).unwrap();
     }
-    until("the cache is dropped", || server.log().contains("more than 4000 instances"));
+    server.wait_for_log(CACHE_DROPPED_LOG);
 
     let index = index_of_web(&server);
     assert!(index >= first_index);
+
+    // A blocking query still returns when its service changes.
     let mut waiter = connect(&server);
     waiter.request("GET", &format!("/v1/health/service/web?index={index}"), &[], b"");
-    client.put(b"services/web/nas", ADDRESS.as_bytes()).expect("a put");
+    client.put(b"services/web/nas", ADDRESS.as_bytes()).unwrap();
 
     assert!(waiter.receive().text().contains("nas"));
     assert!(index_of_web(&server) > index);

@@ -23,7 +23,7 @@ const GROWTH_BYTES_MAX: u64 = 8_500_000;
 const IDLE_PERIOD: Duration = Duration::from_secs(6);
 
 fn connect(server: &Server) -> Connection {
-    Connection::open_with_timeout(server.address(), TIMEOUT).expect("the server runs").unchecked()
+    Connection::open_with_timeout(server.address(), TIMEOUT).unwrap().unchecked()
 }
 
 fn send(server: &Server, method: &str, path: &str) -> Response {
@@ -32,7 +32,7 @@ fn send(server: &Server, method: &str, path: &str) -> Response {
     response
 }
 
-/// Registers all services concurrently, so that their requests share a save.
+/// Registers all services concurrently, so that their requests share a disk write.
 fn register_instances(server: &Server) {
     let mut clients: Vec<Connection> = (0..SERVICES).map(|_| connect(server)).collect();
     for port in 1..=INSTANCES / SERVICES {
@@ -46,16 +46,17 @@ fn register_instances(server: &Server) {
     }
 
     until("all instances are published", || {
-        let own: Value =
-            serde_json::from_slice(&send(server, "GET", "/self/services").body).expect("JSON");
-        own.as_object().is_some_and(|instances| instances.len() == INSTANCES)
+        let published: Value =
+            serde_json::from_slice(&send(server, "GET", "/self/services").body).unwrap();
+        published.as_object().is_some_and(|instances| instances.len() == INSTANCES)
     });
 }
 
+/// Sends a Consul blocking query, whose response arrives when the service changes.
 fn start_blocking_query(server: &Server, service: usize) -> Connection {
     let path = format!("/v1/health/service/s{service}");
     let current = send(server, "GET", &path);
-    let index = current.header("x-consul-index").expect("an index");
+    let index = current.header("x-consul-index").unwrap();
 
     let mut waiter = connect(server);
     waiter.request("GET", &format!("{path}?index={index}"), &[], b"");
@@ -63,7 +64,7 @@ fn start_blocking_query(server: &Server, service: usize) -> Connection {
 }
 
 fn anonymous_bytes(server: &Server) -> u64 {
-    server.usage().anonymous_bytes().expect("the server runs")
+    server.usage().anonymous_bytes().unwrap()
 }
 
 #[track_caller]
@@ -74,14 +75,13 @@ fn assert_memory_is_bounded(server: &Server, idle_bytes: u64) {
 }
 
 #[test]
-fn a_thousand_instances_with_blocking_queries_need_little_memory_and_no_writes() {
+fn many_instances_and_blocking_queries_need_little_memory_and_no_writes() {
     if skip_on_etcd() {
         return;
     }
     // The long election timeout gives a lease that does not expire on a busy machine.
     let flags = ["--no-mdns", "--name=hall", "--heartbeat-interval=500", "--election-timeout=5000"];
-    let home = tempfile::tempdir().expect("a directory");
-    let mut server = Server::in_dir(home.path()).args(&flags);
+    let mut server = Server::new().args(flags);
     server.use_real_time();
     server.start();
     let idle_bytes = anonymous_bytes(&server);
@@ -97,6 +97,7 @@ fn a_thousand_instances_with_blocking_queries_need_little_memory_and_no_writes()
     });
     assert_memory_is_bounded(&server, idle_bytes);
 
+    // Draining the board changes all instances, so every query returns at the same time.
     send(&server, "PUT", "/drains/hall");
     for waiter in &mut waiters {
         assert!(waiter.receive().text().contains("maintenance"));
@@ -105,25 +106,26 @@ fn a_thousand_instances_with_blocking_queries_need_little_memory_and_no_writes()
 }
 
 #[test]
-fn a_client_that_pipelines_without_a_pause_does_not_block_other_clients() {
+fn continuous_pipelining_does_not_block_other_clients() {
     if skip_on_etcd() {
         return;
     }
     let server = Server::new().started();
-    let socket = TcpStream::connect(server.address()).expect("the server runs");
-    socket.set_read_timeout(Some(TIMEOUT)).expect("a socket");
+    let socket = TcpStream::connect(server.address()).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let requests = "OPTIONS / HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(1000);
     let deadline = Instant::now() + TIMEOUT;
 
     thread::scope(|scope| {
+        // One thread sends requests until the socket is closed, and another discards the responses.
         scope.spawn(|| {
             while Instant::now() < deadline && (&socket).write_all(requests.as_bytes()).is_ok() {}
         });
-        socket.peek(&mut [0]).expect("the first response");
+        socket.peek(&mut [0]).unwrap();
         scope.spawn(|| io::copy(&mut &socket, &mut io::sink()));
 
         let result = server.client().put(b"lamp", b"on");
         cut(&socket);
-        result.expect("a put during the load");
+        result.unwrap();
     });
 }

@@ -1,167 +1,181 @@
-//! A cluster that chooses its voters by itself.
+//! With `--voters=N`, a cluster promotes and demotes its members automatically. `/v3/cluster/roles`
+//! gives the reason for each member's role.
+//!
+//! The API reports a reason only as text, so these tests match the constants below.
 
-use rustix::process::Signal;
 use serde_json::{Value, json};
-use test_support::cluster::Cluster;
 use test_support::program::skip_on_etcd;
+use test_support::{Cluster, assert_contains, wait};
 
-use super::commands::ok;
-use super::{post, until};
+use crate::cluster::helpers::requests::{elements, post};
+use crate::cluster::helpers::{cli_for_all, other_two};
 
-/// The number of voters, as the member at this place knows it.
-fn voters(cluster: &Cluster, place: usize) -> usize {
-    let members = post(cluster.address(place), "/v3/cluster/member/list", "{}").1;
-    let members = members["members"].as_array().expect("members").iter();
-    members.filter(|member| member.get("isLearner").is_none()).count()
+const ONE_OF_THREE: &str = "voter: one of 3";
+const EVEN_NUMBER: &str = "learner: with 2 voters";
+const ENOUGH_VOTERS: &str = "learner: the cluster has its maximum of 3 voters";
+const UNREACHABLE: &str = "learner: not reached";
+const REACHABILITY_UNKNOWN: &str = "learner: no answer yet";
+const UNKNOWN_WITHOUT_LEADER: &str = "learner: no answer yet: only a leader";
+
+const DEMOTED_LOG: &str = "this board is a learner now: it was unreachable for";
+
+/// What one member reports about the role of another member.
+#[derive(Debug)]
+struct RoleReport {
+    reason: String,
+    is_unreachable: bool,
 }
 
-fn is_learner(cluster: &Cluster, place: usize) -> bool {
-    post(cluster.address(place), "/v3/maintenance/status", "{}").1["isLearner"] == true
-}
-
-/// The reason for a member's role, from the first member.
-fn why(cluster: &Cluster, id: u64) -> String {
-    why_at(cluster, 0, id)
-}
-
-fn why_at(cluster: &Cluster, place: usize, id: u64) -> String {
-    let roles = post(cluster.address(place), "/v3/cluster/roles", "{}").1;
-    let roles = roles["roles"].as_array().cloned().unwrap_or_default();
+fn role_report(cluster: &Cluster, observer: usize, id: u64) -> RoleReport {
+    let response = post(cluster.address(observer), "/v3/cluster/roles", &json!({})).json;
     let id = id.to_string();
-    let role = roles.iter().find(|role| role["ID"] == *id);
-    role.map_or_else(String::new, |role| role["why"].as_str().unwrap_or_default().to_owned())
+    let has_id = |entry: &&Value| entry["ID"] == id;
+
+    let role = elements(&response["roles"]).iter().find(has_id);
+    let unreachable = elements(&response["unreached"]).iter().find(has_id);
+    RoleReport {
+        reason: role.and_then(|role| role["why"].as_str()).unwrap_or_default().to_owned(),
+        is_unreachable: unreachable.is_some(),
+    }
+}
+
+#[track_caller]
+fn wait_for_reason(cluster: &Cluster, id: u64, reason: &str) {
+    wait::until(reason, || role_report(cluster, 0, id).reason.starts_with(reason));
+}
+
+fn voter_count(cluster: &Cluster) -> usize {
+    let list = cluster.call(0, "/v3/cluster/member/list", &json!({}));
+    elements(&list["members"]).iter().filter(|member| member["isLearner"] != true).count()
+}
+
+/// Members 0 to 2 are voters, and this member is a learner.
+const LEARNER: usize = 3;
+
+/// Grows a cluster to four members, and checks that the number of voters stays odd.
+fn three_voters_and_a_learner(flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::single_member(&[&["--voters=3"], flags].concat());
+
+    let (_, second_id) = cluster.join_learner();
+    wait_for_reason(&cluster, second_id, EVEN_NUMBER);
+    assert_eq!(voter_count(&cluster), 1);
+
+    cluster.join_learner();
+    wait::until("there are three voters", || voter_count(&cluster) == 3);
+
+    let (_, fourth_id) = cluster.join_learner();
+    wait_for_reason(&cluster, fourth_id, ENOUGH_VOTERS);
+    cluster
 }
 
 #[test]
-fn an_odd_number_votes_and_dead_voters_are_replaced() {
+fn reports_roles_replaces_a_dead_voter_and_follows_the_setting() {
     if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::single_member(&["--voters=3", "--replace-after=5s"]);
-    let (second, second_id) = cluster.join_learner();
-    until("the reason is shown", || why(&cluster, second_id).starts_with("learner: with 2 voters"));
-    assert_eq!(voters(&cluster, 0), 1);
-    let (third, _) = cluster.join_learner();
-    until("three vote", || voters(&cluster, 0) == 3);
-    let (fourth, fourth_id) = cluster.join_learner();
-    until("the reason is shown", || {
-        why(&cluster, fourth_id) == "learner: the cluster has its maximum of 3 voters"
-    });
-    commands_tell(&cluster);
-    // Any voter can be asked.
-    let follower = if cluster.leader() == third { second } else { third };
-    let roles = post(cluster.address(follower), "/v3/cluster/roles", "{}").1;
-    let roles = roles["roles"].as_array().cloned().unwrap_or_default();
-    let dated = roles.iter().filter(|role| role["since"].is_string()).count();
-    assert_eq!((roles.len(), dated), (4, 4), "{roles:?}");
+    let mut cluster = three_voters_and_a_learner(&["--replace-after=5s"]);
+    let cli = cli_for_all(&cluster);
+    assert_eq!(
+        cli.ok("cluster get"),
+        "heartbeat-interval 100 ms\nelection-timeout 1000 ms\n\
+         voters 3\nreplace-after 5s\nmax-learners 100\n"
+    );
+    assert_member_list_shows_reasons(&cluster);
 
-    let lost = if cluster.leader() == second { third } else { second };
-    cluster.kill(lost);
-    until("it is replaced", || {
-        cluster.client(0).put(b"meanwhile", b"1").expect("the cluster is writable throughout");
-        !is_learner(&cluster, fourth)
-    });
-    // The promoted member can apply the change before the first member does.
-    until("three vote again", || voters(&cluster, 0) == 3);
-    cluster.spawn(lost);
-    until("the board logs its demotion", || {
-        cluster.log_tail(lost).contains("this board is a learner now: it was unreachable for")
-    });
-    until("the board reports its new role", || is_learner(&cluster, lost));
+    // A follower also knows since when each member has had its role.
+    let follower = if cluster.leader() == 1 { 2 } else { 1 };
+    let response = cluster.call(follower, "/v3/cluster/roles", &json!({}));
+    let roles = elements(&response["roles"]);
+    assert_eq!(roles.len(), 4);
+    assert!(roles.iter().all(|role| role["since"].is_string()), "{response}");
 
-    ok(&cluster, &["cluster", "set", "--voters", "1"]);
-    until("one votes", || voters(&cluster, 0) == 1);
-    ok(&cluster, &["cluster", "set", "--voters", "0"]);
-    until("no reasons are shown", || {
+    // The learner replaces a dead voter, and writes keep succeeding.
+    cluster.kill(follower);
+    wait::until("the learner is promoted", || {
+        cluster.client(0).put(b"key", b"1").unwrap();
+        !cluster.wait_for_status(LEARNER).is_learner
+    });
+    wait::until("there are three voters again", || voter_count(&cluster) == 3);
+
+    cluster.spawn(follower);
+    cluster.wait_for_log(follower, DEMOTED_LOG);
+    wait::until("the old voter is a learner", || cluster.wait_for_status(follower).is_learner);
+
+    cli.ok("cluster set --voters 1");
+    wait::until("there is one voter", || voter_count(&cluster) == 1);
+
+    // Zero turns the feature off. The member list then has only etcd's six columns.
+    cli.ok("cluster set --voters 0");
+    wait::until("no roles are reported", || {
         cluster.call(0, "/v3/cluster/roles", &json!({})).get("roles").is_none()
     });
-    let list = ok(&cluster, &["member", "list"]);
+    let list = cli.ok("member list");
     assert!(list.lines().all(|line| line.split(", ").count() == 6), "{list}");
 }
 
-/// Returns the learner's place and id, too.
-fn three_voters_and_a_learner() -> (Cluster, usize, u64) {
-    let mut cluster = Cluster::single_member(&["--voters=3"]);
-    cluster.join_learner();
-    cluster.join_learner();
-    until("three vote", || voters(&cluster, 0) == 3);
-    let (place, learner) = cluster.join_learner();
-    until("it has caught up", || why(&cluster, learner).contains("maximum of 3 voters"));
-    (cluster, place, learner)
+/// Checks each output format of `member list`, for three voters and a learner.
+fn assert_member_list_shows_reasons(cluster: &Cluster) {
+    let cli = cli_for_all(cluster);
+
+    // Each reason follows a UTC time, also for the founder, which was never promoted.
+    let list = cli.ok("member list");
+    assert_eq!(list.matches(&format!("Z, {ONE_OF_THREE}\n")).count(), 3, "{list}");
+    assert_eq!(list.matches(&format!("Z, {ENOUGH_VOTERS}\n")).count(), 1, "{list}");
+
+    let table = cli.ok("member list -w table");
+    assert_contains(&table, "│ IS LEARNER │");
+    assert_contains(&table, "WHY");
+
+    let json = cli.json("member list");
+    let members = elements(&json["members"]);
+    assert_eq!(members.iter().filter(|member| member["why"].is_string()).count(), 4, "{json}");
+
+    let fields = cli.ok("member list -w fields");
+    assert_eq!(fields.matches(&format!(r#""Why" : "{ONE_OF_THREE}""#)).count(), 3, "{fields}");
 }
 
-/// Only a leader has connections to learners, so without one nothing is known of them.
+/// Only a leader connects to learners, so without a leader their state is unknown.
 #[test]
-fn learners_are_not_called_lost_for_lack_of_a_leader() {
+fn learner_is_not_reported_unreachable_while_there_is_no_leader() {
     if skip_on_etcd() {
         return;
     }
-    let (mut cluster, _, learner) = three_voters_and_a_learner();
+    let mut cluster = three_voters_and_a_learner(&[]);
+    let learner_id = cluster.id(LEARNER);
     let leader = cluster.leader();
-    let [left, lost] = [1, 2].map(|next| (leader + next) % 3);
-    cluster.kill(lost);
+    let [survivor, follower] = other_two(leader);
+
+    cluster.kill(follower);
     cluster.kill(leader);
-    let mut whys = Vec::new();
-    until("there is no leader", || {
-        whys.push(why_at(&cluster, left, learner));
-        whys.last().is_some_and(|why| why.starts_with("learner: no answer yet: only a leader"))
+
+    wait::until("the learner's state is unknown", || {
+        let reason = role_report(&cluster, survivor, learner_id).reason;
+        assert!(!reason.starts_with(UNREACHABLE), "{reason}");
+        reason.starts_with(UNKNOWN_WITHOUT_LEADER)
     });
-    assert!(!whys.iter().any(|why| why.contains("not reached")), "{whys:?}");
 }
 
-/// The same holds for a new leader, which begins to connect with the learners when it is elected.
+/// A leader starts to connect to the learners only when it is elected.
 #[test]
-fn a_new_leader_gives_learners_time_to_answer() {
+fn new_leader_gives_a_learner_time_to_respond() {
     if skip_on_etcd() {
         return;
     }
-    let (mut cluster, place, learner) = three_voters_and_a_learner();
+    let mut cluster = three_voters_and_a_learner(&[]);
+    let learner_id = cluster.id(LEARNER);
     let leader = cluster.leader();
-    cluster.signal(place, Signal::STOP);
-    cluster.kill(leader);
-    let left = [1, 2].map(|next| (leader + next) % 3);
-    until("the learner is given up", || {
-        let seen = left.map(|place| {
-            let answer = post(cluster.address(place), "/v3/cluster/roles", "{}").1;
-            let find = |list: &str| {
-                let members = answer[list].as_array().map_or(&[][..], Vec::as_slice);
-                members.iter().find(|member| member["ID"] == *learner.to_string()).cloned()
-            };
-            let role =
-                find("roles").unwrap_or_default()["why"].as_str().unwrap_or_default().to_owned();
-            (role, find("unreached").is_some())
-        });
-        let is_early =
-            |(why, is_unreached): &(String, bool)| *is_unreached && why.contains("no answer yet");
-        assert!(!seen.iter().any(is_early), "{seen:?}");
-        seen.iter()
-            .all(|(why, is_unreached)| *is_unreached && why.starts_with("learner: not reached for"))
-    });
-    cluster.signal(place, Signal::CONT);
-}
 
-fn commands_tell(cluster: &Cluster) {
-    let settings = "heartbeat-interval 100 ms\nelection-timeout 1000 ms\nvoters 3\nreplace-after 5s\nmax-learners 100\n";
-    assert_eq!(ok(cluster, &["cluster", "get"]), settings);
-    let list = ok(cluster, &["member", "list"]);
-    let ends = |end: &str| list.lines().filter(|line| line.ends_with(end)).count();
-    assert_eq!(
-        (ends(", voter: one of 3"), ends("Z, learner: the cluster has its maximum of 3 voters")),
-        (3, 1),
-        "{list}"
-    );
-    // The founder has a reason, too, although it was never promoted.
-    assert_eq!((ends("Z, voter: one of 3"), ends(", , voter: one of 3")), (3, 0), "{list}");
-    let table = ok(cluster, &["member", "list", "-w", "table"]);
-    assert!(table.contains("│ IS LEARNER │") && table.contains("WHY"), "{table}");
-    let json: Value =
-        serde_json::from_str(&ok(cluster, &["member", "list", "-w", "json"])).expect("JSON");
-    let whys = json["members"]
-        .as_array()
-        .expect("members")
-        .iter()
-        .filter(|member| member["why"].is_string());
-    assert_eq!(whys.count(), 4, "{json}");
-    let fields = ok(cluster, &["member", "list", "-w", "fields"]);
-    assert_eq!(fields.matches("\"Why\" : \"voter: one of 3\"").count(), 3, "{fields}");
+    cluster.pause(LEARNER);
+    cluster.kill(leader);
+
+    wait::until("both remaining voters report the learner as unreachable", || {
+        let mut is_reported_by_both = true;
+        for voter in other_two(leader) {
+            let report = role_report(&cluster, voter, learner_id);
+            let is_unknown = report.reason.starts_with(REACHABILITY_UNKNOWN);
+            assert!(!(report.is_unreachable && is_unknown), "reported too early: {report:?}");
+            is_reported_by_both &= report.is_unreachable && report.reason.starts_with(UNREACHABLE);
+        }
+        is_reported_by_both
+    });
 }

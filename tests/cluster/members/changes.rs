@@ -1,139 +1,156 @@
-//! Adding, updating and removing members.
+//! Adding, updating, promoting and removing members through etcd's API.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use test_support::cluster::{Cluster, id};
+use test_support::cluster::id;
 use test_support::program::{is_etcd, skip_on_etcd};
 use test_support::server::scaled;
+use test_support::{Cluster, wait};
 
-use super::{post, refusal, until};
+use crate::cluster::helpers::requests::{ApiResponse, elements, post};
+use crate::cluster::helpers::{errors, other_two, unreachable_url, wait_for_stable_connections};
 
-/// A member counts as healthy once it has been connected for this long, as in etcd.
-const STEADY: Duration = Duration::from_secs(6);
-
-fn change(cluster: &Cluster, place: usize, what: &str, request: &Value) -> (u16, Value) {
-    post(cluster.address(place), &format!("/v3/cluster/member/{what}"), &request.to_string())
+/// Sends a membership request, such as `add`, to the member `via`.
+fn change(cluster: &Cluster, via: usize, action: &str, request: &Value) -> ApiResponse {
+    post(cluster.address(via), &format!("/v3/cluster/member/{action}"), request)
 }
 
-fn members(answer: &Value) -> &Vec<Value> {
-    answer["members"].as_array().expect("members")
+/// Returns the request that promotes or removes this member.
+fn request_for(cluster: &Cluster, member: usize) -> Value {
+    json!({"ID": cluster.id(member).to_string()})
 }
 
 #[test]
-fn members_can_be_changed_at_any_member() {
+fn every_member_accepts_membership_changes() {
     let cluster = Cluster::with_voters(3);
-    thread::sleep(scaled(STEADY));
-    for place in 0..3 {
-        let url = format!("http://127.0.0.1:{}", 9 + place);
-        let request = json!({"peerURLs": [url], "isLearner": true});
-        let (status, added) = change(&cluster, place, "add", &request);
-        assert_eq!(status, 200, "{added}");
-        let learner = json!({"ID": added["member"]["ID"], "peerURLs": [url], "isLearner": true});
-        assert_eq!(added["member"], learner);
-        assert!(members(&added).contains(&learner) && members(&added).len() == 4, "{added}");
-        let ids: Vec<u64> = members(&added).iter().map(|member| id(&member["ID"])).collect();
-        assert!(ids.is_sorted(), "{ids:?}");
-        assert!(added["header"].get("revision").is_none(), "{added}");
+    wait_for_stable_connections();
 
-        if is_etcd() {
-            // Ids depend on the time in seconds.
-            thread::sleep(Duration::from_millis(1100));
-        }
-        let taken = refusal(change(&cluster, place, "add", &request));
-        assert_eq!(taken, (400, 9, "etcdserver: Peer URLs already exists".to_owned()));
-        let second = refusal(change(
-            &cluster,
-            place,
-            "add",
-            &json!({"peerURLs": ["http://127.0.0.1:8"], "isLearner": true}),
-        ));
-        assert_eq!(second, (400, 9, "etcdserver: too many learner members in cluster".to_owned()));
-
-        let named = json!({"ID": added["member"]["ID"]});
-        let early = refusal(change(&cluster, place, "promote", &named));
-        let text = "etcdserver: can only promote a learner member which is in sync with leader";
-        assert_eq!(early, (400, 9, text.to_owned()));
-        let voter = json!({"ID": cluster.id(place).to_string()});
-        let no_learner = refusal(change(&cluster, place, "promote", &voter));
-        assert_eq!(
-            no_learner,
-            (400, 9, "etcdserver: can only promote a learner member".to_owned())
-        );
-
-        let update = json!({"ID": added["member"]["ID"], "peerURLs": ["http://b:1", "http://a:1"]});
+    for via in cluster.all() {
+        let learner_id = check_add_learner(&cluster, via);
+        check_rejected_promotions(&cluster, via, &learner_id);
+        // In an update, etcd forgets that the member is a learner.
         if !is_etcd() {
-            let (status, updated) = change(&cluster, place, "update", &update);
-            // etcd forgets here that it is a learner.
-            let learner = json!({"ID": added["member"]["ID"], "peerURLs": ["http://a:1", "http://b:1"], "isLearner": true});
-            assert!(status == 200 && members(&updated).contains(&learner), "{updated}");
-            let bad = json!({"ID": added["member"]["ID"], "peerURLs": ["nonsense"]});
-            let bad = refusal(change(&cluster, place, "update", &bad));
-            assert_eq!(bad, (400, 3, "etcdserver: given member URLs are invalid".to_owned()));
+            check_update(&cluster, via, &learner_id);
         }
-        let (status, left) = change(&cluster, (place + 1) % 3, "remove", &named);
-        assert!(status == 200 && members(&left).len() == 3, "{left}");
-        let gone = (404, 5, "etcdserver: member not found".to_owned());
-        assert_eq!(refusal(change(&cluster, place, "remove", &named)), gone);
-        assert_eq!(refusal(change(&cluster, place, "promote", &named)), gone);
-        assert_eq!(refusal(change(&cluster, place, "update", &update)), gone);
+        check_remove(&cluster, via, &learner_id);
     }
-    cluster.client(0).put(b"a", b"1").expect("a put");
+
+    cluster.client(0).put(b"key", b"value").unwrap();
+}
+
+/// Adds a learner that never starts, and returns its ID.
+fn check_add_learner(cluster: &Cluster, via: usize) -> Value {
+    let url = unreachable_url();
+    let request = json!({"peerURLs": [url], "isLearner": true});
+
+    let response = change(cluster, via, "add", &request).ok();
+
+    let learner_id = response["member"]["ID"].clone();
+    let learner = json!({"ID": learner_id, "peerURLs": [url], "isLearner": true});
+    let members = elements(&response["members"]);
+    assert_eq!(response["member"], learner);
+    assert_eq!(members.len(), 4, "{response}");
+    assert!(members.contains(&learner), "{response}");
+    assert!(members.is_sorted_by_key(|member| id(&member["ID"])), "{response}");
+    assert_eq!(response["header"].get("revision"), None);
+
+    if is_etcd() {
+        // etcd derives an ID from the URL and the time in seconds, so it would report a duplicate
+        // ID.
+        thread::sleep(Duration::from_millis(1100));
+    }
+    assert_eq!(change(cluster, via, "add", &request).error(), errors::PEER_URL_EXISTS);
+
+    let second_learner = json!({"peerURLs": [unreachable_url()], "isLearner": true});
+    assert_eq!(change(cluster, via, "add", &second_learner).error(), errors::TOO_MANY_LEARNERS);
+    learner_id
+}
+
+fn check_rejected_promotions(cluster: &Cluster, via: usize, learner_id: &Value) {
+    let learner = json!({"ID": learner_id});
+    assert_eq!(change(cluster, via, "promote", &learner).error(), errors::LEARNER_NOT_READY);
+
+    let voter = request_for(cluster, via);
+    assert_eq!(change(cluster, via, "promote", &voter).error(), errors::NOT_A_LEARNER);
+}
+
+fn check_update(cluster: &Cluster, via: usize, learner_id: &Value) {
+    // The response sorts the URLs.
+    let mut urls = [unreachable_url(), unreachable_url()];
+    urls.sort();
+    let request = json!({"ID": learner_id, "peerURLs": [urls[1], urls[0]]});
+    let response = change(cluster, via, "update", &request).ok();
+    let updated = json!({"ID": learner_id, "peerURLs": urls, "isLearner": true});
+    assert!(elements(&response["members"]).contains(&updated), "{response}");
+
+    let invalid = json!({"ID": learner_id, "peerURLs": ["nonsense"]});
+    assert_eq!(change(cluster, via, "update", &invalid).error(), errors::INVALID_MEMBER_URLS);
+}
+
+/// Removes the learner through another member, and checks that `via` no longer finds it.
+fn check_remove(cluster: &Cluster, via: usize, learner_id: &Value) {
+    let learner = json!({"ID": learner_id});
+    let response = change(cluster, (via + 1) % 3, "remove", &learner).ok();
+    assert_eq!(elements(&response["members"]).len(), 3, "{response}");
+
+    let update = json!({"ID": learner_id, "peerURLs": [unreachable_url()]});
+    for (action, request) in [("remove", &learner), ("promote", &learner), ("update", &update)] {
+        let response = change(cluster, via, action, request);
+        assert_eq!(response.error(), errors::MEMBER_NOT_FOUND, "{action}");
+    }
 }
 
 #[test]
-fn adding_is_refused_until_the_members_have_been_connected_for_5_s() {
-    let began = Instant::now();
+fn rejects_a_new_voter_until_the_members_have_been_connected_for_5_s() {
+    let start = Instant::now();
     let cluster = Cluster::with_voters(3);
     let leader = cluster.leader();
-    until("the member is added", || {
-        let answer =
-            refusal(change(&cluster, leader, "add", &json!({"peerURLs": ["http://127.0.0.1:9"]})));
-        assert!(
-            answer.0 == 200 || answer == (503, 14, "etcdserver: unhealthy cluster".to_owned()),
-            "{answer:?}"
-        );
-        answer.0 == 200
+    let request = json!({"peerURLs": [unreachable_url()]});
+
+    wait::until("the member is added", || {
+        let response = change(&cluster, leader, "add", &request);
+        assert!(response.status == 200 || response.error() == errors::UNHEALTHY, "{response:?}");
+        response.status == 200
     });
-    assert!(began.elapsed() >= scaled(Duration::from_secs(5)), "added after {:?}", began.elapsed());
+
+    assert!(start.elapsed() >= scaled(Duration::from_secs(5)), "added after {:?}", start.elapsed());
 }
 
 #[test]
-fn a_change_that_would_cost_the_majority_is_refused() {
+fn rejects_a_removal_that_would_lose_the_quorum() {
     let mut cluster = Cluster::with_voters(3);
+    wait_for_stable_connections();
     let leader = cluster.leader();
-    thread::sleep(scaled(STEADY));
-    let gone = (0..3).find(|place| *place != leader).expect("a follower");
-    let here = (0..3).find(|place| ![leader, gone].contains(place)).expect("another one");
-    let ids = [gone, here].map(|place| json!({"ID": cluster.id(place).to_string()}));
-    cluster.kill(gone);
-    until("the leader misses the stopped member", || {
-        let refused = refusal(change(&cluster, leader, "remove", &ids[1]));
-        refused == (503, 14, "etcdserver: unhealthy cluster".to_owned())
+    let [dead, alive] = other_two(leader);
+    let remove_dead = request_for(&cluster, dead);
+    let remove_alive = request_for(&cluster, alive);
+
+    cluster.kill(dead);
+    wait::until("the leader rejects removing the live follower", || {
+        change(&cluster, leader, "remove", &remove_alive).error() == errors::UNHEALTHY
     });
-    // A member that is unreachable anyway may be removed.
-    let (status, left) = change(&cluster, leader, "remove", &ids[0]);
-    assert!(status == 200 && members(&left).len() == 2, "{left}");
-    cluster.client(leader).put(b"a", b"1").expect("a put");
+
+    let response = change(&cluster, leader, "remove", &remove_dead).ok();
+    assert_eq!(elements(&response["members"]).len(), 2, "{response}");
+    cluster.client(leader).put(b"key", b"value").unwrap();
 }
 
 #[test]
-fn the_leader_itself_is_removed() {
+fn leader_removes_itself_and_exits() {
+    // etcd may exit before it has responded.
     if skip_on_etcd() {
-        // It may stop before it has answered.
         return;
     }
     let mut cluster = Cluster::with_voters(3);
-    cluster.client(0).put(b"a", b"1").expect("a put");
-    thread::sleep(scaled(STEADY));
+    cluster.put(0, "key", "before");
+    wait_for_stable_connections();
     let leader = cluster.leader();
-    let request = json!({"ID": cluster.id(leader).to_string()});
-    let (status, left) = change(&cluster, leader, "remove", &request);
-    assert!(status == 200 && members(&left).len() == 2, "{left}");
-    let other = (leader + 1) % 3;
-    let mut client = cluster.client(other);
-    // Requests to the removed member may be lost, and their outcome is unknown.
-    client.retry(3 * STEADY, |client| client.put(b"a", b"2"));
+
+    let response = change(&cluster, leader, "remove", &request_for(&cluster, leader)).ok();
+
+    assert_eq!(elements(&response["members"]).len(), 2, "{response}");
+    cluster.put((leader + 1) % 3, "key", "after");
     cluster.server_mut(leader).wait_for_exit();
 }

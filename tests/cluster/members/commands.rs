@@ -1,215 +1,227 @@
-//! The commands, with three endpoints.
+//! The `member`, `endpoint`, `move-leader` and `cluster` commands, against three members.
+//!
+//! Scripts parse the default output of the commands that etcdctl also has, so it is checked
+//! exactly.
 
-use std::ops::Range;
-use std::process::Stdio;
-use std::thread;
 use std::time::Duration;
 
-use test_support::cluster::Cluster;
-use test_support::program;
+use serde_json::json;
+use solder_base::types::notes::MISSING_VOTERS;
 use test_support::program::{is_etcd, skip_on_etcd};
+use test_support::{Cli, Cluster, assert_contains, assert_fields, wait};
 
-use super::{post, until};
+use crate::cluster::helpers::messages::assert_redacted;
+use crate::cluster::helpers::requests::post;
+use crate::cluster::helpers::{cli_for_all, errors, unreachable_url};
 
-/// Runs a command with the endpoints of all members. Returns status, standard output and standard
-/// error.
-fn run(cluster: &Cluster, arguments: &[&str]) -> (i32, String, String) {
-    run_at(cluster, 0..cluster.size().min(3), arguments)
+// Columns of `member list`.
+const STATE_COLUMN: usize = 1;
+const CLIENT_URL_COLUMN: usize = 4;
+
+// Columns of `endpoint status` and `endpoint hashkv`.
+const IS_LEADER_COLUMN: usize = 4;
+const HASH_COLUMN: usize = 1;
+
+/// Returns one column of comma-separated output, sorted.
+fn column(output: &str, index: usize) -> Vec<&str> {
+    let mut cells: Vec<_> = output.lines().map(|row| row.split(", ").nth(index).unwrap()).collect();
+    cells.sort_unstable();
+    cells
 }
 
-/// The same with the endpoints of these members.
-pub(crate) fn run_at(
-    cluster: &Cluster,
-    places: Range<usize>,
-    arguments: &[&str],
-) -> (i32, String, String) {
-    let endpoints: Vec<String> = places.map(|place| cluster.address(place).to_string()).collect();
-    let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
-    command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
-    command.env("SOLDER_ENDPOINTS", endpoints.join(",")).args(arguments).stdin(Stdio::null());
-    let ended = command.output().expect("the command runs");
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    (ended.status.code().expect("a status"), text(&ended.stdout), text(&ended.stderr))
-}
-
-pub(crate) fn ok(cluster: &Cluster, arguments: &[&str]) -> String {
-    let (status, output, errors) = run(cluster, arguments);
-    assert_eq!(status, 0, "{arguments:?}: {errors}");
-    output
-}
-
-#[test]
-fn commands_ask_all_members() {
-    let mut cluster = Cluster::with_voters(3);
-    let addresses: Vec<String> =
-        (0..3).map(|place| format!("http://{}", cluster.address(place))).collect();
-    let list = ok(&cluster, &["member", "list"]);
-    let mut named: Vec<&str> =
-        list.lines().map(|line| line.split(", ").nth(4).expect("a URL")).collect();
-    named.sort_unstable();
-    let mut sorted = addresses.clone();
-    sorted.sort();
-    assert_eq!(named, sorted, "{list}");
-    let health =
-        ok(&cluster, &["endpoint", "health", "--cluster", "--endpoints", &addresses[0][7..]]);
-    assert_eq!(
-        health.matches("is healthy: successfully committed proposal").count(),
-        3,
-        "{health}"
-    );
-    let status = ok(&cluster, &["endpoint", "status", "--cluster"]);
-    let leaders = status.lines().filter(|line| line.split(", ").nth(4) == Some("true")).count();
-    assert_eq!((status.lines().count(), leaders), (3, 1), "{status}");
-    if !is_etcd() {
-        let hashes = ok(&cluster, &["endpoint", "hashkv", "--cluster"]);
-        let hash = |line: &str| line.split(", ").nth(1).map(str::to_owned);
-        let hashes: Vec<_> = hashes.lines().map(hash).collect();
-        assert!(hashes.len() == 3 && hashes.iter().all(|hash| hash == &hashes[0]), "{hashes:?}");
-    }
-    if !is_etcd() {
-        // These members are not identified by keys, so there is no CA that a new board could trust.
-        let (status, output, errors) = run(&cluster, &["invite"]);
-        assert!(
-            status != 0 && output.is_empty() && errors.contains("solder member add"),
-            "{status} {errors}"
-        );
-    }
-    // The command finds the leader among the endpoints.
-    let follower = cluster.follower();
-    let (from, to) = {
-        let leader = cluster.leader();
-        (cluster.id(leader), cluster.id(follower))
-    };
-    let moved = ok(&cluster, &["move-leader", &format!("{to:x}")]);
-    assert_eq!(moved, format!("Leadership transferred from {from:x} to {to:x}\n"));
-    assert_eq!(cluster.leader(), follower);
-    let (lost, next) = ((follower + 1) % 3, (follower + 2) % 3);
-    if !is_etcd() {
-        ok(&cluster, &["move-leader", &format!("m{next}")]);
-        assert_eq!(cluster.leader(), next);
-        let (status, _, errors) = run(&cluster, &["move-leader", "m9"]);
-        assert!(status == 128 && errors.contains("\"m9\". The members are m"), "{status} {errors}");
-    }
-    cluster.kill(lost);
-    let (status, output, errors) = run(&cluster, &["endpoint", "health"]);
-    assert_eq!((status, output.lines().count()), (1, 2), "{output}{errors}");
-    assert!(
-        errors.contains("is unhealthy") && errors.ends_with("Error: unhealthy cluster\n"),
-        "{errors}"
-    );
-    assert_eq!(ok(&cluster, &["put", "a", "1"]), "OK\n", "the next endpoint is tried");
-    if !is_etcd() {
-        let state = |place: usize| {
-            let list = ok(&cluster, &["member", "list"]);
-            let line = list
-                .lines()
-                .find(|line| line.contains(&format!(", m{place}, ")))
-                .expect("it is listed");
-            line.split(", ").nth(1).expect("a state").to_owned()
-        };
-        until("the others miss it", || state(lost) == "unreachable");
-        assert_eq!(state(next), "started");
-        let log = cluster.log_tail(next);
-        assert!(log.contains(&format!("connection with member m{lost} (")), "{log}");
-        // What cannot be done without it says so.
-        let url = cluster.peer(lost);
-        let missing = format!(
-            "not all voters are reached: m{lost} ({}, ",
-            url.strip_prefix("http://").expect("a URL")
-        );
-        let other = format!("m{follower}");
-        for arguments in [
-            &["move-leader", &format!("m{lost}")][..],
-            &["member", "remove", &other],
-            &["member", "add", "m9", "--peer-urls=http://127.0.0.1:9"],
-        ] {
-            let (status, _, errors) = run(&cluster, arguments);
-            assert!(status == 1 && errors.contains(&missing), "{arguments:?}: {errors}");
-        }
-        let (_, _, errors) = run(&cluster, &["endpoint", "status", "--cluster"]);
-        assert!(
-            errors.contains(&format!("cannot connect to m{lost} (")) && errors.contains(&missing),
-            "{errors}"
-        );
-        let (status, _, errors) =
-            run(&cluster, &["member", "update", &other, &format!("--peer-urls={url}")]);
-        assert!(
-            status == 1 && errors.contains(&format!("Peer URLs already exists: m{lost} (")),
-            "{errors}"
-        );
-    }
+/// Returns the state that `member list` shows for a member, such as `started`.
+fn member_state(cli: &Cli, name: &str) -> String {
+    let list = cli.ok("member list");
+    let row = list.lines().find(|row| row.contains(&format!(", {name}, "))).unwrap();
+    column(row, STATE_COLUMN).concat()
 }
 
 #[test]
-fn a_member_is_added_and_removed() {
+fn list_and_endpoint_commands_cover_all_members() {
     let cluster = Cluster::with_voters(3);
-    thread::sleep(Duration::from_secs(6));
-    let added =
-        ok(&cluster, &["member", "add", "m3", "--peer-urls=http://127.0.0.1:9", "--learner"]);
-    let lines: Vec<&str> = added.lines().collect();
-    assert!(lines[0].starts_with("Member ") && lines[0].contains(" added to cluster "), "{added}");
-    assert_eq!((lines[1], lines[2]), ("", "SOLDER_NAME=\"m3\""));
-    let named =
-        lines[3].strip_prefix("SOLDER_INITIAL_CLUSTER=\"").expect(lines[3]).trim_end_matches('"');
-    let mut names: Vec<&str> =
-        named.split(',').map(|part| part.split('=').next().expect("a name")).collect();
-    names.sort_unstable();
-    assert_eq!(names, ["m0", "m1", "m2", "m3"], "{added}");
-    assert_eq!(lines[4], "SOLDER_INITIAL_ADVERTISE_PEER_URLS=\"http://127.0.0.1:9\"");
-    assert_eq!(lines[5..], ["SOLDER_INITIAL_CLUSTER_STATE=\"existing\""]);
-    let id = lines[0].split_whitespace().nth(1).expect("an id");
-    let list = ok(&cluster, &["member", "list"]);
-    assert!(list.contains(&format!("{id}, unstarted, , http://127.0.0.1:9, , true\n")), "{list}");
-    let updated = ok(&cluster, &["member", "update", id, "--peer-urls=http://127.0.0.1:10"]);
-    assert!(updated.contains(" updated in cluster "), "{updated}");
-    let removed = ok(&cluster, &["member", "remove", id]);
-    assert!(removed.contains(" removed from cluster "), "{removed}");
-    let (status, _, errors) = run(&cluster, &["member", "remove", id]);
-    assert_eq!((status, errors.as_str()), (1, "Error: etcdserver: member not found\n"));
+    let cli = cli_for_all(&cluster);
+
+    let mut urls: Vec<_> =
+        cluster.addresses().iter().map(|address| format!("http://{address}")).collect();
+    urls.sort();
+    assert_eq!(column(&cli.ok("member list"), CLIENT_URL_COLUMN), urls);
+
+    // With `--cluster`, one endpoint is enough.
+    let health = cli.ok(format!("endpoint health --cluster --endpoints {}", cluster.address(0)));
+    let healthy = "is healthy: successfully committed proposal";
+    assert_eq!(health.matches(healthy).count(), 3, "{health}");
+
+    let status = cli.ok("endpoint status --cluster");
+    assert_eq!(column(&status, IS_LEADER_COLUMN), ["false", "false", "true"]);
+
+    if !is_etcd() {
+        let output = cli.ok("endpoint hashkv --cluster");
+        let hashes = column(&output, HASH_COLUMN);
+        assert_eq!(hashes, [hashes[0]; 3]);
+    }
+}
+
+/// Members of a static cluster are not identified by keys, so there is no CA for a new board to
+/// trust.
+#[test]
+fn invite_suggests_member_add_for_a_static_cluster() {
+    if skip_on_etcd() {
+        return;
+    }
+    let cluster = Cluster::with_voters(3);
+
+    let output = cli_for_all(&cluster).run("invite");
+
+    assert!(!output.is_success() && output.stdout.is_empty(), "{output:?}");
+    assert_contains(&output.stderr, "solder member add");
 }
 
 #[test]
-fn timeouts_are_set_for_all_members() {
+fn move_leader_finds_the_leader_and_accepts_an_id_or_a_name() {
+    let cluster = Cluster::with_voters(3);
+    let cli = cli_for_all(&cluster);
+    let follower = cluster.follower();
+    let old_id = cluster.id(cluster.leader());
+    let new_id = cluster.id(follower);
+
+    let output = cli.ok(format!("move-leader {new_id:x}"));
+    assert_eq!(output, format!("Leadership transferred from {old_id:x} to {new_id:x}\n"));
+    assert_eq!(cluster.leader(), follower);
+
+    if is_etcd() {
+        return;
+    }
+    let next = (follower + 1) % 3;
+    cli.ok(format!("move-leader m{next}"));
+    assert_eq!(cluster.leader(), next);
+
+    // The error lists the valid names.
+    let unknown = cli.run("move-leader m9");
+    assert_eq!(unknown.code, Some(128));
+    for name in ["\"m9\"", "m0", "m1", "m2"] {
+        assert_contains(&unknown.stderr, name);
+    }
+}
+
+#[test]
+fn commands_skip_and_name_a_dead_member() {
+    let mut cluster = Cluster::with_voters(3);
+    let cli = cli_for_all(&cluster);
+    cluster.move_leader_to(1);
+
+    cluster.kill(0);
+
+    let health = cli.run("endpoint health");
+    assert_eq!(health.code, Some(1));
+    assert_eq!(health.stdout.lines().count(), 2, "{health:?}");
+    assert_contains(&health.stderr, "is unhealthy");
+    assert!(health.stderr.ends_with("Error: unhealthy cluster\n"), "{health:?}");
+    assert_eq!(cli.ok("put key value"), "OK\n");
+
+    if is_etcd() {
+        return;
+    }
+    wait::until("m0 is listed as unreachable", || member_state(&cli, "m0") == "unreachable");
+    assert_eq!(member_state(&cli, "m1"), "started");
+    assert_contains(&cluster.log(1), "connection with member m0 (");
+
+    // Commands that need m0 fail, and name it with its peer address.
+    let peer_address = cluster.peer(0).trim_start_matches("http://");
+    let missing_voter = format!("{MISSING_VOTERS}: m0 ({peer_address}, ");
+    let add = format!("member add m9 --peer-urls={}", unreachable_url());
+    for command in ["move-leader m0", "member remove m2", &add] {
+        assert_contains(&cli.fails(command), &missing_voter);
+    }
+
+    let status = cli.run("endpoint status --cluster");
+    assert_contains(&status.stderr, &format!("m0 ({:x})", cluster.member_ids(1)["m0"]));
+    assert_contains(&status.stderr, &missing_voter);
+
+    let error = cli.fails(format!("member update m2 --peer-urls={}", cluster.peer(0)));
+    assert_contains(&error, &format!("{}: m0 (", errors::PEER_URL_EXISTS.message));
+}
+
+#[test]
+fn adds_updates_and_removes_a_member() {
+    let cluster = Cluster::with_voters(3);
+    let cli = cli_for_all(&cluster);
+    let url = unreachable_url();
+
+    // A new cluster rejects this for a few seconds.
+    let added = cli.retry(format!("member add m3 --peer-urls={url} --learner"));
+    let id = added.split_whitespace().nth(1).unwrap();
+    assert_redacted("add", &sort_initial_cluster(&added));
+    assert_contains(&added, &format!("SOLDER_INITIAL_ADVERTISE_PEER_URLS=\"{url}\"\n"));
+    assert_contains(&cli.ok("member list"), &format!("{id}, unstarted, , {url}, , true\n"));
+
+    let updated = cli.ok(format!("member update {id} --peer-urls={}", unreachable_url()));
+    assert_redacted("update", &collapse_spaces(&updated));
+
+    let remove = format!("member remove {id}");
+    assert_redacted("remove", &collapse_spaces(&cli.ok(&remove)));
+    assert_eq!(cli.fails(&remove), format!("Error: {}\n", errors::MEMBER_NOT_FOUND.message));
+}
+
+/// Sorts the members in the output of `member add` by name. The command sorts them by random ID.
+fn sort_initial_cluster(output: &str) -> String {
+    let (_, rest) = output.split_once("SOLDER_INITIAL_CLUSTER=\"").unwrap();
+    let (list, _) = rest.split_once('"').unwrap();
+    let mut members: Vec<&str> = list.split(',').collect();
+    members.sort_unstable();
+    collapse_spaces(&output.replace(list, &members.join(",")))
+}
+
+/// Removes the spaces that pad a short ID to 16 characters.
+fn collapse_spaces(output: &str) -> String {
+    output.split(' ').filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn cluster_set_changes_the_timeouts_of_all_members() {
     if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::with_voters(3);
-    assert_eq!(
-        ok(&cluster, &["cluster", "get"]),
-        "heartbeat-interval 100 ms\nelection-timeout 1000 ms\n"
-    );
-    let set = ok(
-        &cluster,
-        &["cluster", "set", "--heartbeat-interval", "40", "--election-timeout", "400"],
-    );
-    assert_eq!(set, "heartbeat-interval 40 ms\nelection-timeout 400 ms\n");
-    // A setting that is not given stays as it is.
-    ok(&cluster, &["cluster", "set", "--election-timeout", "500"]);
-    for place in 0..3 {
-        let (status, body) = post(cluster.address(place), "/v3/cluster/settings", "{}");
-        assert_eq!(
-            (status, &body["heartbeatInterval"], &body["electionTimeout"]),
-            (200, &40.into(), &500.into())
-        );
-        assert!(body["header"]["cluster_id"].is_string(), "{body}");
+    let cli = cli_for_all(&cluster);
+    assert_eq!(cli.ok("cluster get"), "heartbeat-interval 100 ms\nelection-timeout 1000 ms\n");
+
+    let output = cli.ok("cluster set --heartbeat-interval 40 --election-timeout 400");
+    assert_eq!(output, "heartbeat-interval 40 ms\nelection-timeout 400 ms\n");
+
+    // An omitted setting keeps its value.
+    cli.ok("cluster set --election-timeout 500");
+    let expected = json!({"heartbeatInterval": 40, "electionTimeout": 500});
+    for address in cluster.addresses() {
+        let settings = post(address, "/v3/cluster/settings", &json!({})).ok();
+        assert_fields(&settings, &expected);
+        assert!(settings["header"]["cluster_id"].is_string(), "{settings}");
     }
-    let (status, _, errors) = run(&cluster, &["cluster", "set", "--heartbeat-interval", "101"]);
-    let words = "Error: --election-timeout[500ms] should be at least as 5 times as --heartbeat-interval[101ms]\n";
-    assert_eq!((status, errors.as_str()), (1, words));
-    let (status, body) = post(cluster.address(0), "/v3/cluster/settings/set", "{}");
-    assert_eq!((status, &body["code"]), (400, &3.into()), "{body}");
-    // The timeouts belong to the cluster: a restarted member uses them, whatever its flags say.
+
+    // A restarted member uses the cluster's timeouts and ignores its flags.
     let follower = cluster.follower();
     cluster.kill(follower);
     cluster.spawn(follower);
-    cluster.leader();
-    until("it says so", || {
-        post(cluster.address(follower), "/v3/cluster/settings", "{}").1["electionTimeout"] == 500
-    });
-    // With the shorter timeout, the loss of a leader is noticed sooner.
+    assert_fields(&cluster.call(follower, "/v3/cluster/settings", &json!({})), &expected);
+
+    // Failover works with the new timeouts.
     let leader = cluster.leader();
     cluster.kill(leader);
-    let next = (0..3).find(|place| *place != leader).expect("three");
-    let mut client = cluster.client(next);
-    client.retry(Duration::from_secs(10), |client| client.put(b"a", b"1"));
+    let mut client = cluster.client((leader + 1) % 3);
+    wait::until_ok(Duration::from_secs(10), || client.put(b"key", b"value"));
+}
+
+#[test]
+fn cluster_set_rejects_invalid_settings() {
+    const INVALID_ARGUMENT: i64 = 3;
+    if skip_on_etcd() {
+        return;
+    }
+    let cluster = Cluster::single_member(&["--election-timeout=500"]);
+
+    let error = cluster.cli(0).fails("cluster set --heartbeat-interval 101");
+    assert_redacted("heartbeat interval is too long", &error);
+
+    let empty = post(cluster.address(0), "/v3/cluster/settings/set", &json!({}));
+    assert_eq!(empty.status, 400);
+    assert_eq!(empty.error().grpc_code, INVALID_ARGUMENT);
 }

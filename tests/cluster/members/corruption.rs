@@ -1,120 +1,135 @@
-//! A member's store is modified while it is off, in a way that no row's checksum reveals.
+//! Members compare a hash of their data after each compaction. A member whose data differs raises
+//! the CORRUPT alarm and stops serving.
 
-use std::net::TcpStream;
-use std::path::Path;
+use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::json;
 use solder_core::store::{Backend, Lmdb, LmdbOptions, Table};
-use test_support::cluster::Cluster;
+use test_support::client::b64;
 use test_support::http::{Connection, Request, Stream};
+use test_support::{Cluster, assert_fields, wait};
 
-use super::{get, post, refusal, until};
+use crate::cluster::helpers::errors::CORRUPT;
+use crate::cluster::helpers::requests::{
+    ApiResponse, elements, get, next_message, open_watch, post,
+};
+use crate::cluster::helpers::{wait_for_local_value, wait_until_listening};
 
-const CORRUPT: &str = "etcdserver: corrupt cluster";
+const HEALTHY: usize = 0;
+const DAMAGED: usize = 1;
+const LEASE_ID: &str = "7";
 
-/// Opens a stream, and returns its first message.
-fn open(cluster: &Cluster, place: usize, request: &Request<'_>) -> (Stream, String) {
-    let connection = Connection::open(cluster.address(place)).expect("it serves");
-    let mut stream = Stream::open(connection, request).expect("an answer");
-    assert_eq!(stream.status(), 200);
-    let first = stream.message().expect("a message").expect("it begins");
-    (stream, String::from_utf8(first).expect("text"))
+/// Starts three members with 20 keys. `DAMAGED` lacks the first revision, which no checksum
+/// reveals.
+fn cluster_with_undetected_damage() -> Cluster {
+    let mut cluster = Cluster::with_voters(3);
+    cluster.move_leader_to(HEALTHY);
+    for number in 0..20 {
+        cluster.put(HEALTHY, &format!("k{number}"), "1");
+    }
+    wait_for_local_value(&cluster, DAMAGED, "k19", "1");
+
+    cluster.stop(DAMAGED);
+    delete_first_revision(&cluster, DAMAGED);
+    cluster.spawn(DAMAGED);
+    cluster.wait_until_serving(DAMAGED);
+    cluster
 }
 
-/// The remaining messages of a stream that is ending.
-fn rest(stream: &mut Stream) -> Vec<String> {
-    let text = |line| String::from_utf8(line).expect("text");
-    std::iter::from_fn(|| stream.message().expect("it ends in order").map(text)).collect()
-}
-
-/// Removes one change from the history.
-fn forget_a_record(db: &Path) {
-    let backend =
-        Lmdb::open(db, &LmdbOptions::default()).expect("no process has the database open");
-    let row = {
-        let snapshot = backend.read().expect("readable");
-        let mut rows = snapshot.scan(Table::Revs, &[]).expect("readable");
-        let (row, _) = rows.next().expect("readable").expect("something was put");
-        row.to_vec()
+fn delete_first_revision(cluster: &Cluster, member: usize) {
+    let dir = cluster.data_dir(member).join("db");
+    let database = Lmdb::open(&dir, &LmdbOptions::default()).unwrap();
+    let first_key = {
+        let snapshot = database.read().unwrap();
+        let mut rows = snapshot.scan(Table::Revs, &[]).unwrap();
+        let (key, _) = rows.next().unwrap().unwrap();
+        key.to_vec()
     };
-    backend.write(&mut |txn| txn.delete(Table::Revs, &row)).expect("written");
+    database.write(&mut |txn| txn.delete(Table::Revs, &first_key)).unwrap();
+}
+
+fn local_read(cluster: &Cluster, member: usize) -> ApiResponse {
+    post(cluster.address(member), "/v3/kv/range", &json!({"key": b64(b"k1"), "serializable": true}))
+}
+
+fn compact(cluster: &Cluster, member: usize, revision: i64) {
+    let request = json!({"revision": revision.to_string()});
+    post(cluster.address(member), "/v3/kv/compaction", &request).ok();
 }
 
 #[test]
-fn a_member_with_different_data_reports_it_and_answers_no_requests() {
-    let mut cluster = Cluster::with_voters(3);
-    for n in 0..20 {
-        cluster.client(0).put(format!("k{n}").as_bytes(), b"1").expect("a put");
-    }
-    let odd = cluster.follower();
-    let even = (odd + 1) % 3;
-    // The puts needed only a quorum. A linearizable read waits until this member has applied them.
-    assert_eq!(cluster.value(odd, "k19").as_deref(), Some("1"));
-    cluster.stop(odd);
-    forget_a_record(&cluster.dir(odd).join("data/db"));
-    cluster.spawn(odd);
-    let listens = |cluster: &Cluster| TcpStream::connect(cluster.address(odd)).is_ok();
-    until("it listens", || listens(&cluster));
-    let range = |cluster: &Cluster, place| {
-        let body = r#"{"key":"azE=","serializable":true}"#;
-        post(cluster.address(place), "/v3/kv/range", body)
-    };
-    until("it serves", || range(&cluster, odd).0 == 200);
-    let (status, grant) =
-        post(cluster.address(odd), "/v3/lease/grant", r#"{"ID":"7","TTL":"600"}"#);
-    assert_eq!(status, 200, "{grant}");
-    let create = Request::post("/v3/watch", br#"{"create_request":{"key":"YQ=="}}"#);
-    let (mut watch, _) = open(&cluster, odd, &create);
-    let (mut other, _) = open(&cluster, even, &create);
-    let (mut events, _) = open(&cluster, odd, &Request::get("/kv/a?watch"));
-    let (status, body) = post(cluster.address(even), "/v3/kv/compaction", r#"{"revision":"10"}"#);
-    assert_eq!(status, 200, "{body}");
+fn corrupt_member_raises_an_alarm_and_rejects_requests() {
+    let mut cluster = cluster_with_undetected_damage();
+    let lease = json!({"ID": LEASE_ID});
+    cluster.call(DAMAGED, "/v3/lease/grant", &json!({"ID": LEASE_ID, "TTL": "600"}));
 
-    until("the corruption is detected", || range(&cluster, odd).0 != 200);
-    assert_eq!(refusal(range(&cluster, odd)), (500, 15, CORRUPT.to_owned()));
-    assert_eq!(range(&cluster, even).0, 200, "reads go on at the others");
-    let last = rest(&mut watch);
-    let error: Value = serde_json::from_str(last.last().expect("a last word")).expect("JSON");
-    assert_eq!((last.len(), refusal((500, error))), (1, (500, 15, CORRUPT.to_owned())));
-    assert_eq!(rest(&mut events), [format!(": {CORRUPT}")]);
-    let again = Connection::open(cluster.address(odd)).expect("it listens");
-    assert_eq!(Stream::open(again, &create).expect("an answer").status(), 500);
-    for (path, body) in
-        [("/v3/lease/keepalive", r#"{"ID":"7"}"#), ("/v3/lease/timetolive", r#"{"ID":"7"}"#)]
-    {
-        let refused = refusal(post(cluster.address(odd), path, body));
-        assert_eq!(refused, (500, 15, CORRUPT.to_owned()), "{path}");
-        assert_eq!(post(cluster.address(even), path, body).0, 200, "{path}");
+    compact(&cluster, HEALTHY, 10);
+
+    wait::until("the corruption is detected", || local_read(&cluster, DAMAGED).status != 200);
+    assert_eq!(local_read(&cluster, DAMAGED).error(), CORRUPT);
+    local_read(&cluster, HEALTHY).ok();
+    for path in ["/v3/lease/keepalive", "/v3/lease/timetolive"] {
+        assert_eq!(post(cluster.address(DAMAGED), path, &lease).error(), CORRUPT, "{path}");
+        post(cluster.address(HEALTHY), path, &lease).ok();
     }
+
     // The member rejects requests immediately, but its alarm must first be committed.
-    let list_alarms = || post(cluster.address(even), "/v3/maintenance/alarm", "{}").1;
-    until("the alarm is raised", || list_alarms()["alarms"].is_array());
-    let alarms = list_alarms();
-    assert_eq!(alarms["alarms"][0]["alarm"], "CORRUPT");
-    assert_eq!(alarms["alarms"][0]["memberID"], cluster.id(odd).to_string());
-    assert_eq!(alarms["alarms"].as_array().map(Vec::len), Some(1));
-    assert_eq!(get(cluster.address(odd), "/health").0, 503);
+    let list_alarms = || cluster.call(HEALTHY, "/v3/maintenance/alarm", &json!({}));
+    wait::until("the alarm is raised", || !elements(&list_alarms()["alarms"]).is_empty());
+    let alarm = json!({"alarm": "CORRUPT", "memberID": cluster.id(DAMAGED).to_string()});
+    assert_eq!(list_alarms()["alarms"], json!([alarm]));
+    assert_eq!(get(cluster.address(DAMAGED), "/health").status, 503);
 
-    other.set_timeout(std::time::Duration::from_millis(300)).expect("a socket");
-    assert!(other.message().is_err(), "the other member's watch must stay open, without a message");
+    // After a restart, the member rejects requests again once it has replayed its WAL.
+    cluster.kill(DAMAGED);
+    cluster.spawn(DAMAGED);
+    wait_until_listening(&cluster, DAMAGED);
+    wait::until("reads are rejected again", || local_read(&cluster, DAMAGED).error() == CORRUPT);
+}
 
-    cluster.kill(odd);
-    cluster.spawn(odd);
-    until("it listens", || listens(&cluster));
-    // After a restart, this holds once it has applied its log again.
-    until("it is silent after a restart", || range(&cluster, odd).0 == 500);
+#[test]
+fn corrupt_member_ends_its_watches() {
+    let cluster = cluster_with_undetected_damage();
+    let create = json!({"key": b64(b"watched")});
+    let mut watch = open_watch(cluster.address(DAMAGED), &[], &create);
+    let mut healthy_watch = open_watch(cluster.address(HEALTHY), &[], &create);
+    let connection = Connection::open(cluster.address(DAMAGED)).unwrap();
+    let mut event_stream = Stream::open(connection, &Request::get("/kv/watched?watch")).unwrap();
+    assert_eq!(event_stream.status(), 200);
+    assert!(event_stream.message().unwrap().is_some());
+
+    compact(&cluster, HEALTHY, 10);
+
+    let error = json!({"code": CORRUPT.grpc_code, "message": CORRUPT.message});
+    assert_fields(&next_message(&mut watch)["error"], &error);
+    assert_eq!(watch.message().unwrap(), None);
+
+    // Server-sent events report the error as a comment.
+    let comment = format!(": {}", CORRUPT.message);
+    assert_eq!(event_stream.message().unwrap(), Some(comment.into_bytes()));
+    assert_eq!(event_stream.message().unwrap(), None);
+
+    let new_watch = post(cluster.address(DAMAGED), "/v3/watch", &json!({"create_request": create}));
+    assert_eq!(new_watch.status, 500);
+
+    // At the healthy member, the watch stays open without a message, so a read times out.
+    wait::until("the alarm is raised", || {
+        cluster.call(HEALTHY, "/v3/maintenance/alarm", &json!({}))["alarms"].is_array()
+    });
+    healthy_watch.set_timeout(Duration::from_millis(300)).unwrap();
+    assert!(healthy_watch.message().is_err());
 }
 
 #[test]
 fn members_with_equal_data_raise_no_alarm() {
     let cluster = Cluster::with_voters(3);
     let leader = cluster.leader();
-    for revision in 2..12 {
-        cluster.client(leader).put(b"k", b"1").expect("a put");
-        let body = format!(r#"{{"revision":"{revision}"}}"#);
-        let (status, body) = post(cluster.address((leader + 1) % 3), "/v3/kv/compaction", &body);
-        assert_eq!(status, 200, "{body}");
+    let follower = cluster.follower();
+
+    for _ in 0..10 {
+        let revision = cluster.client(leader).put(b"key", b"value").unwrap();
+        compact(&cluster, follower, revision);
     }
-    let alarms = post(cluster.address(leader), "/v3/maintenance/alarm", "{}").1;
-    assert_eq!(alarms["alarms"], serde_json::Value::Null);
+
+    assert_eq!(cluster.call(leader, "/v3/maintenance/alarm", &json!({})).get("alarms"), None);
 }

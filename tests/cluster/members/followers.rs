@@ -1,255 +1,279 @@
-//! A follower answers like the leader.
+//! A client can use any voter: a follower responds like the leader.
 
 use std::net::SocketAddr;
 
 use serde_json::{Value, json};
-use test_support::client::b64;
-use test_support::cluster::Cluster;
-use test_support::http::{Connection, Request, Stream};
+use test_support::client::{KeyValue, b64, row};
+use test_support::http::Stream;
 use test_support::program::is_etcd;
+use test_support::{Cluster, assert_contains, wait};
 
-use super::{ask, get, post, refusal, until};
+use crate::cluster::helpers::metrics::Metrics;
+use crate::cluster::helpers::requests::{
+    ApiResponse, elements, get, next_message, open_watch, post,
+};
+use crate::cluster::helpers::{errors, other_two, unreachable_url, wait_for_stable_connections};
 
-/// Calls to an empty store, in this order. `a`, `b`, `c` are YQ==, Yg==, Yw==.
-const CALLS: &[(&str, &str)] = &[
-    ("/v3/kv/put", r#"{"key":"YQ==","value":"MQ=="}"#),
-    ("/v3/kv/put", r#"{"key":"YQ==","value":"Mg==","prev_kv":true}"#),
-    ("/v3/kv/put", "{}"),
-    ("/v3/kv/put", r#"{"key":"Yg==","ignore_value":true}"#),
-    ("/v3/kv/put", r#"{"key":"Yg==","lease":"77"}"#),
-    ("/v3/kv/range", r#"{"key":"YQ=="}"#),
-    ("/v3/kv/range", r#"{"key":"YQ==","serializable":true}"#),
-    ("/v3/kv/range", r#"{"key":"YQ==","revision":"2"}"#),
-    ("/v3/kv/range", r#"{"key":"YQ==","revision":"99"}"#),
-    ("/v3/kv/range", r#"{"key":"AA==","range_end":"AA==","keys_only":true}"#),
-    (
-        "/v3/kv/txn",
-        r#"{"compare":[{"key":"YQ==","target":"VALUE","value":"Mg=="}],"success":[{"request_put":{"key":"Yg==","value":"eA=="}},{"request_range":{"key":"AA==","range_end":"AA=="}}]}"#,
-    ),
-    (
-        "/v3/kv/txn",
-        r#"{"compare":[{"key":"YQ==","target":"VALUE","value":"MQ=="}],"failure":[{"request_delete_range":{"key":"Yg==","prev_kv":true}}]}"#,
-    ),
-    (
-        "/v3/kv/txn",
-        r#"{"success":[{"request_put":{"key":"YQ=="}},{"request_put":{"key":"YQ=="}}]}"#,
-    ),
-    ("/v3/lease/grant", r#"{"TTL":"1000","ID":"77"}"#),
-    ("/v3/lease/grant", r#"{"TTL":"1000","ID":"77"}"#),
-    ("/v3/lease/grant", r#"{"TTL":"9000000001"}"#),
-    ("/v3/kv/put", r#"{"key":"Yw==","value":"MQ==","lease":"77"}"#),
-    ("/v3/lease/leases", "{}"),
-    ("/v3/lease/revoke", r#"{"ID":"77"}"#),
-    ("/v3/lease/revoke", r#"{"ID":"77"}"#),
-    ("/v3/kv/range", r#"{"key":"Yw=="}"#),
-    ("/v3/kv/compaction", r#"{"revision":"3"}"#),
-    ("/v3/kv/compaction", r#"{"revision":"3","physical":true}"#),
-    ("/v3/kv/compaction", r#"{"revision":"4","physical":true}"#),
-    ("/v3/kv/range", r#"{"key":"YQ==","revision":"2"}"#),
-    ("/v3/kv/deleterange", r#"{"key":"YQ==","prev_kv":true}"#),
-    ("/v3/kv/deleterange", r#"{"key":"YQ=="}"#),
-    ("/v3/maintenance/hashkv", "{}"),
-    ("/v3/maintenance/hash", "{}"),
-    ("/v3/maintenance/alarm", "{}"),
-    ("/v3/maintenance/alarm", r#"{"action":"ACTIVATE","memberID":"7","alarm":"NOSPACE"}"#),
-    ("/v3/kv/put", r#"{"key":"YQ=="}"#),
-    ("/v3/maintenance/alarm", "{}"),
-    ("/v3/maintenance/alarm", r#"{"action":"DEACTIVATE","memberID":"7","alarm":"NOSPACE"}"#),
-    ("/v3/maintenance/defragment", "{}"),
-    ("/v3/maintenance/status", "{}"),
-    ("/v3/maintenance/downgrade", r#"{"action":"VALIDATE","version":"3.4.0"}"#),
-    ("/v3/maintenance/transfer-leadership", r#"{"targetID":"1"}"#),
-    ("/v3/cluster/member/list", "{}"),
-    ("/v3/cluster/member/list", r#"{"linearizable":true}"#),
-    ("/v3/cluster/member/add", "{}"),
-    ("/v3/cluster/member/add", r#"{"peerURLs":["http://127.0.0.1:9/"]}"#),
-    ("/v3/cluster/member/promote", r#"{"ID":"1"}"#),
-    ("/v3/cluster/member/remove", r#"{"ID":"1"}"#),
-    ("/v3/cluster/member/update", r#"{"ID":"1","peerURLs":["http://127.0.0.1:9"]}"#),
-    ("/v3/auth/status", "{}"),
-    ("/v3/kv/nothing", "{}"),
+/// The path and the body of a request.
+type Call = (&'static str, Value);
+
+/// Valid and invalid puts, reads and transactions. They leave only the key `a`.
+fn key_value_calls() -> Vec<Call> {
+    let [a, b, one, two] = [b"a", b"b", b"1", b"2"].map(|bytes| b64(bytes));
+    let all_keys = json!({"key": b64(b"\0"), "range_end": b64(b"\0")});
+    let txn_that_succeeds = json!({
+        "compare": [{"key": a, "target": "VALUE", "value": two}],
+        "success": [{"request_put": {"key": b, "value": one}}, {"request_range": all_keys}],
+    });
+    let txn_that_fails = json!({
+        "compare": [{"key": a, "target": "VALUE", "value": one}],
+        "failure": [{"request_delete_range": {"key": b, "prev_kv": true}}],
+    });
+    let put_a = json!({"request_put": {"key": a}});
+
+    vec![
+        ("/v3/kv/put", json!({"key": a, "value": one})),
+        ("/v3/kv/put", json!({"key": a, "value": two, "prev_kv": true})),
+        ("/v3/kv/put", json!({})),
+        ("/v3/kv/put", json!({"key": b, "ignore_value": true})),
+        ("/v3/kv/put", json!({"key": b, "lease": "77"})),
+        ("/v3/kv/range", json!({"key": a})),
+        ("/v3/kv/range", json!({"key": a, "serializable": true})),
+        ("/v3/kv/range", json!({"key": a, "revision": "2"})),
+        ("/v3/kv/range", json!({"key": a, "revision": "99"})),
+        ("/v3/kv/range", json!({"key": b64(b"\0"), "range_end": b64(b"\0"), "keys_only": true})),
+        ("/v3/kv/txn", txn_that_succeeds),
+        ("/v3/kv/txn", txn_that_fails),
+        ("/v3/kv/txn", json!({"success": [put_a, put_a]})),
+    ]
+}
+
+/// Calls that remove data. The second of two equal calls finds nothing left to do.
+fn lease_and_compaction_calls() -> Vec<Call> {
+    vec![
+        ("/v3/lease/grant", json!({"TTL": "1000", "ID": "77"})),
+        ("/v3/lease/grant", json!({"TTL": "1000", "ID": "77"})),
+        ("/v3/lease/grant", json!({"TTL": "9000000001"})),
+        ("/v3/kv/put", json!({"key": b64(b"c"), "value": b64(b"1"), "lease": "77"})),
+        ("/v3/lease/leases", json!({})),
+        ("/v3/lease/revoke", json!({"ID": "77"})),
+        ("/v3/lease/revoke", json!({"ID": "77"})),
+        ("/v3/kv/range", json!({"key": b64(b"c")})),
+        ("/v3/kv/compaction", json!({"revision": "3"})),
+        ("/v3/kv/compaction", json!({"revision": "3", "physical": true})),
+        ("/v3/kv/compaction", json!({"revision": "4", "physical": true})),
+        ("/v3/kv/range", json!({"key": b64(b"a"), "revision": "2"})),
+        ("/v3/kv/deleterange", json!({"key": b64(b"a"), "prev_kv": true})),
+        ("/v3/kv/deleterange", json!({"key": b64(b"a")})),
+    ]
+}
+
+fn admin_calls() -> Vec<Call> {
+    let alarm = |action| json!({"action": action, "memberID": "7", "alarm": "NOSPACE"});
+    let url = unreachable_url();
+    vec![
+        ("/v3/maintenance/hashkv", json!({})),
+        ("/v3/maintenance/hash", json!({})),
+        ("/v3/maintenance/alarm", json!({})),
+        ("/v3/maintenance/alarm", alarm("ACTIVATE")),
+        ("/v3/kv/put", json!({"key": b64(b"a")})),
+        ("/v3/maintenance/alarm", json!({})),
+        ("/v3/maintenance/alarm", alarm("DEACTIVATE")),
+        ("/v3/maintenance/defragment", json!({})),
+        ("/v3/maintenance/status", json!({})),
+        ("/v3/maintenance/downgrade", json!({"action": "VALIDATE", "version": "3.4.0"})),
+        ("/v3/cluster/member/list", json!({})),
+        ("/v3/cluster/member/list", json!({"linearizable": true})),
+        // These changes all fail: a peer URL must not have a path, and no member has the ID 1.
+        ("/v3/cluster/member/add", json!({})),
+        ("/v3/cluster/member/add", json!({"peerURLs": [format!("{url}/")]})),
+        ("/v3/cluster/member/promote", json!({"ID": "1"})),
+        ("/v3/cluster/member/remove", json!({"ID": "1"})),
+        ("/v3/cluster/member/update", json!({"ID": "1", "peerURLs": [url]})),
+        ("/v3/auth/status", json!({})),
+        ("/v3/kv/unknown", json!({})),
+    ]
+}
+
+/// Response fields that differ between two clusters with the same data.
+const VARYING_FIELDS: [&str; 8] = [
+    "leader",
+    "raftIndex",
+    "raftTerm",
+    "raftAppliedIndex",
+    "dbSize",
+    "dbSizeInUse",
+    "hash",
+    "error",
 ];
 
-/// The answer without everything that may differ: ids, numbers of Raft and of the disk, and the
-/// leader.
-fn said(address: SocketAddr, path: &str, body: &str) -> (u16, Value) {
-    let (status, mut answer) = post(address, path, body);
-    if let Some(fields) = answer.as_object_mut() {
-        let varying = [
-            "leader",
-            "raftIndex",
-            "raftTerm",
-            "raftAppliedIndex",
-            "dbSize",
-            "dbSizeInUse",
-            "hash",
-        ];
-        for name in varying.into_iter().chain(["error"]) {
-            fields.remove(name);
+/// Sends a call, and returns its status and body without the parts that differ between clusters.
+fn normalized_response(address: SocketAddr, path: &str, body: &Value) -> Value {
+    let ApiResponse { status, text, mut json } = post(address, path, body);
+    let Some(fields) = json.as_object_mut() else {
+        return json!({"status": status, "body": text});
+    };
+
+    for name in VARYING_FIELDS {
+        fields.remove(name);
+    }
+    if let Some(Value::Object(header)) = fields.get_mut("header") {
+        for name in ["cluster_id", "member_id", "raft_term"] {
+            assert!(header.remove(name).is_some(), "{path}: the header lacks {name}");
         }
     }
-    if let Some(header) = answer.get_mut("header").and_then(Value::as_object_mut) {
-        let ids = ["cluster_id", "member_id", "raft_term"];
-        assert!(
-            ids.iter().all(|name| header.remove(*name).is_some()),
-            "{path}: an id is missing: {header:?}"
-        );
+    // Of each member, only the names of its fields are comparable.
+    if let Some(Value::Array(members)) = fields.get_mut("members") {
+        for member in members {
+            *member = json!(Vec::from_iter(member.as_object().unwrap().keys()));
+        }
     }
-    for member in answer.get_mut("members").and_then(Value::as_array_mut).into_iter().flatten() {
-        *member = json!(member.as_object().expect("a member").keys().collect::<Vec<_>>());
-    }
-    (status, answer)
+    json!({"status": status, "body": json})
 }
 
+/// Sends the same calls to the leader of one cluster and to a follower of another cluster.
 #[test]
-fn every_call_works_at_a_follower_as_at_the_leader() {
-    let clusters = [Cluster::with_voters(3), Cluster::with_voters(3)];
-    // Some answers are different until the members have been connected for five seconds.
-    std::thread::sleep(std::time::Duration::from_secs(6));
+fn follower_responds_to_every_call_like_the_leader() {
+    let first = Cluster::with_voters(3);
+    let second = Cluster::with_voters(3);
+    wait_for_stable_connections();
+    let leader = first.address(first.leader());
+    let follower = second.address(second.follower());
 
-    let leader = clusters[0].address(clusters[0].leader());
-    let follower = clusters[1].address(clusters[1].follower());
-    for (path, body) in CALLS {
-        if is_etcd() && *path == "/v3/kv/nothing" {
+    for (path, body) in [key_value_calls(), lease_and_compaction_calls(), admin_calls()].concat() {
+        if is_etcd() && path == "/v3/kv/unknown" {
             continue;
         }
-        let (there, here) = (said(leader, path, body), said(follower, path, body));
-        if *path == "/v3/maintenance/transfer-leadership" {
-            assert_eq!(there.1["message"], "etcdserver: bad leader transferee");
-            assert_eq!(here, (400, json!({"code": 9, "message": "etcdserver: not leader"})));
-            continue;
-        }
-        assert_eq!(there, here, "{path} {body}");
-        assert!(here.0 != 503 && here.0 != 504, "{path} {body}: {here:?}");
+        let expected = normalized_response(leader, path, &body);
+        let actual = normalized_response(follower, path, &body);
+
+        assert_eq!(actual, expected, "{path} {body}");
+        assert!(actual["status"] != 503 && actual["status"] != 504, "{path} {body}: {actual}");
     }
 }
 
 #[test]
-fn a_write_at_one_member_is_read_at_the_others() {
+fn write_at_one_member_is_immediately_visible_at_another() {
     let cluster = Cluster::with_voters(3);
-    for round in 0..30_u32 {
-        let (writer, reader) = (round as usize % 3, (round as usize + 1) % 3);
-        let value = round.to_string();
-        let revision = cluster.client(writer).put(b"k", value.as_bytes()).expect("a put");
-        let read = cluster.client(reader).get(b"k").expect("a read");
-        assert_eq!(read.kvs[0].value, value.as_bytes());
-        assert!(read.revision >= revision, "{} after {revision}", read.revision);
+
+    for round in 0..30 {
+        let value = round.to_string().into_bytes();
+        let revision = cluster.client(round % 3).put(b"key", &value).unwrap();
+
+        let read = cluster.client((round + 1) % 3).get(b"key").unwrap();
+        assert_eq!(read.kvs[0].value, value);
+        assert!(read.revision >= revision, "read at {} after write at {revision}", read.revision);
     }
 }
 
+/// Asserts that the next message of the watch has exactly one event, which is this put.
+#[track_caller]
+fn assert_next_event(watch: &mut Stream, revision: i64, value: &[u8]) {
+    let message = next_message(watch);
+    let [event] = elements(&message["result"]["events"]) else {
+        panic!("expected one event: {message}");
+    };
+    let actual: KeyValue = row(&event["kv"]).unwrap();
+    assert_eq!(actual.mod_revision, revision);
+    assert_eq!(actual.value, value);
+}
+
 #[test]
-fn a_watch_at_a_follower_continues_at_another_member() {
+fn watch_at_a_follower_resumes_at_another_member() {
     let cluster = Cluster::with_voters(3);
     let follower = cluster.follower();
-    let watch = |place: usize, start: i64| {
-        let create =
-            json!({"create_request": {"key": b64(b"k"), "start_revision": start.to_string()}});
-        let connection = Connection::open(cluster.address(place)).expect("it serves");
-        let mut stream =
-            Stream::open(connection, &Request::post("/v3/watch", create.to_string().as_bytes()))
-                .expect("an answer");
-        let created = stream.message().expect("a message").expect("the watch begins");
-        assert!(String::from_utf8_lossy(&created).contains("created"));
-        stream
-    };
-    let value = |stream: &mut Stream| -> Vec<(i64, String)> {
-        let message = stream.message().expect("a message").expect("the watch goes on");
-        let message: Value = serde_json::from_slice(&message).expect("JSON");
-        let events = message["result"]["events"].as_array().expect("events").clone();
-        let event = |event: &Value| {
-            let revision: i64 = event["kv"]["mod_revision"]
-                .as_str()
-                .expect("a revision")
-                .parse()
-                .expect("a number");
-            (revision, event["kv"]["value"].as_str().unwrap_or_default().to_owned())
-        };
-        events.iter().map(event).collect()
-    };
-    let mut stream = watch(follower, 0);
-    let mut writer = cluster.client((follower + 1) % 3);
-    let first = writer.put(b"k", b"1").expect("a put");
-    assert_eq!(value(&mut stream), [(first, b64(b"1"))]);
-    drop(stream);
-    let second = writer.put(b"k", b"2").expect("a put");
-    let mut stream = watch((follower + 2) % 3, first + 1);
-    assert_eq!(value(&mut stream), [(second, b64(b"2"))]);
-    let third = cluster.client(follower).put(b"k", b"3").expect("a put");
-    assert_eq!(value(&mut stream), [(third, b64(b"3"))]);
+    let [writer, fallback] = other_two(follower);
+
+    let mut watch = open_watch(cluster.address(follower), &[], &json!({"key": b64(b"key")}));
+    let first = cluster.client(writer).put(b"key", b"1").unwrap();
+    assert_next_event(&mut watch, first, b"1");
+
+    drop(watch);
+    let missed = cluster.client(writer).put(b"key", b"2").unwrap();
+
+    let resume = json!({"key": b64(b"key"), "start_revision": (first + 1).to_string()});
+    let mut watch = open_watch(cluster.address(fallback), &[], &resume);
+    assert_next_event(&mut watch, missed, b"2");
+
+    let third = cluster.client(follower).put(b"key", b"3").unwrap();
+    assert_next_event(&mut watch, third, b"3");
+}
+
+fn transfer_leadership(cluster: &Cluster, via: usize, target_id: u64) -> ApiResponse {
+    let request = json!({"targetID": target_id.to_string()});
+    post(cluster.address(via), "/v3/maintenance/transfer-leadership", &request)
 }
 
 #[test]
-fn the_leader_is_moved() {
+fn only_the_leader_transfers_leadership() {
     let cluster = Cluster::with_voters(3);
-    let (leader, follower) = (cluster.leader(), cluster.follower());
-    let (id, to) = (cluster.id(leader), cluster.id(follower));
-    let transfer = |place: usize, to: u64| {
-        post(
-            cluster.address(place),
-            "/v3/maintenance/transfer-leadership",
-            &json!({"targetID": to.to_string()}).to_string(),
-        )
-    };
-    for to in [id, to, 1] {
-        assert_eq!(refusal(transfer(follower, to)), (400, 9, "etcdserver: not leader".to_owned()));
+    let leader = cluster.leader();
+    let follower = cluster.follower();
+    let leader_id = cluster.id(leader);
+    let follower_id = cluster.id(follower);
+    let unknown_id = 1;
+
+    for target_id in [leader_id, follower_id, unknown_id] {
+        assert_eq!(transfer_leadership(&cluster, follower, target_id).error(), errors::NOT_LEADER);
     }
-    assert_eq!(
-        refusal(transfer(leader, 1)),
-        (400, 9, "etcdserver: bad leader transferee".to_owned())
-    );
-    assert_eq!(transfer(leader, id), (200, json!({})));
-    assert_eq!(transfer(leader, to), (200, json!({})));
-    let (_, status) = post(cluster.address(leader), "/v3/maintenance/status", "{}");
-    assert_eq!(status["leader"], to.to_string(), "it is known where it was asked for");
+    assert_eq!(transfer_leadership(&cluster, leader, unknown_id).error(), errors::BAD_TRANSFEREE);
+    assert_eq!(transfer_leadership(&cluster, leader, leader_id).ok(), json!({}));
+
+    // The old leader responds only once it knows the new leader.
+    assert_eq!(transfer_leadership(&cluster, leader, follower_id).ok(), json!({}));
+    let status = post(cluster.address(leader), "/v3/maintenance/status", &json!({})).ok();
+    assert_eq!(status["leader"], follower_id.to_string());
     assert_eq!(cluster.leader(), follower);
-    cluster.client(leader).put(b"k", b"v").expect("a put at the one that led");
+    cluster.client(leader).put(b"key", b"value").unwrap();
 }
 
 #[test]
-fn pages_of_a_follower() {
+fn follower_reports_its_version_and_health() {
     let cluster = Cluster::with_voters(3);
-    let (leader, follower) = (cluster.leader(), cluster.follower());
-    let address = cluster.address(follower);
-    until("the cluster's version", || get(address, "/version").1["etcdcluster"] == "3.5.0");
-    assert_eq!(get(address, "/health").0, 200);
-    let (status, text) = get(address, "/readyz?verbose");
-    assert_eq!(status, 200);
-    let text = text.as_str().expect("text");
+    let follower = cluster.address(cluster.follower());
+
+    assert_eq!(get(follower, "/version").ok()["etcdcluster"], "3.5.0");
+    assert_eq!(get(follower, "/health").status, 200);
+
+    let readiness = get(follower, "/readyz?verbose");
+    assert_eq!(readiness.status, 200);
     for check in ["data_corruption", "serializable_read", "linearizable_read", "non_learner"] {
-        assert!(text.contains(&format!("[+]{check} ok\n")), "{text}");
+        assert_contains(&readiness.text, &format!("[+]{check} ok\n"));
     }
-    let page = |address| match ask(address, &Request::get("/metrics")) {
-        (200, Value::String(text)) => text,
-        other => panic!("{other:?}"),
-    };
-    let (me, id) = (cluster.id(follower), cluster.id(leader));
-    let other = (0..3).find(|place| ![leader, follower].contains(place)).expect("a third");
-    let other = cluster.id(other);
-    let text = page(address);
-    for line in [
-        "\netcd_server_has_leader 1\n".to_owned(),
-        "\netcd_server_is_leader 0\n".to_owned(),
-        "\netcd_server_is_learner 0\n".to_owned(),
-        format!("\netcd_server_id{{server_id=\"{me:x}\"}} 1\n"),
-        format!("\netcd_network_active_peers{{Local=\"{me:x}\",Remote=\"{id:x}\"}} 1\n"),
-        format!("\netcd_network_active_peers{{Local=\"{me:x}\",Remote=\"{other:x}\"}} 1\n"),
-        "\netcd_cluster_version{cluster_version=\"3.5\"} 1\n".to_owned(),
+}
+
+#[test]
+fn follower_exports_its_role_and_peer_traffic_as_metrics() {
+    let cluster = Cluster::with_voters(3);
+    let leader = cluster.leader();
+    let [follower, other] = other_two(leader);
+    let own_id = format!("{:x}", cluster.id(follower));
+    let leader_id = format!("{:x}", cluster.id(leader));
+    let other_id = format!("{:x}", cluster.id(other));
+
+    let metrics = Metrics::scrape(&cluster, follower);
+    for (series, expected) in [
+        ("etcd_server_has_leader", 1.0),
+        ("etcd_server_is_leader", 0.0),
+        ("etcd_server_is_learner", 0.0),
+        (&format!(r#"etcd_server_id{{server_id="{own_id}"}}"#), 1.0),
+        (&format!(r#"etcd_network_active_peers{{Local="{own_id}",Remote="{leader_id}"}}"#), 1.0),
+        (&format!(r#"etcd_network_active_peers{{Local="{own_id}",Remote="{other_id}"}}"#), 1.0),
+        (r#"etcd_cluster_version{cluster_version="3.5"}"#, 1.0),
     ] {
-        assert!(text.contains(&line), "{line} in\n{text}");
+        assert_eq!(metrics.value(series), Some(expected), "{series}");
     }
-    for name in [
-        format!("etcd_network_peer_sent_bytes_total{{To=\"{id:x}\"}}"),
-        format!("etcd_network_peer_received_bytes_total{{From=\"{id:x}\"}}"),
+    for series in [
+        format!(r#"etcd_network_peer_sent_bytes_total{{To="{leader_id}"}}"#),
+        format!(r#"etcd_network_peer_received_bytes_total{{From="{leader_id}"}}"#),
     ] {
-        let line = text
-            .lines()
-            .find(|line| line.starts_with(&name))
-            .unwrap_or_else(|| panic!("{name} in\n{text}"));
-        assert!(line[name.len()..].trim().parse::<f64>().expect("a number") > 0.0, "{line}");
+        assert!(metrics.value(&series) > Some(0.0), "{series}");
     }
-    assert!(page(cluster.address(leader)).contains("\netcd_server_is_leader 1\n"));
-    until("a round trip is measured", || {
-        let name = format!("etcd_network_peer_round_trip_time_seconds_count{{To=\"{id:x}\"}} ");
-        page(address).lines().any(|line| line.strip_prefix(&name).is_some_and(|count| count != "0"))
+    assert_eq!(Metrics::scrape(&cluster, leader).value("etcd_server_is_leader"), Some(1.0));
+
+    let round_trips =
+        format!(r#"etcd_network_peer_round_trip_time_seconds_count{{To="{leader_id}"}}"#);
+    wait::until("a round trip is measured", || {
+        Metrics::scrape(&cluster, follower).value(&round_trips) > Some(0.0)
     });
 }

@@ -1,35 +1,37 @@
-//! A frozen member keeps its connections open, but is not reachable.
+//! A frozen member keeps its connections open but does not respond. `solder status` must still show
+//! it as offline.
 
-use rustix::process::Signal;
 use serde_json::Value;
-use test_support::cluster::Cluster;
 use test_support::program::skip_on_etcd;
-use test_support::wait::{TIMEOUT, until_ok};
+use test_support::{Cluster, wait};
 
-use super::commands::run_at;
+use crate::cluster::helpers::messages::assert_redacted;
+use crate::cluster::helpers::requests::elements;
 
-fn name(member: usize) -> String {
-    format!("m{member}")
+/// Returns the indexes of the members that a status shows as offline. `None` if it lacks a member.
+fn offline_members(cluster: &Cluster, status: &Value) -> Option<Vec<usize>> {
+    let mut offline = Vec::new();
+    for member in cluster.all() {
+        // A member that has not published its name yet is listed by its ID.
+        let name = format!("m{member}");
+        let board = elements(&status["boards"]).iter().find(|board| board["name"] == name)?;
+        if board["state"] == "away" {
+            offline.push(member);
+        }
+    }
+    Some(offline)
 }
 
-/// Waits until `status` at `observer` shows exactly these members as offline, and returns its JSON.
-fn wait_for_offline(cluster: &Cluster, observer: usize, members: &[usize]) -> String {
-    let expected: Vec<String> = members.iter().copied().map(name).collect();
-    until_ok(TIMEOUT, || {
-        let (_, stdout, _) = run_at(cluster, observer..observer + 1, &["status", "-w", "json"]);
-        let status: Value = serde_json::from_str(&stdout).unwrap_or_default();
-        let Some(boards) = status["boards"].as_array() else { return Err(stdout) };
-
-        // A member that is frozen before it has published its name is listed by its ID.
-        let is_named = |member| boards.iter().any(|board| board["name"] == name(member));
-        if !cluster.all().into_iter().all(is_named) {
-            return Err(stdout);
+/// Waits until the status at `observer` shows exactly these members as offline, and returns it.
+#[track_caller]
+fn wait_for_offline(cluster: &Cluster, observer: usize, expected: &[usize]) -> Value {
+    wait::until_ok(wait::TIMEOUT, || {
+        let output = cluster.cli(observer).run("status -w json");
+        let status = serde_json::from_str(&output.stdout).unwrap_or_default();
+        match offline_members(cluster, &status) {
+            Some(offline) if offline == expected => Ok(status),
+            _ => Err(output),
         }
-
-        let offline = boards.iter().filter(|board| board["state"] == "away");
-        let mut offline: Vec<&str> = offline.filter_map(|board| board["name"].as_str()).collect();
-        offline.sort_unstable();
-        if offline == expected { Ok(stdout) } else { Err(stdout) }
     })
 }
 
@@ -40,28 +42,24 @@ fn wait_for_all_online(cluster: &Cluster) {
 }
 
 #[test]
-fn a_leader_and_a_follower_report_frozen_voters() {
+fn leader_and_follower_report_frozen_voters() {
     if skip_on_etcd() {
         return;
     }
-    let cluster = Cluster::with_voters(3);
+    let mut cluster = Cluster::with_voters(3);
     wait_for_all_online(&cluster);
 
-    for choose_survivor in [Cluster::leader, Cluster::follower] {
-        let survivor = choose_survivor(&cluster);
-        let others = cluster.all_but(survivor);
-        for &member in &others {
-            cluster.signal(member, Signal::STOP);
-        }
-        let status = wait_for_offline(&cluster, survivor, &others);
-        assert!(
-            status.contains("1 of 3 voters reachable") && status.contains("not responding"),
-            "{status}"
-        );
+    for (role, leader) in [("leader", 0), ("follower", 1)] {
+        cluster.move_leader_to(leader);
+        cluster.pause(1);
+        cluster.pause(2);
 
-        for &member in &others {
-            cluster.signal(member, Signal::CONT);
-        }
+        let status = wait_for_offline(&cluster, 0, &[1, 2]);
+        let conditions = elements(&status["conditions"]);
+        let no_quorum = conditions.iter().find(|condition| condition["code"] == "no-quorum");
+        assert_redacted(role, no_quorum.unwrap()["details"].as_str().unwrap());
+
+        cluster.resume_all();
         wait_for_all_online(&cluster);
     }
 }
@@ -72,18 +70,19 @@ fn voters_and_learners_report_each_other() {
         return;
     }
     let mut cluster = Cluster::with_voters(3);
+    let voters = cluster.all();
     let (learner, _) = cluster.join_learner();
     wait_for_all_online(&cluster);
 
-    cluster.signal(learner, Signal::STOP);
-    for voter in 0..3 {
+    cluster.pause(learner);
+    for &voter in &voters {
         wait_for_offline(&cluster, voter, &[learner]);
     }
-    cluster.signal(learner, Signal::CONT);
+    cluster.resume(learner);
 
     let mut frozen = Vec::new();
-    for voter in 0..3 {
-        cluster.signal(voter, Signal::STOP);
+    for voter in voters {
+        cluster.pause(voter);
         frozen.push(voter);
         wait_for_offline(&cluster, learner, &frozen);
     }

@@ -1,338 +1,293 @@
-//! Members without disk space: the others go on without them, and an alarm names those that are
-//! needed.
+//! A member's disk is full.
+//!
+//! As long as the other members form a quorum, the cluster *excludes* that member and continues
+//! without it. If the member is needed for the quorum, the cluster raises the NOSPACE alarm
+//! instead. It then rejects puts, but accepts deletes.
 
-use std::net::TcpStream;
-use std::os::unix::fs::symlink;
-use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 use std::{fs, thread};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use test_support::cluster::{Cluster, id};
+use test_support::client::{b64, prefix_end};
 use test_support::fault::SmallDisk;
-use test_support::http::Connection;
 use test_support::program::skip_on_etcd;
-use test_support::server::free_address;
-use test_support::wait::TIMEOUT;
+use test_support::{Cluster, assert_contains, wait};
 
-use super::{get, post, refusal, until};
+use crate::cluster::helpers::disks::{MIB, restart_with_full_disk, stop_and_move_data};
+use crate::cluster::helpers::messages::{assert_redacted, log_message, redact_numbers};
+use crate::cluster::helpers::requests::{
+    ApiResponse, elements, get, next_message, open_watch, post, require_leader,
+};
+use crate::cluster::helpers::{closed_address, errors, wait_for_local_value, wait_until_listening};
 
-const MIB: u64 = 1 << 20;
+// The roles in `three_members_with_small_disk`.
+const LEADER: usize = 0;
+const FOLLOWER: usize = 1;
+const FULL: usize = 2;
 
-/// Less than a database allocates ahead.
-const SPARE: u64 = MIB;
-
-/// Moves the data of a stopped member to another disk.
-pub(super) fn move_to(cluster: &Cluster, place: usize, disk: &Path) {
-    let (data, there) = (cluster.data_dir(place), disk.join("data"));
-    let copied = Command::new("cp").arg("-a").args([&data, &there]).status().expect("cp runs");
-    assert!(copied.success(), "{copied}");
-    fs::remove_dir_all(&data).expect("it is there");
-    symlink(there, data).expect("nothing is there");
+/// Returns `None` if the test must be skipped.
+fn mount_disk(size_mib: u64) -> Option<SmallDisk> {
+    if skip_on_etcd() { None } else { SmallDisk::mount(size_mib * MIB) }
 }
 
-/// Frees the space that its database has allocated ahead: a copy only has the content of the file.
-fn take_headroom(cluster: &Cluster, place: usize) {
-    let file = cluster.data_dir(place).join("db/data.mdb");
-    let copy = file.with_extension("new");
-    fs::copy(&file, &copy).expect("room for a copy");
-    fs::rename(copy, file).expect("the same directory");
-}
-
-/// The kinds and members of the alarms.
-fn alarms(cluster: &Cluster, place: usize) -> Vec<(String, u64)> {
-    let (status, answer) = post(cluster.address(place), "/v3/maintenance/alarm", "{}");
-    assert_eq!(status, 200, "{answer}");
-    let alarm = |alarm: &Value| {
-        (alarm["alarm"].as_str().expect("a kind").to_owned(), id(&alarm["memberID"]))
-    };
-    answer["alarms"].as_array().into_iter().flatten().map(alarm).collect()
-}
-
-/// Whether `member` reports that the disk of another member is full. The cluster then continues
-/// without that member.
-fn reports_full_disk(cluster: &Cluster, member: usize, full: usize) -> bool {
-    let name = format!("m{full}");
-    cluster
-        .server(member)
-        .conditions("disk-full")
-        .iter()
-        .any(|condition| condition["subject"] == name)
-}
-
-fn put(cluster: &Cluster, place: usize) -> (u16, Value) {
-    post(cluster.address(place), "/v3/kv/put", r#"{"key":"YQ==","value":"MQ=="}"#)
-}
-
-/// Restarts a member on a disk that has no room for more than its database has now.
-pub(super) fn fill(cluster: &mut Cluster, place: usize, disk: &SmallDisk) {
-    cluster.kill(place);
-    take_headroom(cluster, place);
-    disk.fill(SPARE);
-    start(cluster, place);
-}
-
-fn start(cluster: &mut Cluster, place: usize) {
-    cluster.spawn(place);
-    until("it listens", || TcpStream::connect(cluster.address(place)).is_ok());
-}
-
-/// The refusal of a put, and its explanation.
-fn refused(cluster: &Cluster, place: usize) -> String {
-    let answer = put(cluster, place);
-    let explanation = answer.1["explanation"].as_str().unwrap_or_default().to_owned();
-    assert_eq!(refusal(answer), (429, 8, "etcdserver: mvcc: database space exceeded".to_owned()));
-    explanation
-}
-
-#[test]
-fn the_others_go_on_without_a_member_whose_disk_is_full() {
-    if skip_on_etcd() {
-        return;
-    }
-    let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
+/// Starts three members. `FULL` gets the flags, and has its data on the disk, which is not full
+/// yet.
+fn three_members_with_small_disk(disk: &SmallDisk, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::with_voters(3);
-    let full = cluster.follower();
-    let (other, third) = ((full + 1) % 3, (full + 2) % 3);
-    let full_id = cluster.id(full);
-    let who = format!("member {full_id:x} (m{full})");
-    assert_eq!(put(&cluster, other).0, 200);
-    cluster.stop(full);
-    move_to(&cluster, full, disk.path());
-    fill(&mut cluster, full, &disk);
-    let is_spared = |cluster: &Cluster| {
-        [other, third].iter().any(|member| reports_full_disk(cluster, *member, full))
-    };
-    until("it is spared", || is_spared(&cluster));
-    for _ in 0..100 {
-        assert_eq!(put(&cluster, other).0, 200);
-    }
-    assert_eq!(alarms(&cluster, other), []);
-    let why = refused(&cluster, full);
-    assert!(
-        why.contains(&format!("(m{full}) is full")) && why.contains("use another member"),
-        "{why}"
-    );
+    cluster.move_leader_to(LEADER);
+    stop_and_move_data(&mut cluster, FULL, disk);
+    cluster.respawn_with_members(FULL, &cluster.all(), flags);
+    cluster.wait_until_serving(FULL);
+    cluster
+}
 
-    // Without the third one it is needed.
-    let raised = [("NOSPACE".to_owned(), full_id)];
-    cluster.stop(third);
-    until("the alarm is raised", || alarms(&cluster, other) == raised);
-    let why = refused(&cluster, other);
-    assert!(
-        why.contains(&format!("alarm NOSPACE on {who}")) && why.contains("clears automatically"),
-        "{why}"
-    );
-    let (_, status) = post(cluster.address(other), "/v3/maintenance/status", "{}");
-    assert_eq!(status["errors"][0], format!("memberID:{full_id} alarm:NOSPACE "));
-    assert_eq!(
-        post(cluster.address(full), "/v3/kv/deleterange", r#"{"key":"YQ=="}"#).1["deleted"],
-        "1"
-    );
-    cluster.spawn(third);
-    until("it is lifted", || alarms(&cluster, other).is_empty());
-    assert_eq!(put(&cluster, other).0, 200);
+/// Returns whether the leader has excluded `FULL`.
+fn is_excluded(cluster: &Cluster) -> bool {
+    let conditions = cluster.server(LEADER).conditions("disk-full");
+    conditions.iter().any(|condition| condition["subject"] == "m2")
+}
 
-    disk.free();
-    let here = r#"{"key":"YQ==","serializable":true,"count_only":true}"#;
-    until("it has what it lacked", || {
-        post(cluster.address(full), "/v3/kv/range", here).1["count"] == "1"
-    });
-    until("it takes puts", || put(&cluster, full).0 == 200);
-    until("it is no longer spared", || !is_spared(&cluster));
+fn alarms(cluster: &Cluster) -> Vec<Value> {
+    let response = post(cluster.address(LEADER), "/v3/maintenance/alarm", &json!({})).ok();
+    elements(&response["alarms"]).to_vec()
+}
+
+/// Waits until the only alarm is NOSPACE for this member.
+#[track_caller]
+fn wait_for_alarm(cluster: &Cluster, member: usize) {
+    let alarm = json!({"alarm": "NOSPACE", "memberID": cluster.id(member).to_string()});
+    wait::until("the alarm is raised", || alarms(cluster) == [alarm.clone()]);
+}
+
+#[track_caller]
+fn wait_for_no_alarm(cluster: &Cluster) {
+    wait::until("the alarm is cleared", || alarms(cluster).is_empty());
+}
+
+/// Sends one put, without retries.
+fn put(cluster: &Cluster, member: usize) -> ApiResponse {
+    post(cluster.address(member), "/v3/kv/put", &json!({"key": b64(b"key"), "value": b64(b"1")}))
+}
+
+fn delete(cluster: &Cluster, member: usize, key: &str) -> ApiResponse {
+    post(cluster.address(member), "/v3/kv/deleterange", &json!({"key": b64(key.as_bytes())}))
+}
+
+/// Checks that a put fails for lack of space, and returns the explanation.
+#[track_caller]
+fn rejected_put(cluster: &Cluster, member: usize) -> String {
+    let response = put(cluster, member);
+    assert_eq!(response.error(), errors::NO_SPACE);
+    response.explanation().to_owned()
 }
 
 #[test]
-fn the_alarm_of_a_full_disk_ends_when_there_is_space() {
-    if skip_on_etcd() {
-        return;
-    }
-    let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
-    let mut cluster = Cluster::with_voters(1);
-    assert_eq!(put(&cluster, 0).0, 200);
-    let raised = [("NOSPACE".to_owned(), cluster.id(0))];
-    cluster.stop(0);
-    move_to(&cluster, 0, disk.path());
-    fill(&mut cluster, 0, &disk);
-    until("the alarm is raised", || alarms(&cluster, 0) == raised);
-    let why = refused(&cluster, 0);
-    assert!(why.contains("(m0)") && why.contains("free some space"), "{why}");
-    disk.free();
-    until("it is lifted", || alarms(&cluster, 0).is_empty());
-    assert_eq!(put(&cluster, 0).0, 200);
+fn cluster_excludes_a_full_member_and_raises_an_alarm_only_when_it_is_needed() {
+    let Some(disk) = mount_disk(64) else { return };
+    let mut cluster = three_members_with_small_disk(&disk, &[]);
+    put(&cluster, LEADER).ok();
 
-    // A restarted member knows its own alarm.
-    fill(&mut cluster, 0, &disk);
-    until("the alarm is raised again", || alarms(&cluster, 0) == raised);
+    restart_with_full_disk(&mut cluster, FULL, &disk);
+    wait::until("the member is excluded", || is_excluded(&cluster));
+    for _ in 0..100 {
+        put(&cluster, LEADER).ok();
+    }
+    assert!(alarms(&cluster).is_empty());
+    assert_redacted("put at the excluded member", &rejected_put(&cluster, FULL));
+
+    // Without the other follower, the full member is needed for the quorum.
+    cluster.stop(FOLLOWER);
+    wait_for_alarm(&cluster, FULL);
+    let explanation = rejected_put(&cluster, LEADER);
+    assert_redacted("put during the alarm", &explanation);
+    assert_contains(&explanation, &format!("{:x}", cluster.id(FULL)));
+    let status = cluster.call(LEADER, "/v3/maintenance/status", &json!({}));
+    assert_eq!(status["errors"][0], format!("memberID:{} alarm:NOSPACE ", cluster.id(FULL)));
+    assert_eq!(delete(&cluster, FULL, "key").ok()["deleted"], "1");
+
+    cluster.spawn(FOLLOWER);
+    wait_for_no_alarm(&cluster);
+    put(&cluster, LEADER).ok();
+
+    // With free space, the member catches up.
+    disk.free();
+    wait_for_local_value(&cluster, FULL, "key", "1");
+    wait::until("the member accepts puts", || put(&cluster, FULL).status == 200);
+    wait::until("the member is no longer excluded", || !is_excluded(&cluster));
+}
+
+#[test]
+fn alarm_clears_when_space_is_freed() {
+    let Some(disk) = mount_disk(64) else { return };
+    let mut cluster = Cluster::with_voters(1);
+    put(&cluster, 0).ok();
+    stop_and_move_data(&mut cluster, 0, &disk);
+
+    restart_with_full_disk(&mut cluster, 0, &disk);
+    wait_for_alarm(&cluster, 0);
+    assert_redacted("put", &rejected_put(&cluster, 0));
+
+    disk.free();
+    wait_for_no_alarm(&cluster);
+    put(&cluster, 0).ok();
+
+    // The member also clears an alarm that it raised before a restart.
+    restart_with_full_disk(&mut cluster, 0, &disk);
+    wait_for_alarm(&cluster, 0);
     cluster.kill(0);
     disk.free();
-    start(&mut cluster, 0);
-    until("it is lifted after a restart", || alarms(&cluster, 0).is_empty());
+    cluster.spawn(0);
+    wait_until_listening(&cluster, 0);
+    wait_for_no_alarm(&cluster);
 }
 
-/// Each delete takes a block of the log, so these take more than it has reserved.
 #[test]
-fn deletes_and_compactions_always_have_room() {
-    const SMALL: usize = 2500;
-    if skip_on_etcd() {
-        return;
-    }
-    let Some(disk) = SmallDisk::mount(48 * MIB) else { return };
+fn deletes_and_compactions_work_on_a_full_disk() {
+    // Each delete takes a block of the WAL, so this many need more than the WAL has reserved.
+    const SMALL_KEYS: usize = 2500;
+    let Some(disk) = mount_disk(48) else { return };
     let mut cluster = Cluster::with_voters(1);
-    cluster.stop(0);
-    move_to(&cluster, 0, disk.path());
-    start(&mut cluster, 0);
-    until("it serves", || put(&cluster, 0).0 == 200);
+    stop_and_move_data(&mut cluster, 0, &disk);
+    cluster.start_all();
     let mut client = cluster.client(0);
-    let small = |number: usize| format!("small{number:04}");
-    (0..SMALL).for_each(|number| {
-        client.put(small(number).as_bytes(), b"value").expect("a put");
-    });
-    let large = vec![b'v'; 500_000];
-    let mut fits = |number: &i32| client.put(format!("large{number}").as_bytes(), &large).is_ok();
-    assert!((0..).take_while(|number| fits(number)).count() > 5);
-    let delete = |key: &str, end: &str| {
-        let body =
-            json!({"key": STANDARD.encode(key), "range_end": STANDARD.encode(end)}).to_string();
-        let (status, answer) = post(cluster.address(0), "/v3/kv/deleterange", &body);
-        assert_eq!(status, 200, "{key}: {answer}");
-    };
-    (0..SMALL).for_each(|number| delete(&small(number), ""));
-    delete("large", "largf");
-    let (_, status) = post(cluster.address(0), "/v3/maintenance/status", "{}");
-    let compaction = json!({"revision": status["header"]["revision"], "physical": true});
+
+    for number in 0..SMALL_KEYS {
+        client.put(format!("small{number}").as_bytes(), b"value").unwrap();
+    }
+    let mut large_keys = 0;
+    while client.put(format!("large{large_keys}").as_bytes(), &vec![b'v'; 500_000]).is_ok() {
+        large_keys += 1;
+    }
+    assert!(large_keys > 5, "the disk was full after {large_keys} large keys");
+
+    for number in 0..SMALL_KEYS {
+        delete(&cluster, 0, &format!("small{number}")).ok();
+    }
+    let all_large = json!({"key": b64(b"large"), "range_end": b64(&prefix_end(b"large"))});
+    let deleted = post(cluster.address(0), "/v3/kv/deleterange", &all_large).ok();
+
     // A low-priority thread removes the history, so this is slow on a busy machine.
-    let mut client = cluster.client(0).with_timeout(2 * TIMEOUT);
-    client.call("/v3/kv/compaction", &compaction).expect("a compaction");
-    until("what was deleted is room", || put(&cluster, 0).0 == 200);
+    let compaction = json!({"revision": deleted["header"]["revision"], "physical": true});
+    let mut client = cluster.client(0).with_timeout(2 * wait::TIMEOUT);
+    client.call("/v3/kv/compaction", &compaction).unwrap();
+
+    wait::until("puts reuse the freed space", || put(&cluster, 0).status == 200);
 }
 
 #[test]
-fn a_member_without_space_for_the_store_reports_it_and_continues_later() {
-    if skip_on_etcd() {
-        return;
-    }
-    let Some(disk) = SmallDisk::mount(96 * MIB) else { return };
+fn learner_without_space_for_the_store_reports_it_and_resumes_later() {
+    // Only the condition of a blocked transfer suggests this flag.
+    const SUGGESTED_FLAG: &str = "--db-map-bytes";
+    let Some(disk) = mount_disk(96) else { return };
     let mut cluster = Cluster::with_voters(1);
-    let value = vec![b'v'; 200_000];
+    let value = "v".repeat(200_000);
     for number in 0..200 {
-        cluster.client(0).put(format!("k{number}").as_bytes(), &value).expect("a put");
+        cluster.put(0, &format!("k{number}"), &value);
     }
+
+    // The store has 40 MB.
     disk.fill(28 * MIB);
     let (learner, _) = cluster.spawn_learner_on(Some(disk.path()));
-    // Only the condition of a blocked transfer suggests this flag.
-    let flag = "--db-map-bytes";
     let is_blocked = || {
         let conditions = cluster.server(learner).conditions("disk-full");
-        conditions.iter().any(|condition| condition["fix"].to_string().contains(flag))
+        json!(conditions).to_string().contains(SUGGESTED_FLAG)
     };
-    until("the transfer is blocked", is_blocked);
-    let log = cluster.log_tail(learner);
-    assert!(log.contains("is full") && log.contains("free some space"), "{log}");
-    assert_eq!(log.matches(flag).count(), 1, "{log}");
+    wait::until("the transfer is blocked", is_blocked);
+    let log = cluster.log(learner);
+    assert_redacted("warning", &redact_numbers(log_message(&log, "the disk")));
+
+    // The learner keeps retrying, but warns only once and does not affect the voter.
     thread::sleep(Duration::from_millis(2500));
-    assert_eq!(cluster.log_tail(learner).matches(flag).count(), 1, "once is enough");
+    assert_eq!(cluster.log(learner).matches(SUGGESTED_FLAG).count(), 1);
     assert!(is_blocked());
-    assert_eq!(put(&cluster, 0).0, 200, "a learner without space does not affect the others");
+    put(&cluster, 0).ok();
+
     disk.free();
-    let last = r#"{"key":"azE5OQ==","serializable":true,"count_only":true}"#;
-    until("it is filled", || {
-        post(cluster.address(learner), "/v3/kv/range", last).1["count"] == "1"
-    });
-    until("the condition clears", || !is_blocked());
+    wait_for_local_value(&cluster, learner, "k199", &value);
+    wait::until("the condition clears", || !is_blocked());
 }
 
-/// Three members. Member 0 leads, and member 2 has its data on `disk`.
-fn with_small_disk(disk: &SmallDisk, flags: &[&str]) -> Cluster {
-    let mut cluster = Cluster::with_voters(3);
-    cluster.move_leader_to(0);
-    cluster.stop(2);
-    move_to(&cluster, 2, disk.path());
-    cluster.configure(2, &[0, 1, 2], flags);
-    start(&mut cluster, 2);
-    cluster.wait_until_serving(2);
+/// An output that turns itself off when its board has no leader for 2 s.
+const HEATER_CONFIG: &str = r#"
+    gpio = "simulated"
+    [devices.heater]
+    line = "GPIO17"
+    direction = "output"
+    failsafe = "off"
+    failsafe-after = "2s"
+"#;
+
+/// An excluded member receives no writes, so it must not act on its stale data.
+#[test]
+fn excluded_member_behaves_as_if_it_had_no_leader() {
+    let Some(disk) = mount_disk(64) else { return };
+    let config = tempfile::NamedTempFile::new().unwrap();
+    fs::write(config.path(), HEATER_CONFIG).unwrap();
+    let config_flag = format!("--config-file={}", config.path().display());
+    let cluster = three_members_with_small_disk(&disk, &[&config_flag]);
+    let full = cluster.address(FULL);
+
+    wait::until("the heater is on", || {
+        cluster.put(LEADER, "devices/m2/heater/set", "on");
+        get(full, "/devices/m2/heater").json["state"] == "on"
+    });
+    cluster.put(LEADER, "services/web/dead", &closed_address().to_string());
+    let mut watch = open_watch(full, &require_leader(), &json!({"key": b64(b"key")}));
+
+    // The member notices the full disk once it has used up its preallocated space.
+    disk.fill(0);
+    wait::until("the member is excluded", || {
+        cluster.put(LEADER, "large", &"v".repeat(200_000));
+        is_excluded(&cluster)
+    });
+
+    wait::until("the heater is off", || get(full, "/devices/m2/heater").json["state"] == "off");
+    assert_eq!(next_message(&mut watch)["error"]["message"], errors::NO_LEADER.message);
+    assert_eq!(get(full, "/services/web").json["dead"]["healthy"], false);
+    let readiness = get(full, "/readyz");
+    assert_eq!(readiness.status, 503);
+    assert_redacted("readiness", log_message(&readiness.text, "the disk"));
+
+    disk.free();
+    wait::until("the member is ready again", || get(full, "/readyz").status == 200);
+}
+
+/// Lets the excluded member miss this much data, and then makes it necessary for the quorum.
+fn cluster_that_needs_the_full_member(disk: &SmallDisk, missed_mb: usize) -> Cluster {
+    let mut cluster = three_members_with_small_disk(disk, &[]);
+    restart_with_full_disk(&mut cluster, FULL, disk);
+    wait::until("the member is excluded", || is_excluded(&cluster));
+
+    for number in 0..2 * missed_mb {
+        cluster.put(LEADER, &format!("k{number}"), &"v".repeat(500_000));
+    }
+    cluster.kill(FOLLOWER);
+
+    wait_for_alarm(&cluster, FULL);
+    assert_contains(&rejected_put(&cluster, LEADER), "(m2)");
     cluster
 }
 
-/// Fills the disk while the member runs.
-fn fill_while_running(cluster: &Cluster, disk: &SmallDisk) {
-    disk.fill(0);
-    let value = "v".repeat(200_000);
-    until("it is spared", || {
-        cluster.put(0, "large", &value);
-        reports_full_disk(cluster, 0, 2)
-    });
-}
-
 #[test]
-fn a_spared_member_acts_like_one_that_is_cut_off() {
-    if skip_on_etcd() {
-        return;
-    }
-    let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
-    let config = tempfile::NamedTempFile::new().expect("a temporary file");
-    let heater = "gpio = 'simulated'\n[devices.heater]\nline = 'GPIO17'\ndirection = 'output'\nfailsafe = 'off'\nfailsafe-after = '2s'\n";
-    fs::write(config.path(), heater).expect("space");
-    let cluster = with_small_disk(&disk, &[&format!("--config-file={}", config.path().display())]);
-    let heater = || get(cluster.address(2), "/devices/m2/heater").1["state"].clone();
-    until("the heater is on", || {
-        cluster.put(0, "devices/m2/heater/set", "on");
-        heater() == "on"
-    });
-    cluster.put(0, "services/web/old", &free_address().to_string());
-    let mut watch = Connection::open(cluster.address(2)).expect("it serves");
-    watch.request(
-        "POST",
-        "/v3/watch",
-        &["Grpc-Metadata-hasleader: true"],
-        br#"{"create_request":{"key":"YQ=="}}"#,
-    );
-    assert_eq!(watch.head().0, 200);
-    assert_eq!(watch.message()["result"]["created"], true);
+fn deletes_succeed_if_the_needed_member_can_catch_up() {
+    let Some(disk) = mount_disk(64) else { return };
+    let missed_mb = 2;
+    let cluster = cluster_that_needs_the_full_member(&disk, missed_mb);
 
-    fill_while_running(&cluster, &disk);
-    until("the failsafe has acted", || heater() == "off");
-    assert!(watch.message().to_string().contains("no leader"));
-    let (status, ready) = get(cluster.address(2), "/readyz");
-    assert!(status == 503 && ready.to_string().contains("is full"), "{ready}");
-    assert_eq!(get(cluster.address(2), "/services/web").1["old"]["healthy"], false);
+    delete(&cluster, LEADER, "k0").ok();
 
     disk.free();
-    until("it is current again", || get(cluster.address(2), "/readyz").0 == 200);
+    wait::until("writes resume", || put(&cluster, LEADER).status == 200);
 }
 
-/// The spared member misses this much, and is then needed for the quorum.
-fn delete_when_needed(missed_mb: usize) {
-    if skip_on_etcd() {
-        return;
-    }
-    let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
-    let mut cluster = with_small_disk(&disk, &[]);
-    // No writes are needed to fill it, so the member misses only those below.
-    fill(&mut cluster, 2, &disk);
-    until("it is spared", || reports_full_disk(&cluster, 0, 2));
-    (0..2 * missed_mb)
-        .for_each(|number| cluster.put(0, &format!("k{number}"), &"v".repeat(500_000)));
-    cluster.kill(1);
-    until("the alarm is reported", || {
-        alarms(&cluster, 0) == [("NOSPACE".to_owned(), cluster.id(2))]
-    });
-    assert!(refused(&cluster, 0).contains("(m2)"));
-    let deleted = post(cluster.address(0), "/v3/kv/deleterange", r#"{"key":"azA="}"#);
-    assert_eq!(deleted.0, if missed_mb < 8 { 200 } else { 429 }, "{}", deleted.1);
+#[test]
+fn deletes_fail_if_the_needed_member_has_no_space_to_catch_up() {
+    let Some(disk) = mount_disk(64) else { return };
+    let missed_mb = 30;
+    let cluster = cluster_that_needs_the_full_member(&disk, missed_mb);
+
+    assert_eq!(delete(&cluster, LEADER, "k0").error(), errors::NO_SPACE);
+
     disk.free();
-    until("writes resume", || put(&cluster, 0).0 == 200);
-}
-
-#[test]
-fn deletes_continue_when_a_spared_member_is_needed() {
-    delete_when_needed(2);
-}
-
-#[test]
-fn writes_fail_with_the_cause_when_a_needed_member_has_no_space_for_the_store() {
-    delete_when_needed(30);
+    wait::until("writes resume", || put(&cluster, LEADER).status == 200);
 }

@@ -1,61 +1,21 @@
 //! The metrics that show the cluster's status, and those that etcd's alerts depend on.
-//! `conditions` checks that each fault has a series while it lasts.
+//!
+//! Every voter exports the status of the whole cluster as `solder_cluster_*`. The tests in
+//! `conditions` check that each fault has a series while it lasts.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use rustix::process::Signal;
 use serde_json::json;
 use solder_node::access::AccessUrl;
+use test_support::client::b64;
 use test_support::cluster::Cluster;
-use test_support::http::Request;
 use test_support::program::skip_on_etcd;
-use test_support::prometheus;
-use test_support::wait::{TIMEOUT, until, until_ok};
+use test_support::wait::until;
 
-use super::{ask, post};
-
-/// A valid response of `/metrics`.
-#[derive(Debug)]
-struct Page(String);
-
-impl Page {
-    fn scrape(cluster: &Cluster, member: usize) -> Page {
-        Page::request(cluster, member, &Request::get("/metrics"))
-    }
-
-    fn request(cluster: &Cluster, member: usize, request: &Request<'_>) -> Page {
-        let (status, body) = ask(cluster.address(member), request);
-        assert_eq!(status, 200, "{body}");
-
-        let text = body.as_str().expect("text");
-        prometheus::check(text);
-        Page(text.to_owned())
-    }
-
-    fn value(&self, series: &str) -> Option<f64> {
-        self.0.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
-    }
-
-    fn lines(&self, prefix: &str) -> Vec<&str> {
-        self.0.lines().filter(|line| line.starts_with(prefix)).collect()
-    }
-}
-
-#[track_caller]
-fn wait_for_value(cluster: &Cluster, member: usize, series: &str, expected: f64) -> Page {
-    until_ok(TIMEOUT, || {
-        let page = Page::scrape(cluster, member);
-        if page.value(series) == Some(expected) {
-            Ok(page)
-        } else {
-            Err(format!("{series} is not {expected} in {:#?}", page.lines("solder_")))
-        }
-    })
-}
+use crate::cluster::helpers::metrics::{Metrics, wait_for_metric};
+use crate::cluster::helpers::requests::{elements, get, post};
 
 fn send_failures(cluster: &Cluster, member: usize, to: u64) -> f64 {
     let series = format!("etcd_network_peer_sent_failures_total{{To=\"{to:x}\"}}");
-    Page::scrape(cluster, member).value(&series).expect("a series for each peer")
+    Metrics::scrape(cluster, member).value(&series).unwrap()
 }
 
 #[track_caller]
@@ -72,8 +32,12 @@ fn every_voter_reports_a_dead_learner_until_it_is_removed() {
     let mut cluster = Cluster::with_voters(3);
     let (learner, id) = cluster.join_learner();
     until("the learner has published its name", || cluster.member_ids(0).contains_key("m3"));
-    wait_for_value(&cluster, 0, r#"solder_cluster_boards{state="offline"}"#, 0.0);
-    assert_eq!(Page::scrape(&cluster, learner).lines("solder_cluster_"), [""; 0]);
+    wait_for_metric(&cluster, 0, r#"solder_cluster_boards{state="offline"}"#, 0.0);
+    // A learner does not export the cluster's status.
+    assert_eq!(
+        Metrics::scrape(&cluster, learner).lines_starting_with("solder_cluster_"),
+        Vec::<&str>::new()
+    );
 
     cluster.kill(learner);
 
@@ -83,14 +47,16 @@ fn every_voter_reports_a_dead_learner_until_it_is_removed() {
         r#"solder_cluster_board_state{{board="m3",id="{id:x}",role="learner",state="offline"}}"#
     );
     for voter in 0..3 {
-        let page = wait_for_value(&cluster, voter, offline, 1.0);
-        assert_eq!(page.value(&state), Some(1.0), "{page:?}");
+        let metrics = wait_for_metric(&cluster, voter, offline, 1.0);
+        assert_eq!(metrics.value(&state), Some(1.0), "{metrics:?}");
     }
-    wait_for_value(&cluster, 0, "solder_cluster_spare_voters", 1.0);
+    wait_for_metric(&cluster, 0, "solder_cluster_spare_voters", 1.0);
     wait_for_send_failures(&cluster, cluster.leader_among(&[0, 1, 2]), id);
 
     cluster.call(0, "/v3/cluster/member/remove", &json!({ "ID": id.to_string() }));
-    until("its series are gone", || !Page::scrape(&cluster, 0).0.contains("\"m3\""));
+    until("the learner's series disappear", || {
+        !Metrics::scrape(&cluster, 0).text.contains("\"m3\"")
+    });
 }
 
 #[test]
@@ -105,7 +71,7 @@ fn a_follower_counts_send_failures_to_a_dead_voter() {
     cluster.kill(2);
 
     wait_for_send_failures(&cluster, 1, id);
-    wait_for_value(&cluster, 1, "solder_cluster_spare_voters", 0.0);
+    wait_for_metric(&cluster, 1, "solder_cluster_spare_voters", 0.0);
 }
 
 #[test]
@@ -116,26 +82,28 @@ fn reports_a_lost_quorum_while_the_other_voters_are_frozen() {
     let mut cluster = Cluster::with_voters(3);
     cluster.move_leader_to(1);
 
-    cluster.signal(1, Signal::STOP);
-    cluster.signal(2, Signal::STOP);
+    cluster.pause(1);
+    cluster.pause(2);
 
     let no_quorum =
         r#"solder_cluster_condition{code="no-quorum",severity="error",subject="cluster"}"#;
-    wait_for_value(&cluster, 0, no_quorum, 1.0);
-    wait_for_value(&cluster, 0, "solder_cluster_spare_voters", -1.0);
-    let (status, targets) = super::get(cluster.address(0), "/prometheus/boards");
-    assert_eq!((status, targets.as_array().map(Vec::len)), (200, Some(3)), "{targets}");
+    wait_for_metric(&cluster, 0, no_quorum, 1.0);
+    wait_for_metric(&cluster, 0, "solder_cluster_spare_voters", -1.0);
+    let targets = get(cluster.address(0), "/prometheus/boards").ok();
+    assert_eq!(elements(&targets).len(), 3, "{targets}");
 
     cluster.resume_all();
-    wait_for_value(&cluster, 0, r#"solder_cluster_conditions{severity="error"}"#, 0.0);
+    wait_for_metric(&cluster, 0, r#"solder_cluster_conditions{severity="error"}"#, 0.0);
 }
 
 #[test]
-fn labels_hold_any_name_once_and_no_details() {
+fn labels_are_escaped_shortened_and_unique_and_omit_error_details() {
     if skip_on_etcd() {
         return;
     }
     let cluster = Cluster::single_member(&[]);
+
+    // Report five errors. Two have the same subject, and all include the secret "hunter2".
     let prefix = solder_edge::services::TASK_ERRORS_PREFIX;
     let long_host = "é".repeat(500);
     for host_and_task in ["a\"b\\c\nd/render", "a\"b\\c\nd/mirror", &format!("{long_host}/render")]
@@ -146,7 +114,8 @@ fn labels_hold_any_name_once_and_no_details() {
     cluster.put(0, "services/shop/m0", &instance.to_string());
     cluster.put(0, "singleton/.boards/pump.service/m0", "hunter2");
 
-    let page = wait_for_value(&cluster, 0, r#"solder_cluster_conditions{severity="error"}"#, 5.0);
+    let metrics =
+        wait_for_metric(&cluster, 0, r#"solder_cluster_conditions{severity="error"}"#, 5.0);
 
     for series in [
         r#"solder_cluster_condition{code="task-failed",severity="error",subject="on a\"b\\c\nd"}"#,
@@ -154,36 +123,45 @@ fn labels_hold_any_name_once_and_no_details() {
         r#"solder_cluster_service_state{board="m0",id="shop",service="shop",state="unhealthy"}"#,
         r#"solder_cluster_singleton_state{board="",state="stopped",unit="pump.service"}"#,
     ] {
-        assert_eq!(page.value(series), Some(1.0), "{series} in {:#?}", page.lines("solder_"));
+        assert_eq!(
+            metrics.value(series),
+            Some(1.0),
+            "{series} in {:#?}",
+            metrics.lines_starting_with("solder_")
+        );
     }
-    assert!(!page.0.contains("hunter2"));
-    assert!(!page.0.contains(&long_host));
+    assert!(!metrics.text.contains("hunter2"));
+    assert!(!metrics.text.contains(&long_host));
 }
 
 #[test]
-fn problems_keep_their_series_among_too_many_subjects() {
+fn unhealthy_services_keep_their_series_when_the_limit_is_exceeded() {
     if skip_on_etcd() {
         return;
     }
     let cluster = Cluster::single_member(&[]);
+
+    // 1100 healthy services exceed the limit of 1000 series. The unhealthy service sorts last.
     for batch in 0..11 {
-        let puts = (0..100).map(|number| {
-            let key = STANDARD.encode(format!("services/s{batch}-{number}/m0"));
-            json!({ "request_put": { "key": key, "value": STANDARD.encode("127.0.0.1:80") } })
-        });
-        cluster.call(0, "/v3/kv/txn", &json!({ "success": Vec::from_iter(puts) }));
+        let mut puts = Vec::new();
+        for number in 0..100 {
+            let key = b64(format!("services/s{batch}-{number}/m0").as_bytes());
+            puts.push(json!({"request_put": {"key": key, "value": b64(b"127.0.0.1:80")}}));
+        }
+        cluster.call(0, "/v3/kv/txn", &json!({"success": puts}));
     }
     cluster.put(0, "services/zoo/m0", r#"{"port":80,"healthy":false}"#);
 
-    let page = wait_for_value(&cluster, 0, r#"solder_cluster_services{state="healthy"}"#, 1100.0);
+    let metrics =
+        wait_for_metric(&cluster, 0, r#"solder_cluster_services{state="healthy"}"#, 1100.0);
 
-    let series = page.lines("solder_cluster_service_state");
+    let series = metrics.lines_starting_with("solder_cluster_service_state");
     assert_eq!(series.len(), 1000);
     assert!(series.iter().any(|line| line.contains("\"zoo\"")));
 }
 
 #[test]
-fn a_client_sees_only_what_its_status_shows() {
+fn client_sees_only_the_metrics_of_keys_that_it_may_read() {
     if skip_on_etcd() {
         return;
     }
@@ -191,49 +169,61 @@ fn a_client_sees_only_what_its_status_shows() {
     for service in ["shop", "vault"] {
         cluster.put(0, &format!("services/{service}/m0"), r#"{"port":80,"healthy":false}"#);
     }
+
+    // Enable authentication, with an access token that covers only the service `shop`.
     cluster.call(0, "/v3/auth/user/add", &json!({ "name": "root", "password": "secret" }));
     cluster.call(0, "/v3/auth/user/grant", &json!({ "user": "root", "role": "root" }));
-    let request = json!({ "name": "shop", "prefix": STANDARD.encode("services/shop/") });
+    let request = json!({ "name": "shop", "prefix": b64(b"services/shop/") });
     let access = cluster.call(0, "/v3/cluster/access", &request);
     cluster.call(0, "/v3/auth/enable", &json!({}));
 
-    let anonymous = Page::scrape(&cluster, 0);
-    assert_eq!(anonymous.lines("solder_cluster_"), ["solder_cluster_status_available 0"]);
+    let anonymous = Metrics::scrape(&cluster, 0);
+    assert_eq!(
+        anonymous.lines_starting_with("solder_cluster_"),
+        ["solder_cluster_status_available 0"]
+    );
 
-    let url = AccessUrl::parse(access["url"].as_str().expect("a URL")).expect("an access URL");
+    let url = AccessUrl::parse(access["url"].as_str().unwrap()).unwrap();
     let headers = [("Authorization".to_owned(), format!("Bearer {}", url.credential.to_token()))];
-    let limited =
-        Page::request(&cluster, 0, &Request { headers: &headers, ..Request::get("/metrics") });
+    let limited = Metrics::scrape_with_headers(&cluster, 0, &headers);
     assert_eq!(limited.value(r#"solder_cluster_services{state="unhealthy"}"#), Some(1.0));
-    assert!(!limited.0.contains("vault"));
-    assert_eq!(limited.lines("solder_cluster_singletons"), [""; 0]);
+    assert!(!limited.text.contains("vault"));
+    assert_eq!(limited.lines_starting_with("solder_cluster_singletons"), Vec::<&str>::new());
 }
 
+const COMPACT: &str = r#"grpc_method="Compact",grpc_service="etcdserverpb.KV",grpc_type="unary""#;
+const LOCK: &str = r#"grpc_method="Lock",grpc_service="v3lockpb.Lock",grpc_type="unary""#;
+
+/// Returns the series that counts the responses of a method with this gRPC code.
+fn handled(code: &str, method_labels: &str) -> String {
+    format!(r#"grpc_server_handled_total{{grpc_code="{code}",{method_labels}}}"#)
+}
+
+/// Returns the series that counts the latency samples of a method.
+fn measured(method_labels: &str) -> String {
+    format!("grpc_server_handling_seconds_count{{{method_labels}}}")
+}
+
+/// A lock request may wait for any time, so its duration would distort the latency alerts.
 #[test]
-fn request_series_start_at_zero_and_measure_no_wait_for_a_lock() {
+fn request_counters_start_at_zero_and_latency_excludes_locks() {
     if skip_on_etcd() {
         return;
     }
     let cluster = Cluster::single_member(&[]);
-    let compact = r#"grpc_method="Compact",grpc_service="etcdserverpb.KV",grpc_type="unary""#;
-    let lock = r#"grpc_method="Lock",grpc_service="v3lockpb.Lock",grpc_type="unary""#;
-    let handled = |code: &str, method: &str| {
-        format!("grpc_server_handled_total{{grpc_code=\"{code}\",{method}}}")
-    };
-    let measured = |method: &str| format!("grpc_server_handling_seconds_count{{{method}}}");
 
-    let page = Page::scrape(&cluster, 0);
-    for series in [handled("Unavailable", compact), handled("OK", lock), measured(compact)] {
-        assert_eq!(page.value(&series), Some(0.0), "{series}");
+    let metrics = Metrics::scrape(&cluster, 0);
+    for series in [handled("Unavailable", COMPACT), handled("OK", LOCK), measured(COMPACT)] {
+        assert_eq!(metrics.value(&series), Some(0.0), "{series}");
     }
 
-    post(cluster.address(0), "/v3/kv/compaction", r#"{"revision":"999"}"#);
-    cluster.call(0, "/v3/lock/lock", &json!({ "name": "YQ==" }));
+    post(cluster.address(0), "/v3/kv/compaction", &json!({"revision": "999"}));
+    cluster.call(0, "/v3/lock/lock", &json!({ "name": b64(b"lock") }));
 
-    let page = Page::scrape(&cluster, 0);
-    assert_eq!(page.value(&handled("OutOfRange", compact)), Some(1.0));
-    assert_eq!(page.value(&measured(compact)), Some(1.0));
-    assert_eq!(page.value(&handled("OK", lock)), Some(1.0));
-    assert_eq!(page.value(&handled("Unavailable", lock)), Some(0.0));
-    assert_eq!(page.value(&measured(lock)), Some(0.0));
+    let metrics = Metrics::scrape(&cluster, 0);
+    assert_eq!(metrics.value(&handled("OutOfRange", COMPACT)), Some(1.0));
+    assert_eq!(metrics.value(&measured(COMPACT)), Some(1.0));
+    assert_eq!(metrics.value(&handled("OK", LOCK)), Some(1.0));
+    assert_eq!(metrics.value(&handled("Unavailable", LOCK)), Some(0.0));
+    assert_eq!(metrics.value(&measured(LOCK)), Some(0.0));
 }

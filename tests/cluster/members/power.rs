@@ -1,59 +1,73 @@
-//! All members lose their power, and only one comes back.
+//! After a power cut, a member may start without a quorum. It must still serve the writes that it
+//! knows to be committed, so it records the commit index in its WAL.
 
-use std::fs;
-use std::net::TcpStream;
-
-use serde_json::{Value, json};
-use test_support::client::number;
-use test_support::cluster::Cluster;
+use serde_json::json;
+use test_support::client::{RangeResult, b64, prefix_end};
+use test_support::fault::Hold;
 use test_support::program::skip_on_etcd;
+use test_support::{Cluster, assert_contains, golden, wait};
 
-use super::{PATIENCE, get, until};
+use crate::cluster::helpers::messages::{log_message, redact_numbers};
+use crate::cluster::helpers::requests::get;
+use crate::cluster::helpers::wait_until_listening;
 
-const KEYS: u64 = 20;
+const KEYS: i64 = 20;
 
-fn put(cluster: &Cluster, at: usize, number: u64) {
-    cluster.client(at).put(format!("key/{number:02}").as_bytes(), b"value").expect("a put");
+fn put_key(cluster: &Cluster, member: usize, number: i64) {
+    cluster.client(member).put(format!("key/{number:02}").as_bytes(), b"value").unwrap();
 }
 
-/// The number of keys in its own data, and the revision.
-fn shown(cluster: &Cluster, at: usize) -> (i64, i64) {
-    let request = json!({"key": "a2V5Lw==", "range_end": "a2V5MA==", "count_only": true, "serializable": true});
-    let answer = cluster.client(at).retry(PATIENCE, |client| client.call("/v3/kv/range", &request));
-    let count = answer.get("count").map_or(0, |count| number(count).expect("a number"));
-    (count, number(&answer["header"]["revision"]).expect("a number"))
+/// Counts the keys in the member's own data. This needs no quorum.
+fn local_keys(cluster: &Cluster, member: usize) -> RangeResult {
+    let request = json!({
+        "key": b64(b"key/"),
+        "range_end": b64(&prefix_end(b"key/")),
+        "count_only": true,
+        "serializable": true,
+    });
+    wait::until_ok(wait::TIMEOUT, || cluster.client(member).range(&request))
 }
 
-/// Stops all members once each has everything. Each then notes in its log what is committed.
-fn stop_all(cluster: &mut Cluster) {
-    for place in 0..3 {
-        until("it has all", || shown(cluster, place).0 == KEYS as i64);
+fn wait_until_all_members_have(cluster: &Cluster, key_count: i64) {
+    for member in cluster.all() {
+        wait::until("the member has all keys", || local_keys(cluster, member).count == key_count);
     }
-    (0..3).for_each(|place| cluster.terminate(place));
 }
 
-/// The database is written every five minutes, so it has nothing yet: the data comes from the log.
+/// Asserts that the first successful read includes all keys.
+#[track_caller]
+fn assert_serves_all_keys(cluster: &Cluster, member: usize) {
+    let keys = local_keys(cluster, member);
+    assert_eq!(keys.count, KEYS);
+    // An empty store is at revision 1.
+    assert_eq!(keys.revision, KEYS + 1);
+}
+
 #[test]
-fn a_lone_member_shows_acknowledged_writes() {
+fn member_without_a_quorum_serves_acknowledged_writes_after_a_restart() {
     let mut cluster = Cluster::with_voters(3);
     let leader = cluster.leader();
-    (1..=KEYS).for_each(|number| put(&cluster, leader, number));
-    stop_all(&mut cluster);
-    for place in 0..3 {
-        cluster.spawn(place);
-        assert_eq!(shown(&cluster, place), (KEYS as i64, KEYS as i64 + 1), "keys, revision");
-        assert_eq!(get(cluster.address(place), "/livez").0, 200);
-        cluster.kill(place);
+    for number in 1..=KEYS {
+        put_key(&cluster, leader, number);
     }
-    (0..3).for_each(|place| cluster.spawn(place));
-    cluster.leader();
-    until("all is there", || (0..3).all(|place| shown(&cluster, place).0 == KEYS as i64));
+    wait_until_all_members_have(&cluster, KEYS);
+    for member in cluster.all() {
+        cluster.terminate(member);
+    }
+
+    for member in cluster.all() {
+        cluster.spawn(member);
+        assert_serves_all_keys(&cluster, member);
+        assert_eq!(get(cluster.address(member), "/livez").status, 200);
+        cluster.kill(member);
+    }
+
+    cluster.start_all();
+    wait_until_all_members_have(&cluster, KEYS);
 }
 
-/// Without a majority, a board serves at once everything that it knows to be committed. Reads wait
-/// until that is applied, and the log says why.
 #[test]
-fn the_progress_of_a_start_is_reported() {
+fn reports_progress_while_it_replays_the_wal() {
     if skip_on_etcd() {
         return;
     }
@@ -61,49 +75,58 @@ fn the_progress_of_a_start_is_reported() {
     // With only two members running, each put waits until member 0 has synced it.
     cluster.kill(2);
     let leader = cluster.leader();
-    (1..=KEYS).for_each(|number| put(&cluster, leader, number));
-    // Each entry in the WAL records what was committed before it.
-    put(&cluster, leader, KEYS + 1);
-    (0..3).for_each(|place| cluster.kill(place));
-    let held = cluster.dir(0).join("held");
-    fs::write(&held, "").expect("its directory is there");
-    cluster.set_env(0, "SOLDER_TEST_HOLD_AT", &format!("replay={}", held.display()));
+    // Each WAL entry records what was committed before it, so the last key needs one more put.
+    for number in 1..=KEYS + 1 {
+        put_key(&cluster, leader, number);
+    }
+    cluster.kill(0);
+    cluster.kill(1);
+
+    let replay = Hold::new(cluster.server_mut(0), "replay");
+    replay.begin();
     cluster.spawn(0);
-    until("it listens", || TcpStream::connect(cluster.address(0)).is_ok());
-    let ready = || match get(cluster.address(0), "/readyz").1 {
-        Value::String(text) => text,
-        json => json.to_string(),
-    };
-    let text = ready();
-    assert!(text.contains("starting: replayed 0 of ") && text.contains("Reads wait"), "{text}");
-    fs::remove_file(held).expect("it is there");
-    assert_eq!(shown(&cluster, 0), (KEYS as i64, KEYS as i64 + 1), "keys, revision");
-    assert!(!ready().contains("starting"), "{}", ready());
+    wait_until_listening(&cluster, 0);
+
+    let readiness = get(cluster.address(0), "/readyz").text;
+    let progress = log_message(&readiness, "starting");
+    golden::assert_message("readiness", &redact_numbers(progress));
+    assert_contains(progress, " 0 of ");
+
+    replay.release();
+    assert_serves_all_keys(&cluster, 0);
+    let readiness = get(cluster.address(0), "/readyz").text;
+    assert!(!readiness.contains("starting"), "{readiness}");
 }
 
-/// The mean number of bytes that a member writes to its WAL for a few single puts.
-fn cost_of_puts(size: usize) -> u64 {
-    const PUTS: u64 = 20;
-    let cluster = Cluster::with_voters(size);
+/// Returns how many bytes the average member writes to its WAL for a series of separate puts.
+fn wal_bytes_per_member(cluster_size: usize) -> u64 {
+    let cluster = Cluster::with_voters(cluster_size);
     let leader = cluster.leader();
-    let replicate = |number: u64| {
-        put(&cluster, leader, number);
-        until("all have it", || (0..size).all(|place| shown(&cluster, place).0 == number as i64));
-    };
-    let written = || (0..size).map(|place| cluster.server(place).usage().wal_bytes()).sum::<u64>();
-    // Once the first put is applied, the entries of the startup are written too.
-    replicate(1);
-    let before = written();
-    (2..=PUTS).for_each(replicate);
-    (written() - before) / size as u64
+
+    // Once the first put is applied, the entries from startup have been written too.
+    put_key(&cluster, leader, 1);
+    wait_until_all_members_have(&cluster, 1);
+    let before = total_wal_bytes(&cluster);
+
+    for number in 2..=KEYS {
+        put_key(&cluster, leader, number);
+        wait_until_all_members_have(&cluster, number);
+    }
+    (total_wal_bytes(&cluster) - before) / cluster_size as u64
 }
 
-/// The commit index is written with the next put, so that it needs no write of its own.
+fn total_wal_bytes(cluster: &Cluster) -> u64 {
+    cluster.boards.iter().map(|server| server.usage().wal_bytes()).sum()
+}
+
+/// The commit index is written together with the next put. A separate write would double the bytes.
 #[test]
-fn a_put_costs_a_card_no_more_with_other_members() {
+fn recording_the_commit_index_needs_no_extra_wal_writes() {
     if skip_on_etcd() {
         return;
     }
-    let (alone, with_others) = (cost_of_puts(1), cost_of_puts(3));
-    assert!(with_others < alone + alone / 2, "{with_others} bytes, alone {alone}");
+    let alone = wal_bytes_per_member(1);
+    let replicated = wal_bytes_per_member(3);
+
+    assert!(replicated < alone + alone / 2, "{replicated} bytes with three members, {alone} alone");
 }

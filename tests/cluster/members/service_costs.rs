@@ -1,5 +1,5 @@
-//! Measures what 100 boards with ten services each cost a board that answers DNS. Run by hand,
-//! because it prints figures and checks nothing:
+//! A benchmark of a board that serves DNS for 100 boards with ten services each. It prints figures
+//! for `benches/figures` and checks nothing. To run it:
 //!
 //! ```text
 //! cargo build --release
@@ -7,116 +7,134 @@
 //! ```
 
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use domain::base::{MessageBuilder, Name, Rtype};
-use test_support::http::{Connection, Request};
+use serde_json::json;
+use test_support::http::{Connection, RESPONSE_TIMEOUT, Request};
 use test_support::server::{Server, free_address};
-
-use super::PATIENCE;
 
 const BOARDS: usize = 100;
 const SERVICES: usize = 10;
-const QUERIES: usize = 20_000;
-/// Puts are counted for this time, in turn with and without other load.
-const ROUND: Duration = Duration::from_secs(5);
-const ROUNDS: usize = 5;
-/// Between two of 1000 queries a second.
-const PAUSE: Duration = Duration::from_millis(1);
+const LATENCY_SAMPLES: usize = 20_000;
 
-fn query(service: usize) -> Vec<u8> {
+/// Each round counts puts for this long without DNS load, and then for this long with it.
+const ROUND_DURATION: Duration = Duration::from_secs(5);
+const ROUNDS: usize = 5;
+
+/// The DNS load is 1000 queries per second.
+const QUERY_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Queries the addresses of each service in turn.
+struct DnsClient {
+    socket: UdpSocket,
+    queries: Vec<Vec<u8>>,
+    sent: usize,
+}
+
+impl DnsClient {
+    fn connect(server: SocketAddr) -> DnsClient {
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        socket.set_read_timeout(Some(RESPONSE_TIMEOUT)).unwrap();
+        socket.connect(server).unwrap();
+        DnsClient { socket, queries: (0..SERVICES).map(encode_query).collect(), sent: 0 }
+    }
+
+    /// Sends the next query, and returns its latency.
+    fn query(&mut self) -> Duration {
+        let start = Instant::now();
+        self.socket.send(&self.queries[self.sent % SERVICES]).unwrap();
+        self.socket.recv(&mut [0; 1500]).unwrap();
+        self.sent += 1;
+        start.elapsed()
+    }
+
+    /// Sends queries at a fixed rate for one round.
+    fn generate_load(&mut self) {
+        let start = Instant::now();
+        let mut next_query_at = start;
+        while start.elapsed() < ROUND_DURATION {
+            self.query();
+            next_query_at += QUERY_INTERVAL;
+            thread::sleep(next_query_at.saturating_duration_since(Instant::now()));
+        }
+    }
+}
+
+fn encode_query(service: usize) -> Vec<u8> {
+    let name = Name::vec_from_str(&format!("s{service}.solder.internal")).unwrap();
     let mut query = MessageBuilder::new_vec().question();
-    let name = Name::vec_from_str(&format!("s{service}.solder.internal")).expect("a name");
-    query.push((name, Rtype::A)).expect("room");
+    query.push((name, Rtype::A)).unwrap();
     query.finish()
 }
 
-fn asker(dns: SocketAddr) -> UdpSocket {
-    let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
-    socket.set_read_timeout(Some(PATIENCE)).expect("it has a length");
-    socket.connect(dns).expect("it is here");
-    socket
+fn put(connection: &mut Connection, path: &str, value: &str) {
+    let request = Request { method: "PUT", ..Request::post(path, value.as_bytes()) };
+    assert_eq!(connection.call(&request).unwrap().status, 200);
 }
 
-/// How many puts one client makes in a round.
-fn puts(client: &mut Connection) -> u32 {
-    let (begun, mut count) = (Instant::now(), 0);
-    while begun.elapsed() < ROUND {
-        client
-            .write_request(&Request { method: "PUT", ..Request::post("/kv/a", b"1") })
-            .expect("it listens");
-        assert_eq!(client.receive().status, 200);
+fn add_instances(connection: &mut Connection) {
+    for board in 0..BOARDS {
+        for service in 0..SERVICES {
+            let address = format!("10.0.{board}.{service}");
+            let instance = json!({"addresses": [address], "port": 8080, "healthy": true});
+            put(connection, &format!("/kv/services/s{service}/b{board}"), &instance.to_string());
+        }
+    }
+}
+
+fn count_puts_in_one_round(connection: &mut Connection) -> u32 {
+    let start = Instant::now();
+    let mut count = 0;
+    while start.elapsed() < ROUND_DURATION {
+        put(connection, "/kv/a", "1");
         count += 1;
     }
     count
 }
 
+/// Returns the factor by which DNS load slows down puts.
+fn measure_put_slowdown(connection: &mut Connection, dns: &mut DnsClient) -> f64 {
+    let without_load = count_puts_in_one_round(connection);
+    let with_load = thread::scope(|scope| {
+        scope.spawn(|| dns.generate_load());
+        count_puts_in_one_round(connection)
+    });
+    f64::from(without_load) / f64::from(with_load)
+}
+
 #[test]
 #[ignore = "prints figures"]
 fn what_services_cost() {
-    let dns = free_address();
-    let server = Server::new().args(["--no-mdns", &format!("--dns={dns}")]).started();
-    let mut client = Connection::open(server.address()).expect("it listens");
-    client.set_timeout(PATIENCE).expect("a socket");
-    for board in 0..BOARDS {
-        for service in 0..SERVICES {
-            let path = format!("/kv/services/s{service}/b{board}");
-            let value =
-                format!(r#"{{"addresses":["10.0.{board}.{service}"],"port":8080,"healthy":true}}"#);
-            client
-                .write_request(&Request { method: "PUT", ..Request::post(&path, value.as_bytes()) })
-                .expect("it listens");
-            assert_eq!(client.receive().status, 200);
-        }
-    }
+    let dns_address = free_address();
+    let server = Server::new().args(format!("--no-mdns --dns={dns_address}")).started();
+    let memory_kb = || server.usage().anonymous_bytes().unwrap() / 1024;
+    let mut connection = Connection::open(server.address()).unwrap();
+    let mut dns = DnsClient::connect(dns_address);
+
+    // Let the server become idle, so that the growth of its memory is due to the queries.
+    add_instances(&mut connection);
     thread::sleep(Duration::from_secs(10));
-    let memory = || server.usage().anonymous_bytes().expect("it runs") / 1024;
-    let before = memory();
-    let queries: Vec<Vec<u8>> = (0..SERVICES).map(query).collect();
-    let (socket, mut answer) = (asker(dns), [0; 1500]);
-    let mut times: Vec<Duration> = (0..QUERIES)
-        .map(|number| {
-            let begun = Instant::now();
-            socket.send(&queries[number % SERVICES]).expect("it listens");
-            socket.recv(&mut answer).expect("an answer");
-            begun.elapsed()
-        })
-        .collect();
-    times.sort_unstable();
+    let idle_kb = memory_kb();
+
+    let mut latencies: Vec<Duration> = (0..LATENCY_SAMPLES).map(|_| dns.query()).collect();
+    latencies.sort_unstable();
     println!(
         "a DNS response takes {:?}, p99 {:?}; the cache of {} instances takes {} KB",
-        times[QUERIES / 2],
-        times[QUERIES * 99 / 100],
+        latencies[LATENCY_SAMPLES / 2],
+        latencies[LATENCY_SAMPLES * 99 / 100],
         BOARDS * SERVICES,
-        memory().saturating_sub(before)
+        memory_kb().saturating_sub(idle_kb)
     );
-    let mut ratios: Vec<f64> = (0..ROUNDS)
-        .map(|_| {
-            let alone = puts(&mut client);
-            let ends = AtomicBool::new(false);
-            let beside = thread::scope(|scope| {
-                scope.spawn(|| {
-                    let (begun, socket, mut answer) = (Instant::now(), asker(dns), [0; 1500]);
-                    let mut number = 0;
-                    while !ends.load(Ordering::Relaxed) {
-                        socket.send(&queries[number as usize % SERVICES]).expect("it listens");
-                        socket.recv(&mut answer).expect("an answer");
-                        number += 1;
-                        thread::sleep((PAUSE * number).saturating_sub(begun.elapsed()));
-                    }
-                });
-                let beside = puts(&mut client);
-                ends.store(true, Ordering::Relaxed);
-                beside
-            });
-            f64::from(alone) / f64::from(beside)
-        })
-        .collect();
-    ratios.sort_by(f64::total_cmp);
+
+    let mut slowdowns = Vec::new();
+    for _ in 0..ROUNDS {
+        slowdowns.push(measure_put_slowdown(&mut connection, &mut dns));
+    }
+    slowdowns.sort_by(f64::total_cmp);
     println!(
         "during 1000 DNS queries per second, a put takes {:.2} times as long (median of {ROUNDS})",
-        ratios[ROUNDS / 2]
+        slowdowns[ROUNDS / 2]
     );
 }

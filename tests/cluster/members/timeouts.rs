@@ -1,73 +1,93 @@
-//! The cluster's timeouts follow the voters' board profiles, unless an operator has set them.
+//! Each board profile (`--board`) has its own Raft timeouts. A cluster uses those of its slowest
+//! voter, unless an operator has set the timeouts.
 
-use test_support::cluster::Cluster;
+use serde_json::json;
 use test_support::program::skip_on_etcd;
+use test_support::{Cluster, assert_contains, wait};
 
-use super::commands::ok;
-use super::{post, until};
+use crate::cluster::helpers::requests::post;
 
-const PI_5: (u64, u64) = (100, 1000);
-const PI_ZERO: (u64, u64) = (500, 5000);
+struct Timeouts {
+    heartbeat_ms: u64,
+    election_ms: u64,
+}
 
-/// Waits until every member runs with this heartbeat interval and election timeout.
-fn all_use(cluster: &Cluster, (heartbeat, election): (u64, u64)) {
-    for place in cluster.all() {
-        until("the member uses the timeouts", || {
-            let settings = post(cluster.address(place), "/v3/cluster/settings", "{}").1;
-            settings["heartbeatInterval"] == heartbeat && settings["electionTimeout"] == election
+const PI_5: Timeouts = Timeouts { heartbeat_ms: 100, election_ms: 1000 };
+const PI_ZERO: Timeouts = Timeouts { heartbeat_ms: 500, election_ms: 5000 };
+
+impl Timeouts {
+    /// Returns the command that sets these timeouts.
+    fn set_command(&self) -> String {
+        let Timeouts { heartbeat_ms, election_ms } = self;
+        format!("cluster set --heartbeat-interval {heartbeat_ms} --election-timeout {election_ms}")
+    }
+}
+
+#[track_caller]
+fn wait_until_all_use(cluster: &Cluster, timeouts: &Timeouts) {
+    for address in cluster.addresses() {
+        wait::until("the member uses the timeouts", || {
+            let settings = post(address, "/v3/cluster/settings", &json!({})).json;
+            settings["heartbeatInterval"] == timeouts.heartbeat_ms
+                && settings["electionTimeout"] == timeouts.election_ms
         });
     }
 }
 
-/// Adds a learner with this profile to a cluster that has room for it as a voter.
-fn join(cluster: &mut Cluster, profile: &str) -> usize {
+/// Adds a member with this profile. With `--voters=3`, the second and third members become voters
+/// together.
+fn join_with_profile(cluster: &mut Cluster, profile: &str) -> usize {
     cluster.flags.push(format!("--board={profile}"));
-    let (place, _) = cluster.join_learner();
+    let (member, _) = cluster.join_learner();
     cluster.flags.pop();
-    place
+    member
 }
 
-fn suggests_zero_timeouts(cluster: &Cluster, place: usize) {
-    let condition = cluster.server(place).wait_for_condition("timeouts-below-profile");
-    assert_eq!(
-        condition["fix"],
-        "run `solder cluster set --heartbeat-interval 500 --election-timeout 5000`"
-    );
+#[track_caller]
+fn assert_suggests(cluster: &Cluster, member: usize, timeouts: &Timeouts) {
+    let condition = cluster.server(member).wait_for_condition("timeouts-below-profile");
+    let command = format!("`solder {}`", timeouts.set_command());
+    assert_contains(condition["fix"].as_str().unwrap(), &command);
 }
 
 #[test]
-fn a_slow_board_raises_the_timeouts_once_it_votes() {
+fn slow_board_raises_the_timeouts_once_it_votes() {
     if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::single_member(&["--board=rpi-5", "--voters=3"]);
-    let zero = join(&mut cluster, "rpi-zero-w");
-    until("the learner serves", || cluster.can_read(zero));
-    all_use(&cluster, PI_5);
-    join(&mut cluster, "rpi-4b");
-    all_use(&cluster, PI_ZERO);
-    assert!(cluster.server(zero).conditions("timeouts-below-profile").is_empty());
 
-    // An operator's choice lasts, even if the slow board replays the entries from before that
-    // choice.
-    ok(&cluster, &["cluster", "set", "--heartbeat-interval=100", "--election-timeout=1000"]);
-    suggests_zero_timeouts(&cluster, zero);
-    cluster.kill(zero);
-    cluster.spawn(zero);
-    cluster.wait_until_serving(zero);
-    suggests_zero_timeouts(&cluster, zero);
-    all_use(&cluster, PI_5);
+    let pi_zero = join_with_profile(&mut cluster, "rpi-zero-w");
+    wait::until("the learner serves reads", || cluster.can_read(pi_zero));
+    wait_until_all_use(&cluster, &PI_5);
+
+    join_with_profile(&mut cluster, "rpi-4b");
+    wait_until_all_use(&cluster, &PI_ZERO);
+    assert!(cluster.server(pi_zero).conditions("timeouts-below-profile").is_empty());
+
+    cluster.cli(0).ok(PI_5.set_command());
+    assert_suggests(&cluster, pi_zero, &PI_ZERO);
+
+    // The operator's choice lasts, even if the slow board replays the entries from before it.
+    cluster.kill(pi_zero);
+    cluster.spawn(pi_zero);
+    cluster.wait_until_serving(pi_zero);
+    assert_suggests(&cluster, pi_zero, &PI_ZERO);
+    wait_until_all_use(&cluster, &PI_5);
 }
 
-/// The founder stores the same row as an older version, which has no automatic timeouts.
+/// This also covers a cluster that an older version created, which stores its timeouts in the same
+/// way.
 #[test]
-fn timeouts_from_the_founders_flags_are_kept() {
+fn keeps_timeouts_that_the_founder_set_with_flags() {
     if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::single_member(&["--election-timeout=1000", "--voters=3"]);
-    let zero = join(&mut cluster, "rpi-zero-w");
-    join(&mut cluster, "rpi-5");
-    suggests_zero_timeouts(&cluster, zero);
-    all_use(&cluster, PI_5);
+
+    let pi_zero = join_with_profile(&mut cluster, "rpi-zero-w");
+    join_with_profile(&mut cluster, "rpi-5");
+
+    assert_suggests(&cluster, pi_zero, &PI_ZERO);
+    wait_until_all_use(&cluster, &PI_5);
 }

@@ -1,154 +1,165 @@
-//! A rolling upgrade under load to a build that knows one more kind of command, and back before
-//! that was used. And an older build among members that have agreed on the newer kind.
+//! Rolling upgrades and downgrades.
+//!
+//! The test binary can act like a future version with one new kind of Raft command, `probe`. The
+//! cluster must use that command only once all members support it. From then on, the current
+//! version must no longer start.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::process::Stdio;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use test_support::client::Client;
-use test_support::cluster::Cluster;
-use test_support::program;
 use test_support::program::skip_on_etcd;
+use test_support::{Cli, Client, Cluster, assert_contains, golden, wait};
 
-use super::until;
+const VERSION_VARIABLE: &str = "SOLDER_TEST_LEVEL";
+const CURRENT_VERSION: &str = "2";
+const FUTURE_VERSION: &str = "3";
+
+/// The advice in both errors of an outdated member: for its store, and for an unknown command.
+const UPGRADE_ADVICE: &str = "Install the version";
 
 const WRITERS: usize = 4;
 
-/// Writes until `stop`, and returns the acknowledged values by key.
-fn write(addresses: &[SocketAddr], writer: usize, stop: &AtomicBool) -> BTreeMap<String, String> {
+/// Threads that keep writing to all members. Each thread has its own keys.
+struct WriteLoad {
+    should_stop: Arc<AtomicBool>,
+    writers: Vec<JoinHandle<BTreeMap<String, String>>>,
+}
+
+impl WriteLoad {
+    fn start(cluster: &Cluster) -> WriteLoad {
+        let should_stop = Arc::new(AtomicBool::new(false));
+        let mut writers = Vec::new();
+        for writer in 0..WRITERS {
+            let addresses = cluster.addresses();
+            let should_stop = should_stop.clone();
+            writers.push(thread::spawn(move || write_keys(&addresses, writer, &should_stop)));
+        }
+        WriteLoad { should_stop, writers }
+    }
+
+    /// Stops the writers, and checks that the cluster has every acknowledged write.
+    fn stop_and_verify(mut self, cluster: &Cluster) {
+        self.should_stop.store(true, Ordering::Relaxed);
+        for writer in self.writers.drain(..) {
+            let acknowledged = writer.join().unwrap();
+            assert!(!acknowledged.is_empty(), "a writer made no progress");
+            for (key, value) in acknowledged {
+                assert_eq!(cluster.value(0, &key), Some(value), "{key}");
+            }
+        }
+    }
+}
+
+impl Drop for WriteLoad {
+    /// Stops the writers if the test fails.
+    fn drop(&mut self) {
+        self.should_stop.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Writes to each member in turn. Returns the last value of each key whose last put was
+/// acknowledged.
+fn write_keys(
+    addresses: &[SocketAddr],
+    writer: usize,
+    should_stop: &AtomicBool,
+) -> BTreeMap<String, String> {
     let mut acknowledged = BTreeMap::new();
-    for number in 0.. {
-        if stop.load(Ordering::Relaxed) {
-            break;
+    let mut count = 0;
+    while !should_stop.load(Ordering::Relaxed) {
+        let key = format!("k{writer}.{}", count % 50);
+        let value = count.to_string();
+        let mut client = Client::new(addresses[(writer + count) % addresses.len()]);
+        if client.put(key.as_bytes(), value.as_bytes()).is_ok() {
+            acknowledged.insert(key, value);
+        } else {
+            // A failed put may still take effect.
+            acknowledged.remove(&key);
         }
-        let (key, value) = (format!("k{writer}.{}", number % 50), number.to_string());
-        let mut client = Client::new(addresses[(writer + number) % addresses.len()]);
-        match client.put(key.as_bytes(), value.as_bytes()) {
-            Ok(_) => drop(acknowledged.insert(key, value)),
-            // The outcome is unknown.
-            Err(_) => drop(acknowledged.remove(&key)),
-        }
+        count += 1;
     }
     acknowledged
 }
 
-/// Stops the writers, even if the test fails.
-struct StopAtEnd<'a>(&'a AtomicBool);
-
-impl Drop for StopAtEnd<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
+fn spawn_as(cluster: &mut Cluster, member: usize, version: &str) {
+    cluster.set_env(member, VERSION_VARIABLE, version);
+    cluster.spawn(member);
 }
 
-/// Runs `meanwhile` while all writers write. In the end, everything acknowledged must be there.
-fn under_load(cluster: &mut Cluster, meanwhile: impl FnOnce(&mut Cluster)) {
-    let addresses: Vec<SocketAddr> = (0..3).map(|place| cluster.address(place)).collect();
-    let stop = AtomicBool::new(false);
-    let books: Vec<_> = thread::scope(|scope| {
-        let run = |writer| {
-            scope.spawn({
-                let (addresses, stop) = (&addresses, &stop);
-                move || write(addresses, writer, stop)
-            })
-        };
-        let running: Vec<_> = (0..WRITERS).map(run).collect();
-        let stop = StopAtEnd(&stop);
-        meanwhile(cluster);
-        drop(stop);
-        running.into_iter().map(|writer| writer.join().expect("a writer does not panic")).collect()
-    });
-    for (key, value) in books.iter().flatten() {
-        let rows = cluster.client(0).get(key.as_bytes()).expect("it serves");
-        assert_eq!(
-            rows.kvs.first().map(|row| row.value.as_slice()),
-            Some(value.as_bytes()),
-            "{key}"
-        );
-    }
-    assert!(books.iter().all(|book| !book.is_empty()), "a client got no acknowledgement");
-}
-
-/// Restarts a member as a build of this level, and waits until all running members agree on a
-/// leader.
-fn restart(cluster: &mut Cluster, place: usize, level: &str) {
-    cluster.terminate(place);
-    cluster.set_env(place, "SOLDER_TEST_LEVEL", level);
-    cluster.spawn(place);
-    until("it serves again", || cluster.client(place).get(b"x").is_ok());
+/// Restarts a member as this version, and waits until all members agree on a leader.
+fn restart_as(cluster: &mut Cluster, member: usize, version: &str) {
+    cluster.terminate(member);
+    spawn_as(cluster, member, version);
+    cluster.wait_until_serving(member);
     cluster.leader();
 }
 
-/// How often a kind of entry is in a member's log.
-fn logged(cluster: &Cluster, place: usize, what: &str) -> usize {
-    let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
-    command
-        .env("SOLDER_TEST_LEVEL", "3")
-        .args(["wal", "dump"])
-        .arg(cluster.data_dir(place))
-        .stdin(Stdio::null());
-    let output = command.output().expect("the command runs").stdout;
-    String::from_utf8_lossy(&output).lines().filter(|line| line.contains(what)).count()
+fn wal_has_new_command(cluster: &Cluster, member: usize) -> bool {
+    let cli = Cli::new().env(VERSION_VARIABLE, FUTURE_VERSION);
+    let dump = cli.run(["wal", "dump", cluster.data_dir(member).to_str().unwrap()]);
+    dump.stdout.contains("probe")
 }
 
 #[test]
-fn a_rolling_upgrade_under_load_and_back_before_it_is_complete() {
+fn upgrade_under_load_can_be_reverted_until_it_is_complete() {
     if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::with_voters(3);
-    under_load(&mut cluster, |cluster| {
-        restart(cluster, 0, "3");
-        restart(cluster, 1, "3");
-        // Longer than members wait before they publish a change.
-        thread::sleep(Duration::from_secs(1));
-        assert_eq!(logged(cluster, 2, "probe"), 0, "one member does not know it yet");
-        restart(cluster, 1, "2");
-        restart(cluster, 0, "2");
-        for place in 0..3 {
-            restart(cluster, place, "3");
-        }
-    });
-    until("the new command is used", || (0..3).all(|place| logged(&cluster, place, "probe") > 0));
-    cluster.client(1).put(b"x", b"1").expect("all applied it");
+    let load = WriteLoad::start(&cluster);
 
-    // An older build no longer starts.
+    // Upgrade two members, and wait longer than they need to publish their version.
+    restart_as(&mut cluster, 0, FUTURE_VERSION);
+    restart_as(&mut cluster, 1, FUTURE_VERSION);
+    thread::sleep(Duration::from_secs(1));
+    assert!(!wal_has_new_command(&cluster, 2));
+
+    restart_as(&mut cluster, 1, CURRENT_VERSION);
+    restart_as(&mut cluster, 0, CURRENT_VERSION);
+
+    for member in cluster.all() {
+        restart_as(&mut cluster, member, FUTURE_VERSION);
+    }
+    load.stop_and_verify(&cluster);
+    for member in cluster.all() {
+        wait::until("the new command is used", || wal_has_new_command(&cluster, member));
+    }
+    cluster.client(1).put(b"key", b"1").unwrap();
+
+    // Now a downgraded member exits, and the others continue.
     cluster.terminate(2);
-    cluster.set_env(2, "SOLDER_TEST_LEVEL", "2");
-    cluster.spawn(2);
-    cluster.server_mut(2).wait_for_exit();
-    let words = cluster.log_tail(2);
-    let facts = ["feature level 6", "levels up to 5", "Install the version"];
-    assert!(facts.iter().all(|fact| words.contains(fact)), "{words}");
-    cluster.client(0).put(b"x", b"2").expect("the others go on");
-    cluster.set_env(2, "SOLDER_TEST_LEVEL", "3");
-    cluster.spawn(2);
-    until("it is back", || cluster.client(2).get(b"x").is_ok_and(|rows| rows.kvs[0].value == b"2"));
+    spawn_as(&mut cluster, 2, CURRENT_VERSION);
+    golden::assert_message("downgrade", &cluster.exit_message(2));
+    cluster.client(0).put(b"key", b"2").unwrap();
+
+    spawn_as(&mut cluster, 2, FUTURE_VERSION);
+    assert_eq!(cluster.value(2, "key").as_deref(), Some("2"));
 }
 
-/// The cluster agrees on the new level while the member that was replaced by an older build is off.
 #[test]
-fn an_older_build_ends_at_an_entry_that_it_does_not_know() {
+fn member_that_is_downgraded_after_a_crash_exits_at_the_new_command() {
     if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::with_voters(3);
-    for place in 0..2 {
-        restart(&mut cluster, place, "3");
-    }
+    restart_as(&mut cluster, 0, FUTURE_VERSION);
+    restart_as(&mut cluster, 1, FUTURE_VERSION);
+
+    // Kill the last member right after its upgrade, so that its store may not record the upgrade.
     cluster.terminate(2);
-    cluster.set_env(2, "SOLDER_TEST_LEVEL", "3");
-    cluster.spawn(2);
-    until("the new command is used", || (0..2).all(|place| logged(&cluster, place, "probe") > 0));
-    // Kill it at once, because its own store may not know the agreement yet.
+    spawn_as(&mut cluster, 2, FUTURE_VERSION);
+    for member in [0, 1] {
+        wait::until("the new command is used", || wal_has_new_command(&cluster, member));
+    }
     cluster.kill(2);
-    cluster.set_env(2, "SOLDER_TEST_LEVEL", "2");
-    cluster.spawn(2);
+
+    spawn_as(&mut cluster, 2, CURRENT_VERSION);
+
     cluster.server_mut(2).wait_for_exit();
-    let words = cluster.log_tail(2);
-    assert!(words.contains("Install the version"), "{words}");
-    cluster.client(0).put(b"x", b"1").expect("the others go on");
+    assert_contains(&cluster.log_tail(2), UPGRADE_ADVICE);
+    cluster.client(0).put(b"key", b"1").unwrap();
 }

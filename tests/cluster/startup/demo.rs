@@ -1,188 +1,181 @@
-//! `solder demo`.
+//! `solder demo` runs a cluster of child processes, named `n1`, `n2` and so on, with simulated
+//! devices and services. `tests/cli/demo.rs` tests what it prints.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader};
 use std::net::{SocketAddr, TcpStream};
-use std::process::{Child, ChildStdout, Stdio};
-use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use test_support::client::{CallError, Client};
-use test_support::wait::until;
+use tempfile::TempDir;
+use test_support::{Cli, Client, Process, assert_contains, golden, wait};
 
-use super::commands::command;
+/// The web UI writes a board's name to this key to cut its power, and clears it to restore power.
+const POWER_CUT_KEY: &str = "demo/cut-off";
+
+// The demo reports these only in its output.
+const ENDPOINTS_MARKER: &str = "export SOLDER_ENDPOINTS=";
+const PIDS_MARKER: &str = "one of the processes ";
+const N1_EXITED_MARKER: &str = "n1 exited";
+const N3_OFF_MARKER: &str = "n3 has lost power";
+const N3_ON_MARKER: &str = "n3 has power again";
 
 struct Demo {
-    child: Child,
-    lines: BufReader<ChildStdout>,
-    temporary: tempfile::TempDir,
+    process: Process,
+    endpoints: Vec<SocketAddr>,
+    /// The demo's `TMPDIR`.
+    temp_dir: TempDir,
 }
 
 impl Demo {
-    fn start(arguments: &[&str]) -> Demo {
-        let temporary = tempfile::tempdir().expect("a directory");
-        let mut command = command();
-        command
-            .arg("demo")
-            .args(arguments)
-            .env("TMPDIR", temporary.path())
-            .env("SOLDER_NAME", "another");
-        let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
-        let lines = BufReader::new(child.stdout.take().expect("an output"));
-        Demo { child, lines, temporary }
-    }
+    /// Starts the demo, and waits until it has printed its endpoints.
+    fn start(flags: &str) -> Demo {
+        let temp_dir = TempDir::new().unwrap();
+        // The members must not inherit the user's settings, such as this name.
+        let cli = Cli::new().env("TMPDIR", temp_dir.path()).env("SOLDER_NAME", "another");
+        let process = cli.spawn(format!("demo {flags}"));
 
-    /// The next lines of its output, up to and including the first one that contains `what`.
-    fn until(&mut self, what: &str) -> Vec<String> {
-        let mut seen: Vec<String> = Vec::new();
-        while !seen.last().is_some_and(|line| line.contains(what)) {
-            let mut line = String::new();
-            let bytes = self.lines.read_line(&mut line).expect("lines");
-            assert!(bytes > 0, "it ended without {what:?}: {seen:#?}");
-            seen.push(line.trim_end().to_owned());
+        let mut endpoints = Vec::new();
+        for url in wait_for_line(&process, ENDPOINTS_MARKER).split(',') {
+            endpoints.push(url.trim_start_matches("http://").parse().unwrap());
         }
-        seen
+        Demo { process, endpoints, temp_dir }
     }
 
-    fn endpoints(&mut self) -> Vec<SocketAddr> {
-        let lines = self.until("export SOLDER_ENDPOINTS=");
-        let (_, urls) = lines.last().and_then(|line| line.split_once('=')).expect("endpoints");
-        urls.split(',')
-            .map(|url| url.trim_start_matches("http://").parse().expect("an address"))
-            .collect()
+    fn put(&self, member: usize, key: &str, value: &str) {
+        let mut client = Client::new(self.endpoints[member]);
+        wait::until_ok(wait::TIMEOUT, || client.put(key.as_bytes(), value.as_bytes()));
     }
 
-    fn end(mut self, signal: Signal) -> usize {
-        kill_process(Pid::from_child(&self.child), signal).expect("it runs");
-        let rest = self.lines.lines().count();
-        assert!(self.child.wait().expect("it ends").success(), "after {rest} lines");
-        let left = std::fs::read_dir(self.temporary.path()).expect("a directory");
-        left.count()
+    /// Waits until the key exists, and returns its value.
+    fn get(&self, member: usize, key: &str) -> String {
+        let mut client = Client::new(self.endpoints[member]);
+        let found = wait::until_ok(wait::TIMEOUT, || match client.get(key.as_bytes()) {
+            Ok(mut range) => range.kvs.pop().ok_or(format!("{key} does not exist")),
+            Err(error) => Err(format!("{error:?}")),
+        });
+        String::from_utf8(found.value).unwrap()
+    }
+
+    /// Stops the demo, and checks that it exits cleanly and deletes its temporary files.
+    fn stop(self, signal: Signal) {
+        self.process.signal(signal);
+        let output = self.process.wait();
+
+        assert!(output.is_success(), "{output:?}");
+        assert_eq!(fs::read_dir(self.temp_dir.path()).unwrap().count(), 0);
     }
 }
 
-#[test]
-fn three_serve_one_dies_and_all_end_with_ctrl_c() {
-    let mut demo = Demo::start(&["--size", "3"]);
-    let endpoints = demo.endpoints();
-    assert_eq!(endpoints.len(), 3);
-    let patience = Duration::from_secs(30);
-    Client::new(endpoints[0]).retry(patience, |client| client.put(b"greeting", b"hello"));
-    let is_there = |client: &mut Client| match client.get(b"devices/n2/lamp")?.kvs.pop() {
-        Some(row) => Ok(row.value),
-        None => Err(CallError::NotSent("no lamp yet".into())),
+/// Waits for a complete line with `marker`, and returns the part after the marker.
+#[track_caller]
+fn wait_for_line(process: &Process, marker: &str) -> String {
+    let rest_of_line = |stdout: &str| {
+        let (_, rest) = stdout.split_once(marker)?;
+        let (line, _) = rest.split_once('\n')?;
+        Some(line.trim_end().to_owned())
     };
-    assert_eq!(Client::new(endpoints[0]).retry(patience, is_there), b"off");
-    for (key, text) in [
+    wait::until_ok(wait::TIMEOUT, || rest_of_line(&process.stdout()).ok_or(marker))
+}
+
+fn is_listening(endpoint: SocketAddr) -> bool {
+    TcpStream::connect(endpoint).is_ok()
+}
+
+#[test]
+fn serves_example_data_survives_a_killed_member_and_stops_on_ctrl_c() {
+    let demo = Demo::start("--size 3");
+    assert_eq!(demo.endpoints.len(), 3);
+    demo.put(0, "greeting", "hello");
+
+    // The examples include a lamp, a schedule, a thermostat and a service.
+    assert_eq!(demo.get(0, "devices/n2/lamp"), "off");
+    for (key, part) in [
         ("devices/n1/worktop/info", r#""schedule":{"wants""#),
         ("devices/n2/heater/info", r#""n2/temperature":{"wants""#),
         ("services/music/n3", "6600"),
     ] {
-        let has_text = |client: &mut Client| {
-            let found = client
-                .get(key.as_bytes())?
-                .kvs
-                .pop()
-                .filter(|row| String::from_utf8_lossy(&row.value).contains(text));
-            found.ok_or_else(|| CallError::NotSent(format!("{key} lacks {text}")))
-        };
-        Client::new(endpoints[0]).retry(patience, has_text);
+        wait::until(&format!("{key} includes {part}"), || demo.get(0, key).contains(part));
     }
-    let last = demo.until("one of the processes").pop().expect("a line");
-    let pid = last.split_once("processes ").and_then(|(_, rest)| rest.split([',', ' ']).next());
-    let pid = pid.and_then(|pid| Pid::from_raw(pid.parse().ok()?)).expect("a process");
-    kill_process(pid, Signal::KILL).expect("n1 runs");
-    let told = demo.until("n1 exited").pop().expect("a line");
-    assert!(told.contains("SIGKILL") && told.contains("serve --name=n1 "), "{told}");
-    let rows = Client::new(endpoints[1]).retry(patience, |client| client.get(b"greeting"));
-    assert_eq!(rows.kvs[0].value, b"hello");
-    assert_eq!(demo.end(Signal::INT), 0, "its directory is gone");
-    let gone = Client::new(endpoints[1]).get(b"greeting");
-    assert!(gone.is_err(), "a member still serves");
-}
 
-/// As the page does it.
-#[test]
-fn a_board_loses_its_power_and_gets_it_back() {
-    let mut demo = Demo::start(&[]);
-    let endpoints = demo.endpoints();
-    let patience = Duration::from_secs(30);
-    let mut first = Client::new(endpoints[0]);
-    // The demo says so once the page can be used.
-    first.retry(patience, |client| {
-        if client.get(b"demo/cut-off")?.kvs.is_empty() {
-            Err(CallError::NotSent("not yet".into()))
-        } else {
-            Ok(())
-        }
-    });
-    assert_eq!(
-        first.retry(patience, |client| client.get(b"thermostat/target")).kvs[0].value,
-        b"21.5"
-    );
-    first.retry(patience, |client| client.put(b"demo/cut-off", b"n3"));
-    demo.until("n3 has lost power");
-    assert!(TcpStream::connect(endpoints[2]).is_err(), "it still serves");
-    first.retry(patience, |client| client.put(b"greeting", b"hello"));
-    first.retry(patience, |client| client.put(b"demo/cut-off", b""));
-    demo.until("n3 has power again");
-    let rows = Client::new(endpoints[2]).retry(patience, |client| client.get(b"greeting"));
-    assert_eq!(rows.kvs[0].value, b"hello");
-    assert_eq!(demo.end(Signal::INT), 0, "its directory is gone");
+    // The demo reports the death of a member, with the command that restarts it.
+    let pids = wait_for_line(&demo.process, PIDS_MARKER);
+    let (first_pid, _) = pids.split_once(',').unwrap();
+    kill_process(Pid::from_raw(first_pid.parse().unwrap()).unwrap(), Signal::KILL).unwrap();
+    let report = wait_for_line(&demo.process, N1_EXITED_MARKER);
+    assert_contains(&report, "SIGKILL");
+    assert_contains(&report, "serve --name=n1 ");
+    assert_eq!(demo.get(1, "greeting"), "hello");
+
+    let survivor = demo.endpoints[1];
+    demo.stop(Signal::INT);
+    assert!(!is_listening(survivor));
 }
 
 #[test]
-fn a_kept_directory_is_used_again() {
-    let kept = tempfile::tempdir().expect("a directory");
-    let dir = kept.path().join("kept");
-    let arguments = ["--size=1", "--dir", dir.to_str().expect("text")];
-    let patience = Duration::from_secs(30);
-    let mut demo = Demo::start(&arguments);
-    let endpoint = demo.endpoints()[0];
-    Client::new(endpoint).retry(patience, |client| client.put(b"k", b"v"));
-    demo.end(Signal::TERM);
-    let mut demo = Demo::start(&arguments);
-    assert_eq!(demo.endpoints(), [endpoint]);
-    let rows = Client::new(endpoint).retry(patience, |client| client.get(b"k"));
-    assert_eq!(rows.kvs[0].value, b"v");
-    demo.end(Signal::TERM);
-    for (arguments, complaint) in [
-        (["--size=2", "--dir", arguments[2]], "Pass --size 1"),
-        (["--size=1", "--dir", kept.path().to_str().expect("text")], "is not empty"),
+fn cuts_and_restores_the_power_of_a_board() {
+    let demo = Demo::start("");
+    // The demo creates this key once its examples are ready.
+    demo.get(0, POWER_CUT_KEY);
+    assert_eq!(demo.get(0, "thermostat/target"), "21.5");
+
+    demo.put(0, POWER_CUT_KEY, "n3");
+    wait_for_line(&demo.process, N3_OFF_MARKER);
+    assert!(!is_listening(demo.endpoints[2]));
+    demo.put(0, "greeting", "hello");
+
+    demo.put(0, POWER_CUT_KEY, "");
+    wait_for_line(&demo.process, N3_ON_MARKER);
+    assert_eq!(demo.get(2, "greeting"), "hello");
+    demo.stop(Signal::INT);
+}
+
+#[test]
+fn reuses_a_directory_only_for_a_demo_of_the_same_size() {
+    let parent = TempDir::new().unwrap();
+    let dir = parent.path().join("demo");
+    let flags = format!("--size=1 --dir={}", dir.display());
+
+    let first = Demo::start(&flags);
+    let endpoints = first.endpoints.clone();
+    first.put(0, "key", "value");
+    first.stop(Signal::TERM);
+
+    let second = Demo::start(&flags);
+    assert_eq!(second.endpoints, endpoints);
+    assert_eq!(second.get(0, "key"), "value");
+    second.stop(Signal::TERM);
+
+    for (label, flags) in [
+        ("other size", format!("--size=2 --dir={}", dir.display())),
+        ("other content", format!("--size=1 --dir={}", parent.path().display())),
     ] {
-        let ended = command().arg("demo").args(arguments).output().expect("it runs");
-        let errors = String::from_utf8_lossy(&ended.stderr);
-        assert!(!ended.status.success() && errors.contains(complaint), "{errors}");
+        let output = Cli::new().run(format!("demo {flags}"));
+        assert!(!output.is_success(), "{output:?}");
+        golden::assert_message(label, &output.stderr);
     }
 }
 
 #[test]
-fn members_end_when_their_demo_is_killed() {
-    let mut demo = Demo::start(&["--size", "2"]);
-    let endpoints = demo.endpoints();
-    kill_process(Pid::from_child(&demo.child), Signal::KILL).expect("it runs");
-    demo.child.wait().expect("it is our child");
-    until("no member serves any more", || {
-        endpoints.iter().all(|endpoint| TcpStream::connect(endpoint).is_err())
-    });
+fn members_exit_when_the_demo_is_killed() {
+    let mut demo = Demo::start("--size 2");
+
+    demo.process.signal(Signal::KILL);
+    demo.process.wait_for_exit();
+
+    for &endpoint in &demo.endpoints {
+        wait::until("the member has exited", || !is_listening(endpoint));
+    }
 }
 
-/// The demo was killed before its member could ask for a signal at the demo's end.
+/// A member asks the kernel for a signal when the demo exits. The demo may be killed before that.
 #[test]
-fn a_member_without_its_demo_does_not_start() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let mut member = command();
-    member
-        .args(["serve", "--data-dir", dir.path().to_str().expect("text")])
-        .env("SOLDER_DEMO_PROCESS", "1");
-    let mut member = member.stderr(Stdio::piped()).spawn().expect("it runs");
-    let mut status = None;
-    until("it ends", || {
-        status = member.try_wait().expect("it is our child");
-        status.is_some()
-    });
-    let ended = member.wait_with_output().expect("it has ended");
-    let errors = String::from_utf8_lossy(&ended.stderr);
-    assert!(!ended.status.success() && errors.contains("parent process 1 has exited"), "{errors}");
-    assert_eq!(fs::read_dir(dir.path()).expect("a directory").count(), 0);
+fn member_does_not_start_if_the_demo_has_exited_already() {
+    let data_dir = TempDir::new().unwrap();
+    // Process 1 is not the member's parent, so the demo seems to have exited.
+    let cli = Cli::new().env("SOLDER_DEMO_PROCESS", "1");
+
+    let output = cli.run(["serve", "--data-dir", data_dir.path().to_str().unwrap()]);
+
+    assert!(!output.is_success(), "{output:?}");
+    golden::assert_message("error", output.stderr.lines().last().unwrap());
+    assert_eq!(fs::read_dir(data_dir.path()).unwrap().count(), 0);
 }

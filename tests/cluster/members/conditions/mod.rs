@@ -1,0 +1,133 @@
+//! A *condition* is a problem that `solder status` reports, with a code, a subject and a fix.
+//!
+//! Most tests here inject a fault into a cluster of three members, expect its condition, repair the
+//! fault, and expect the condition to clear. They read the status at member 0, and most faults
+//! affect member 2, so the condition must travel between the members.
+
+mod devices;
+mod disks;
+mod quorum;
+mod services;
+
+use std::fs;
+
+use serde_json::{Value, json};
+use test_support::program::skip_on_etcd;
+use test_support::{Cluster, wait};
+
+use crate::cluster::helpers::metrics::{Metrics, wait_for_metric};
+use crate::cluster::helpers::requests::elements;
+
+/// Three members, and the condition that a test is about.
+struct ConditionFixture {
+    cluster: Cluster,
+    code: &'static str,
+    subject: &'static str,
+}
+
+/// Checking the condition.
+impl ConditionFixture {
+    /// Starts a cluster that member 1 leads. Returns `None` if the test must be skipped.
+    fn start(code: &'static str, subject: &'static str) -> Option<ConditionFixture> {
+        if skip_on_etcd() {
+            return None;
+        }
+        let fixture = ConditionFixture { cluster: Cluster::with_voters(3), code, subject };
+        fixture.cluster.move_leader_to(1);
+        fixture.expect_cleared();
+        Some(fixture)
+    }
+
+    /// Waits until the condition is in the JSON status, the text status and the metrics.
+    #[track_caller]
+    fn expect_reported(&self) -> Value {
+        let condition = self.wait_for_condition();
+
+        // Each status collects the conditions again, and omits those of a member that responds
+        // late.
+        let heading = format!("[{}] {}: ", self.code, self.subject);
+        wait::until_ok(wait::TIMEOUT, || {
+            let output = self.cluster.cli(0).run("status");
+            let is_shown = output.code == Some(1) && output.stdout.contains(&heading);
+            if is_shown { Ok(()) } else { Err(output) }
+        });
+
+        let severity = condition["severity"].as_str().unwrap();
+        wait_for_metric(&self.cluster, 0, &self.series(severity), 1.0);
+        condition
+    }
+
+    /// Waits until the condition is in neither the status nor the metrics.
+    #[track_caller]
+    fn expect_cleared(&self) {
+        wait::until("the condition clears", || self.find_condition().is_none());
+        for severity in ["error", "warning", "info"] {
+            wait::until("the metric disappears", || {
+                Metrics::scrape(&self.cluster, 0).value(&self.series(severity)).is_none()
+            });
+        }
+    }
+
+    /// Waits until the condition is in the JSON status.
+    #[track_caller]
+    fn wait_for_condition(&self) -> Value {
+        let condition = wait::until_ok(wait::TIMEOUT, || {
+            self.find_condition().ok_or_else(|| self.cluster.cli(0).run("status"))
+        });
+        assert_eq!(condition["subject"], self.subject, "{condition}");
+        condition
+    }
+
+    fn find_condition(&self) -> Option<Value> {
+        let status: Value = wait::until_ok(wait::TIMEOUT, || {
+            serde_json::from_str(&self.cluster.cli(0).run("status -w json").stdout)
+        });
+
+        for condition in elements(&status["conditions"]) {
+            // On a busy machine, the disks of the other members may really be slow.
+            let is_unrelated = self.code == "disk-slow" && condition["subject"] != self.subject;
+            if condition["code"] == self.code && !is_unrelated {
+                return Some(condition.clone());
+            }
+        }
+        None
+    }
+
+    fn series(&self, severity: &str) -> String {
+        let ConditionFixture { code, subject, .. } = self;
+        format!(
+            r#"solder_cluster_condition{{code="{code}",severity="{severity}",subject="{subject}"}}"#
+        )
+    }
+}
+
+/// Steps that several tests share.
+impl ConditionFixture {
+    /// Runs the command that the condition's fix suggests in backticks, and that begins with
+    /// `prefix`.
+    #[track_caller]
+    fn run_suggested_command(&self, condition: &Value, prefix: &str) {
+        let fix = condition["fix"].as_str().unwrap();
+        let Some(command) = fix.split('`').find(|span| span.starts_with(prefix)) else {
+            panic!("the fix does not suggest `{prefix}`: {fix}");
+        };
+        self.cluster.cli(0).retry(command.trim_start_matches("solder "));
+    }
+
+    fn restart(&mut self, member: usize, flags: &[&str]) {
+        self.cluster.respawn_with_members(member, &[0, 1, 2], flags);
+        self.cluster.wait_until_serving(member);
+    }
+
+    fn restart_with_config(&mut self, member: usize, config: &str) {
+        let path = self.cluster.dir(member).join("solder.toml");
+        fs::write(&path, config).unwrap();
+        self.restart(member, &[&format!("--config-file={}", path.display())]);
+    }
+
+    fn raise_nospace_alarm(&self, member: usize) {
+        let id = self.cluster.id(member).to_string();
+        let request = json!({"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": id});
+        self.cluster.call(0, "/v3/maintenance/alarm", &request);
+    }
+}

@@ -1,0 +1,145 @@
+//! A member's storage is rolled back: its SD card is replaced with an older image of that card.
+//!
+//! The member has then lost writes that it acknowledged. It must not vote until a leader has sent
+//! it those writes again.
+
+use std::fs;
+use std::path::PathBuf;
+
+use test_support::program::skip_on_etcd;
+use test_support::{Cluster, wait};
+
+use crate::cluster::helpers::messages::{assert_redacted, redact_numbers};
+use crate::cluster::helpers::requests::get;
+use crate::cluster::helpers::{copy_dir, local_value, wait_for_local_value};
+
+const ROLLED_BACK_LOG: &str = "this board's storage was rolled back";
+
+fn image_dir(cluster: &Cluster, member: usize) -> PathBuf {
+    cluster.dir(member).join("image")
+}
+
+/// Stops the members, copies their data, and starts them again.
+fn save_images(cluster: &mut Cluster, members: &[usize]) {
+    for &member in members {
+        cluster.stop(member);
+        copy_dir(&cluster.data_dir(member), &image_dir(cluster, member));
+    }
+    cluster.start_all();
+    cluster.leader();
+}
+
+/// Kills the members, and replaces their data with the saved images.
+fn roll_back(cluster: &mut Cluster, members: &[usize]) {
+    for &member in members {
+        cluster.kill(member);
+        cluster.wipe(member);
+        fs::rename(image_dir(cluster, member), cluster.data_dir(member)).unwrap();
+    }
+}
+
+/// Writes the key, and waits until all members have applied the write.
+fn replicate(cluster: &Cluster, value: &str) {
+    cluster.put(0, "key", value);
+    for member in cluster.all() {
+        wait_for_local_value(cluster, member, "key", value);
+    }
+}
+
+#[test]
+fn rolled_back_follower_catches_up_and_counts_for_the_quorum_again() {
+    if skip_on_etcd() {
+        return;
+    }
+    let mut cluster = Cluster::with_voters(3);
+    let follower = cluster.follower();
+    save_images(&mut cluster, &[follower]);
+    replicate(&cluster, "1");
+
+    roll_back(&mut cluster, &[follower]);
+    cluster.spawn(follower);
+
+    wait_for_local_value(&cluster, follower, "key", "1");
+    wait::until("the follower is ready", || {
+        get(cluster.address(follower), "/readyz").status == 200
+    });
+    cluster.wait_for_log(follower, ROLLED_BACK_LOG);
+
+    // Without the third member, a write needs the follower.
+    let leader = cluster.leader();
+    let third = (0..3).find(|&member| member != leader && member != follower).unwrap();
+    cluster.kill(third);
+    cluster.client(leader).put(b"key", b"2").unwrap();
+    wait_for_local_value(&cluster, follower, "key", "2");
+}
+
+#[test]
+fn rolled_back_majority_rejects_writes_and_suggests_recovery() {
+    if skip_on_etcd() {
+        return;
+    }
+    let mut cluster = Cluster::with_voters(3);
+    save_images(&mut cluster, &[1, 2]);
+    replicate(&cluster, "1");
+
+    roll_back(&mut cluster, &[1, 2]);
+    cluster.resume_all();
+
+    for member in cluster.all() {
+        // The explanation is complete once the members have found each other.
+        let error = wait::until_ok(wait::TIMEOUT, || {
+            let error = cluster.cli(member).fails("put other 1 --command-timeout=1s");
+            let facts = ["3 of 3 voters", "(m1, m2)", "`sudo solder recover` on m0"];
+            if facts.iter().all(|fact| error.contains(fact)) { Ok(error) } else { Err(error) }
+        });
+        assert_redacted(&format!("put at m{member}"), &redact_numbers(&error));
+    }
+    assert_eq!(local_value(&cluster, 0, "key").as_deref(), Some("1"));
+}
+
+/// After a power cut, no member remembers what the others had acknowledged, so the rollback goes
+/// unnoticed. The member with the longest log must win the election.
+#[test]
+fn member_with_the_newest_data_wins_after_a_power_cut() {
+    let mut cluster = Cluster::with_voters(3);
+    save_images(&mut cluster, &[1, 2]);
+    replicate(&cluster, "1");
+
+    // A member can apply an entry before its WAL has it. Without member 2, a put waits until member
+    // 0 has synced its WAL.
+    cluster.kill(2);
+    cluster.put(0, "other", "1");
+
+    roll_back(&mut cluster, &[1, 2]);
+    cluster.kill(0);
+    cluster.start_all();
+
+    for member in cluster.all() {
+        wait_for_local_value(&cluster, member, "key", "1");
+    }
+}
+
+#[test]
+fn only_voter_rejects_writes_if_its_learner_has_newer_data() {
+    if skip_on_etcd() {
+        return;
+    }
+    let mut cluster = Cluster::with_voters(1);
+    let (learner, _) = cluster.join_learner();
+    replicate(&cluster, "1");
+    save_images(&mut cluster, &[0]);
+    replicate(&cluster, "2");
+
+    roll_back(&mut cluster, &[0]);
+    cluster.spawn(0);
+
+    // The voter waits only briefly for its learner. On a busy machine, the learner may connect
+    // later, and the voter accepts writes until then.
+    let error = wait::until_ok(wait::TIMEOUT, || {
+        let output = cluster.cli(0).run("put other 1 --command-timeout=1s");
+        let names_both = output.stderr.contains("m0") && output.stderr.contains("m1");
+        if names_both { Ok(output.stderr) } else { Err(output) }
+    });
+    assert_redacted("put", &redact_numbers(&error));
+    assert_eq!(local_value(&cluster, learner, "key").as_deref(), Some("2"));
+}

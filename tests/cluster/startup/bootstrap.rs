@@ -1,0 +1,60 @@
+//! Creating a cluster from `--initial-cluster`, and restarting a member with other flags.
+
+use std::time::{Duration, Instant};
+
+use test_support::Cluster;
+
+use super::{spawn_together, wait_for_members};
+use crate::cluster::helpers::messages::{assert_redacted, log_message};
+use crate::cluster::helpers::{JOIN_EXISTING, unreachable_url};
+
+#[test]
+fn elects_the_first_leader_without_waiting_for_an_election_timeout() {
+    let members = ["a", "b", "c"];
+    let long_timeouts = ["--heartbeat-interval=500", "--election-timeout=50000"];
+    let mut cluster = Cluster::named(&members);
+
+    for situation in ["new cluster", "after a power cut"] {
+        let start = Instant::now();
+        spawn_together(&mut cluster, &members, &long_timeouts);
+        for member in members {
+            cluster.wait_until_serving(member);
+        }
+
+        let elapsed = start.elapsed();
+        assert!(elapsed < Duration::from_secs(30), "{situation}: the election took {elapsed:?}");
+
+        for member in members {
+            cluster.kill(member);
+        }
+    }
+}
+
+#[test]
+fn rejects_an_initial_cluster_that_differs_from_the_running_cluster() {
+    let mut cluster = Cluster::named(&["a", "b"]);
+    cluster.respawn_with_members("a", &["a"], &[]);
+    cluster.put("a", "key", "value");
+
+    cluster.respawn_with_members("b", &["a", "b"], &[]);
+    assert_redacted("different members", &cluster.exit_message("b"));
+
+    cluster.respawn_with_members("b", &["b"], &[JOIN_EXISTING]);
+    assert_redacted("no member to join", &cluster.exit_message("b"));
+}
+
+#[test]
+fn restart_accepts_a_new_name_and_ignores_new_peer_urls() {
+    let mut cluster = Cluster::named(&["a"]).bootstrap();
+    cluster.put("a", "key", "value");
+    cluster.stop("a");
+
+    let new_url_flag = format!("--initial-advertise-peer-urls={}", unreachable_url());
+    cluster.respawn_with_flags("a", &["--name=b", &new_url_flag, JOIN_EXISTING]);
+
+    assert_eq!(cluster.value("a", "key").as_deref(), Some("value"));
+    wait_for_members(&cluster, "a", &["b"]);
+    let log = cluster.log("a");
+    assert_redacted("new name", log_message(&log, "renamed"));
+    assert_redacted("new peer URL", log_message(&log, &new_url_flag));
+}

@@ -1,0 +1,98 @@
+//! Joining a running cluster as in etcd: `member add`, and then a start with
+//! `--initial-cluster-state=existing`.
+
+use serde_json::json;
+use test_support::client::b64;
+use test_support::{Cluster, assert_contains, wait};
+
+use super::{add_learner, add_voter, remove_member, spawn_together, wait_for_members};
+use crate::cluster::helpers::messages::assert_redacted;
+use crate::cluster::helpers::requests::post;
+use crate::cluster::helpers::{JOIN_EXISTING, errors, wait_for_local_value};
+
+const FOUNDERS: [&str; 3] = ["a", "b", "c"];
+const ALL: [&str; 4] = ["a", "b", "c", "d"];
+
+/// Logged when a TLS handshake with a peer fails.
+const UNTRUSTED_PEER_LOG: &str = "certificates from the same CA";
+
+#[test]
+fn rejects_a_join_that_does_not_match_the_member_list() {
+    let mut cluster = Cluster::named(&ALL);
+    spawn_together(&mut cluster, &FOUNDERS, &[]);
+    cluster.put("a", "key", "value");
+
+    cluster.respawn_with_members("d", &ALL, &[JOIN_EXISTING]);
+    let message = cluster.exit_message("d");
+    assert_redacted("not added", &message);
+    assert_contains(&message, cluster.peer("d"));
+
+    add_learner(&cluster, "a", "d");
+
+    cluster.respawn_with_members("d", &["b", "c"], &[JOIN_EXISTING]);
+    assert_redacted("own name is missing", &cluster.exit_message("d"));
+
+    cluster.respawn_with_members("d", &["a", "d"], &[JOIN_EXISTING]);
+    assert_redacted("other members are missing", &cluster.exit_message("d"));
+}
+
+#[test]
+fn learner_joins_is_promoted_and_is_removed() {
+    let mut cluster = Cluster::named(&ALL);
+    spawn_together(&mut cluster, &FOUNDERS, &[]);
+    cluster.put("a", "before", "1");
+
+    // As a learner, `d` has the data and serves snapshots, but rejects writes.
+    let id = add_learner(&cluster, "a", "d");
+    cluster.respawn_with_members("d", &ALL, &[JOIN_EXISTING]);
+    wait_for_local_value(&cluster, "d", "before", "1");
+    let put = post(cluster.address("d"), "/v3/kv/put", &json!({"key": b64(b"key")}));
+    assert_eq!(put.error(), errors::UNSUPPORTED_FOR_LEARNER);
+    cluster.cli("d").current_dir(cluster.dir("d")).ok("snapshot save snapshot.db");
+
+    cluster.call("b", "/v3/cluster/member/promote", &json!({"ID": id.to_string()}));
+    cluster.put("d", "after", "2");
+    wait::until("d is listed", || cluster.member_ids("d").get("d") == Some(&id));
+
+    // A restart needs neither the name nor the member list.
+    cluster.stop("d");
+    cluster.respawn_with_flags("d", &[]);
+    assert_eq!(cluster.value("d", "after").as_deref(), Some("2"));
+    wait::until("d keeps its name", || cluster.member_ids("a").get("d") == Some(&id));
+
+    // A removed member exits, and cannot start again.
+    remove_member(&cluster, "a", id);
+    assert_redacted("removed while running", &cluster.exit_message("d"));
+    cluster.respawn_with_members("d", &ALL, &[]);
+    assert_redacted("started after removal", &cluster.exit_message("d"));
+    cluster.put("a", "without d", "3");
+}
+
+#[test]
+fn joins_over_tls_only_with_a_trusted_certificate() {
+    let mut cluster = Cluster::named(&ALL);
+    cluster.use_tls();
+    let trusted_flags = cluster.flags.clone();
+    spawn_together(&mut cluster, &FOUNDERS, &[]);
+    cluster.put("a", "key", "value");
+    add_voter(&cluster, "b", "d");
+
+    // Each call creates a new CA. So `d` cannot fetch its ID, which it needs to create its data.
+    cluster.use_tls();
+    cluster.respawn_with_members("d", &ALL, &[JOIN_EXISTING]);
+    cluster.wait_for_log("d", UNTRUSTED_PEER_LOG);
+    assert!(!cluster.data_dir("d").exists());
+
+    cluster.flags = trusted_flags;
+    cluster.respawn_with_members("d", &ALL, &[JOIN_EXISTING]);
+    assert_eq!(cluster.value("d", "key").as_deref(), Some("value"));
+    wait_for_members(&cluster, "d", &ALL);
+
+    // A member that creates a cluster also checks its peers over TLS first.
+    cluster.kill("d");
+    cluster.wipe("d");
+    cluster.respawn_with_members("d", &ALL, &["--initial-cluster-state=new"]);
+    let message = cluster.exit_message("d");
+    let etcd_errors = ["cluster ID mismatch", "already been bootstrapped"];
+    assert!(etcd_errors.iter().any(|error| message.contains(error)), "{message}");
+}
