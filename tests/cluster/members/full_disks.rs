@@ -14,7 +14,7 @@ use test_support::program::skip_on_etcd;
 use test_support::{Cluster, assert_contains, wait};
 
 use crate::cluster::helpers::disks::{MIB, restart_with_full_disk, stop_and_move_data};
-use crate::cluster::helpers::messages::{assert_redacted, log_message, redact_numbers};
+use crate::cluster::helpers::messages::{assert_redacted, log_message};
 use crate::cluster::helpers::requests::{
     ApiResponse, elements, get, next_message, open_watch, post, require_leader,
 };
@@ -194,7 +194,8 @@ fn learner_without_space_for_the_store_reports_it_and_resumes_later() {
     };
     wait::until("the transfer is blocked", is_blocked);
     let log = cluster.log(learner);
-    assert_redacted("warning", &redact_numbers(log_message(&log, "the disk")));
+    assert_contains(&log, "is full");
+    assert_redacted("warning", log_message(&log, "Fix: free"));
 
     // The learner keeps retrying, but warns only once and does not affect the voter.
     thread::sleep(Duration::from_millis(2500));

@@ -7,13 +7,17 @@ use std::fs;
 use std::path::PathBuf;
 
 use test_support::program::skip_on_etcd;
-use test_support::{Cluster, wait};
+use test_support::{Cluster, assert_contains, wait};
 
 use crate::cluster::helpers::messages::{assert_redacted, redact_numbers};
 use crate::cluster::helpers::requests::get;
 use crate::cluster::helpers::{copy_dir, local_value, wait_for_local_value};
 
 const ROLLED_BACK_LOG: &str = "this board's storage was rolled back";
+
+// These parts of the error do not depend on whether the voter knows which learner has newer data.
+const ONLY_VOTER_ERROR: &str = "only voter, m0, rejects writes";
+const NEWER_DATA_ADVICE: &str = " has newer data";
 
 fn image_dir(cluster: &Cluster, member: usize) -> PathBuf {
     cluster.dir(member).join("image")
@@ -89,7 +93,8 @@ fn rolled_back_majority_rejects_writes_and_suggests_recovery() {
         // The explanation is complete once the members have found each other.
         let error = wait::until_ok(wait::TIMEOUT, || {
             let error = cluster.cli(member).fails("put other 1 --command-timeout=1s");
-            let facts = ["3 of 3 voters", "(m1, m2)", "`sudo solder recover` on m0"];
+            let facts =
+                ["3 of 3 voters", "2 of 3 voters", "(m1, m2)", "`sudo solder recover` on m0"];
             if facts.iter().all(|fact| error.contains(fact)) { Ok(error) } else { Err(error) }
         });
         assert_redacted(&format!("put at m{member}"), &redact_numbers(&error));
@@ -137,9 +142,8 @@ fn only_voter_rejects_writes_if_its_learner_has_newer_data() {
     // later, and the voter accepts writes until then.
     let error = wait::until_ok(wait::TIMEOUT, || {
         let output = cluster.cli(0).run("put other 1 --command-timeout=1s");
-        let names_both = output.stderr.contains("m0") && output.stderr.contains("m1");
-        if names_both { Ok(output.stderr) } else { Err(output) }
+        if output.stderr.contains(ONLY_VOTER_ERROR) { Ok(output.stderr) } else { Err(output) }
     });
-    assert_redacted("put", &redact_numbers(&error));
+    assert_contains(&error, NEWER_DATA_ADVICE);
     assert_eq!(local_value(&cluster, learner, "key").as_deref(), Some("2"));
 }

@@ -13,6 +13,10 @@ use crate::cluster::helpers::{JOIN_EXISTING, errors, wait_for_local_value};
 const FOUNDERS: [&str; 3] = ["a", "b", "c"];
 const ALL: [&str; 4] = ["a", "b", "c", "d"];
 
+/// `solder join` matches this part of the exit message. The rest depends on how the member learns
+/// of its removal.
+const REMOVED: &str = "was removed from the cluster";
+
 /// Logged when a TLS handshake with a peer fails.
 const UNTRUSTED_PEER_LOG: &str = "certificates from the same CA";
 
@@ -62,9 +66,12 @@ fn learner_joins_is_promoted_and_is_removed() {
 
     // A removed member exits, and cannot start again.
     remove_member(&cluster, "a", id);
-    assert_redacted("removed while running", &cluster.exit_message("d"));
+    let message = cluster.exit_message("d");
+    assert_contains(&message, REMOVED);
+    assert_contains(&message, "--initial-cluster-state existing");
+
     cluster.respawn_with_members("d", &ALL, &[]);
-    assert_redacted("started after removal", &cluster.exit_message("d"));
+    assert_contains(&cluster.exit_message("d"), REMOVED);
     cluster.put("a", "without d", "3");
 }
 

@@ -45,6 +45,15 @@ fn restart_founder_without_data(cluster: &mut Cluster) {
     cluster.respawn_with_members("a", &["a"], &[]);
 }
 
+/// Waits until the member exits, and checks that its message gives the cause and the way back.
+#[track_caller]
+fn assert_exits_for_lost_data(cluster: &mut Cluster, name: &str) {
+    let message = cluster.exit_message(name);
+    for part in [DIFFERENT_DATA, "`solder member remove", "--initial-cluster-state existing"] {
+        assert_contains(&message, part);
+    }
+}
+
 #[test]
 fn running_members_reject_a_wiped_member_until_it_is_added_again() {
     let mut cluster = Cluster::named(&ALL).bootstrap();
@@ -85,7 +94,7 @@ fn wiped_member_that_starts_first_exits_when_its_peers_return() {
 
     cluster.spawn("a");
     cluster.spawn("b");
-    assert_contains(&cluster.exit_message("c"), DIFFERENT_DATA);
+    assert_exits_for_lost_data(&mut cluster, "c");
     assert_eq!(cluster.value("b", "key").as_deref(), Some("value"));
 }
 
@@ -95,9 +104,9 @@ fn wiped_founder_exits_when_the_members_that_it_added_contact_it() {
     grow_to_three(&mut cluster);
 
     restart_founder_without_data(&mut cluster);
-    assert_redacted("first start", &cluster.exit_message("a"));
+    assert_exits_for_lost_data(&mut cluster, "a");
     cluster.spawn("a");
-    assert_redacted("second start", &cluster.exit_message("a"));
+    assert_exits_for_lost_data(&mut cluster, "a");
     cluster.put("c", "without the founder", "1");
 
     // The founder also exits if it has accepted writes while the others were stopped.
@@ -107,7 +116,7 @@ fn wiped_founder_exits_when_the_members_that_it_added_contact_it() {
     cluster.put("a", "key", "conflicting");
     cluster.respawn_with_members("b", &ALL, &[]);
     cluster.respawn_with_members("c", &ALL, &[]);
-    assert_redacted("after a write", &cluster.exit_message("a"));
+    assert_exits_for_lost_data(&mut cluster, "a");
     assert_eq!(cluster.value("b", "key").as_deref(), Some("original"));
     cluster.put("c", "without the founder", "2");
 
@@ -138,5 +147,5 @@ fn wiped_founder_with_new_writes_ignores_a_peer_without_a_quorum() {
 
     // Without new writes, the founder has nothing to lose and exits.
     restart_founder_without_data(&mut cluster);
-    assert_redacted("no writes", &cluster.exit_message("a"));
+    assert_exits_for_lost_data(&mut cluster, "a");
 }
