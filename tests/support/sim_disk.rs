@@ -1,39 +1,51 @@
-//! A disk in memory that fails on demand, and loses unsynced data in a crash.
+//! An in-memory disk for the write-ahead log (WAL). It fails on demand, and loses unsynced data in
+//! a power cut.
+//!
+//! The WAL identifies each of its files by a number, the *slot*. The disk keeps two copies of each
+//! file, as a kernel does:
 //!
 //! ```text
-//!   write --> live --sync--> durable
-//!               ^               |
-//!               +---- crash ----+   and, of what was not synced, some blocks or sectors; a torn block may be garbage
+//!   write --> cache --sync--> durable
+//!               ^                |
+//!               +----- crash ----+
 //! ```
 //!
-//! A handle is cheap to clone: the test keeps one while the log owns the other.
+//! Reads use the cache. In a crash, each unsynced block is lost, written, torn (some sectors are
+//! old and some are new), or filled with garbage.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::{io, mem};
 
-use solder_core::wal::{BLOCK, Disk, Slot};
+use fastrand::Rng;
+use solder_core::wal::{Disk, Slot};
 
+use crate::wal::BLOCK;
+
+/// The unit in which a block can be torn.
 const SECTOR: usize = 512;
 
+/// A handle to the disk. Clones share the disk, so a test can keep one while the WAL owns another.
 #[derive(Clone, Default)]
-pub struct SimDisk(Arc<Mutex<State>>);
+pub struct SimDisk(Arc<Mutex<DiskState>>);
 
-/// The faults from now on.
+/// How the disk misbehaves. By default, it works and has unlimited space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// The capacity of all slots together.
+    /// The limit for the total size of all files.
     pub capacity_bytes: Option<u64>,
     pub write_fails: bool,
     pub read_fails: bool,
-    /// The next syncs fail. A part of the data becomes durable then, and the rest never will.
+    /// A failed sync makes some blocks durable. The others stay in the cache, but no later sync
+    /// writes them. Linux behaves like this.
     pub sync_fails: bool,
-    /// The power fails after this many more changing operations, in the middle of the last one.
+    /// With `Some(n)`, the power fails in the middle of the nth operation from now. Reads do not
+    /// count. All later operations fail too, until [`SimDisk::crash`] restores the power.
     pub power_for_verbs: Option<u64>,
 }
 
-/// The operations on this disk so far.
+/// How often the disk has been used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub writes: u64,
@@ -43,247 +55,133 @@ pub struct Counts {
     pub removals: u64,
 }
 
-#[derive(Default)]
-struct State {
-    files: BTreeMap<Slot, File>,
-    faults: Faults,
-    writes_need_room: bool,
-    counts: Counts,
-    /// Random numbers for a power failure in the middle of an operation.
-    rng: Option<fastrand::Rng>,
-}
-
-#[derive(Clone, Default)]
-struct File {
-    live: Vec<u8>,
-    durable: Vec<u8>,
-    /// The blocks that the next sync writes.
-    dirty: BTreeSet<usize>,
-    /// The blocks that a crash or a failed sync has left different on the disk.
-    lost: BTreeSet<usize>,
-}
-
 impl SimDisk {
     pub fn new() -> SimDisk {
         SimDisk::default()
     }
 
-    /// A disk that holds these files, durably.
+    /// Creates a disk on which these files are durable.
     pub fn of(files: impl IntoIterator<Item = (Slot, Vec<u8>)>) -> SimDisk {
-        let twin = SimDisk::new();
-        twin.state().files =
-            files.into_iter().map(|(slot, bytes)| (slot, File::durable(bytes))).collect();
-        twin
+        let disk = SimDisk::new();
+        for (slot, bytes) in files {
+            disk.state().files.insert(slot, File::synced(bytes));
+        }
+        disk
     }
 
-    /// The durable content.
+    /// Returns the durable content of all files.
     pub fn files(&self) -> Vec<(Slot, Vec<u8>)> {
         self.state().files.iter().map(|(&slot, file)| (slot, file.durable.clone())).collect()
     }
 
     pub fn set_faults(&self, faults: Faults) {
-        let mut state = self.state();
-        state.faults = faults;
-        state.rng.get_or_insert_with(|| fastrand::Rng::with_seed(0));
+        self.state().faults = faults;
     }
 
-    /// Behaves like a full disk with copy-on-write: while this is set, writes fail for lack of
-    /// space, and may have changed something.
+    /// Simulates a full copy-on-write file system, which needs space even to overwrite data. While
+    /// `is_full` is set, each write stores the first half of its blocks and then fails.
     pub fn fill_for_writes(&self, is_full: bool) {
-        self.state().writes_need_room = is_full;
+        self.state().is_full_for_writes = is_full;
     }
 
     pub fn counts(&self) -> Counts {
         self.state().counts
     }
 
-    /// Changes the durable content without the log's knowledge.
+    /// Changes the durable content of a file, and discards its unsynced writes.
     pub fn damage(&self, slot: Slot, change: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.state();
-        let file = state.files.get_mut(&slot).expect("a slot that exists");
+        let file = state.files.get_mut(&slot).expect("the slot exists");
         change(&mut file.durable);
-        *file = File::durable(std::mem::take(&mut file.durable));
+        *file = File::synced(mem::take(&mut file.durable));
     }
 
-    /// The power fails and returns. Faults end, and each unsynced block now holds the old data, the
-    /// new data, sectors of both, or garbage.
-    pub fn crash(&self, rng: &mut fastrand::Rng) {
+    /// Cuts and restores the power. This clears all faults except the capacity.
+    pub fn crash(&self, rng: &mut Rng) {
         let mut state = self.state();
         state.faults = Faults { capacity_bytes: state.faults.capacity_bytes, ..Faults::default() };
         state.rng = Some(rng.fork());
         for file in state.files.values_mut() {
-            file.settle_some(rng, true);
-            file.reload();
+            file.sync_partially(Interruption::PowerCut, rng);
+            file.drop_cache();
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("no test panics inside the disk")
+    fn state(&self) -> MutexGuard<'_, DiskState> {
+        self.0.lock().expect("not poisoned")
     }
-}
-
-impl File {
-    fn durable(bytes: Vec<u8>) -> File {
-        File { live: bytes.clone(), durable: bytes, ..File::default() }
-    }
-
-    /// Makes some of the changed blocks durable, and reverts the others.
-    fn settle_some(&mut self, rng: &mut fastrand::Rng, may_tear: bool) {
-        // Half of all crashes find either nothing or everything written. The others find a part.
-        let all_or_nothing = rng.bool().then(|| rng.u8(1..3));
-        for block in std::mem::take(&mut self.dirty) {
-            self.lost.insert(block);
-            let range = self.bytes_of(block);
-            match all_or_nothing.unwrap_or_else(|| rng.u8(..if may_tear { 8 } else { 4 })) {
-                0 | 1 => {}
-                4 | 5 => tear(&mut self.durable[range.clone()], &self.live[range], rng),
-                6 => garble(&mut self.durable[range], rng),
-                _ => self.durable[range.clone()].copy_from_slice(&self.live[range]),
-            }
-        }
-    }
-
-    fn sync(&mut self) {
-        for block in std::mem::take(&mut self.dirty) {
-            let range = self.bytes_of(block);
-            self.durable[range.clone()].copy_from_slice(&self.live[range]);
-        }
-    }
-
-    /// Makes reads return what is on the disk. No block may be dirty.
-    fn reload(&mut self) {
-        for block in std::mem::take(&mut self.lost) {
-            let range = self.bytes_of(block);
-            self.live[range.clone()].copy_from_slice(&self.durable[range]);
-        }
-    }
-
-    fn bytes_of(&self, block: usize) -> Range<usize> {
-        let at = block * BLOCK as usize;
-        at..self.live.len().min(at + BLOCK as usize)
-    }
-}
-
-fn tear(old: &mut [u8], new: &[u8], rng: &mut fastrand::Rng) {
-    for (old, new) in old.chunks_mut(SECTOR).zip(new.chunks(SECTOR)) {
-        if rng.bool() {
-            old.copy_from_slice(new);
-        }
-    }
-}
-
-fn garble(block: &mut [u8], rng: &mut fastrand::Rng) {
-    match rng.u8(..3) {
-        0 => block.fill(0),
-        1 => block.fill(0xff),
-        _ => rng.fill(block),
-    }
-}
-
-impl State {
-    /// Begins a changing operation. Returns an error if the power is off, and false if it fails in
-    /// the middle.
-    fn powered(&mut self) -> io::Result<bool> {
-        match &mut self.faults.power_for_verbs {
-            None => Ok(true),
-            Some(0) => Err(io::Error::other("the power is off")),
-            Some(left) => {
-                *left -= 1;
-                Ok(*left > 0)
-            }
-        }
-    }
-
-    fn chance(&mut self) -> &mut fastrand::Rng {
-        self.rng.get_or_insert_with(|| fastrand::Rng::with_seed(0))
-    }
-
-    fn file(&mut self, slot: Slot) -> io::Result<&mut File> {
-        self.files.get_mut(&slot).ok_or_else(|| io::ErrorKind::NotFound.into())
-    }
-
-    fn space_for(&self, bytes: u64) -> bool {
-        let used: u64 = self.files.values().map(|file| file.live.len() as u64).sum();
-        self.faults.capacity_bytes.is_none_or(|capacity| used + bytes <= capacity)
-    }
-}
-
-fn off() -> io::Error {
-    io::Error::other("the power went")
 }
 
 impl Disk for SimDisk {
     fn list(&mut self) -> io::Result<Vec<(Slot, u64)>> {
         let state = self.state();
-        Ok(state.files.iter().map(|(&slot, file)| (slot, file.live.len() as u64)).collect())
+        Ok(state.files.iter().map(|(&slot, file)| (slot, file.cache.len() as u64)).collect())
     }
 
     fn allocate(&mut self, slot: Slot, bytes: u64) -> io::Result<()> {
         let mut state = self.state();
         assert!(!state.files.contains_key(&slot), "slot {slot} is allocated twice");
-        let powered = state.powered()?;
-        if !state.space_for(bytes) {
+        let power = state.begin_operation()?;
+        if !state.has_space_for(bytes) {
             return Err(io::ErrorKind::StorageFull.into());
         }
+
         state.counts.allocations += 1;
-        if powered || state.chance().bool() {
-            state.files.insert(
-                slot,
-                File::durable(vec![0; usize::try_from(bytes).expect("a small segment")]),
-            );
+        if state.takes_effect(power) {
+            let length = usize::try_from(bytes).expect("the file fits in memory");
+            state.files.insert(slot, File::synced(vec![0; length]));
         }
-        if powered { Ok(()) } else { Err(off()) }
+        power.result()
     }
 
     fn read(&mut self, slot: Slot, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let mut state = self.state();
         if state.faults.read_fails {
-            return Err(io::Error::other("input/output error"));
+            return Err(io_error());
         }
-        let live = &state.file(slot)?.live;
-        let range =
-            usize::try_from(offset).ok().and_then(|offset| live.get(offset..)?.get(..buffer.len()));
-        buffer.copy_from_slice(range.ok_or(io::ErrorKind::UnexpectedEof)?);
+
+        let cache = &state.file(slot)?.cache;
+        let rest = usize::try_from(offset).ok().and_then(|offset| cache.get(offset..));
+        let source = rest.and_then(|rest| rest.get(..buffer.len()));
+        buffer.copy_from_slice(source.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
 
-    fn write(&mut self, slot: Slot, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let whole = offset.is_multiple_of(BLOCK) && (bytes.len() as u64).is_multiple_of(BLOCK);
-        assert!(whole, "{} bytes at {offset}", bytes.len());
+    fn write(&mut self, slot: Slot, offset: u64, mut bytes: &[u8]) -> io::Result<()> {
+        let offset = usize::try_from(offset).expect("the file fits in memory");
+        let is_aligned = offset.is_multiple_of(BLOCK) && bytes.len().is_multiple_of(BLOCK);
+        assert!(is_aligned, "unaligned write of {} bytes at {offset}", bytes.len());
+
         let mut state = self.state();
-        let powered = state.powered()?;
+        let power = state.begin_operation()?;
         if state.faults.write_fails {
-            return Err(io::Error::other("input/output error"));
+            return Err(io_error());
         }
-        let written = match state.writes_need_room {
-            true => &bytes[..bytes.len() / 2 / BLOCK as usize * BLOCK as usize],
-            false => bytes,
-        };
+        if state.is_full_for_writes {
+            let blocks = bytes.len() / BLOCK;
+            bytes = &bytes[..blocks / 2 * BLOCK];
+        }
+
         state.counts.writes += 1;
-        state.counts.bytes_written += written.len() as u64;
-        let at = usize::try_from(offset).expect("a small segment");
-        let file = state.file(slot)?;
-        let range =
-            file.live.get_mut(at..at + written.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
-        range.copy_from_slice(written);
-        file.dirty.extend(at / BLOCK as usize..(at + written.len()) / BLOCK as usize);
-        if state.writes_need_room {
+        state.counts.bytes_written += bytes.len() as u64;
+        state.file(slot)?.write(offset, bytes)?;
+
+        if state.is_full_for_writes {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        if powered { Ok(()) } else { Err(off()) }
+        power.result()
     }
 
     fn sync(&mut self, slot: Slot) -> io::Result<()> {
         let mut state = self.state();
-        let powered = state.powered()?;
+        let power = state.begin_operation()?;
         state.counts.syncs += 1;
-        if !powered {
-            return Err(off());
-        }
+        power.result()?;
+
         if state.faults.sync_fails {
-            let mut rng = state.chance().fork();
-            state.file(slot)?.settle_some(&mut rng, false);
-            return Err(io::Error::other("input/output error"));
+            let mut rng = state.rng().fork();
+            state.file(slot)?.sync_partially(Interruption::FailedSync, &mut rng);
+            return Err(io_error());
         }
         state.file(slot)?.sync();
         Ok(())
@@ -291,20 +189,19 @@ impl Disk for SimDisk {
 
     fn sync_and_drop_cache(&mut self, slot: Slot) -> io::Result<()> {
         self.sync(slot)?;
-        let mut state = self.state();
-        let file = state.file(slot)?;
-        file.reload();
+        self.state().file(slot)?.drop_cache();
         Ok(())
     }
 
     fn remove(&mut self, slot: Slot) -> io::Result<()> {
         let mut state = self.state();
-        let powered = state.powered()?;
+        let power = state.begin_operation()?;
+
         state.counts.removals += 1;
-        if powered || state.chance().bool() {
+        if state.takes_effect(power) {
             state.files.remove(&slot).ok_or(io::ErrorKind::NotFound)?;
         }
-        if powered { Ok(()) } else { Err(off()) }
+        power.result()
     }
 
     fn file(&self, slot: Slot) -> String {
@@ -313,5 +210,182 @@ impl Disk for SimDisk {
 
     fn directory(&self) -> String {
         "wal".into()
+    }
+}
+
+fn io_error() -> io::Error {
+    io::Error::other("input/output error")
+}
+
+#[derive(Default)]
+struct DiskState {
+    files: BTreeMap<Slot, File>,
+    faults: Faults,
+    is_full_for_writes: bool,
+    counts: Counts,
+    /// Decides the effect of an interrupted operation. Each crash seeds it again.
+    rng: Option<Rng>,
+}
+
+impl DiskState {
+    /// Counts an operation towards the planned power cut. Fails if the power is already off.
+    fn begin_operation(&mut self) -> io::Result<Power> {
+        match &mut self.faults.power_for_verbs {
+            None => Ok(Power::On),
+            Some(0) => Err(io::Error::other("the power is off")),
+            Some(remaining) => {
+                *remaining -= 1;
+                Ok(if *remaining == 0 { Power::Failing } else { Power::On })
+            }
+        }
+    }
+
+    /// An atomic operation that a power cut interrupts takes effect half of the time.
+    fn takes_effect(&mut self, power: Power) -> bool {
+        power == Power::On || self.rng().bool()
+    }
+
+    fn rng(&mut self) -> &mut Rng {
+        self.rng.get_or_insert_with(|| Rng::with_seed(0))
+    }
+
+    fn file(&mut self, slot: Slot) -> io::Result<&mut File> {
+        self.files.get_mut(&slot).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    fn has_space_for(&self, bytes: u64) -> bool {
+        let used: u64 = self.files.values().map(|file| file.cache.len() as u64).sum();
+        self.faults.capacity_bytes.is_none_or(|capacity| used + bytes <= capacity)
+    }
+}
+
+/// The power supply during one operation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Power {
+    On,
+    /// The power fails in the middle of the operation.
+    Failing,
+}
+
+impl Power {
+    fn result(self) -> io::Result<()> {
+        match self {
+            Power::On => Ok(()),
+            Power::Failing => Err(io::Error::other("the power failed")),
+        }
+    }
+}
+
+#[derive(Clone, Default)]
+struct File {
+    cache: Vec<u8>,
+    durable: Vec<u8>,
+    /// The blocks that the next sync writes.
+    dirty_blocks: BTreeSet<usize>,
+    /// The blocks whose sync was interrupted. They count as clean, but may differ from the disk.
+    stale_blocks: BTreeSet<usize>,
+}
+
+impl File {
+    fn synced(bytes: Vec<u8>) -> File {
+        File { cache: bytes.clone(), durable: bytes, ..File::default() }
+    }
+
+    fn write(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()> {
+        let end = offset + bytes.len();
+        let target = self.cache.get_mut(offset..end).ok_or(io::ErrorKind::UnexpectedEof)?;
+        target.copy_from_slice(bytes);
+        self.dirty_blocks.extend(offset / BLOCK..end / BLOCK);
+        Ok(())
+    }
+
+    fn sync(&mut self) {
+        for block in mem::take(&mut self.dirty_blocks) {
+            let range = self.byte_range(block);
+            self.durable[range.clone()].copy_from_slice(&self.cache[range]);
+        }
+    }
+
+    /// Gives each dirty block a random outcome.
+    fn sync_partially(&mut self, interruption: Interruption, rng: &mut Rng) {
+        // Half of the time, either all blocks are lost or all are written.
+        let common_outcome =
+            if rng.bool() { Some(BlockOutcome::lost_or_written(rng)) } else { None };
+
+        for block in mem::take(&mut self.dirty_blocks) {
+            self.stale_blocks.insert(block);
+            let range = self.byte_range(block);
+            let durable = &mut self.durable[range.clone()];
+            let cached = &self.cache[range];
+
+            match common_outcome.unwrap_or_else(|| BlockOutcome::random(interruption, rng)) {
+                BlockOutcome::Lost => {}
+                BlockOutcome::Written => durable.copy_from_slice(cached),
+                BlockOutcome::Torn => write_random_sectors(durable, cached, rng),
+                BlockOutcome::Garbage => fill_with_garbage(durable, rng),
+            }
+        }
+    }
+
+    /// Makes reads return the durable content. No block may be dirty.
+    fn drop_cache(&mut self) {
+        for block in mem::take(&mut self.stale_blocks) {
+            let range = self.byte_range(block);
+            self.cache[range.clone()].copy_from_slice(&self.durable[range]);
+        }
+    }
+
+    fn byte_range(&self, block: usize) -> Range<usize> {
+        let start = block * BLOCK;
+        start..self.cache.len().min(start + BLOCK)
+    }
+}
+
+/// Why dirty blocks were not all written.
+#[derive(Clone, Copy)]
+enum Interruption {
+    FailedSync,
+    PowerCut,
+}
+
+/// What is on the disk after the write of a block was interrupted.
+#[derive(Clone, Copy)]
+enum BlockOutcome {
+    Lost,
+    Written,
+    Torn,
+    Garbage,
+}
+
+impl BlockOutcome {
+    fn lost_or_written(rng: &mut Rng) -> BlockOutcome {
+        if rng.u8(1..3) == 1 { BlockOutcome::Lost } else { BlockOutcome::Written }
+    }
+
+    /// Only a power cut can tear or destroy a block.
+    fn random(interruption: Interruption, rng: &mut Rng) -> BlockOutcome {
+        use BlockOutcome::{Garbage, Lost, Torn, Written};
+
+        let outcomes: &[BlockOutcome] = match interruption {
+            Interruption::FailedSync => &[Lost, Lost, Written, Written],
+            Interruption::PowerCut => &[Lost, Lost, Written, Written, Torn, Torn, Garbage, Written],
+        };
+        outcomes[usize::from(rng.u8(..outcomes.len() as u8))]
+    }
+}
+
+fn write_random_sectors(durable: &mut [u8], cached: &[u8], rng: &mut Rng) {
+    for (old, new) in durable.chunks_mut(SECTOR).zip(cached.chunks(SECTOR)) {
+        if rng.bool() {
+            old.copy_from_slice(new);
+        }
+    }
+}
+
+fn fill_with_garbage(block: &mut [u8], rng: &mut Rng) {
+    match rng.u8(..3) {
+        0 => block.fill(0),
+        1 => block.fill(0xff),
+        _ => rng.fill(block),
     }
 }

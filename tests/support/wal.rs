@@ -1,4 +1,5 @@
-//! Shared by the tests of the log: small logs, and a model of their content.
+//! Helpers for tests of the write-ahead log (WAL): small WALs, sample records, and a model of what
+//! a WAL should contain.
 
 use std::fmt;
 
@@ -11,19 +12,32 @@ use solder_core::wal::{Disk, Options, Record, Recovered, StoreCheckpoint, Wal, W
 pub const CLUSTER: ClusterId = ClusterId(0xc1);
 pub const MEMBER: NodeId = NodeId(1);
 
+/// The WAL writes whole blocks of this size.
+pub const BLOCK: usize = solder_core::wal::BLOCK as usize;
+
+/// A segment starts with two copies of its header, of one block each. Its batches follow.
+pub const SEGMENT_HEADERS_BYTES: usize = 2 * BLOCK;
+
+/// A batch starts with a header of this size. Its records follow.
+pub const BATCH_HEADER_BYTES: usize = 40;
+
+/// Returns options for segments of this many blocks, including the two header blocks.
 pub fn options(segment_blocks: u32) -> Options {
     Options {
-        segment_bytes: segment_blocks * 4096,
+        segment_bytes: segment_blocks * BLOCK as u32,
         cluster: CLUSTER,
         member: MEMBER,
         bugs: Bugs::default(),
     }
 }
 
+/// Returns a cluster whose only voter is [`MEMBER`].
 pub fn members() -> Membership {
     Membership::from_voters([MEMBER])
 }
 
+/// Opens or creates the WAL of a member whose store has applied the entries up to `applied`.
+/// The checksums of new segments depend on `seed`.
 pub fn open<D: Disk>(
     disk: D,
     options: &Options,
@@ -31,61 +45,86 @@ pub fn open<D: Disk>(
     seed: u64,
 ) -> Result<(Wal<D>, Recovered), WalError> {
     let members = members();
-    let known = StoreCheckpoint { applied: Index(applied), catching_up: false, members: &members };
-    Wal::open(disk, options.clone(), known, fastrand::Rng::with_seed(seed))
+    let checkpoint =
+        StoreCheckpoint { applied: Index(applied), catching_up: false, members: &members };
+    Wal::open(disk, options.clone(), checkpoint, fastrand::Rng::with_seed(seed))
 }
 
+/// Makes the records durable.
+pub fn write_and_sync<D: Disk>(wal: &mut Wal<D>, records: &[Record]) -> Result<(), WalError> {
+    wal.write(records, &members())?;
+    wal.sync()
+}
+
+/// Returns an entry with `bytes` bytes of data. The data depends on the term and the index, so a
+/// test notices if the WAL mixes up two entries.
 pub fn entry(term: u64, index: u64, bytes: usize) -> Record {
-    let data: Vec<u8> = (0..bytes).map(|at| (at as u64 * 31 + index * 7 + term) as u8).collect();
+    let data: Vec<u8> = (0..bytes as u64).map(|i| (i * 31 + index * 7 + term) as u8).collect();
     let id = ProposalId { origin: MEMBER, number: index };
     let payload = Payload::Command { id, data: Bytes::from(data) };
     Record::Entry(Entry { id: EntryId::new(term, index), payload })
 }
 
+/// Returns a record of the current term, and of the node that got this member's vote.
 pub fn hard_state(term: u64, vote: u64) -> Record {
     Record::HardState(HardState { term: Term(term), vote: Some(NodeId(vote)) })
 }
 
-/// The expected content of a log: a plain list.
+/// Returns a record that says that this entry is committed.
+pub fn commit_mark(term: u64, index: u64) -> Record {
+    Record::Committed(EntryId::new(term, index))
+}
+
+/// The logical content of a WAL. A test applies the records that it writes to a model, and compares
+/// the model with what the WAL recovers.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Model {
     pub hard_state: HardState,
+    /// The entry before `entries`.
     pub start: EntryId,
     pub entries: Vec<Entry>,
 }
 
 impl Model {
-    pub fn push(&mut self, record: &Record) {
-        match record {
-            Record::HardState(state) => self.hard_state = *state,
-            Record::LogStart(id) => {
-                self.entries.clear();
-                self.start = *id;
+    /// Changes the model as writing these records changes a WAL.
+    pub fn append(&mut self, records: &[Record]) {
+        for record in records {
+            match record {
+                Record::HardState(state) => self.hard_state = *state,
+                Record::LogStart(id) => {
+                    self.entries.clear();
+                    self.start = *id;
+                }
+                Record::Entry(entry) => {
+                    // An entry replaces all entries with the same or a higher index.
+                    let kept = entry.index().0 - self.start.index.0 - 1;
+                    self.entries.truncate(kept as usize);
+                    self.entries.push(entry.clone());
+                }
+                Record::Committed(_) => {}
             }
-            Record::Entry(entry) => {
-                self.entries.truncate((entry.index().0 - self.start.index.0 - 1) as usize);
-                self.entries.push(entry.clone());
-            }
-            Record::Committed(_) => {}
         }
     }
 
-    pub fn with(&self, records: &[Record]) -> Model {
-        let mut next = self.clone();
-        records.iter().for_each(|record| next.push(record));
-        next
-    }
-
-    /// The content without the entries up to `applied`, which the store has.
-    pub fn beyond(&self, applied: u64) -> Model {
-        let (old, new): (Vec<_>, Vec<_>) =
-            self.entries.iter().cloned().partition(|entry| entry.index() <= Index(applied));
-        let start = old.last().map_or(self.start, |entry| entry.id);
-        Model { hard_state: self.hard_state, start, entries: new }
+    /// Returns what a WAL recovers if the store already has the entries up to `applied`.
+    pub fn without_applied(&self, applied: u64) -> Model {
+        let mut model = Model { entries: Vec::new(), ..*self };
+        for entry in &self.entries {
+            if entry.index() <= Index(applied) {
+                model.start = entry.id;
+            } else {
+                model.entries.push(entry.clone());
+            }
+        }
+        model
     }
 
     pub fn last(&self) -> EntryId {
         self.entries.last().map_or(self.start, |entry| entry.id)
+    }
+
+    pub fn entry_ids(&self) -> Vec<EntryId> {
+        self.entries.iter().map(|entry| entry.id).collect()
     }
 }
 
@@ -96,10 +135,9 @@ impl From<Recovered> for Model {
     }
 }
 
-/// Shows only ids, since the payloads would fill pages.
+/// Leaves out the payloads, which are too long to read.
 impl fmt::Debug for Model {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ids: Vec<EntryId> = self.entries.iter().map(|entry| entry.id).collect();
-        write!(f, "{:?} after {} {ids:?}", self.hard_state, self.start)
+        write!(f, "{:?} after {} {:?}", self.hard_state, self.start, self.entry_ids())
     }
 }

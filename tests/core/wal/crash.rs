@@ -1,235 +1,291 @@
-//! Random writes, power cuts at random points, and torn blocks. Everything that was synced must be
-//! there. Everything else must be there batch by batch, complete or not at all. Nothing else may
-//! appear.
+//! A random test of the WAL's recovery from crashes.
+//!
+//! Each seed simulates a process that opens the WAL, writes random records, and is killed or loses
+//! power at a random disk operation. This repeats 25 times on the same disk. After each restart,
+//! the WAL is compared with a model:
+//!
+//! - All synced records must be there.
+//! - Unsynced records may be there, but only in whole batches and in order. A *batch* is the group
+//!   of records that one sync covers.
+//! - Nothing else may be there.
 
-use solder_base::types::{Bug, Bugs, EntryId};
-use solder_core::wal::{DiskOperation, Options, Record, Recovered, Wal, WalError};
+use std::iter;
+
+use fastrand::Rng;
+use solder_base::types::{Bug, Bugs, EntryId, Index};
+use solder_core::wal::{Options, Record, Recovered, Wal, WalError};
 use test_support::random;
 use test_support::sim_disk::{Faults, SimDisk};
-use test_support::wal::{Model, entry, hard_state, members, open, options};
+use test_support::wal::{
+    BATCH_HEADER_BYTES, Model, SEGMENT_HEADERS_BYTES, commit_mark, entry, hard_state, members,
+    open, options,
+};
 
-/// A board with its restarts.
-struct Board {
-    twin: SimDisk,
-    rng: fastrand::Rng,
+const STARTS_PER_SEED: u64 = 25;
+
+/// In a batch, each record is preceded by its length.
+const RECORD_LENGTH_BYTES: usize = 4;
+
+#[test]
+fn nothing_synced_is_lost_and_nothing_is_invented() {
+    random::run_seeds(random::seed_range(0..600), |seed| simulate(seed, Bugs::default()), |_| {});
+}
+
+/// Checks that the simulation is harsh enough to reach the WAL's repair and reuse code.
+#[test]
+fn simulation_covers_all_cases() {
+    const SEEDS: u64 = 300;
+
+    let mut total = Coverage::default();
+    random::run_seeds(0..SEEDS, |seed| simulate(seed, Bugs::default()), |run| total.add(run));
+
+    let starts = SEEDS * STARTS_PER_SEED;
+    assert!(total.torn_batches > starts / 200, "{total:?}");
+    assert!(total.repaired_headers > starts / 1000, "{total:?}");
+    assert!(total.writes_per_file > SEEDS * 10, "{total:?}");
+}
+
+#[test]
+fn simulation_finds_the_deliberate_bugs() {
+    for bug in [Bug::TruncatedSuffixKept, Bug::TornBatchAccepted, Bug::BatchesShareBlock] {
+        let is_found = (0..200).any(|seed| simulate(seed, Bugs::only(bug)).is_err());
+        assert!(is_found, "no seed finds {bug:?}");
+    }
+}
+
+fn simulate(seed: u64, bugs: Bugs) -> Result<Coverage, String> {
+    let mut simulation = CrashSimulation::new(seed, bugs);
+    for _ in 0..STARTS_PER_SEED {
+        let (wal, recovered) = simulation.start()?;
+        simulation.check_recovery(recovered)?;
+        simulation.run_until_crash(wal);
+    }
+
+    let counts = simulation.disk.counts();
+    let writes_per_file = counts.writes / counts.allocations.max(1);
+    Ok(Coverage { writes_per_file, ..simulation.coverage })
+}
+
+/// How often the interesting cases occurred.
+#[derive(Clone, Copy, Debug, Default)]
+struct Coverage {
+    /// Starts that discarded an incomplete last batch.
+    torn_batches: u64,
+    /// Starts that repaired a copy of a segment header.
+    repaired_headers: u64,
+    /// A high number shows that files were reused.
+    writes_per_file: u64,
+}
+
+impl Coverage {
+    fn add(&mut self, other: Coverage) {
+        self.torn_batches += other.torn_batches;
+        self.repaired_headers += other.repaired_headers;
+        self.writes_per_file += other.writes_per_file;
+    }
+}
+
+/// The simulated process was killed, or its disk lost power.
+struct Crashed;
+
+impl From<WalError> for Crashed {
+    fn from(_: WalError) -> Crashed {
+        Crashed
+    }
+}
+
+struct CrashSimulation {
+    disk: SimDisk,
+    rng: Rng,
     options: Options,
-    /// `durable` is what was certainly synced at some time, and `pending` the state after each
-    /// batch that was written since.
-    durable: Model,
-    pending: Vec<Model>,
-    /// The last entry that is durable in the store.
+    /// The content of the WAL at the last successful sync or recovery.
+    synced: Model,
+    /// The content after each batch that was written since then.
+    unsynced: Vec<Model>,
+    /// The index of the last entry that is durable in the imaginary store.
     applied: u64,
     term: u64,
-    seen: Seen,
+    coverage: Coverage,
 }
 
-/// Counts of what the crashes left behind.
-#[derive(Clone, Copy, Debug, Default)]
-struct Seen {
-    torn: u32,
-    headers: u32,
-    lives: u32,
-    reused: u32,
-}
-
-/// The error of a run, for the deliberate bugs.
-type Verdict = Result<(), String>;
-
-impl Board {
-    fn new(seed: u64, bugs: Bugs) -> Board {
-        let mut rng = fastrand::Rng::with_seed(seed);
-        let options = Options { bugs, ..options(rng.u32(4..12)) };
-        let (durable, pending) = (Model::default(), Vec::new());
-        Board {
-            twin: SimDisk::new(),
+/// Starting and crashing.
+impl CrashSimulation {
+    fn new(seed: u64, bugs: Bugs) -> CrashSimulation {
+        let mut rng = Rng::with_seed(seed);
+        let segment_blocks = rng.u32(4..12);
+        CrashSimulation {
+            disk: SimDisk::new(),
             rng,
-            options,
-            durable,
-            pending,
+            options: Options { bugs, ..options(segment_blocks) },
+            synced: Model::default(),
+            unsynced: Vec::new(),
             applied: 0,
             term: 1,
-            seen: Seen::default(),
+            coverage: Coverage::default(),
         }
     }
 
-    /// Starts, works, and loses power during some operation.
-    fn life(&mut self) -> Verdict {
-        // Sometimes the power fails during the start.
-        self.arm(6);
+    /// Opens the WAL. If the power fails during recovery, the second attempt must succeed.
+    fn start(&mut self) -> Result<(Wal<SimDisk>, Recovered), String> {
+        self.maybe_cut_power_within(6);
         let seed = self.rng.u64(..);
-        let Ok((wal, recovered)) = open(self.twin.clone(), &self.options, self.applied, seed)
+        if let Ok(opened) = open(self.disk.clone(), &self.options, self.applied, seed) {
+            return Ok(opened);
+        }
+
+        self.disk.crash(&mut self.rng);
+        open(self.disk.clone(), &self.options, self.applied, seed)
+            .map_err(|error| format!("cannot open the WAL: {error}"))
+    }
+
+    /// Checks that the WAL recovered one of the allowed states, and continues from that state.
+    fn check_recovery(&mut self, recovered: Recovered) -> Result<(), String> {
+        self.coverage.torn_batches += u64::from(recovered.warning.is_some());
+        self.coverage.repaired_headers += u64::from(!recovered.repaired.is_empty());
+
+        let actual = Model::from(recovered);
+        let mut allowed = iter::once(&self.synced).chain(&self.unsynced);
+        let Some(state) = allowed.find(|state| state.without_applied(self.applied) == actual)
         else {
-            self.twin.crash(&mut self.rng);
-            let (wal, recovered) = open(self.twin.clone(), &self.options, self.applied, seed)
-                .map_err(|error| format!("cannot open: {error}"))?;
-            return self.work(wal, recovered);
-        };
-        self.work(wal, recovered)
-    }
-
-    fn arm(&mut self, verbs_max: u64) {
-        let power_for_verbs = self.rng.bool().then(|| self.rng.u64(1..=verbs_max));
-        self.twin.set_faults(Faults { power_for_verbs, ..Faults::default() });
-    }
-
-    fn check(&mut self, found: Model) -> Verdict {
-        let mut candidates = std::iter::once(&self.durable).chain(&self.pending);
-        let Some(now) = candidates.find(|model| model.beyond(self.applied) == found) else {
             return Err(format!(
-                "found {found:?}, durable was {:?}, then {:?}",
-                self.durable, self.pending
+                "recovered {actual:?}, but expected {:?} or one of {:?}",
+                self.synced, self.unsynced
             ));
         };
-        (self.durable, self.pending) = (now.clone(), Vec::new());
+
+        self.synced = state.clone();
+        self.unsynced.clear();
         Ok(())
     }
 
-    fn work(&mut self, mut wal: Wal<SimDisk>, recovered: Recovered) -> Verdict {
-        self.seen.lives += 1;
-        self.seen.torn += u32::from(recovered.warning.is_some());
-        self.seen.headers += u32::from(!recovered.repaired.is_empty());
-        self.check(recovered.into())?;
-        self.arm(60);
+    fn run_until_crash(&mut self, mut wal: Wal<SimDisk>) {
+        self.maybe_cut_power_within(60);
         for _ in 0..self.rng.u32(..40) {
-            if self.turn(&mut wal).is_err() {
+            if self.append_random_records(&mut wal).is_err() {
                 break;
             }
         }
-        // A killed process leaves its writes to the kernel. A power cut loses them.
-        if self.rng.u8(..4) > 0 {
-            self.twin.crash(&mut self.rng);
+
+        // One time in four, only the process dies, and the kernel keeps its unsynced writes.
+        let is_power_cut = self.rng.u8(..4) > 0;
+        if is_power_cut {
+            self.disk.crash(&mut self.rng);
         }
-        self.twin.set_faults(Faults::default());
-        Ok(())
+        self.disk.set_faults(Faults::default());
     }
 
-    fn turn(&mut self, wal: &mut Wal<SimDisk>) -> Result<(), WalError> {
-        let records = self.records();
-        // A group may consist of several batches, and any number of the first ones may be durable.
-        let mut model = self.durable.clone();
-        for batch in batches(&records, &self.options) {
-            model = model.with(batch);
-            self.pending.push(model.clone());
+    /// Half of the time, plans a power cut during one of the next disk operations.
+    fn maybe_cut_power_within(&mut self, operations: u64) {
+        let mut faults = Faults::default();
+        if self.rng.bool() {
+            faults.power_for_verbs = Some(self.rng.u64(1..=operations));
         }
+        self.disk.set_faults(faults);
+    }
+}
+
+/// The workload.
+impl CrashSimulation {
+    fn append_random_records(&mut self, wal: &mut Wal<SimDisk>) -> Result<(), Crashed> {
+        let records = self.random_records();
+        let mut model = self.synced.clone();
+        for batch in split_into_batches(&records, &self.options) {
+            model.append(batch);
+            self.unsynced.push(model.clone());
+        }
+
         wal.write(&records, &members())?;
-        if self.rng.u8(..10) == 0 {
-            return Err(WalError::Io {
-                operation: DiskOperation::Write,
-                file: String::new(),
-                reason: String::new(),
-            });
+        let is_killed_before_sync = self.rng.u8(..10) == 0;
+        if is_killed_before_sync {
+            return Err(Crashed);
         }
         wal.sync()?;
-        self.pending.clear();
-        self.durable = model;
-        self.apply(wal);
+        self.unsynced.clear();
+        self.synced = model;
+
+        self.maybe_apply_entries(wal);
+        // Version 0.1 wrote the commit index without a sync. Such WALs must recover too.
         if self.rng.bool() {
-            wal.write_unsynced_mark(self.durable.last())?;
+            wal.write_unsynced_mark(self.synced.last())?;
         }
-        wal.ensure_spare()
+        Ok(wal.ensure_spare()?)
     }
 
-    fn apply(&mut self, wal: &mut Wal<SimDisk>) {
-        let last = self.durable.last().index.0;
-        if self.rng.u8(..3) == 0 && last > self.applied {
-            self.applied = self.rng.u64(self.applied..=last);
-            wal.release(solder_base::types::Index(self.applied));
+    /// Sometimes advances the store, which lets the WAL reuse segments.
+    fn maybe_apply_entries(&mut self, wal: &mut Wal<SimDisk>) {
+        let last_index = self.synced.last().index.0;
+        if self.rng.u8(..3) == 0 && last_index > self.applied {
+            self.applied = self.rng.u64(self.applied..=last_index);
+            wal.release(Index(self.applied));
         }
     }
 
-    fn records(&mut self) -> Vec<Record> {
-        let mut records = Vec::new();
-        let last = self.durable.last().index.0;
-        if last < self.applied {
-            // The store was filled by a transfer, but the log does not know that yet, so it begins
-            // anew.
+    /// Returns records that Raft might write next.
+    fn random_records(&mut self) -> Vec<Record> {
+        let last_index = self.synced.last().index.0;
+        if last_index < self.applied {
+            // The store received a snapshot, but a crash lost the `LogStart` record.
             return vec![Record::LogStart(EntryId::new(self.term, self.applied))];
         }
+
+        let mut records = Vec::new();
         match self.rng.u8(..20) {
+            // An election.
             0..3 => {
                 self.term += 1;
                 records.push(hard_state(self.term, self.rng.u64(1..4)));
             }
-            // A transfer from a peer: the store now has more than the log.
+            // The store receives a snapshot from a peer, and the log restarts after it.
             3 => {
-                let at = EntryId::new(self.term, last + self.rng.u64(1..50));
-                self.applied = self.applied.max(at.index.0);
-                return vec![Record::LogStart(at)];
+                let snapshot_index = last_index + self.rng.u64(1..50);
+                self.applied = snapshot_index;
+                return vec![Record::LogStart(EntryId::new(self.term, snapshot_index))];
             }
             _ => {}
         }
-        let truncates = self.rng.u8(..4) == 0;
-        let next = if truncates { self.rng.u64(self.applied..=last) + 1 } else { last + 1 };
-        let count = [1, 1, 2, 5][self.rng.usize(..4)];
-        records.extend((0..count).map(|at| entry(self.term, next + at, self.size())));
-        // The mark may be about any entry, since it does not change the log's content.
-        records.extend(self.rng.bool().then(|| Record::Committed(EntryId::new(self.term, last))));
+
+        records.extend(self.random_entries(last_index));
+        if self.rng.bool() {
+            records.push(commit_mark(self.term, last_index));
+        }
         records
     }
 
-    fn size(&mut self) -> usize {
-        match self.rng.u8(..10) {
-            0 => self.rng.usize(..7000),
-            1 => 0,
-            _ => self.rng.usize(..400),
+    /// Returns entries that extend the log, or that replace some of its unapplied entries.
+    fn random_entries(&mut self, last_index: u64) -> Vec<Record> {
+        let truncates = self.rng.u8(..4) == 0;
+        let previous = if truncates { self.rng.u64(self.applied..=last_index) } else { last_index };
+        let count = [1, 1, 2, 5][self.rng.usize(..4)];
+
+        let mut entries = Vec::new();
+        for index in previous + 1..=previous + count {
+            let bytes = match self.rng.u8(..10) {
+                0 => self.rng.usize(..7000),
+                1 => 0,
+                _ => self.rng.usize(..400),
+            };
+            entries.push(entry(self.term, index, bytes));
         }
+        entries
     }
 }
 
-/// Splits a group according to the format: as many records as fit into an empty segment.
-fn batches<'a>(mut records: &'a [Record], options: &Options) -> Vec<&'a [Record]> {
-    let capacity = options.segment_bytes as usize - 2 * 4096 - 40;
+/// Splits records as the WAL does: a batch takes as many records as fit into an empty segment.
+fn split_into_batches<'a>(records: &'a [Record], options: &Options) -> Vec<&'a [Record]> {
+    let capacity = options.segment_bytes as usize - SEGMENT_HEADERS_BYTES - BATCH_HEADER_BYTES;
+
     let mut batches = Vec::new();
-    while !records.is_empty() {
-        let mut bytes = 0;
-        let fits = records.iter().take_while(|record| {
-            bytes += 4 + postcard::to_stdvec(record).expect("a small record").len();
-            bytes <= capacity
-        });
-        let (batch, rest) = records.split_at(fits.count());
-        batches.push(batch);
-        records = rest;
-    }
-    batches
-}
-
-fn run(seed: u64, bugs: Bugs) -> Result<Seen, String> {
-    let mut board = Board::new(seed, bugs);
-    for _ in 0..25 {
-        board.life()?;
-    }
-    board.seen.reused =
-        board.twin.counts().writes as u32 / board.twin.counts().allocations.max(1) as u32;
-    Ok(board.seen)
-}
-
-/// Runs a few thousand seeds, or those of `SEEDS=first..end`.
-#[test]
-fn nothing_synced_is_lost_and_nothing_is_invented() {
-    for seed in random::seed_range(0..600) {
-        if let Err(what) = run(seed, Bugs::default()) {
-            panic!("SEED={seed} cargo test --test core nothing_synced: {what}");
+    let mut batch_start = 0;
+    let mut batch_bytes = 0;
+    for (position, record) in records.iter().enumerate() {
+        let record_bytes = RECORD_LENGTH_BYTES + postcard::to_stdvec(record).unwrap().len();
+        if batch_bytes + record_bytes > capacity {
+            batches.push(&records[batch_start..position]);
+            batch_start = position;
+            batch_bytes = 0;
         }
+        batch_bytes += record_bytes;
     }
-}
-
-#[test]
-fn the_crashes_cover_all_cases() {
-    let seen: Vec<Seen> =
-        (0..300).map(|seed| run(seed, Bugs::default()).expect("a good log")).collect();
-    let sum = |count: fn(&Seen) -> u32| seen.iter().map(count).sum::<u32>();
-    let (lives, torn, headers) =
-        (sum(|seen| seen.lives), sum(|seen| seen.torn), sum(|seen| seen.headers));
-    assert!(
-        torn > lives / 200 && headers > lives / 1000,
-        "{lives} lives, {torn} torn, {headers} headers"
-    );
-    assert!(sum(|seen| seen.reused) > 300 * 10, "writes for each segment that was made");
-}
-
-#[test]
-fn the_deliberate_bugs_are_found() {
-    for bug in [Bug::TruncatedSuffixKept, Bug::TornBatchAccepted, Bug::BatchesShareBlock] {
-        assert!((0..200).any(|seed| run(seed, Bugs::only(bug)).is_err()), "{bug:?} is not found");
-    }
+    batches.push(&records[batch_start..]);
+    batches
 }

@@ -1,42 +1,38 @@
-//! Records that do not fit into a segment of the configured size.
+//! Tests of WAL records that are larger than a segment (one WAL file) of the configured size.
 
-use solder_core::wal::WalError;
-use test_support::sim_disk::{Faults, SimDisk};
-use test_support::wal::{Model, entry, members, open, options};
+use test_support::wal::{BLOCK, Model, entry, options};
 
-const SEGMENT_BYTES: usize = 4 * 4096;
+use super::fixture::{WalFixture, assert_disk_full, set_capacity};
+
+const SEGMENT_BLOCKS: u32 = 4;
+const SEGMENT_BYTES: usize = SEGMENT_BLOCKS as usize * BLOCK;
 
 #[test]
-fn large_records_are_recovered_with_the_configured_segment_size() {
-    let disk = SimDisk::new();
-    let mut expected = Model::default();
+fn recovers_records_that_are_larger_than_a_segment() {
+    let mut fixture = WalFixture::new(options(SEGMENT_BLOCKS));
 
-    for (index, bytes) in [(1, SEGMENT_BYTES), (4, 10), (7, 9 * SEGMENT_BYTES), (10, 10)] {
-        let (mut wal, recovered) = open(disk.clone(), &options(4), 0, index).expect("a valid WAL");
-        assert_eq!(Model::from(recovered), expected);
+    let mut index = 1;
+    for bytes in [SEGMENT_BYTES, 10, 9 * SEGMENT_BYTES, 10] {
+        // The record under test is between two small ones.
+        fixture.append(&[entry(1, index, 10), entry(1, index + 1, bytes), entry(1, index + 2, 10)]);
+        fixture.wal.ensure_spare().unwrap();
+        index += 3;
 
-        let records = [entry(1, index, 10), entry(1, index + 1, bytes), entry(1, index + 2, 10)];
-        wal.write(&records, &members()).expect("the disk has space");
-        wal.sync().expect("the disk works");
-        wal.ensure_spare().expect("the disk has space");
-        expected = expected.with(&records);
+        let recovered = fixture.reopen(0, index);
+        assert_eq!(Model::from(recovered), fixture.model);
     }
 }
 
 #[test]
-fn a_large_record_is_retried_after_a_full_disk() {
-    let disk = SimDisk::new();
-    let (mut wal, _) = open(disk.clone(), &options(4), 0, 1).expect("an empty disk");
+fn large_record_can_be_retried_after_a_full_disk() {
+    let mut fixture = WalFixture::new(options(SEGMENT_BLOCKS));
     let records = [entry(1, 1, 4 * SEGMENT_BYTES)];
 
-    disk.set_faults(Faults { capacity_bytes: Some(3 * SEGMENT_BYTES as u64), ..Faults::default() });
-    assert!(matches!(wal.write(&records, &members()), Err(WalError::Full { .. })));
+    set_capacity(&fixture.disk, 3 * SEGMENT_BYTES);
+    assert_disk_full(fixture.write(&records));
 
-    disk.set_faults(Faults::default());
-    wal.write(&records, &members()).expect("the disk has space");
-    wal.sync().expect("the disk works");
-    wal.ensure_spare().expect("the disk has space");
-
-    let (_, recovered) = open(disk, &options(4), 0, 2).expect("a valid WAL");
-    assert_eq!(Model::from(recovered), Model::default().with(&records));
+    fixture.clear_faults();
+    fixture.append(&records);
+    fixture.wal.ensure_spare().unwrap();
+    fixture.assert_recovers_model(0);
 }

@@ -1,8 +1,14 @@
-//! The log on a simulated disk: crashes, damage at every byte, full and failing disks.
-//! `tests/storage/wal_files` has real files.
+//! Tests of the write-ahead log (WAL) on a simulated disk. Start with the golden scripts in
+//! `tests/scripts/wal`, which `script` runs and documents.
+//!
+//! `src/core/wal/mod.rs` describes the format. `tests/storage/wal_files` tests real files.
 
+mod batching;
 mod crash;
 mod damage;
+mod disk_full;
+mod fixture;
+mod io_errors;
 mod large_records;
-mod scripts;
-mod space;
+mod script;
+mod segments;

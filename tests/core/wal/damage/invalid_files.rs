@@ -1,0 +1,147 @@
+//! Tests that the WAL rejects files that are truncated, missing, unreadable, or not its own.
+//! Each test changes a copy of the same sample WAL. A *slot* is the number of a WAL file.
+
+use arbtest::arbitrary::{self, Unstructured};
+use solder_base::types::NodeId;
+use solder_core::wal::{Options, Slot, WalError};
+use test_support::sim_disk::SimDisk;
+use test_support::wal::{BLOCK, Model, SEGMENT_HEADERS_BYTES, open, options};
+
+use super::sample::{APPLIED, SampleWal, file_name};
+use crate::wal::fixture::set_format_version;
+
+/// Two header blocks and one batch.
+const SEGMENT_BYTES_MIN: usize = 3 * BLOCK;
+
+#[test]
+fn rejects_a_file_truncated_at_any_length() {
+    let sample = SampleWal::new();
+
+    for (slot, original) in &sample.files {
+        let is_spare = !sample.used_slots.contains(slot);
+        for length in 0..original.len() {
+            let disk = sample.damaged_copy(*slot, |file| file.truncate(length));
+            let result = sample.recover(&disk).map(Model::from);
+
+            // An unused file of a valid size may come from a different segment size setting.
+            let is_valid_size = length >= SEGMENT_BYTES_MIN && length.is_multiple_of(BLOCK);
+            if is_spare && is_valid_size {
+                assert_eq!(result.as_ref(), Ok(sample.content()), "slot {slot}, {length} bytes");
+                continue;
+            }
+
+            let Err(WalError::Damaged { file, offset, .. }) = result else {
+                panic!("slot {slot}, {length} bytes: {result:?}");
+            };
+            assert_eq!(file, file_name(*slot));
+            assert_eq!(offset, length as u64);
+        }
+    }
+}
+
+#[test]
+fn rejects_a_file_that_lost_both_header_copies() {
+    let sample = SampleWal::new();
+    let undamaged_result = sample.recover(&sample.copy());
+    let oldest_slot = sample.used_slots[0];
+
+    for &slot in &sample.used_slots {
+        let disk = sample.damaged_copy(slot, |file| file[..SEGMENT_HEADERS_BYTES].fill(0));
+        let result = sample.recover(&disk);
+
+        let is_rejected = matches!(result, Err(WalError::Damaged { .. } | WalError::Gap { .. }));
+        // The oldest file may hold only entries that the store already has.
+        let is_harmless = slot == oldest_slot && result.is_ok() && result == undamaged_result;
+        assert!(is_rejected || is_harmless, "slot {slot}: {result:?}");
+    }
+}
+
+#[test]
+fn rejects_a_wal_with_a_missing_file() {
+    let sample = SampleWal::new();
+    // The WAL cannot notice that its newest file is missing.
+    let (_newest, older_slots) = sample.used_slots.split_last().unwrap();
+
+    for missing in older_slots {
+        let remaining = sample.files.iter().filter(|(slot, _)| slot != missing).cloned();
+        // With an empty store, all files are needed.
+        let error = open(SimDisk::of(remaining), &sample.options, 0, 2).err();
+
+        let is_rejected = matches!(error, Some(WalError::Damaged { .. } | WalError::Gap { .. }));
+        assert!(is_rejected, "slot {missing}: {error:?}");
+    }
+}
+
+#[test]
+fn rejects_an_empty_disk_if_the_store_has_entries() {
+    let applied = 7;
+
+    let error = open(SimDisk::new(), &options(5), applied, 2).err();
+
+    assert!(matches!(error, Some(WalError::Missing { .. })), "{error:?}");
+}
+
+#[test]
+fn rejects_the_wal_of_another_member() {
+    let sample = SampleWal::new();
+    let other_member = Options { member: NodeId(9), ..sample.options.clone() };
+
+    let error = open(sample.copy(), &other_member, APPLIED, 2).err();
+
+    assert!(matches!(error, Some(WalError::Foreign { .. })), "{error:?}");
+}
+
+#[test]
+fn rejects_a_newer_format() {
+    let sample = SampleWal::new();
+    let slot = *sample.used_slots.last().unwrap();
+
+    let disk = sample.damaged_copy(slot, |file| set_format_version(&mut file[..BLOCK], 3));
+
+    assert_eq!(sample.recover(&disk), Err(WalError::Version { file: file_name(slot), version: 3 }));
+}
+
+#[test]
+fn opening_arbitrary_files_does_not_panic() {
+    let sample = SampleWal::new();
+
+    arbtest::arbtest(|input| {
+        let mut files =
+            if input.arbitrary()? { sample.files.clone() } else { random_files(input)? };
+        for _ in 0..input.int_in_range(0..=8)? {
+            let position = input.choose_index(files.len())?;
+            let (_, file) = &mut files[position];
+            copy_random_range(file, input)?;
+        }
+
+        let applied = input.int_in_range(0..=50)?;
+        if let Ok((_, recovered)) = open(SimDisk::of(files), &sample.options, applied, 2) {
+            // The sample never had this many entries.
+            assert!(recovered.entries.len() <= 50);
+        }
+        Ok(())
+    })
+    .budget_ms(3_000);
+}
+
+fn random_files(input: &mut Unstructured) -> arbitrary::Result<Vec<(Slot, Vec<u8>)>> {
+    let mut files = Vec::new();
+    for slot in 0..input.int_in_range(1..=3)? {
+        let length = input.len().min(3 * BLOCK) / 2;
+        files.push((Slot(slot), input.bytes(length)?.to_vec()));
+    }
+    Ok(files)
+}
+
+/// Overwrites a part of the file with another part, so that the damage can look like valid data.
+fn copy_random_range(file: &mut [u8], input: &mut Unstructured) -> arbitrary::Result<()> {
+    if file.is_empty() {
+        return Ok(());
+    }
+
+    let from = input.choose_index(file.len())?;
+    let to = input.choose_index(file.len())?;
+    let length = input.int_in_range(0..=600)?.min(file.len() - from.max(to));
+    file.copy_within(from..from + length, to);
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! Tests salvage, which makes a damaged WAL usable by discarding everything from the damage on.
+//!
+//! The salvaged WAL must open, and must have exactly the content that it had at some earlier time.
+//! That must hold even if power cuts interrupt the salvage.
+
+use fastrand::Rng;
+use solder_core::wal::{SalvagePlan, WalError};
+use test_support::sim_disk::{Faults, SimDisk};
+use test_support::wal::{Model, SEGMENT_HEADERS_BYTES};
+
+use super::sample::SampleWal;
+
+/// The distance between damaged bytes. A prime, so that it hits different fields in each block.
+const DAMAGE_STEP: usize = 67;
+
+#[test]
+fn salvage_restores_an_earlier_state() {
+    let sample = SampleWal::new();
+    let mut salvaged = 0;
+
+    for &slot in &sample.used_slots {
+        for offset in (0..sample.file(slot).len()).step_by(DAMAGE_STEP) {
+            let disk = sample.damaged_copy(slot, |file| file[offset] ^= 0x10);
+            if needs_salvage(&sample, &disk) {
+                check_salvage(&sample, disk, offset as u64);
+                salvaged += 1;
+            }
+        }
+
+        let disk = sample.damaged_copy(slot, |file| file[..SEGMENT_HEADERS_BYTES].fill(0));
+        if needs_salvage(&sample, &disk) {
+            check_salvage(&sample, disk, 1);
+            salvaged += 1;
+        }
+    }
+
+    assert!(salvaged > 20, "only {salvaged} cases needed a salvage");
+}
+
+fn needs_salvage(sample: &SampleWal, disk: &SimDisk) -> bool {
+    matches!(sample.recover(disk), Err(WalError::Damaged { .. }))
+}
+
+fn check_salvage(sample: &SampleWal, mut disk: SimDisk, seed: u64) {
+    salvage_with_power_cuts(&mut disk, seed);
+
+    let content = Model::from(sample.recover(&disk).unwrap());
+    assert!(sample.history.contains(&content), "the WAL never had the content {content:?}");
+}
+
+/// Repeats the salvage until it is complete. The power fails during the first disk operation of the
+/// first attempt, during the second operation of the second attempt, and so on.
+fn salvage_with_power_cuts(disk: &mut SimDisk, seed: u64) {
+    for attempt in 1..12 {
+        let Some(plan) = SalvagePlan::build(disk, &mut |_| {}).unwrap() else {
+            return;
+        };
+
+        disk.set_faults(Faults { power_for_verbs: Some(attempt), ..Faults::default() });
+        if plan.execute(disk).is_err() {
+            disk.crash(&mut Rng::with_seed(seed * 31 + attempt));
+        }
+        disk.set_faults(Faults::default());
+    }
+}
