@@ -1,4 +1,4 @@
-//! Durability of one member with real files: kills, full disks, and large operations.
+//! Tests of one member with real files: crashes, full disks, large operations and the WAL tools.
 
 mod crash;
 pub(crate) mod history;

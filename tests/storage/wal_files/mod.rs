@@ -1,3 +1,8 @@
-//! The log in real files, and the commands that read them.
+//! Tests of the write-ahead log (WAL) in real files, and of the `solder wal` commands.
+//! `tests/core/wal` tests the WAL much more thoroughly on a simulated disk.
 
-mod files;
+mod directory;
+mod fixture;
+mod inspect;
+mod old_formats;
+mod salvage;
