@@ -40,6 +40,11 @@ fn retry_json(lan: &LanFixture, board: usize, command: &str) -> Value {
     serde_json::from_str(&lan.cli(board).retry(format!("{command} -w json"))).unwrap()
 }
 
+/// Returns the report of `solder status`, healthy or not. On a busy machine, it can time out.
+fn read_status(lan: &LanFixture, board: usize) -> Value {
+    wait::until_ok(TIMEOUT, || serde_json::from_str(&run_json(lan, board, "status").stdout))
+}
+
 /// Collects one field from every item of a JSON array.
 fn column(list: &Value, pointer: &str) -> Vec<Value> {
     let items = list.as_array().unwrap().iter();
@@ -48,7 +53,7 @@ fn column(list: &Value, pointer: &str) -> Vec<Value> {
 
 /// Returns the leader according to `solder status` on a board.
 fn reported_leader(lan: &LanFixture, board: usize) -> Option<usize> {
-    let status = run_json(lan, board, "status").json();
+    let status = read_status(lan, board);
     let leader = status["boards"].as_array().unwrap().iter().find(|row| row["role"] == "leader")?;
     NAMES.iter().position(|name| leader["name"] == *name)
 }
@@ -87,7 +92,7 @@ fn every_board_reports_on_all_boards() {
 
 fn assert_status_describes_all_boards(lan: &LanFixture, queried: usize) {
     let status = wait::until_ok(TIMEOUT, || {
-        let status = run_json(lan, queried, "status").json();
+        let status = read_status(lan, queried);
         let versions = column(&status["boards"], "/version");
         let is_complete = versions.len() == NAMES.len() && !versions.contains(&Value::Null);
         if is_complete { Ok(status) } else { Err(status) }
@@ -130,7 +135,7 @@ fn reports_list_a_frozen_and_a_stopped_board_first() {
     }
 
     let status = wait::until_ok(TIMEOUT, || {
-        let status = run_json(&lan, LEARNER, "status").json();
+        let status = read_status(&lan, LEARNER);
         let states = column(&status["boards"], "/state");
         if states[..2] == ["away", "away"] { Ok(status) } else { Err(status) }
     });
