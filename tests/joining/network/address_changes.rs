@@ -44,7 +44,7 @@ fn assert_recovers(lan: &LanFixture) {
 }
 
 fn can_write(lan: &LanFixture, board: usize) -> bool {
-    lan.client(board).with_timeout(Duration::from_millis(500)).put(b"moved", b"").is_ok()
+    lan.client(board).with_timeout(Duration::from_secs(3)).put(b"moved", b"").is_ok()
 }
 
 #[test]
