@@ -1,221 +1,251 @@
-//! `solder gpio add` and `solder gpio remove`, with a script in place of systemd.
+//! `solder gpio add` and `solder gpio remove`. They write or delete the drop-in config file
+//! `conf.d/NAME.toml`, and make systemd reload the service.
 
+use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
-use std::{fs, thread};
 
-use serde_json::{Value, json};
+use serde_json::json;
 use solder_server::config::device_keys;
 use test_support::server::free_address;
-use test_support::wait;
+use test_support::{Service, assert_contains, assert_fields, golden, wait};
 
-use super::board::assert_fields;
-use super::systemd::Service;
+use super::inspect::file_names;
 
+/// A command, and the file that it writes.
 const ADD_LAMP: &str = "gpio add lamp --line GPIO17 --output";
-const LAMP: &str = "[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n";
-const SIMULATED: &str = "gpio = 'simulated'\n";
+const LAMP_CONFIG: &str = "[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n";
 
-/// Starts the board `kitchen` with these additional settings.
-fn kitchen(config: &str) -> Service {
-    let service = Service::with(&format!(
-        "listen-peer-urls = 'http://127.0.0.1:0'\nname = 'kitchen'\n{config}"
-    ));
-    service.ok(&["get", "ready"]);
-    service
+const BASE_CONFIG: &str = "listen-peer-urls = 'http://127.0.0.1:0'\nname = 'kitchen'\n";
+
+/// Starts the board `kitchen` with simulated GPIO lines, and these devices in its main config file.
+fn start_with_devices(devices: &str) -> Service {
+    Service::with_config(&format!("{BASE_CONFIG}gpio = 'simulated'\n{devices}"))
 }
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
+fn start() -> Service {
+    start_with_devices("")
 }
 
-/// Asserts that a command exits with `status`, and prints `expected` to either stream.
+fn drop_ins(service: &Service) -> Vec<String> {
+    file_names(&service.path("conf.d"))
+}
+
+/// Runs a command that must exit with status 1, and checks all that it prints.
 #[track_caller]
-fn expect(service: &Service, line: &str, status: i32, expected: &str) {
-    let (actual, stdout, stderr) = service.run(&words(line));
-    let output = stdout + &stderr;
-    assert!(actual == status && output.contains(expected), "{line}: status {actual}: {output}");
-}
-
-fn read(service: &Service, name: &str) -> String {
-    fs::read_to_string(service.path(name)).unwrap()
-}
-
-fn drop_in_count(service: &Service) -> usize {
-    fs::read_dir(service.path("conf.d")).unwrap().count()
+fn assert_fails(service: &Service, label: &str, command: &str) {
+    let output = service.cli().run(command);
+    assert_eq!(output.code, Some(1), "{output:?}");
+    golden::assert_message(label, &(output.stdout + &output.stderr));
 }
 
 #[test]
 fn adds_and_removes_devices_without_a_restart() {
-    let service = kitchen(SIMULATED);
+    let service = start();
+    let cli = service.cli();
 
-    expect(&service, ADD_LAMP, 0, "kitchen/lamp is off");
-    assert_eq!(read(&service, "conf.d/lamp.toml"), LAMP);
+    golden::assert_message("add lamp", &cli.ok(ADD_LAMP));
+    assert_eq!(service.read("conf.d/lamp.toml"), LAMP_CONFIG);
     let permissions = fs::metadata(service.path("conf.d/lamp.toml")).unwrap().permissions();
     assert_eq!(permissions.mode() & 0o777, 0o640);
 
-    service.ok(&words("gpio set kitchen/lamp on"));
-    let add_button = "gpio add kitchen/button --line pin13 --input --active-low --bias pull-up";
-    expect(&service, add_button, 0, "kitchen/button is off");
-    assert_eq!(service.ok(&words("gpio get kitchen/lamp")), "on\n");
+    // Adding a second device does not reset the first.
+    cli.ok("gpio set kitchen/lamp on");
+    let stdout = cli.ok("gpio add kitchen/button --line pin13 --input --active-low --bias pull-up");
+    golden::assert_message("add button", &stdout);
+    assert_eq!(cli.ok("gpio get kitchen/lamp"), "on\n");
 
-    service.ok(&words("gpio wire kitchen/button kitchen/lamp --toggle"));
-    expect(&service, "gpio rm button", 0, "\n  kitchen/button kitchen/lamp");
-    wait::until("the button is gone", || service.run(&words("gpio get kitchen/button")).0 != 0);
-    assert_eq!(drop_in_count(&service), 1);
-    assert_eq!(read(&service, "restarts"), "x\n");
+    // Removing a device lists the wires that still use it.
+    cli.ok("gpio wire kitchen/button kitchen/lamp --toggle");
+    let output = cli.run("gpio rm button");
+    assert!(output.is_success(), "{output:?}");
+    assert_contains(&(output.stdout + &output.stderr), "\n  kitchen/button kitchen/lamp");
+    wait::until("the button is removed", || !cli.run("gpio get kitchen/button").is_success());
+
+    assert_eq!(drop_ins(&service), ["lamp.toml"]);
+    assert_eq!(service.start_count(), 1);
 }
 
 #[test]
 fn prints_one_line_of_json_for_each_change() {
-    let service = kitchen(SIMULATED);
-    let run = |line: &str, expected_status: i32| -> Value {
-        let (status, stdout, stderr) = service.run(&words(&format!("{line} -w json")));
-        assert_eq!((status, stdout.lines().count()), (expected_status, 1), "{stdout}{stderr}");
-        serde_json::from_str(&stdout).unwrap()
-    };
+    let service = start();
+    let cli = service.cli();
+    let lamp = json!({"device": "kitchen/lamp", "path": service.path("conf.d/lamp.toml")});
 
-    let file = json!({"device": "kitchen/lamp", "path": service.path("conf.d/lamp.toml")});
-    let added = run(ADD_LAMP, 0);
-    assert_fields(&added, &file);
+    let added = cli.json(ADD_LAMP);
+    assert_fields(&added, &lamp);
     assert_fields(&added, &json!({"changed": true, "running": true, "state": "off", "value": 0.0}));
-    assert_eq!(run(ADD_LAMP, 0)["changed"], false);
 
-    let removed = run("gpio remove lamp", 0);
-    assert_fields(&removed, &file);
+    assert_eq!(cli.json(ADD_LAMP)["changed"], false);
+
+    let removed = cli.json("gpio remove lamp");
+    assert_fields(&removed, &lamp);
     assert_eq!(removed["removed"], true);
 
-    // The file stays although the command fails, so there is a result.
-    let lost = run(&format!("gpio add lost --sensor {}", service.path("missing").display()), 1);
-    assert_fields(&lost, &json!({"changed": true, "health": "failed", "value": null}));
+    // The command fails for an unreadable sensor. It keeps the file, so it also prints a result.
+    let missing = service.path("missing");
+    let output = cli.run(format!("gpio add lost --sensor {} -w json", missing.display()));
+    assert_eq!(output.code, Some(1), "{output:?}");
+    assert_eq!(output.stdout.lines().count(), 1, "{output:?}");
+    assert_fields(&output.json(), &json!({"changed": true, "health": "failed", "value": null}));
 }
 
 #[test]
-fn prints_the_value_or_the_error_of_a_sensor() {
-    let service = kitchen(SIMULATED);
-    let path = service.path("level");
-    fs::write(&path, "23").unwrap();
-    let path = path.display();
+fn prints_the_first_reading_of_a_sensor() {
+    let service = start();
+    let cli = service.cli();
+    service.write("level", "23");
+    let file = service.path("level");
 
-    let add = format!("gpio add level --sensor {path} --offset -2 --unit cm");
-    expect(&service, &add, 0, "kitchen/level is 21 cm");
-    expect(&service, "gpio add meter --line GPIO5 --counter --offset -2", 0, "kitchen/meter is -2");
+    let level = cli.ok(format!("gpio add level --sensor {} --offset -2 --unit cm", file.display()));
+    golden::assert_message("sensor", &level);
 
-    expect(&service, &format!("gpio add lost --sensor {path}x"), 1, "sudo solder gpio remove lost");
-    assert!(service.path("conf.d/lost.toml").exists());
+    let meter = cli.ok("gpio add meter --line GPIO5 --counter --offset -2");
+    golden::assert_message("counter", &meter);
+}
+
+#[test]
+fn keeps_an_unreadable_sensor_and_explains_how_to_remove_it() {
+    let service = start();
+    let command = format!("gpio add lost --sensor {}", service.path("missing").display());
+
+    assert_fails(&service, "error", &command);
+
+    assert_eq!(drop_ins(&service), ["lost.toml"]);
 }
 
 #[test]
 fn only_different_settings_need_replace() {
-    let service = kitchen(SIMULATED);
-    service.ok(&words(ADD_LAMP));
+    let service = start();
+    let cli = service.cli();
+    cli.ok(ADD_LAMP);
 
-    expect(&service, "gpio add Lamp --output --line pin11", 0, "is unchanged");
-    expect(&service, "gpio add lamp --line GPIO18 --output", 1, "--replace");
-    assert_eq!(read(&service, "conf.d/lamp.toml"), LAMP);
+    // Names ignore case, and pin 11 is GPIO17.
+    golden::assert_message("same settings", &cli.ok("gpio add Lamp --output --line pin11"));
 
-    expect(&service, "gpio add lamp --line GPIO18 --output --replace", 0, "Wrote");
-    assert_eq!(read(&service, "conf.d/lamp.toml"), LAMP.replace("17", "18"));
+    assert_contains(&cli.fails("gpio add lamp --line GPIO18 --output"), "--replace");
+    assert_eq!(service.read("conf.d/lamp.toml"), LAMP_CONFIG);
+
+    golden::assert_message("replaced", &cli.ok("gpio add lamp --line GPIO18 --output --replace"));
+    assert_eq!(service.read("conf.d/lamp.toml"), LAMP_CONFIG.replace("GPIO17", "GPIO18"));
 }
 
 #[test]
 fn a_rejected_command_writes_nothing() {
-    let service = kitchen(&format!("{SIMULATED}{LAMP}"));
-    let other_server = format!("gpio add fan --virtual --endpoints {}", free_address());
+    let service = start_with_devices(LAMP_CONFIG);
+    let on_other_server = format!("gpio add fan --virtual --endpoints {}", free_address());
 
-    for (line, expected) in [
-        ("gpio add fan --line pin11", "lamp already uses GPIO17"),
-        ("gpio add fan --line simulated:17", "lamp already uses"),
-        ("gpio add fan --line GPIO99", "there is no line"),
-        ("gpio add fan --line GPIO5 --input --failsafe off", "Error: device fan: an input cannot"),
-        ("gpio add hall/fan --virtual", "this board is kitchen, not hall"),
-        ("gpio add ../fan --virtual", "this board is kitchen"),
-        ("gpio add .fan --virtual", "starts with a dot"),
-        ("gpio add lamp --virtual --replace", "solder.toml, line 6"),
-        ("gpio remove lamp", "solder.toml, line 6"),
-        ("gpio remove fan", "no device \"fan\""),
-        (&other_server, "cannot be changed over the network"),
+    for (label, command) in [
+        ("line in use, by pin", "gpio add fan --line pin11"),
+        ("line in use, by offset", "gpio add fan --line simulated:17"),
+        ("unknown line", "gpio add fan --line GPIO99"),
+        ("input with a failsafe", "gpio add fan --line GPIO5 --input --failsafe off"),
+        ("other board", "gpio add hall/fan --virtual"),
+        ("parent directory", "gpio add ../fan --virtual"),
+        ("hidden file", "gpio add .fan --virtual"),
+        ("replace in the main file", "gpio add lamp --virtual --replace"),
+        ("remove from the main file", "gpio remove lamp"),
+        ("remove unknown device", "gpio remove fan"),
+        ("other server", &on_other_server),
     ] {
-        expect(&service, line, 1, expected);
-        assert_eq!(drop_in_count(&service), 0, "{line}");
+        assert_fails(&service, label, command);
+        assert!(drop_ins(&service).is_empty(), "{label}");
     }
-
-    expect(&kitchen("gpio = 'off'"), ADD_LAMP, 1, "gpio = \"off\"");
 }
 
 #[test]
-fn keeps_files_that_it_does_not_manage() {
-    let service = kitchen(SIMULATED);
-    let shared = format!("{LAMP}[devices.fan]\nvirtual = true\n");
+fn rejects_a_device_if_gpio_is_off() {
+    let service = Service::with_config(&format!("{BASE_CONFIG}gpio = 'off'\n"));
+
+    assert_contains(&service.cli().fails(ADD_LAMP), "gpio = \"off\"");
+}
+
+#[test]
+fn does_not_change_a_file_with_several_devices() {
+    let service = start();
+    let two_devices = format!("{LAMP_CONFIG}[devices.fan]\nvirtual = true\n");
     fs::create_dir(service.path("conf.d")).unwrap();
-    fs::write(service.path("conf.d/room.toml"), &shared).unwrap();
-    fs::write(service.path("pump"), "[devices.pump]\nvirtual = true").unwrap();
+    service.write("conf.d/hall.toml", &two_devices);
+
+    assert_fails(&service, "remove one device", "gpio remove fan");
+    assert_fails(&service, "device named like the file", "gpio add hall --virtual --replace");
+
+    assert_eq!(service.read("conf.d/hall.toml"), two_devices);
+}
+
+#[test]
+fn does_not_remove_a_symlink() {
+    let service = start();
+    service.write("pump", "[devices.pump]\nvirtual = true");
+    fs::create_dir(service.path("conf.d")).unwrap();
     symlink("../pump", service.path("conf.d/pump.toml")).unwrap();
 
-    expect(&service, "gpio remove fan", 1, "room.toml, line 5");
-    expect(&service, "gpio add room --virtual --replace", 1, "does not define room");
-    expect(&service, "gpio remove pump", 1, "symlink");
+    assert_fails(&service, "error", "gpio remove pump");
 
-    assert_eq!(read(&service, "conf.d/room.toml"), shared);
     assert!(service.path("conf.d/pump.toml").exists());
 }
 
 #[test]
 fn a_failed_reload_undoes_the_change() {
-    let service = kitchen(SIMULATED);
-    service.ok(&words(ADD_LAMP));
-    fs::write(service.path("broken"), "").unwrap();
+    let service = start();
+    service.cli().ok(ADD_LAMP);
+    // This also makes every reload fail.
+    service.fail_next_start();
 
-    for line in ["gpio add fan --virtual", "gpio add lamp --virtual --replace", "gpio rm lamp"] {
-        expect(&service, line, 1, "was undone");
-        assert_eq!(drop_in_count(&service), 1);
-        assert_eq!(read(&service, "conf.d/lamp.toml"), LAMP);
+    for command in ["gpio add fan --virtual", "gpio add lamp --virtual --replace", "gpio rm lamp"] {
+        assert_fails(&service, command, command);
+        assert_eq!(drop_ins(&service), ["lamp.toml"]);
+        assert_eq!(service.read("conf.d/lamp.toml"), LAMP_CONFIG);
     }
 }
 
 #[test]
 fn removes_a_device_that_keeps_the_service_from_starting() {
-    let service = kitchen(SIMULATED);
+    let service = start();
     service.systemctl("stop");
     fs::create_dir(service.path("conf.d")).unwrap();
-    fs::write(service.path("conf.d/lamp.toml"), LAMP.replace("output", "outptu")).unwrap();
-    fs::write(service.path("retrying"), "").unwrap();
+    service.write("conf.d/lamp.toml", &LAMP_CONFIG.replace("output", "outptu"));
+    service.fake_auto_restart();
 
-    expect(&service, "gpio remove lamp", 1, "was saved");
+    // The reload fails because no server is running, but the change is not undone.
+    assert_fails(&service, "error", "gpio remove lamp");
 
-    assert_eq!(drop_in_count(&service), 0);
+    assert!(drop_ins(&service).is_empty());
 }
 
 #[test]
 fn only_one_of_several_parallel_commands_gets_a_line() {
-    let service = kitchen(SIMULATED);
+    let service = start();
 
-    thread::scope(|scope| {
-        for name in ["a", "b", "c", "d"] {
-            let service = &service;
-            scope.spawn(move || service.run(&["gpio", "add", name, "--line", "GPIO5"]));
-        }
-    });
+    let mut commands = Vec::new();
+    for name in ["a", "b", "c", "d"] {
+        commands.push(service.cli().spawn(format!("gpio add {name} --line GPIO5")));
+    }
+    for command in commands {
+        command.wait();
+    }
 
-    assert_eq!(drop_in_count(&service), 1);
+    assert_eq!(drop_ins(&service).len(), 1);
 }
 
 #[test]
 fn a_stopped_service_gets_the_device_at_its_next_start() {
-    let service = kitchen(SIMULATED);
+    let service = start();
     service.systemctl("stop");
+    // This name needs escaping in TOML.
     let name = r#"Zoë's 3.5" \fan"#;
 
-    let output = service.ok(&["gpio", "add", "--virtual", name]);
-    assert!(output.contains("The service is stopped"), "{output}");
-    assert_eq!(read(&service, "restarts"), "x\n");
+    let stdout = service.cli().ok(["gpio", "add", "--virtual", name]);
+
+    golden::assert_message("result", &stdout);
+    assert_eq!(service.start_count(), 1, "the command does not start the service");
 
     service.systemctl("restart");
-    wait::until("the device is listed", || service.ok(&["gpio", "list"]).contains(name));
+    service.cli().wait_for("gpio list", |list| list.contains(name));
 }
 
 #[test]
 fn every_device_setting_is_a_flag() {
-    let help = Service::start().ok(&["gpio", "add", "--help"]);
+    let help = Service::stopped(free_address(), "").cli().ok("gpio add --help");
 
     for key in device_keys() {
         let is_listed =

@@ -1,242 +1,186 @@
-//! `solder join` on a board where Solder runs as a service; a script stands for systemd.
+//! `solder join` writes an invite URL to the service's config file, restarts the service, and waits
+//! until the server is a member.
+//!
+//! No real join happens here: `tests/joining` covers that. The fake systemd reports a fixed state,
+//! and an ordinary server responds at the service's address.
 
 use std::fs;
-use std::io::Write as _;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::process::Stdio;
+use std::os::unix::fs::MetadataExt as _;
 
-use tempfile::TempDir;
+use test_support::server::free_address;
+use test_support::{Server, Service, assert_contains, golden};
 
-use super::board::{Board, Ended};
+use super::inspect::file_names;
 
-const URL: &str = "https://127.0.0.1:1/join/0123456789abcdef#00112233445566778899aabbccddeeff.\
-                   00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
+/// States that `systemctl show` reports.
+const RUNNING: &str = "ActiveState=active\nSubState=running\n";
+const FAILING: &str = "ActiveState=activating\nSubState=auto-restart\nStatusText=it has ended\n";
 
-/// The service is in this state after each restart.
-const SYSTEMCTL: &str = r#"#!/bin/sh
-cd "$SYSTEMD"
-case "$1" in
-    restart) echo x >>restarts ;;
-    show)
-        echo "LoadState=loaded"
-        echo "InvocationID=$(wc -l <restarts)"
-        cat state
-        ;;
-esac
-"#;
+/// The invite URL has a secret, so only the owner and the service's group may read the config file.
+const CONFIG_MODE: u32 = 0o640;
 
-struct Service {
-    board: Board,
-    dir: TempDir,
+struct JoinFixture {
+    service: Service,
+    /// A well-formed invite URL that leads to no server.
+    url: String,
+    _server: Server,
 }
 
-impl Service {
-    fn new(state: &str, settings: &str) -> Service {
-        let service =
-            Service { board: Board::new(), dir: TempDir::new().expect("a temporary directory") };
-        let write =
-            |name: &str, text: &str| fs::write(service.dir.path().join(name), text).expect("room");
-        test_support::program::write_script(&service.dir.path().join("systemctl"), SYSTEMCTL);
-        write("restarts", "");
-        fs::create_dir(service.dir.path().join("data")).expect("room");
-        write("state", state);
-        write("solder.toml", &settings.replace("ADDRESS", &service.board.0.address().to_string()));
-        service
+impl JoinFixture {
+    fn new(systemd_state: &str) -> JoinFixture {
+        let server = Server::new().started();
+        let service = Service::stopped(server.address(), "");
+        service.fake_state(systemd_state);
+
+        let secret = "0123456789abcdef".repeat(2);
+        let pin = secret.repeat(2);
+        let url = format!("https://{}/join/0123456789abcdef#{secret}.{pin}", free_address());
+        JoinFixture { service, url, _server: server }
     }
 
-    fn read(&self, name: &str) -> String {
-        fs::read_to_string(self.dir.path().join(name)).expect("it is there")
+    fn config(&self) -> String {
+        self.service.read("solder.toml")
     }
 
-    fn join(&self, input: &str, arguments: &[&str]) -> Ended {
-        let path = std::env::var("PATH").unwrap_or_default();
-        let mut command = self.board.command(&[&["join"], arguments].concat());
-        command
-            .env("PATH", format!("{}:{path}", self.dir.path().display()))
-            .env("SYSTEMD", self.dir.path());
-        command
-            .env("CONFIGURATION_DIRECTORY", self.dir.path())
-            .env("STATE_DIRECTORY", self.dir.path().join("data"));
-        let mut child = command.stdin(Stdio::piped()).spawn().expect("the command starts");
-        // A command that has its URL does not read.
-        let _ = child.stdin.take().expect("an input").write_all(input.as_bytes());
-        let ended = child.wait_with_output().expect("the command ends");
-        let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
-        (ended.status.code().expect("a status"), text(ended.stdout), text(ended.stderr))
+    /// Runs `solder join URL`, which must succeed without a warning.
+    #[track_caller]
+    fn join(&self) {
+        let output = self.service.cli().run(["join", &self.url]);
+        assert!(output.is_success() && output.stderr.is_empty(), "{output:?}");
     }
 }
 
 #[test]
-fn join_writes_the_settings_and_waits_for_the_member() {
-    let settings =
-        "# Mine.\nname = \"x\"\n#discovery = \"..\"\nlisten-client-urls = \"http://ADDRESS\"\n";
-    let service = Service::new("ActiveState=active\nSubState=running\n", settings);
-    let (status, output, errors) =
-        service.join(&format!("{}\r\n", URL.replace('#', "\r\n  #")), &[]);
-    assert!(
-        status == 0 && errors.is_empty() && output.contains(" is a member of the cluster: "),
-        "{output}{errors}"
-    );
-    let expected = format!(
-        "# Mine.\nname = \"x\"\n#discovery = \"..\"\ndiscovery = \"{URL}\"\nlisten-client-urls = \"http://{}\"\n",
-        service.board.0.address()
-    );
-    assert_eq!((service.read("solder.toml"), service.read("restarts")), (expected, "x\n".into()));
-    let mode = fs::metadata(service.dir.path().join("solder.toml"))
-        .expect("it is there")
-        .permissions()
-        .mode();
-    assert_eq!(mode & 0o777, 0o640, "the URL has a secret");
-}
+fn adds_the_url_to_the_config_file_and_restarts_the_service() {
+    let fixture = JoinFixture::new(RUNNING);
+    let JoinFixture { service, url, .. } = &fixture;
+    let head = "# Mine.\nname = \"x\"\n#discovery = \"..\"\n";
+    let tail = fixture.config();
+    service.write("solder.toml", &format!("{head}{tail}"));
 
-/// Then nothing but the unit says which group has to read the settings.
-#[test]
-fn join_on_a_board_whose_service_never_ran() {
-    let settings = "listen-client-urls = \"http://ADDRESS\"\n";
-    let service = Service::new("ActiveState=active\nSubState=running\n", settings);
-    fs::remove_dir(service.dir.path().join("data")).expect("it is empty");
-    let before = service.read("solder.toml");
-    let (status, _, errors) = service.join("", &[URL]);
-    assert!(status == 1 && errors.contains("`sudo systemctl start solder`"), "{errors}");
-    assert_eq!((service.read("solder.toml"), service.read("restarts")), (before, String::new()));
+    // A mail program has wrapped the URL that the user pastes.
+    let pasted = format!("{}\r\n", url.replace('#', "\r\n  #"));
+    let output = service.cli().stdin(pasted).run("join");
 
-    let group = fs::metadata(service.dir.path()).expect("it is there").gid();
-    let state = format!("ActiveState=active\nSubState=running\nGroup={group}\n");
-    fs::write(service.dir.path().join("state"), state).expect("room");
-    let (status, _, errors) = service.join("", &[URL]);
-    assert_eq!((status, errors.as_str()), (0, ""));
-    let file = fs::metadata(service.dir.path().join("solder.toml")).expect("it is there");
-    assert_eq!((file.mode() & 0o777, file.gid()), (0o640, group));
+    assert!(output.is_success() && output.stderr.is_empty(), "{output:?}");
+    golden::assert_message("result", &output.stdout);
+    assert_eq!(fixture.config(), format!("{head}discovery = \"{url}\"\n{tail}"));
+    assert_eq!(fs::metadata(service.path("solder.toml")).unwrap().mode() & 0o777, CONFIG_MODE);
+    assert_eq!(service.start_count(), 1);
 }
 
 #[test]
-fn join_leaves_the_settings_as_they_were_if_the_url_is_refused() {
-    let settings = "listen-client-urls = \"http://ADDRESS\"\n";
-    let service = Service::new(
-        "ActiveState=activating\nSubState=auto-restart\nStatusText=it has ended\n",
-        settings,
-    );
-    let before = service.read("solder.toml");
-    let (status, output, errors) = service.join("", &[URL]);
-    assert_eq!(
-        (status, output.as_str(), errors.as_str()),
-        (1, "", "Error: it has ended\nThe settings are unchanged\n")
-    );
-    assert_eq!((service.read("solder.toml"), service.read("restarts")), (before, "x\nx\n".into()));
+fn changes_the_drop_in_file_that_has_the_old_url() {
+    let fixture = JoinFixture::new(RUNNING);
+    let JoinFixture { service, url, .. } = &fixture;
+    let main_config = fixture.config();
+    fs::create_dir(service.path("conf.d")).unwrap();
+    service.write("conf.d/cluster.toml", "discovery = 'mdns'\n");
+
+    fixture.join();
+
+    assert_eq!(service.read("conf.d/cluster.toml"), format!("discovery = \"{url}\"\n"));
+    assert_eq!(fixture.config(), main_config);
+}
+
+/// The command usually takes the service's group from the data directory.
+#[test]
+fn without_a_data_directory_takes_the_group_from_the_unit() {
+    let fixture = JoinFixture::new(RUNNING);
+    let JoinFixture { service, url, .. } = &fixture;
+    fs::remove_dir(service.path("data")).unwrap();
+    let config_before = fixture.config();
+
+    golden::assert_message("unit has no group", &service.cli().fails(["join", url]));
+    assert_eq!(fixture.config(), config_before);
+    assert_eq!(service.start_count(), 0);
+
+    let group = fs::metadata(service.dir()).unwrap().gid();
+    service.fake_state(&format!("{RUNNING}Group={group}\n"));
+    fixture.join();
+
+    let metadata = fs::metadata(service.path("solder.toml")).unwrap();
+    assert_eq!(metadata.mode() & 0o777, CONFIG_MODE);
+    assert_eq!(metadata.gid(), group);
 }
 
 #[test]
-fn join_does_not_restart_a_service_that_could_not_start() {
-    let service = Service::new("", "initial-cluster = \"a=http://10.0.0.1:2380\"\nname = \"a\"\n");
-    let before = service.read("solder.toml");
-    for (url, expected) in [
-        (URL, "either --discovery or --initial-cluster"),
-        ("http://x", "URL from `solder invite`"),
-        ("mdns", "`mdns` does not identify a cluster"),
+fn restores_the_config_file_if_the_server_fails_to_join() {
+    let fixture = JoinFixture::new(FAILING);
+    let config_before = fixture.config();
+
+    let stderr = fixture.service.cli().fails(["join", &fixture.url]);
+
+    golden::assert_message("error", &stderr);
+    assert_eq!(fixture.config(), config_before);
+    // One start with the URL, and one with the old config file.
+    assert_eq!(fixture.service.start_count(), 2);
+}
+
+#[test]
+fn rejects_an_unusable_url_without_restarting_the_service() {
+    let fixture = JoinFixture::new("");
+    let JoinFixture { service, url, .. } = &fixture;
+    let config = format!("initial-cluster = 'a=http://{}'\nname = 'a'\n", free_address());
+    service.write("solder.toml", &config);
+    let files_before = file_names(service.dir());
+
+    for (label, input) in [
+        ("conflicts with initial-cluster", url.as_str()),
+        ("not an invite URL", "http://x"),
+        ("mdns", "mdns"),
     ] {
-        let (status, _, errors) = service.join(url, &["-"]);
-        assert!(status == 1 && errors.contains(expected), "{errors}");
+        golden::assert_message(label, &service.cli().stdin(input).fails("join -"));
     }
-    assert_eq!((service.read("solder.toml"), service.read("restarts")), (before, String::new()));
-    assert_eq!(fs::read_dir(&service.dir).expect("readable").count(), 5, "nothing else is left");
-}
 
-/// The server here was a member before, so it takes no other's place.
-#[test]
-fn join_in_the_place_of_another_board() {
-    let settings = "listen-client-urls = \"http://ADDRESS\"\n";
-    let service = Service::new("ActiveState=active\nSubState=running\n", settings);
-    let (status, output, errors) = service.join("", &["--replace", "attic", URL]);
-    assert!(status == 1 && output.contains(" is a member of the cluster: "), "{output}{errors}");
-    assert!(
-        errors.contains("attic was not replaced, because this board was already a member"),
-        "{errors}"
-    );
-    assert!(
-        service.read("solder.toml").contains("\nreplace = \"attic\"\n"),
-        "{}",
-        service.read("solder.toml")
-    );
-    // A later join does not mean that board any more.
-    let (status, _, errors) = service.join("", &[URL]);
-    assert_eq!((status, errors.as_str()), (0, ""));
-    assert!(
-        service.read("solder.toml").contains("\nreplace = \"\"\n"),
-        "{}",
-        service.read("solder.toml")
-    );
+    assert_eq!(fixture.config(), config);
+    assert_eq!(file_names(service.dir()), files_before);
+    assert_eq!(service.start_count(), 0);
 }
 
 #[test]
-fn join_without_the_data_that_a_board_has() {
-    let settings = "listen-client-urls = \"http://ADDRESS\"\n";
-    let start = |state: &str| {
-        let service = Service::new(state, settings);
-        fs::write(service.dir.path().join("data/mine"), "x").expect("room");
-        service
-    };
-    let aside = |service: &Service| {
-        let names = fs::read_dir(&service.dir)
-            .expect("readable")
-            .map(|file| file.expect("a file").file_name());
-        names.filter(|name| name.to_string_lossy().starts_with("data.")).count()
-    };
-    let service = start("ActiveState=active\nSubState=running\n");
-    let (status, output, errors) = service.join("", &["--fresh", URL]);
-    assert!(status == 0 && output.contains(" is a member of the cluster: "), "{errors}");
-    assert!(
-        errors.starts_with("This board's old data is in ") && errors.contains("/data.old-"),
-        "{errors}"
-    );
-    assert_eq!((service.dir.path().join("data/mine").exists(), aside(&service)), (false, 1));
+fn replace_applies_to_one_join_only() {
+    let fixture = JoinFixture::new(RUNNING);
 
-    let service = start("ActiveState=activating\nSubState=auto-restart\nStatusText=it has ended\n");
-    let (status, _, errors) = service.join("", &["--fresh", URL]);
-    let expected = "Error: it has ended\nThe settings and the data are unchanged\n";
-    assert_eq!((status, errors.as_str()), (1, expected));
-    assert_eq!((service.read("data/mine").as_str(), aside(&service)), ("x", 0));
-}
+    // The fixture's server is a member already, so it does not replace `attic`.
+    let output = fixture.service.cli().run(["join", "--replace", "attic", &fixture.url]);
+    assert_eq!(output.code, Some(1), "{output:?}");
+    golden::assert_message("result", &output.stdout);
+    golden::assert_message("error", &output.stderr);
+    assert_contains(&fixture.config(), "\nreplace = \"attic\"\n");
 
-/// What the service refuses is refused by the command, too.
-#[test]
-fn check_config_reads_the_settings_of_the_service() {
-    let service = Service::new("", "name = \"kitchen\"\n[devices.lamp]\nlien = \"GPIO17\"\n");
-    let place = service.dir.path().display().to_string();
-    let state = format!("ConfigurationDirectory={place}\nStateDirectory={place}/data\n");
-    fs::write(service.dir.path().join("state"), state).expect("room");
-    let check = |flags: &[&str]| {
-        let mut command = service.board.command(&[&["check-config"], flags].concat());
-        let path = std::env::var("PATH").unwrap_or_default();
-        command.env("PATH", format!("{place}:{path}")).env("SYSTEMD", &place);
-        let ended = command.output().expect("it ends");
-        String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned()
-    };
-    let told = check(&[]);
-    assert!(
-        told.starts_with(&format!("Error: {place}/solder.toml: line 3: device lamp: ")),
-        "{told}"
-    );
-    fs::write(service.dir.path().join("solder.toml"), "name = \"kitchen\"\n").expect("room");
-    let told = check(&[]);
-    assert!(
-        told.contains("name = \"kitchen\"")
-            && told.contains(&format!("data-dir = \"{place}/data\"")),
-        "{told}"
-    );
-    assert!(!check(&["--log-level=debug"]).contains("kitchen"), "flags describe another server");
+    fixture.join();
+    assert_contains(&fixture.config(), "\nreplace = \"\"\n");
 }
 
 #[test]
-fn join_changes_the_drop_in_that_has_the_url() {
-    let settings = "listen-client-urls = \"http://ADDRESS\"\n";
-    let service = Service::new("ActiveState=active\nSubState=running\n", settings);
-    let main_file = service.read("solder.toml");
-    fs::create_dir(service.dir.path().join("conf.d")).unwrap();
-    fs::write(service.dir.path().join("conf.d/cluster.toml"), "discovery = 'mdns'\n").unwrap();
+fn fresh_moves_the_old_data_to_a_backup() {
+    let fixture = JoinFixture::new(RUNNING);
+    let JoinFixture { service, url, .. } = &fixture;
+    service.write("data/old", "x");
 
-    let (status, _, errors) = service.join("", &[URL]);
+    let output = service.cli().run(["join", "--fresh", url]);
 
-    assert_eq!(status, 0, "{errors}");
-    assert_eq!(service.read("conf.d/cluster.toml"), format!("discovery = \"{URL}\"\n"));
-    assert_eq!(service.read("solder.toml"), main_file);
+    assert!(output.is_success(), "{output:?}");
+    golden::assert_message("result", &output.stdout);
+    assert!(!service.path("data/old").exists());
+
+    let backups = service.data_backups();
+    assert_eq!(backups.len(), 1);
+    let backup = backups[0].to_str().unwrap();
+    assert_contains(backup, "/data.old-");
+    golden::assert_message("note", &output.stderr.replace(backup, "BACKUP"));
+}
+
+#[test]
+fn fresh_restores_the_old_data_if_the_server_fails_to_join() {
+    let fixture = JoinFixture::new(FAILING);
+    let JoinFixture { service, url, .. } = &fixture;
+    service.write("data/old", "x");
+
+    let stderr = service.cli().fails(["join", "--fresh", url]);
+
+    golden::assert_message("error", &stderr);
+    assert_eq!(service.read("data/old"), "x");
+    assert!(service.data_backups().is_empty());
 }

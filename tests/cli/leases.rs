@@ -1,93 +1,121 @@
-//! Leases across restarts of a server.
+//! A server keeps the remaining time of leases in memory. So renewals do not wear the SD card, and
+//! a restart resets each lease to its full TTL.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 use std::{fs, thread};
 
 use serde_json::json;
-use test_support::server::Server;
-use test_support::wait::{TIMEOUT, until, until_ok};
+use test_support::client::number;
+use test_support::{Client, Server, wait};
 
-use super::board::Board;
-use super::settings::metric;
+use super::inspect::metric;
 
-/// Every file with its size and modification time.
-fn state(dir: &Path) -> Vec<(PathBuf, u64, SystemTime)> {
-    let mut found = Vec::new();
-    for file in fs::read_dir(dir).expect("it can be listed") {
-        let path = file.expect("a file").path();
-        let about = fs::metadata(&path).expect("it is there");
-        if about.is_dir() {
-            found.extend(state(&path))
+/// Longer than `--flush-interval=1s`, so any pending change reaches the disk within this time.
+const FLUSH_TIME: Duration = Duration::from_millis(1500);
+
+#[derive(Clone, Copy)]
+struct Lease {
+    id: i64,
+    ttl_s: i64,
+}
+
+impl Lease {
+    fn grant(client: &mut Client, id: i64, ttl_s: i64) -> Lease {
+        client.call("/v3/lease/grant", &json!({"ID": id, "TTL": ttl_s})).unwrap();
+        Lease { id, ttl_s }
+    }
+
+    fn renew(self, client: &mut Client) {
+        let response = client.call("/v3/lease/keepalive", &json!({"ID": self.id})).unwrap();
+        assert_eq!(number(&response["result"]["TTL"]).unwrap(), self.ttl_s);
+    }
+
+    fn remaining_s(self, server: &Server) -> i64 {
+        let result = server.cli().json(format!("lease timetolive {:x}", self.id));
+        result["ttl"].as_i64().unwrap_or_else(|| panic!("{result}"))
+    }
+}
+
+#[derive(Debug, PartialEq)]
+struct FileState {
+    bytes: u64,
+    modified: SystemTime,
+}
+
+/// Returns the state of every file below `dir`.
+fn file_states(dir: &Path) -> BTreeMap<PathBuf, FileState> {
+    let mut states = BTreeMap::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        let metadata = fs::metadata(&path).unwrap();
+        if metadata.is_dir() {
+            states.extend(file_states(&path));
         } else {
-            found.push((path, about.len(), about.modified().expect("a time")))
+            let state = FileState { bytes: metadata.len(), modified: metadata.modified().unwrap() };
+            states.insert(path, state);
         }
     }
-    found.sort();
-    found
+    states
 }
 
-/// Waits until nothing is written for longer than the flush interval. The writes of a new server
-/// can miss its first flush.
-fn settled(server: &Server) -> Vec<(PathBuf, u64, SystemTime)> {
-    let mut before = state(&server.data_dir());
-    until_ok(TIMEOUT, || {
-        thread::sleep(Duration::from_millis(1500));
-        let last = std::mem::replace(&mut before, state(&server.data_dir()));
-        if last == before { Ok(last) } else { Err("the server still writes") }
-    })
+/// Waits for a whole flush interval without a write. A new server can need several flushes.
+fn wait_until_disk_is_idle(server: &Server) {
+    wait::until("nothing is pending", || metric(server, "solder_store_pending_bytes") == 0.0);
+    wait::until("the server has stopped writing", || {
+        let before = file_states(&server.data_dir());
+        thread::sleep(FLUSH_TIME);
+        file_states(&server.data_dir()) == before
+    });
 }
 
-fn left_s(board: &Board, id: &str) -> i64 {
-    let told = board.ok(&["lease", "timetolive", id]);
-    let left = told.split("remaining(").nth(1).and_then(|rest| rest.split("s)").next());
-    left.and_then(|left| left.parse().ok()).unwrap_or_else(|| panic!("{told}"))
-}
-
-/// Short leases are never recorded either.
 #[test]
-fn keep_alives_write_nothing() {
-    let board = Board(Server::new().args(["--flush-interval=1s"]).started());
-    let mut client = board.0.client();
-    for (id, ttl) in [("1", "400"), ("2", "100")] {
-        client.call("/v3/lease/grant", &json!({"ID": id, "TTL": ttl})).expect("a lease");
-    }
-    until("the leases are flushed", || metric(&board, "solder_store_pending_bytes") == 0.0);
-    let before = settled(&board.0);
+fn renewals_write_nothing_to_disk() {
+    let server = Server::new().args("--flush-interval=1s").started();
+    let mut client = server.client();
+    let long = Lease::grant(&mut client, 1, 400);
+    let short = Lease::grant(&mut client, 2, 100);
+    wait_until_disk_is_idle(&server);
+    let before = file_states(&server.data_dir());
+
     for _ in 0..100 {
-        for (id, ttl) in [("1", "400"), ("2", "100")] {
-            let renewed =
-                client.call("/v3/lease/keepalive", &json!({"ID": id})).expect("an answer");
-            assert_eq!(renewed["result"]["TTL"], ttl, "{renewed}");
-        }
+        long.renew(&mut client);
+        short.renew(&mut client);
     }
-    thread::sleep(Duration::from_millis(1500));
-    assert_eq!(state(&board.0.data_dir()), before);
-    client.put(b"k", b"v").expect("a put");
-    assert_ne!(state(&board.0.data_dir()), before, "a put is seen in it");
+    thread::sleep(FLUSH_TIME);
+    assert_eq!(file_states(&server.data_dir()), before);
+
+    // The comparison does detect a real write.
+    client.put(b"k", b"v").unwrap();
+    assert_ne!(file_states(&server.data_dir()), before);
 }
 
 #[test]
-fn after_a_kill_a_lease_has_its_full_time_again() {
-    let mut board = Board::new();
-    let mut client = board.0.client();
-    for (id, ttl) in [("1", "400"), ("2", "8")] {
-        client.call("/v3/lease/grant", &json!({"ID": id, "TTL": ttl})).expect("a lease");
-    }
-    board.ok(&["put", "brief", "v", "--lease", "2"]);
+fn a_lease_has_its_full_ttl_after_a_crash() {
+    let mut server = Server::new().started();
+    let cli = server.cli();
+    let long = Lease::grant(&mut server.client(), 1, 400);
+    let short = Lease::grant(&mut server.client(), 2, 8);
+    cli.ok("put k v --lease 2");
+
+    // Neither the time before the crash nor the downtime may count.
     thread::sleep(Duration::from_millis(1500));
-    board.0.kill();
-    // Time without power does not count.
-    thread::sleep(Duration::from_millis(2000));
-    let begun = Instant::now();
-    board.0.start();
-    let (long, brief) = (left_s(&board, "1"), left_s(&board, "2"));
-    let since = begun.elapsed().as_secs() as i64 + 1;
-    assert!(
-        (400 - since..=400).contains(&long) && (8 - since..=8).contains(&brief),
-        "{long} and {brief}"
-    );
-    assert_eq!(board.ok(&["get", "brief"]), "brief\nv\n");
-    until("the lease expires", || board.ok(&["get", "brief"]).is_empty());
-    assert!(begun.elapsed() > Duration::from_millis(7900), "early: after {:?}", begun.elapsed());
+    server.kill();
+    thread::sleep(Duration::from_secs(2));
+    let restart = Instant::now();
+    server.start();
+
+    for lease in [long, short] {
+        let remaining_s = lease.remaining_s(&server);
+        let elapsed_s = restart.elapsed().as_secs() as i64 + 1;
+        let expected = lease.ttl_s - elapsed_s..=lease.ttl_s;
+        assert!(expected.contains(&remaining_s), "{remaining_s} is not in {expected:?}");
+    }
+
+    // The short lease keeps its key for another 8 seconds.
+    assert_eq!(cli.ok("get k"), "k\nv\n");
+    cli.wait_for("get k", str::is_empty);
+    let lifetime = restart.elapsed();
+    assert!(lifetime > Duration::from_millis(7900), "expired after {lifetime:?}");
 }

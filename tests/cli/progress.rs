@@ -1,151 +1,145 @@
-//! Long operations show their progress on a terminal, and can be interrupted.
-
-use std::fs;
-use std::process::Command;
+//! Long operations show a progress line on a terminal, and can be interrupted.
+//!
+//! A progress line begins with `\r`, so that each update overwrites the previous one.
 
 use rustix::process::Signal;
-use test_support::wait::until;
+use test_support::{Cli, Server, Service, assert_contains, golden, wait};
 
-use super::board::Board;
-use super::pty::OnTerminal;
-use super::running::Running;
+/// The control sequence that erases the progress line.
+const ERASE_LINE: &str = "\r\x1b[K";
 
-const ERASE: &str = "\r\x1b[K";
+/// The progress line of `join` and `restore` while the service starts. The elapsed time follows.
+const WAITING: &str = "\rwaiting for the server: ";
 
-/// A service that never becomes ready.
-const SYSTEMCTL: &str = r#"#!/bin/sh
-cd "$CONFIGURATION_DIRECTORY"
-case "$1" in
-    restart) echo x >>restarts ;;
-    show)
-        echo x >>polls
-        printf 'LoadState=loaded\nActiveState=activating\nStatusText=still starting\n'
-        echo "InvocationID=$(wc -l <restarts)"
-        ;;
-esac
-"#;
-
-fn path(board: &Board, name: &str) -> String {
-    board.0.dir().join(name).display().to_string()
-}
-
-/// A command that sees the service of `SYSTEMCTL`. Its data directory has only the file `marker`.
-fn with_stuck_service(board: &Board, arguments: &[&str]) -> Command {
-    let dir = board.0.dir().join("service");
-    fs::create_dir_all(dir.join("data")).expect("a directory");
-    let config = format!("listen-client-urls = 'http://{}'\n", board.0.address());
-    for (name, text) in [("restarts", ""), ("data/marker", ""), ("solder.toml", &config)] {
-        fs::write(dir.join(name), text).expect("a writable directory");
-    }
-    test_support::program::write_script(&dir.join("systemctl"), SYSTEMCTL);
-    let mut command = board.command(arguments);
-    command.env("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap_or_default()));
-    command.env("CONFIGURATION_DIRECTORY", &dir).env("STATE_DIRECTORY", dir.join("data"));
-    command
-}
-
-/// Runs a command on a terminal. It must show `progress`, and erase that before it prints `result`.
+/// Runs a command on a terminal. It must show a line that begins with `progress`, erase that line,
+/// and then print a result that begins with `result`.
 #[track_caller]
-fn check(board: &Board, arguments: &[&str], progress: &str, result: &str) {
-    let shown = OnTerminal::start(board.command(arguments)).finish();
-    assert!(shown.contains(&format!("\r{progress}")), "{shown:?}");
-    assert!(shown.rsplit(ERASE).next().is_some_and(|last| last.starts_with(result)), "{shown:?}");
+fn assert_shows_progress(cli: &Cli, command: &str, progress: &str, result: &str) {
+    let output = cli.spawn_on_terminal(command).wait();
+    assert!(output.is_success(), "{output:?}");
+
+    let (before_result, last_line) = output.stdout.rsplit_once(ERASE_LINE).unwrap();
+    assert_contains(before_result, &format!("\r{progress}"));
+    assert!(last_line.starts_with(result), "{last_line:?}");
+}
+
+/// Creates a service that stays in the state "activating" after a restart. Its data directory has
+/// only the file `marker`. `server` responds at its address.
+fn stuck_service(server: &Server) -> Service {
+    let service = Service::stopped(server.address(), "");
+    service.fake_state("ActiveState=activating\nStatusText=still starting\n");
+    service.write("data/marker", "");
+    service
+}
+
+/// Saves a backup, and returns its path.
+fn save_backup(server: &Server) -> String {
+    let file = server.path("backup.db").display().to_string();
+    server.cli().ok(["backup", &file]);
+    file
 }
 
 #[test]
-fn storage_commands_show_progress_only_on_a_terminal() {
-    let mut board = Board::new();
-    let (file, restored) = (path(&board, "backup.db"), path(&board, "restored"));
-    check(&board, &["backup", &file], "snapshot: ", "Snapshot saved at");
-    check(&board, &["defrag"], "defragmenting ", "Finished defragmenting");
-    check(
-        &board,
-        &["snapshot", "restore", &file, "--data-dir", &restored],
-        "restoring: 0 s",
-        "restored the",
-    );
-    let other = path(&board, "other");
-    for arguments in
-        [&["backup", &file][..], &["defrag"], &["snapshot", "restore", &file, "--data-dir", &other]]
+fn storage_commands_show_progress_on_a_terminal() {
+    let mut server = Server::new().started();
+    let cli = server.cli().current_dir(server.dir());
+
+    assert_shows_progress(&cli, "backup backup.db", "snapshot: ", "Snapshot saved at");
+    assert_shows_progress(&cli, "defrag", "defragmenting ", "Finished defragmenting");
+
+    server.terminate();
+    for (command, progress, result) in [
+        ("snapshot restore backup.db --data-dir restored", "restoring: 0 s", "restored the"),
+        ("snapshot save offline.db --data-dir data", "snapshot: 0 s", "Snapshot saved at"),
+        ("defrag --data-dir data", "defragmenting: 0 s", "Finished defragmenting"),
+    ] {
+        assert_shows_progress(&cli, command, progress, result);
+    }
+}
+
+#[test]
+fn storage_commands_print_only_their_result_to_a_pipe() {
+    let server = Server::new().started();
+    let cli = server.cli().current_dir(server.dir());
+
+    for command in ["backup backup.db", "defrag", "snapshot restore backup.db --data-dir restored"]
     {
-        let (status, output, errors) = board.run(arguments);
-        assert_eq!((status, output.lines().count(), &*errors), (0, 1, ""), "{arguments:?}");
+        let output = cli.run(command);
+        assert!(output.is_success(), "{output:?}");
+        assert_eq!(output.stdout.lines().count(), 1, "{output:?}");
+        assert_eq!(output.stderr, "");
     }
-
-    board.0.terminate();
-    let (file, data) = (path(&board, "offline.db"), board.0.data_dir().display().to_string());
-    check(
-        &board,
-        &["snapshot", "save", &file, "--data-dir", &data],
-        "snapshot: 0 s",
-        "Snapshot saved at",
-    );
-    check(&board, &["defrag", "--data-dir", &data], "defragmenting: 0 s", "Finished defragmenting");
 }
 
 #[test]
-fn a_mirror_counts_the_keys_of_its_first_copy() {
-    let (source, target) = (Board::new(), Board::new());
-    // More than one page.
-    for number in 0..20 {
-        source.0.client().put(format!("k/{number}").as_bytes(), b"v").expect("a write");
+fn mirror_counts_the_keys_of_its_first_copy_only_on_a_terminal() {
+    let source = Server::new().started();
+    let target = Server::new().started();
+    // The mirror needs more than one page for these keys.
+    for index in 0..20 {
+        source.client().put(format!("k/{index}").as_bytes(), b"v").unwrap();
     }
-    let arguments = ["mirror", &source.0.address().to_string(), "--prefix", "k/", "--once"];
-    check(&target, &arguments, "copying keys: 1 of 20 ", "copied ");
-    assert_eq!(target.run(&arguments).2, "");
+    let command = format!("mirror {} --prefix k/ --once", source.address());
+
+    assert_shows_progress(&target.cli(), &command, "copying keys: 1 of 20 ", "copied ");
+    assert_eq!(target.cli().run(&command).stderr, "");
+}
+
+/// Returns whether a progress line after the service's status shows at least one second.
+fn counts_seconds_after_status(screen: &str) -> bool {
+    let Some((_, after_status)) = screen.split_once("still starting\n") else {
+        return false;
+    };
+    let mut elapsed_times = after_status.split(WAITING).skip(1);
+    elapsed_times.any(|time| time.contains(" s") && !time.starts_with('0'))
 }
 
 #[test]
 fn join_shows_the_elapsed_time_below_its_messages() {
-    let board = Board::new();
-    let url = format!(
-        "https://{}/join/0123456789abcdef#{}.{}",
-        board.0.address(),
-        "0".repeat(32),
-        "0".repeat(64)
-    );
-    let join = OnTerminal::start(with_stuck_service(&board, &["join", &url]));
-    let shown = join.wait_for(|shown| {
-        let after = shown.split_once("still starting\n").map_or("", |(_, after)| after);
-        after
-            .split("\rwaiting for the server: ")
-            .skip(1)
-            .any(|time| time.contains(" s") && !time.starts_with('0'))
-    });
-    assert!(shown.contains(&format!("{ERASE}If you stop this command")), "{shown:?}");
+    let server = Server::new().started();
+    let service = stuck_service(&server);
+    let secret = "0".repeat(32);
+    let pin = "0".repeat(64);
+    let url = format!("https://{}/join/0123456789abcdef#{secret}.{pin}", server.address());
+
+    let join = service.cli().spawn_on_terminal(["join", &url]);
+    let screen = join.wait_for_stdout(counts_seconds_after_status);
+
+    // A message erases the progress line first, and does not continue it.
+    assert_contains(&screen, &format!("{ERASE_LINE}If you stop"));
 }
 
 #[test]
-fn restore_shows_its_steps() {
-    let board = Board::new();
-    let file = path(&board, "backup.db");
-    board.ok(&["backup", &file]);
-    let restore = OnTerminal::start(with_stuck_service(&board, &["restore", &file]));
-    let shown = restore.wait_for(|shown| shown.contains("waiting for the server: "));
+fn restore_shows_each_step() {
+    let server = Server::new().started();
+    let service = stuck_service(&server);
+
+    let restore = service.cli().spawn_on_terminal(["restore", &save_backup(&server)]);
+    let screen = restore.wait_for_stdout(|screen| screen.contains(WAITING));
+
     for step in ["verifying the snapshot", "stopping the service", "preparing the data directory"] {
-        assert!(shown.contains(&format!("\r{step}: 0 s")), "{shown:?}");
+        assert_contains(&screen, &format!("\r{step}: 0 s"));
     }
 }
 
 #[test]
 fn a_waiting_restore_survives_a_hangup_and_rolls_back_on_ctrl_c() {
-    let board = Board::new();
-    let file = path(&board, "backup.db");
-    board.ok(&["snapshot", "save", &file]);
-    let restore = Running::start(&mut with_stuck_service(&board, &["restore", &file]));
-    let dir = board.0.dir().join("service");
-    let calls = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default().lines().count();
-    restore.until(|| calls("restarts") == 1);
+    let server = Server::new().started();
+    let service = stuck_service(&server);
+    let restore = service.cli().spawn(["restore", &save_backup(&server)]);
+    wait::until("the restore has started the service", || service.start_count() == 1);
 
+    // A dropped SSH connection sends SIGHUP.
     restore.signal(Signal::HUP);
-    let polls = calls("polls");
-    until("the restore keeps polling", || calls("polls") >= polls + 3);
-    assert!(!dir.join("data/marker").exists(), "the restored data is in place");
+    let polls = service.poll_count();
+    wait::until("the restore keeps polling systemd", || service.poll_count() >= polls + 3);
+    assert!(!service.path("data/marker").exists(), "the restored data stays");
 
     restore.signal(Signal::INT);
-    restore.says(
-        "interrupted while waiting for the server\nNothing was restored. The data is unchanged",
-    );
-    assert!(dir.join("data/marker").exists(), "the old data is back");
-    assert_eq!(calls("restarts"), 2);
+    let stderr = restore.wait().stderr;
+
+    let error_start = stderr.find("Error: ").unwrap();
+    golden::assert_message("interrupted", &stderr[error_start..]);
+    assert!(service.path("data/marker").exists(), "the old data is back");
+    assert_eq!(service.start_count(), 2);
 }

@@ -1,269 +1,285 @@
-//! Users, roles and passwords, with a running server.
+//! `solder user`, `solder role` and `solder auth`: permissions, passwords, and the advice in their
+//! errors.
 
+use std::fs;
+
+use tempfile::TempDir;
 use test_support::http::{Connection, Request};
-use test_support::server::Server;
+use test_support::{Cli, Server, assert_contains, golden};
 
-use super::board::Board;
+use super::inspect::line_containing;
 
-/// Cheap hashes keep commands within their timeout on a busy machine.
-fn empty() -> Board {
-    Board(Server::new().args(["--bcrypt-cost=4"]).started())
+/// The exit status for an invalid argument, as in etcdctl.
+const EXIT_BAD_ARGUMENT: Option<i32> = Some(128);
+
+/// etcd's error, which clients match.
+const WRONG_PASSWORD: &str = "authentication failed, invalid user ID or password";
+
+/// Cheap password hashes keep commands within their timeout on a busy machine.
+fn start_without_users() -> Server {
+    Server::new().args("--bcrypt-cost=4").started()
 }
 
-fn ready() -> Board {
-    let board = empty();
+/// Starts a server with the keys `hall/lamp` and `attic/lamp`, and the users `root:r` and
+/// `alice:a`. Alice may read and write `hall/`. Authentication is still off.
+fn start_with_users() -> Server {
+    let server = start_without_users();
+    let cli = server.cli();
+    cli.ok("user add root:r");
+    cli.ok("user grant-role root root");
+    cli.ok("role add hall");
+    cli.ok("role grant-permission hall readwrite hall/ --prefix");
+    cli.ok("user add alice:a");
+    cli.ok("user grant-role alice hall");
+    cli.ok("put hall/lamp on");
+    cli.ok("put attic/lamp on");
+    server
+}
+
+/// Like [`start_with_users`], with authentication on.
+fn start_with_auth() -> Server {
+    let server = start_with_users();
+    server.cli().ok("auth enable");
+    server
+}
+
+/// Runs commands with these credentials, given as `NAME:PASSWORD`.
+fn login(server: &Server, credentials: &str) -> Cli {
+    server.cli().env("SOLDER_USER", credentials)
+}
+
+#[test]
+fn a_login_is_required_while_authentication_is_on() {
+    let server = start_with_users();
+    let cli = server.cli();
+
+    let enable = cli.run("auth enable");
+    assert!(enable.is_success(), "{enable:?}");
+    assert_eq!(enable.stdout, "Authentication Enabled\n");
+    golden::assert_message("advice", &enable.stderr);
+
+    golden::assert_message("no login", &cli.fails("get hall/lamp"));
+    assert_contains(&cli.fails("--user alice:wrong get hall/lamp"), WRONG_PASSWORD);
+    assert_eq!(cli.ok("--user alice:a get hall/lamp"), "hall/lamp\non\n");
+    assert_eq!(cli.ok("--user=alice --password=a put hall/lamp off"), "OK\n");
+
+    assert_eq!(cli.ok("--user root:r auth disable"), "Authentication Disabled\n");
+    assert_eq!(cli.ok("get attic/lamp"), "attic/lamp\non\n");
+}
+
+#[test]
+fn a_denied_request_names_the_missing_permission() {
+    let server = start_with_auth();
+    let alice = login(&server, "alice:a");
+
     for command in [
-        "user add root:r",
-        "user grant-role root root",
-        "role add hall",
-        "role grant-permission hall readwrite hall/ --prefix",
-        "user add alice:a",
-        "user grant-role alice hall",
-        "put hall/lamp on",
-        "put attic/lamp on",
+        "get attic/lamp",
+        "put attic/lamp off",
+        "get attic/ --prefix",
+        "get '' --prefix",
+        "get attic hall",
+        "user list",
     ] {
-        board.ok(&command.split(' ').collect::<Vec<_>>());
+        golden::assert_message(command, &alice.fails(command));
     }
-    board
+    assert_eq!(login(&server, "root:r").ok("user list"), "alice\nroot\n");
 }
 
 #[test]
-fn the_status_says_when_permissions_may_hide_problems() {
-    let board = ready();
-    board.ok(&["auth", "enable"]);
+fn a_denied_lease_revocation_does_not_reveal_the_keys() {
+    let server = start_with_auth();
+    let root = login(&server, "root:r");
+    let lease = root.json("lease grant 1000")["ID"].as_i64().unwrap();
+    root.ok(format!("put attic/hidden 1 --lease {lease:x}"));
 
-    for (user, is_partial) in [("alice:a", true), ("root:r", false)] {
-        let json = board.ok(&["--user", user, "status", "-w", "json"]);
-        let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
-        assert_eq!(json["isPartial"], is_partial, "{user}: {json}");
+    let stderr = login(&server, "alice:a").fails(format!("lease revoke {lease:x}"));
 
-        let text = board.ok(&["--user", user, "status"]);
-        assert_eq!(text.contains("are not checked"), is_partial, "{user}: {text}");
-    }
+    golden::assert_message("error", &stderr);
+    assert!(!stderr.contains("hidden"), "{stderr}");
 }
 
 #[test]
-fn a_user_sees_what_its_roles_permit() {
-    let board = ready();
-    let (status, output, errors) = board.run(&["auth", "enable"]);
-    assert_eq!((status, output.as_str()), (0, "Authentication Enabled\n"), "{errors}");
-    assert!(errors.contains("--user NAME:PASSWORD") && errors.contains("access new"), "{errors}");
+fn status_reports_that_permissions_may_hide_problems() {
+    let server = start_with_auth();
+    let alice = login(&server, "alice:a");
+    let root = login(&server, "root:r");
 
-    let refused = board.refused(&["get", "hall/lamp"]);
-    assert!(
-        refused.starts_with("Error: etcdserver: user name is empty: authentication is enabled"),
-        "{refused}"
-    );
-    assert_eq!(board.ok(&["--user", "alice:a", "get", "hall/lamp"]), "hall/lamp\non\n");
-    assert_eq!(board.ok(&["--user=alice", "--password=a", "put", "hall/lamp", "off"]), "OK\n");
-    let denied = "Error: etcdserver: permission denied: the roles of user alice do not permit ";
-    for (command, what) in [
-        (&["get", "attic/lamp"][..], "reading \"attic/lamp\""),
-        (&["put", "attic/lamp", "off"], "writing \"attic/lamp\""),
-        (&["get", "attic/", "--prefix"], "reading all keys that begin with \"attic/\""),
-        (&["get", "", "--prefix"], "reading all keys"),
-        (&["get", "attic", "hall"], "reading all keys from \"attic\" to \"hall\""),
-    ] {
-        let refused = board.refused(&[&["--user", "alice:a"], command].concat());
-        assert_eq!(refused, format!("{denied}{what}\n"));
-    }
-    let refused = board.refused(&["--user", "alice:b", "get", "hall/lamp"]);
-    assert!(refused.contains("authentication failed, invalid user ID or password"), "{refused}");
-    let lease = board.ok(&["--user", "root:r", "lease", "grant", "1000"]);
-    let lease = lease.split(' ').nth(1).expect("an ID");
-    board.ok(&["--user", "root:r", "put", "attic/hidden", "1", "--lease", lease]);
-    let refused = board.refused(&["--user", "alice:a", "lease", "revoke", lease]);
-    assert!(refused.contains("do not permit access to all keys of the lease"), "{refused}");
-    assert!(!refused.contains("hidden"), "{refused}");
-    assert!(board.refused(&["--user", "alice:a", "user", "list"]).contains("needs the root role"));
-    assert_eq!(board.ok(&["--user", "root:r", "user", "list"]), "alice\nroot\n");
+    assert_eq!(alice.json("status")["isPartial"], true);
+    assert_eq!(root.json("status")["isPartial"], false);
 
-    // Without a terminal, a password is read from standard input, here from a file of another
-    // system.
-    let file = "\u{feff}new\r\n".as_bytes();
-    let (status, output, errors) =
-        board.feed(&["--user", "root:r", "user", "passwd", "alice"], file);
-    assert_eq!((status, output.as_str()), (0, "Password updated\n"), "{errors}");
-    assert!(
-        board.refused(&["--user", "alice:a", "get", "hall/lamp"]).contains("authentication failed")
-    );
-    assert_eq!(board.ok(&["--user", "alice:new", "get", "hall/lamp"]), "hall/lamp\noff\n");
-
-    assert_eq!(board.ok(&["--user", "root:r", "auth", "disable"]), "Authentication Disabled\n");
-    assert_eq!(board.ok(&["get", "attic/lamp"]), "attic/lamp\non\n");
+    let status_for_alice = alice.ok("status");
+    let note = line_containing(&status_for_alice, "checked");
+    golden::assert_message("note", note);
+    assert!(!root.ok("status").contains(note));
 }
 
-/// Who can write the data of a board can do anything there.
+/// These commands involve two users: the one who logs in, and the one who is changed.
 #[test]
-fn a_lost_password_of_root_is_set_anew_on_the_board() {
-    let board = ready();
-    board.ok(&["auth", "enable"]);
-    let passwd = |data_dir: &std::path::Path| {
-        let mut command = board.command(&["user", "passwd", "root"]);
-        let mut child = command
-            .env("SOLDER_DATA_DIR", data_dir)
-            .stdin(std::process::Stdio::piped())
-            .spawn()
-            .expect("it starts");
-        std::io::Write::write_all(&mut child.stdin.take().expect("an input"), b"new\n")
-            .expect("it reads");
-        let output = child.wait_with_output().expect("it ends");
-        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
-    };
-    let elsewhere = tempfile::tempdir().expect("a directory");
-    let (is_done, errors) = passwd(elsewhere.path());
-    assert!(
-        !is_done
-            && (errors.contains("invalid auth token") || errors.contains("user name is empty")),
-        "{errors}"
-    );
-    let data_dir = board.0.data_dir();
-    let (is_done, errors) = passwd(&data_dir);
-    assert!(is_done, "{errors}");
-    assert!(!data_dir.join("console").exists());
-    assert!(board.refused(&["--user", "root:r", "user", "list"]).contains("authentication failed"));
-    assert_eq!(board.ok(&["--user", "root:new", "user", "list"]), "alice\nroot\n");
-    assert!(board.0.log_tail().contains("root user's password was changed"));
-    // The digits are for this call alone.
-    std::fs::write(data_dir.join("console"), "0".repeat(32)).expect("room");
-    let header = format!("Console {}", "0".repeat(32));
-    let headers = [("Authorization".to_owned(), header)];
+fn root_revokes_and_grants_the_roles_of_another_user() {
+    let server = start_with_auth();
+    let cli = server.cli();
+    let alice = login(&server, "alice:a");
+
+    golden::assert_message("revoked", &cli.ok("--user root:r user revoke-role alice hall"));
+    assert_eq!(alice.error_code("get hall/lamp"), "permission-denied");
+
+    golden::assert_message("granted", &cli.ok("--user root:r user grant-role alice hall"));
+    assert_eq!(alice.ok("get hall/lamp"), "hall/lamp\non\n");
+
+    // The credentials can also come from one environment variable, or from two.
+    login(&server, "root:r").ok("user grant-role alice hall");
+    login(&server, "root").env("SOLDER_PASSWORD", "r").ok("user grant-role alice hall");
+}
+
+#[test]
+fn passwd_reads_a_windows_text_file_from_standard_input() {
+    let server = start_with_auth();
+
+    let stdout = login(&server, "root:r").stdin("\u{feff}new\r\n").ok("user passwd alice");
+
+    assert_eq!(stdout, "Password updated\n");
+    assert_contains(&login(&server, "alice:a").fails("get hall/lamp"), WRONG_PASSWORD);
+    assert_eq!(login(&server, "alice:new").ok("get hall/lamp"), "hall/lamp\non\n");
+}
+
+/// The command proves that it can write the server's data directory. It stores a random token in
+/// the file `console` there, and sends the token with its request.
+#[test]
+fn write_access_to_the_data_directory_can_reset_the_root_password() {
+    const LOG_MARKER: &str = "root user's password was changed";
+    let server = start_with_auth();
+    let cli = server.cli().stdin("new\n");
+
+    let other_dir = TempDir::new().unwrap();
+    let in_other_dir = cli.clone().env("SOLDER_DATA_DIR", other_dir.path());
+    assert_eq!(in_other_dir.error_code("user passwd root"), "login-required");
+
+    cli.env("SOLDER_DATA_DIR", server.data_dir()).ok("user passwd root");
+
+    assert!(!server.data_dir().join("console").exists());
+    assert_contains(&login(&server, "root:r").fails("user list"), WRONG_PASSWORD);
+    assert_eq!(login(&server, "root:new").ok("user list"), "alice\nroot\n");
+    server.wait_for_log(LOG_MARKER);
+}
+
+#[test]
+fn the_console_token_does_not_authorize_other_requests() {
+    let server = start_with_auth();
+    let token = "0".repeat(32);
+    fs::write(server.data_dir().join("console"), &token).unwrap();
+
+    let headers = [("Authorization".to_owned(), format!("Console {token}"))];
     let request = Request { headers: &headers, ..Request::get("/kv/hall/lamp") };
-    let mut connection = Connection::open(board.0.address()).expect("it listens");
-    assert_eq!(connection.call(&request).expect("an answer").status, 401);
+    let response = Connection::open(server.address()).unwrap().call(&request).unwrap();
+
+    assert_eq!(response.status, 401);
 }
 
-/// The user that is changed is not the one that logs in.
+/// An empty password usually comes from a script whose variable or file is empty by mistake.
 #[test]
-fn roles_are_given_and_taken_by_a_user_that_logs_in() {
-    let board = ready();
-    board.ok(&["auth", "enable"]);
-    let as_root = |command: &[&str]| board.ok(&[&["--user", "root:r"], command].concat());
-    assert_eq!(
-        as_root(&["user", "revoke-role", "alice", "hall"]),
-        "Role hall is revoked from user alice\n"
-    );
-    assert!(
-        board.refused(&["--user", "alice:a", "get", "hall/lamp"]).contains("permission denied")
-    );
-    assert_eq!(
-        as_root(&["user", "grant-role", "alice", "hall"]),
-        "Role hall is granted to user alice\n"
-    );
-    assert_eq!(board.ok(&["--user", "alice:a", "get", "hall/lamp"]), "hall/lamp\non\n");
-    for variables in
-        [&[("SOLDER_USER", "root:r")][..], &[("SOLDER_USER", "root"), ("SOLDER_PASSWORD", "r")]]
-    {
-        let mut command = board.command(&["user", "grant-role", "alice", "hall"]);
-        let output = command.envs(variables.iter().copied()).output().expect("it runs");
-        assert!(
-            output.status.success(),
-            "{variables:?}: {}",
-            String::from_utf8_lossy(&output.stderr)
-        );
-    }
-}
+fn rejects_an_empty_password() {
+    let server = start_with_users();
+    let cli = server.cli();
 
-/// As from a script whose variable or file is empty by mistake.
-#[test]
-fn an_empty_password_changes_nothing() {
-    let board = ready();
-    let refusal =
-        (128, String::new(), "Error: the password is empty, so nothing was changed\n".to_owned());
     for command in [
-        &["user", "passwd", "alice"][..],
-        &["user", "add", "bob"],
-        &["user", "add", "bob", "--new-user-password", ""],
-        &["user", "add", "bob:"],
+        "user passwd alice",
+        "user add bob",
+        "user add bob --new-user-password ''",
+        "user add bob:",
     ] {
-        assert_eq!(board.run(command), refusal, "{command:?}");
+        let output = cli.run(command);
+        assert_eq!(output.code, EXIT_BAD_ARGUMENT, "{output:?}");
+        assert_eq!(output.stdout, "");
+        golden::assert_message("error", &output.stderr);
     }
-    assert_eq!(board.ok(&["user", "list"]), "alice\nroot\n");
-    board.ok(&["auth", "enable"]);
-    assert_eq!(board.ok(&["--user", "alice:a", "get", "hall/lamp"]), "hall/lamp\non\n");
+
+    // Bob was not added, and Alice keeps her password.
+    assert_eq!(cli.ok("user list"), "alice\nroot\n");
+    cli.ok("auth enable");
+    assert_eq!(login(&server, "alice:a").ok("get hall/lamp"), "hall/lamp\non\n");
 }
 
 #[test]
-fn a_permission_for_a_pattern_or_a_directory_is_doubted() {
-    let board = ready();
-    for (keys, doubt) in [
-        (
-            &["attic/*"][..],
-            "the * in \"attic/*\" is part of the key, not a wildcard. For all keys that start with \"attic/\", use 'attic/' --prefix",
-        ),
-        (&["attic/*", "--prefix"], "the * in \"attic/*\" is part of the key"),
-        (
-            &["attic/"],
-            "this permission covers only the key \"attic/\". For all keys that start with it, add --prefix",
-        ),
-        (&["attic/", "--prefix"], ""),
-        (&["attic/lamp"], ""),
-        (&["attic/", "attic0"], ""),
-    ] {
-        let (status, output, errors) =
-            board.run(&[&["role", "grant-permission", "hall", "read"], keys].concat());
-        assert_eq!((status, output.as_str()), (0, "Role hall updated\n"), "{errors}");
-        match doubt {
-            "" => assert_eq!(errors, "", "{keys:?}"),
-            doubt => {
-                assert!(errors.starts_with(&format!("Warning: {doubt}")), "{keys:?}: {errors}")
-            }
-        }
+fn warns_about_a_permission_that_looks_like_a_wildcard_or_a_directory() {
+    let server = start_with_users();
+    let grant_and_get_warning = |keys: &str| {
+        let output = server.cli().run(format!("role grant-permission hall read {keys}"));
+        assert!(output.is_success(), "{output:?}");
+        assert_eq!(output.stdout, "Role hall updated\n");
+        output.stderr
+    };
+
+    for suspicious in ["attic/*", "attic/* --prefix", "attic/"] {
+        golden::assert_message(suspicious, &grant_and_get_warning(suspicious));
+    }
+    for ordinary in ["attic/ --prefix", "attic/lamp", "attic/ attic0"] {
+        assert_eq!(grant_and_get_warning(ordinary), "", "{ordinary}");
     }
 }
 
 #[test]
-fn refusals_say_what_helps() {
-    let board = empty();
-    let refused = |command: &str| board.refused(&command.split(' ').collect::<Vec<_>>());
-    assert!(
-        refused("auth enable")
-            .contains("root user does not exist: add it with `solder user add root`")
-    );
-    board.ok(&["user", "add", "root:r"]);
-    assert!(
-        refused("auth enable")
-            .contains("does not have root role: run `solder user grant-role root root`")
-    );
-    board.ok(&["role", "add", "hall"]);
-    board.ok(&["role", "grant-permission", "hall", "read", "hall/", "--prefix"]);
-    for (command, advice) in [
-        ("user add root:x", "user name already exists: `solder user passwd NAME`"),
-        ("user get alise", "user name not found: `solder user list`"),
-        ("user grant-role root hal", "role name not found: `solder role list`"),
-        ("user revoke-role root hall", "role is not granted to the user: `solder user get NAME`"),
-        (
-            "role revoke-permission hall hall/",
-            "permission is not granted to the role: pass exactly the key or range",
-        ),
-        ("role grant-permission hall read b a", "invalid auth management: the range is empty"),
-    ] {
-        let told = refused(command);
-        assert!(told.contains(advice), "{command}: {told}");
-    }
-    let (status, _, told) = board.run(&["role", "grant-permission", "hall", "rw", "hall/"]);
-    assert!(
-        status == 128 && told.contains("invalid permission type: rw. Use read, write or"),
-        "{told}"
-    );
-    board.ok(&["user", "grant-role", "root", "root"]);
-    board.ok(&["auth", "enable"]);
-    let told = board.refused(&["--user", "root:r", "user", "delete", "root"]);
-    assert!(told.contains("the user root and its role are needed while"), "{told}");
-    let (status, _, told) = board.run(&["watch", "hall/lamp"]);
-    assert!(status == 5 && told.contains("canceled by the server. Log in with --user"), "{told}");
+fn warns_about_a_colon_in_a_user_name() {
+    let server = start_without_users();
+
+    // With a separate password, the colon is part of the name.
+    let output = server.cli().run("user add alice:a --new-user-password a");
+    assert!(output.is_success(), "{output:?}");
+    assert_eq!(output.stdout, "User alice:a created\n");
+    golden::assert_message("warning", &output.stderr);
+
+    // Otherwise, it separates the name from the password.
+    let output = server.cli().run("user add alice:a");
+    assert!(output.is_success(), "{output:?}");
+    assert_eq!(output.stdout, "User alice created\n");
+    assert_eq!(output.stderr, "");
 }
 
 #[test]
-fn a_user_whose_name_has_a_colon() {
-    let board = empty();
-    let (status, output, errors) =
-        board.run(&["user", "add", "alice:a", "--new-user-password", "a"]);
-    assert_eq!((status, output.as_str()), (0, "User alice:a created\n"), "{errors}");
-    assert!(
-        errors.starts_with("Warning: the user name \"alice:a\" contains a colon, so --user"),
-        "{errors}"
-    );
-    let (status, output, errors) = board.run(&["user", "add", "alice:a"]);
-    assert_eq!((status, output.as_str(), errors.as_str()), (0, "User alice created\n", ""));
+fn auth_enable_names_the_missing_step() {
+    let server = start_without_users();
+    let cli = server.cli();
+
+    golden::assert_message("no root user", &cli.fails("auth enable"));
+
+    cli.ok("user add root:r");
+    golden::assert_message("no root role", &cli.fails("auth enable"));
+}
+
+#[test]
+fn errors_about_users_and_roles_suggest_a_fix() {
+    let server = start_with_users();
+    let cli = server.cli();
+
+    for command in [
+        "user add root:x",
+        "user get alise",
+        "user grant-role root hal",
+        "user revoke-role root hall",
+        "role revoke-permission hall hall/",
+        "role grant-permission hall read b a",
+    ] {
+        golden::assert_message(command, &cli.fails(command));
+    }
+
+    let output = cli.run("role grant-permission hall rw hall/");
+    assert_eq!(output.code, EXIT_BAD_ARGUMENT, "{output:?}");
+    golden::assert_message("unknown permission type", &output.stderr);
+}
+
+#[test]
+fn root_cannot_be_deleted_while_authentication_is_on() {
+    let server = start_with_auth();
+
+    golden::assert_message("error", &login(&server, "root:r").fails("user delete root"));
+}
+
+#[test]
+fn a_watch_without_a_login_suggests_the_flag() {
+    let server = start_with_auth();
+
+    let output = server.cli().run("watch hall/lamp");
+
+    // etcdctl exits with 5 when the server cancels a watch.
+    assert_eq!(output.code, Some(5), "{output:?}");
+    golden::assert_message("error", &output.stderr);
 }

@@ -1,107 +1,113 @@
-//! Writes histories to a real etcd, and checks that Solder gives the same responses after an
-//! import.
+//! Writes data to a real etcd, imports a snapshot of it, and checks that Solder gives the same
+//! responses as etcd.
+//!
+//! A *history* is a random sequence of puts, deletes, transactions and lease revocations.
 
 use fastrand::Rng;
 use serde_json::{Value, json};
-use test_support::client::{Client, b64, number, revision};
-use test_support::cluster::Cluster;
+use test_support::client::{b64, number, revision};
 use test_support::http::{Connection, Request, Stream};
-use test_support::random;
-use test_support::server::Server;
-use test_support::wait::until;
+use test_support::{Client, Cluster, Server, random, wait};
 
-use super::{Etcd, Target, text};
+use super::{Etcd, import, import_args, offline_cli};
 
-const STEPS: usize = 60;
+const WRITES_PER_HISTORY: usize = 60;
+
+/// Lease IDs are signed, so these include a negative ID and the largest one.
 const LEASES: [i64; 3] = [-5, 7, i64::MAX];
 
 /// The key `\0` in base64. As both ends of a range, it selects all keys.
 const ALL: &str = "AA==";
 
-/// The last key that each history writes.
+/// The test writes this key last, so that a watch knows when it has seen all events.
 const LAST_KEY: &[u8] = b"last";
 
 #[test]
 fn every_read_of_a_random_history_is_the_same_after_the_import() {
-    for seed in random::seed_range(0..6) {
-        println!("to repeat: SEED={seed} cargo test --test integration etcd_import::histories");
-        let Some(etcd) = Etcd::start(&[]) else { return };
+    for seed in random::seeds(0..6) {
+        let Some(etcd) = Etcd::start("") else { return };
         let mut rng = Rng::with_seed(seed);
         let mut client = etcd.server.client();
         for lease in LEASES {
             grant(&mut client, lease);
         }
 
+        // Two of three seeds also compact the history at a random revision.
         let newest = write_history(&mut client, &mut rng);
         let oldest = if seed % 3 == 0 { 1 } else { rng.i64(2..=newest) };
         if oldest > 1 {
             call(&mut client, "kv/compaction", json!({"revision": oldest, "physical": true}));
         }
-        let target = Target::serving(&etcd.save(), &[]);
 
-        // The same further writes must also have the same effects, such as those of revoked leases.
-        for server in [&etcd.server, &target.board.0] {
+        let solder = import(&etcd.save_snapshot(), "").started();
+
+        // Later writes must have the same effects too. For example, revoking an imported lease
+        // must delete the same keys.
+        for server in [&etcd.server, &solder] {
             write_history(&mut server.client(), &mut Rng::with_seed(!seed));
-            server.client().put(LAST_KEY, b"").expect("the server responds");
+            server.client().put(LAST_KEY, b"").unwrap();
         }
-        assert_same_history(&etcd.server, &target.board.0, oldest);
+        assert_same_history(&etcd.server, &solder, oldest);
     }
 }
 
-/// etcdutl leaves an empty row at the new revision, and a compaction that has deleted nothing yet.
+/// `etcdutl --bump-revision` leaves an empty row at the new revision, and a compaction that has
+/// deleted nothing yet.
 #[test]
 fn a_bumped_revision_is_kept_and_its_compaction_is_finished() {
     const VALUE_BYTES: usize = 100_000;
-    let Some(etcd) = Etcd::start(&[]) else { return };
+    let Some(etcd) = Etcd::start("") else { return };
+    // Write revisions 2 to 11.
     for version in 0..10 {
-        etcd.server.client().put(b"a", &[version; VALUE_BYTES]).expect("etcd responds");
+        etcd.server.client().put(b"a", &[version; VALUE_BYTES]).unwrap();
     }
-    let dir = etcd.server.dir().join("bumped");
-    let restore = ["snapshot", "restore", &etcd.save(), "--data-dir", text(&dir)];
-    etcd.run_tool(
-        "etcdutl",
-        &[&restore[..], &["--bump-revision=100", "--mark-compacted"]].concat(),
-    );
+    let bumped = etcd.server.path("bumped");
+    let flags = "--bump-revision=100 --mark-compacted";
+    etcd.etcdutl().ok(import_args(&etcd.save_snapshot(), &bumped, flags));
 
-    let target = Target::serving(text(&dir.join("member/snap/db")), &["--skip-hash-check"]);
+    let solder = import(&bumped.join("member/snap/db"), "--skip-hash-check").started();
 
-    let mut client = target.board.0.client();
-    let read = client.get(b"a").expect("Solder responds");
-    assert_eq!((read.revision, read.kvs[0].mod_revision), (111, 11));
-    assert!(target.board.refused(&["get", "a", "--rev=110"]).contains("compacted"));
-    until("the old versions are deleted", || {
+    let mut client = solder.client();
+    let read = client.get(b"a").unwrap();
+    assert_eq!(read.revision, 111);
+    assert_eq!(read.kvs[0].mod_revision, 11);
+    assert_eq!(solder.cli().error_code("get a --rev=110"), "out-of-range");
+    wait::until("the old versions are deleted", || {
         let status = call(&mut client, "maintenance/status", json!({}));
-        number(&status["dbSizeInUse"]).expect("a size") < 8 * VALUE_BYTES as i64
+        number(&status["dbSizeInUse"]).unwrap() < 8 * VALUE_BYTES as i64
     });
 }
 
 #[test]
 fn imported_members_form_a_cluster_and_pass_the_data_to_a_new_member() {
-    let Some(etcd) = Etcd::start(&["--max-request-bytes=3000000"]) else { return };
+    let Some(etcd) = Etcd::start("--max-request-bytes=3000000") else { return };
+    // This value is larger than any request that Solder accepts by default.
     let large = vec![7; 2 << 20];
-    let revision = etcd.server.client().put(b"large", &large).expect("etcd responds");
-    let file = etcd.save();
+    let revision = etcd.server.client().put(b"large", &large).unwrap();
+    let snapshot = etcd.save_snapshot();
 
     let cluster = Cluster::named(&["a", "b"]);
     let members = cluster.initial_cluster(&cluster.all());
     for name in ["a", "b"] {
-        let flags = ["--name", name, "--initial-cluster", &members];
-        Target::new().import_into(&cluster.data_dir(name), &file, &flags);
+        let flags = format!("--name={name} --initial-cluster={members}");
+        offline_cli().ok(import_args(&snapshot, &cluster.data_dir(name), &flags));
     }
     let mut cluster = cluster.bootstrap();
     cluster.assert_equal_at(revision);
 
     let (learner, _) = cluster.join_learner();
-    let request = json!({"key": b64(b"large"), "serializable": true});
-    until("the new member has the value", || {
-        let read = cluster.client(learner).range(&request);
-        read.is_ok_and(|read| read.kvs.iter().any(|row| row.value == large))
+    let local_read = json!({"key": b64(b"large"), "serializable": true});
+    wait::until("the new member has the value", || {
+        match cluster.client(learner).range(&local_read) {
+            Ok(read) => read.kvs.first().is_some_and(|kv| kv.value == large),
+            Err(_) => false,
+        }
     });
 }
 
 #[track_caller]
 fn call(client: &mut Client, path: &str, request: Value) -> Value {
-    client.call(&format!("/v3/{path}"), &request).expect("the server accepts the request")
+    client.call(&format!("/v3/{path}"), &request).unwrap()
 }
 
 fn grant(client: &mut Client, lease: i64) {
@@ -110,7 +116,7 @@ fn grant(client: &mut Client, lease: i64) {
 
 /// Makes random changes, and returns the last revision.
 fn write_history(client: &mut Client, rng: &mut Rng) -> i64 {
-    for _ in 0..STEPS {
+    for _ in 0..WRITES_PER_HISTORY {
         let key = random_key(rng);
         match rng.u8(..20) {
             0 => {
@@ -135,15 +141,16 @@ fn write_history(client: &mut Client, rng: &mut Rng) -> i64 {
             }
         }
     }
-    client.get(LAST_KEY).expect("the server responds").revision
+    client.get(LAST_KEY).unwrap().revision
 }
 
+/// Returns one of only 20 keys, so that writes often hit the same key.
 fn random_key(rng: &mut Rng) -> Vec<u8> {
     const BYTES: [u8; 4] = [0, b'a', b'b', 0xff];
     (0..rng.usize(1..3)).map(|_| BYTES[rng.usize(..BYTES.len())]).collect()
 }
 
-/// A put whose value is sometimes empty, and sometimes longer than one of etcd's pages.
+/// Returns a put whose value is sometimes empty, and sometimes longer than one of etcd's pages.
 fn random_put(rng: &mut Rng, key: &[u8]) -> Value {
     let bytes_max = if rng.u8(..15) == 0 { 10_000 } else { 20 };
     let mut value = vec![0; rng.usize(..bytes_max)];
@@ -155,36 +162,39 @@ fn random_put(rng: &mut Rng, key: &[u8]) -> Value {
 
 /// Compares the reads at each revision from `oldest` on, and the events after that revision.
 fn assert_same_history(etcd: &Server, solder: &Server, oldest: i64) {
-    let mut clients = [etcd.client(), solder.client()];
-    let newest = clients[0].get(LAST_KEY).expect("etcd responds").revision;
+    let mut etcd_client = etcd.client();
+    let mut solder_client = solder.client();
+    let newest = etcd_client.get(LAST_KEY).unwrap().revision;
 
     // The first and last reads are outside the history, and must fail in the same way.
     for at in oldest - 1..=newest + 1 {
-        let [expected, actual] = clients.each_mut().map(|client| read_all(client, at));
+        let expected = read_all(&mut etcd_client, at);
+        let actual = read_all(&mut solder_client, at);
         assert_eq!(actual, expected, "at revision {at}");
     }
     assert_eq!(events_from(solder, oldest + 1), events_from(etcd, oldest + 1));
 }
 
+/// Returns the parts of a range response that must be equal on both servers, or the error.
 fn read_all(client: &mut Client, at: i64) -> Value {
     match client.call("/v3/kv/range", &json!({"key": ALL, "range_end": ALL, "revision": at})) {
-        Ok(read) => json!([revision(&read).expect("a header"), read["count"], read["kvs"]]),
+        Ok(read) => json!([revision(&read).unwrap(), read["count"], read["kvs"]]),
         Err(error) => json!(format!("{error:?}")),
     }
 }
 
-/// Watches all keys until `LAST_KEY` is written.
+/// Returns all events from revision `start` until `LAST_KEY` is written.
 fn events_from(server: &Server, start: i64) -> Vec<Value> {
     let watch = json!({"key": ALL, "range_end": ALL, "start_revision": start, "prev_kv": true});
     let body = json!({"create_request": watch}).to_string();
-    let connection = Connection::open(server.address()).expect("the server listens");
-    let mut stream = Stream::open(connection, &Request::post("/v3/watch", body.as_bytes()))
-        .expect("the watch starts");
+    let connection = Connection::open(server.address()).unwrap();
+    let mut stream =
+        Stream::open(connection, &Request::post("/v3/watch", body.as_bytes())).unwrap();
 
     let mut events: Vec<Value> = Vec::new();
     while events.last().is_none_or(|event| event["kv"]["key"] != b64(LAST_KEY)) {
-        let line = stream.message().expect("a message").expect("the watch continues");
-        let message: Value = serde_json::from_slice(&line).expect("JSON");
+        let line = stream.message().unwrap().unwrap();
+        let message: Value = serde_json::from_slice(&line).unwrap();
         events.extend(message["result"]["events"].as_array().into_iter().flatten().cloned());
     }
     events

@@ -1,91 +1,119 @@
-//! A damaged file, or data that Solder cannot hold, gets a clear error and changes nothing.
+//! An import of a damaged etcd snapshot, or of data that Solder cannot hold, fails with a clear
+//! error and creates no files.
 
 use std::fs;
+use std::path::Path;
 
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
+use test_support::{assert_contains, golden};
 
-use super::{Etcd, Target, assert_rejected, sample, text};
-use crate::cli::running::assert_has;
+use super::{Etcd, import, import_args, offline_cli, sample};
+use crate::cli::inspect::file_names;
 
+/// A snapshot is a bbolt database with pages of this size, followed by its SHA-256 hash.
 const PAGE_BYTES: usize = 4096;
-const SKIP_HASH: &[&str] = &["--skip-hash-check"];
+const HASH_BYTES: usize = 32;
 
+const SKIP_HASH: &str = "--skip-hash-check";
+
+/// Returns a copy of a valid snapshot, changed by `edit`.
 fn edited_sample(edit: impl FnOnce(&mut Vec<u8>)) -> NamedTempFile {
-    let mut bytes = fs::read(sample("3.5")).expect("the sample exists");
+    let mut bytes = fs::read(sample("3.5")).unwrap();
     edit(&mut bytes);
 
-    let file = NamedTempFile::new().expect("a temporary file");
-    fs::write(&file, bytes).expect("free space");
+    let file = NamedTempFile::new().unwrap();
+    fs::write(&file, bytes).unwrap();
     file
 }
 
-#[test]
-fn a_changed_byte_is_rejected() {
-    let file = edited_sample(|bytes| bytes[3 * PAGE_BYTES - 1] ^= 1);
-    let file = text(file.path());
+/// Runs an import that must fail and create no files. Returns its error, with `SNAPSHOT` in place
+/// of the path.
+#[track_caller]
+fn import_error(snapshot: &Path, flags: &str) -> String {
+    let dir = TempDir::new().unwrap();
 
-    assert_rejected(file, &[], "checksum is wrong");
-    assert_has(&Target::new().board.refused(&["snapshot", "status", file]), "checksum is wrong");
+    let stderr = offline_cli().fails(import_args(snapshot, &dir.path().join("parent/data"), flags));
+
+    assert!(file_names(dir.path()).is_empty());
+    stderr.replace(snapshot.to_str().unwrap(), "SNAPSHOT")
+}
+
+#[test]
+fn rejects_a_changed_byte() {
+    let file = edited_sample(|bytes| bytes[3 * PAGE_BYTES - 1] ^= 1);
+
+    golden::assert_message("restore", &import_error(file.path(), ""));
+
+    let stderr = offline_cli().fails(["snapshot", "status", file.path().to_str().unwrap()]);
+    golden::assert_message("status", &stderr);
 }
 
 #[test]
 fn a_file_without_a_hash_needs_a_flag() {
-    let file = edited_sample(|bytes| bytes.truncate(bytes.len() - 32));
-    let file = text(file.path());
+    let file = edited_sample(|bytes| bytes.truncate(bytes.len() - HASH_BYTES));
 
-    assert_rejected(file, &[], "--skip-hash-check");
-    Target::new().import(file, SKIP_HASH);
+    assert_contains(&import_error(file.path(), ""), SKIP_HASH);
+    import(file.path(), SKIP_HASH);
 }
 
-#[test]
-fn a_damaged_structure_is_rejected_even_without_the_hash() {
-    let truncated = edited_sample(|bytes| bytes.truncate(5 * PAGE_BYTES));
-    assert_rejected(text(truncated.path()), SKIP_HASH, "truncated");
+/// Makes each branch page of the B+ tree its own first child.
+fn create_cycles(database: &mut [u8]) {
+    // A page begins with its ID (8 bytes) and its type (2 bytes).
+    const BRANCH_TYPE: [u8; 2] = [1, 0];
+    const FIRST_CHILD_OFFSET: usize = 24;
 
-    let bad_meta = edited_sample(|bytes| bytes[32] ^= 1);
-    assert_rejected(text(bad_meta.path()), SKIP_HASH, "header is damaged");
-
-    // Make each branch page its own first child.
-    let cyclic = edited_sample(|bytes| {
-        for branch in bytes.chunks_exact_mut(PAGE_BYTES).filter(|page| page[8..10] == [1, 0]) {
-            branch.copy_within(0..8, 24);
+    for page in database.chunks_exact_mut(PAGE_BYTES) {
+        if page[8..10] == BRANCH_TYPE {
+            page.copy_within(0..8, FIRST_CHILD_OFFSET);
         }
-    });
-    assert_rejected(text(cyclic.path()), SKIP_HASH, "do not form a tree");
-}
-
-#[test]
-fn data_beyond_the_quota_is_rejected() {
-    assert_rejected(&sample("3.5"), &["--quota-backend-bytes=8192"], "the quota is 8192");
-}
-
-#[test]
-fn an_unsupported_key_is_named_and_the_suggested_fix_works() {
-    let Some(etcd) = Etcd::start(&[]) else { return };
-    let long_key = format!("long/{}", "x".repeat(1020));
-
-    for (key, reason) in [
-        (&*long_key, "too long: \"long/xxx"),
-        ("/_solder/access/x", "\"/_solder/access/x\", but Solder reserves"),
-    ] {
-        etcd.server.client().put(key.as_bytes(), b"1").expect("etcd accepts it");
-        assert_rejected(&etcd.save(), &[], reason);
-
-        let (revision, _) = etcd.server.client().delete(key.as_bytes()).expect("etcd responds");
-        etcd.run_tool("etcdctl", &["compact", "--physical", &revision.to_string()]);
-        Target::new().import(&etcd.save(), &[]);
     }
 }
 
 #[test]
-fn the_database_of_etcd_is_accepted_only_after_etcd_stops() {
-    let Some(mut etcd) = Etcd::start(&[]) else { return };
-    etcd.server.client().put(b"a", b"1").expect("etcd responds");
+fn rejects_a_damaged_structure_even_without_the_hash_check() {
+    let truncated = edited_sample(|bytes| bytes.truncate(5 * PAGE_BYTES));
+    golden::assert_message("truncated", &import_error(truncated.path(), SKIP_HASH));
+
+    // This byte is in the first meta page, which has a checksum of its own.
+    let bad_header = edited_sample(|bytes| bytes[32] ^= 1);
+    golden::assert_message("header", &import_error(bad_header.path(), SKIP_HASH));
+
+    let cyclic = edited_sample(|bytes| create_cycles(bytes));
+    golden::assert_message("cycle", &import_error(cyclic.path(), SKIP_HASH));
+}
+
+#[test]
+fn rejects_data_beyond_the_quota() {
+    golden::assert_message("error", &import_error(&sample("3.5"), "--quota-backend-bytes=8192"));
+}
+
+#[test]
+fn names_an_unsupported_key_and_suggests_a_fix_that_works() {
+    let Some(etcd) = Etcd::start("") else { return };
+    let mut client = etcd.server.client();
+    // One byte more than Solder's limit of 1024.
+    let long_key = format!("long/{}", "x".repeat(1020));
+
+    for (label, key) in [("too long", long_key.as_str()), ("reserved", "/_solder/access/x")] {
+        client.put(key.as_bytes(), b"1").unwrap();
+        golden::assert_message(label, &import_error(&etcd.save_snapshot(), ""));
+
+        // The error suggests deleting the key and compacting the history.
+        let (revision, _) = client.delete(key.as_bytes()).unwrap();
+        etcd.etcdctl().ok(format!("compact --physical {revision}"));
+        import(&etcd.save_snapshot(), "");
+    }
+}
+
+#[test]
+fn accepts_the_database_of_etcd_only_after_etcd_stops() {
+    let Some(mut etcd) = Etcd::start("") else { return };
+    etcd.server.client().put(b"a", b"1").unwrap();
     let database = etcd.server.data_dir().join("member/snap/db");
-    assert_rejected(text(&database), SKIP_HASH, "Stop etcd first");
+
+    golden::assert_message("etcd is running", &import_error(&database, SKIP_HASH));
 
     etcd.server.terminate();
-
-    let target = Target::serving(text(&database), SKIP_HASH);
-    assert_eq!(target.board.ok(&["get", "a"]), "a\n1\n");
+    let solder = import(&database, SKIP_HASH).started();
+    assert_eq!(solder.cli().ok("get a"), "a\n1\n");
 }

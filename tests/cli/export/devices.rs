@@ -1,237 +1,306 @@
-//! Rules, limits and labels on a board with simulated devices.
+//! Importing the configuration of devices, which is stored in keys below `devices/BOARD/DEVICE/`:
+//!
+//! - A *wire* (`wire/BOARD/INPUT`) makes an output follow an input. `combine` sets how the wires of
+//!   one output are combined.
+//! - A *schedule* switches an output at certain times. Wires and schedules are *rules*.
+//! - A *limit* allows an output to be on only while its conditions hold. It is a safety feature.
+//! - A *label* is a device's display name.
 
-use std::fs;
+use serde_json::{Value, json};
+use test_support::{Server, assert_contains, golden, wait};
 
-use serde_json::json;
-use tempfile::TempDir;
-use test_support::server::Server;
-use test_support::wait::until;
+use super::{
+    Changes, ImportResult, NO_CHANGES, empty_export_file, export_file, import, numbered_entries,
+    stored_value,
+};
+use crate::cli::access::create_token;
 
-use super::{Import, file, numbered, value};
-use crate::cli::access::new_access;
-use crate::cli::board::Board;
+const HEATER_LABEL: &str = "devices/home/heater/label";
+const HEATER_LIMIT: &str = "devices/home/heater/limit";
+const SWITCH_TO_HEATER: &str = "devices/home/heater/wire/home/switch";
+const HEATER_TO_SWITCH: &str = "devices/home/switch/wire/home/heater";
 
-const LIMIT: &str = "devices/house/heater/limit";
-const WIRE: &str = "devices/house/heater/wire/house/switch";
 const ALLOW_MISSING: &str = "--allow-missing-devices";
 
-/// A board with the virtual outputs `heater`, `lamp`, `switch` and `window`.
-fn house() -> (Board, TempDir) {
-    let dir = TempDir::new().expect("a directory");
-    let config = dir.path().join("solder.toml").display().to_string();
+/// A limit with a condition of each kind: a level, a threshold, and a time of day.
+const FULL_LIMIT: &str = "home/window off; bath/floor below 28 until 30; 22:00 to 06:00";
+
+/// Starts the board `home`, with the virtual outputs `heater`, `lamp`, `switch` and `window`.
+fn start_with_devices() -> Server {
     let names = ["heater", "lamp", "switch", "window"];
-    let sections = names.map(|name| format!("[devices.{name}]\nvirtual = true\n"));
-    fs::write(&config, sections.concat()).expect("free space");
+    let config = names.map(|name| format!("[devices.{name}]\nvirtual = true\n")).concat();
+    let server = Server::new().args("--name=home --gpio=simulated").config(&config).started();
 
-    let board = Board(
-        Server::new()
-            .args([
-                "--name=house",
-                "--gpio=simulated",
-                "--listen-peer-urls=http://127.0.0.1:0",
-                "--config-file",
-                &config,
-            ])
-            .started(),
-    );
     for name in names {
-        wait_for(&board, name, "off");
+        wait_for_level(&server, name, "off");
     }
-    (board, dir)
+    server
 }
 
-fn wait_for(board: &Board, device: &str, state: &str) {
-    let key = format!("devices/house/{device}");
-    until(&format!("{device} is {state}"), || value(board, &key).as_deref() == Some(state));
+#[track_caller]
+fn wait_for_level(server: &Server, device: &str, level: &str) {
+    let key = format!("devices/home/{device}");
+    wait::until(&format!("{device} is {level}"), || {
+        stored_value(server, &key).as_deref() == Some(level)
+    });
 }
 
-fn mod_revision(board: &Board, key: &str) -> i64 {
-    board.0.client().get(key.as_bytes()).expect("a range").kvs[0].mod_revision
+/// Imports a file with the prefix `devices/` and these entries.
+#[track_caller]
+fn import_devices<K: AsRef<str>>(
+    server: &Server,
+    entries: &[(K, &str)],
+    flags: &str,
+) -> ImportResult {
+    import(&server.cli(), export_file("devices/", entries), flags)
+}
+
+fn mod_revision(server: &Server, key: &str) -> i64 {
+    server.client().get(key.as_bytes()).unwrap().kvs[0].mod_revision
 }
 
 #[test]
 fn automations_work_on_a_new_cluster_and_no_command_is_replayed() {
-    let (old, _old_dir) = house();
-    old.ok(&["gpio", "wire", "house/switch", "house/heater"]);
-    old.ok(&["gpio", "limit", "house/heater", "--while", "house/window off"]);
-    old.ok(&["gpio", "combine", "house/heater", "any"]);
-    old.ok(&["put", "devices/house/lamp/label", r#"{"name":"Reading lamp"}"#]);
-    let exported = old.ok(&["export"]);
+    let old = start_with_devices();
+    old.cli().ok("gpio wire home/switch home/heater");
+    old.cli().ok("gpio limit home/heater --while 'home/window off'");
+    old.cli().ok("gpio combine home/heater any");
+    old.cli().ok(["put", "devices/home/lamp/label", r#"{"name":"Reading lamp"}"#]);
+    let exported = old.cli().ok("export");
 
-    old.ok(&["gpio", "set", "house/lamp", "on"]);
-    old.ok(&["gpio", "set", "house/switch", "on"]);
-    wait_for(&old, "heater", "on");
-    assert_eq!(old.ok(&["export"]), exported);
+    // Switching devices does not change the export.
+    old.cli().ok("gpio set home/lamp on");
+    old.cli().ok("gpio set home/switch on");
+    wait_for_level(&old, "heater", "on");
+    assert_eq!(old.cli().ok("export"), exported);
 
-    let (new, _new_dir) = house();
-    assert_eq!(Import::run(&new, &exported, &["--prune"]).counts(), [4, 0, 0]);
-    assert!(new.ok(&["gpio", "get", "house/lamp", "-w", "json"]).contains("Reading lamp"));
+    let new = start_with_devices();
+    import(&new.cli(), &exported, "--prune").assert_changes(Changes { created: 4, ..NO_CHANGES });
 
-    new.ok(&["gpio", "set", "house/switch", "on"]);
-    wait_for(&new, "heater", "on");
-    new.ok(&["gpio", "set", "house/window", "on"]);
-    wait_for(&new, "heater", "off");
-    assert_eq!(new.ok(&["gpio", "get", "house/lamp"]), "off\n");
+    // The label, the wire and the limit all take effect. The lamp stays off.
+    assert_contains(&new.cli().ok("gpio get home/lamp -w json"), "Reading lamp");
+    new.cli().ok("gpio set home/switch on");
+    wait_for_level(&new, "heater", "on");
+    new.cli().ok("gpio set home/window on");
+    wait_for_level(&new, "heater", "off");
+    assert_eq!(new.cli().ok("gpio get home/lamp"), "off\n");
 }
 
+/// A limit is weaker if it allows the output to be on in any new situation.
 #[test]
-fn removing_or_weakening_a_limit_needs_the_flag() {
-    const STORED: &str = "house/window off; bath/floor below 28 until 30; 22:00 to 06:00";
-    let (board, _dir) = house();
-    let import = |limit: &str, flags: &[&str]| {
-        let entries = [(LIMIT, limit), ("devices/house/heater/label", limit)];
-        Import::run(&board, file("devices/", &entries), &[flags, &[ALLOW_MISSING]].concat())
+fn detects_whether_a_changed_limit_is_weaker() {
+    let server = start_with_devices();
+    import_devices(&server, &[(HEATER_LIMIT, FULL_LIMIT)], ALLOW_MISSING).assert_ok();
+    let dry_run_replacing = |old: &str, new: &str| {
+        let limit = FULL_LIMIT.replace(old, new);
+        import_devices(&server, &[(HEATER_LIMIT, &limit)], &format!("--dry-run {ALLOW_MISSING}"))
     };
-    import(STORED, &[]).counts();
 
-    for (old, new, is_weaker) in [
-        ("house/window off; ", "", true),
-        ("window off", "window on", true),
-        ("below 28", "below 29", true),
-        ("until 30", "until 31", true),
-        ("below 28 until 30", "above 28 until 26", true),
-        ("06:00", "07:00", true),
-        ("22:00 to 06:00", "23:00 to 22:30", true),
-        ("below 28 until 30", "below 27 until 29", false),
-        ("22:00 to 06:00", "23:00 to 05:00", false),
-        ("window off", "window closed; house/lamp on", false),
+    for (old, weaker) in [
+        ("home/window off; ", ""),
+        ("window off", "window on"),
+        ("below 28", "below 29"),
+        ("until 30", "until 31"),
+        ("below 28 until 30", "above 28 until 26"),
+        ("06:00", "07:00"),
+        ("22:00 to 06:00", "23:00 to 22:30"),
     ] {
-        let dry_run = import(&STORED.replace(old, new), &["--dry-run"]);
-        assert_eq!(dry_run.report["changes"][0]["weakens_limit"], is_weaker, "{new}");
-        assert_eq!(dry_run.error["code"] == "rejected", is_weaker, "{new}");
+        let result = dry_run_replacing(old, weaker);
+        assert_eq!(result.report["changes"][0]["weakens_limit"], true, "{weaker}");
+        result.assert_error("rejected");
     }
 
-    let without_limit = file("devices/", &[(WIRE, "follow")]);
-    import("house/window off", &[]).failed("rejected");
-    Import::run(&board, &without_limit, &["--prune"]).failed("rejected");
-    assert_eq!(value(&board, "devices/house/heater/label").as_deref(), Some(STORED));
-    assert_eq!(value(&board, WIRE), None);
-
-    let flags = ["--prune", "--remove-limits"];
-    assert_eq!(Import::run(&board, &without_limit, &flags).counts(), [1, 0, 2]);
+    for (old, stricter) in [
+        ("below 28 until 30", "below 27 until 29"),
+        ("22:00 to 06:00", "23:00 to 05:00"),
+        ("window off", "window closed; home/lamp on"),
+    ] {
+        let result = dry_run_replacing(old, stricter);
+        assert_eq!(result.report["changes"][0]["weakens_limit"], false, "{stricter}");
+        result.assert_ok();
+    }
 }
 
 #[test]
-fn checks_automations_against_the_result_of_the_import() {
-    const REVERSE: &str = "devices/house/switch/wire/house/heater";
-    let (board, _dir) = house();
-    let import = |entries: &[(&str, &str)], flags: &[&str]| {
-        Import::run(&board, file("devices/", entries), flags)
-    };
+fn removing_or_weakening_a_limit_needs_a_flag() {
+    let server = start_with_devices();
+    let original = [(HEATER_LIMIT, FULL_LIMIT), (HEATER_LABEL, "Old")];
+    import_devices(&server, &original, ALLOW_MISSING).assert_ok();
+
+    let weaker = [(HEATER_LIMIT, "home/window off"), (HEATER_LABEL, "New")];
+    import_devices(&server, &weaker, ALLOW_MISSING).assert_error("rejected");
+    let without_limit = [(SWITCH_TO_HEATER, "follow")];
+    import_devices(&server, &without_limit, "--prune").assert_error("rejected");
+
+    // The rejected imports have not written their other keys either.
+    assert_eq!(stored_value(&server, HEATER_LABEL).as_deref(), Some("Old"));
+    assert_eq!(stored_value(&server, SWITCH_TO_HEATER), None);
+
+    let result = import_devices(&server, &without_limit, "--prune --remove-limits");
+    result.assert_changes(Changes { created: 1, updated: 0, deleted: 2 });
+}
+
+#[test]
+fn rejects_automations_that_cannot_work() {
+    let server = start_with_devices();
+
+    let cycle_of_wires = [(SWITCH_TO_HEATER, "follow"), (HEATER_TO_SWITCH, "follow")];
+    let cycle_through_limit = [(HEATER_TO_SWITCH, "follow"), (HEATER_LIMIT, "home/switch off")];
+    let threshold_on_a_switch = [(SWITCH_TO_HEATER, "below 20 until 21")];
+    let sunset_without_location = [("devices/home/lamp/schedule", "sunset to 23:00")];
+    let misspelled_device = [("devices/home/haeter/limit", "home/window off")];
 
     for entries in [
-        &[(WIRE, "follow"), (REVERSE, "follow")][..],
-        &[(REVERSE, "follow"), (LIMIT, "house/switch off")],
-        &[(WIRE, "below 20 until 21")],
-        &[("devices/house/lamp/schedule", "sunset to 23:00")],
-        &[("devices/house/haeter/limit", "house/window off")],
+        cycle_of_wires.as_slice(),
+        &cycle_through_limit,
+        &threshold_on_a_switch,
+        &sunset_without_location,
+        &misspelled_device,
     ] {
-        import(entries, &[]).failed("invalid-input");
+        import_devices(&server, entries, "").assert_error("invalid-input");
     }
+}
 
-    import(&[(WIRE, "follow")], &[]).counts();
-    import(&[(REVERSE, "follow")], &[]).failed("invalid-input");
-    assert_eq!(import(&[(REVERSE, "follow")], &["--prune"]).counts(), [1, 0, 1]);
+#[test]
+fn checks_for_cycles_with_the_stored_wires_that_remain() {
+    let server = start_with_devices();
+    import_devices(&server, &[(SWITCH_TO_HEATER, "follow")], "").assert_ok();
+    let reverse_wire = [(HEATER_TO_SWITCH, "follow")];
+
+    import_devices(&server, &reverse_wire, "").assert_error("invalid-input");
+
+    let result = import_devices(&server, &reverse_wire, "--prune");
+    result.assert_changes(Changes { created: 1, updated: 0, deleted: 1 });
 }
 
 #[test]
 fn rejects_a_limit_for_a_board_that_would_ignore_it() {
-    let (board, _dir) = house();
-    let mut list: serde_json::Value =
-        serde_json::from_str(&value(&board, "devices/house").expect("a list")).expect("JSON");
-    list["protocol"] = json!(3);
-    board.ok(&["put", "devices/shed", &list.to_string()]);
+    let server = start_with_devices();
+    // Pretend that there is a board `shed`, whose version does not support limits.
+    let description = stored_value(&server, "devices/home").unwrap();
+    let mut description: Value = serde_json::from_str(&description).unwrap();
+    description["protocol"] = json!(3);
+    server.cli().ok(["put", "devices/shed", &description.to_string()]);
 
-    let file = file("devices/", &[("devices/shed/heater/limit", "house/window off")]);
-    let import = Import::run(&board, file, &[ALLOW_MISSING]);
-    assert!(import.failed("invalid-input").contains("older version"));
+    let limit = [("devices/shed/heater/limit", "home/window off")];
+    let result = import_devices(&server, &limit, ALLOW_MISSING);
+
+    golden::assert_message("error", result.assert_error("invalid-input"));
 }
 
 #[test]
-fn a_limited_token_imports_rules_but_no_limits() {
-    let (board, _dir) = house();
-    let url = new_access(&board, &["--prefix", "devices/house/"]);
-    let import = |entries: &[(&str, &str)]| {
-        Import::run(&board, file("devices/house/", entries), &["--endpoints", &url])
-    };
+fn a_token_for_a_prefix_imports_rules_but_no_limits() {
+    let server = start_with_devices();
+    let guest = server.cli().endpoint(create_token(&server, "--prefix devices/home/"));
+    let entries = [(SWITCH_TO_HEATER, "follow"), (HEATER_LIMIT, "home/window off")];
+    let file = export_file("devices/home/", &entries);
 
-    import(&[(WIRE, "follow"), (LIMIT, "house/window off")]).failed("permission-denied");
-    board.ok(&["put", LIMIT, "house/window off"]);
-    assert_eq!(import(&[(WIRE, "follow"), (LIMIT, "house/window off")]).counts(), [1, 0, 0]);
+    import(&guest, &file, "").assert_error("permission-denied");
+
+    // The file may list a limit that is already stored.
+    server.cli().ok(["put", HEATER_LIMIT, "home/window off"]);
+    import(&guest, &file, "").assert_changes(Changes { created: 1, ..NO_CHANGES });
 }
 
+/// If an import stopped between a wire and the limit of its input, the wire would run unprotected.
 #[test]
 fn linked_outputs_change_in_one_transaction() {
-    let board = Board::new();
-    let mut entries = numbered("a/", 200);
+    let server = Server::new().started();
+    let mut groups = Vec::new();
     for index in 0..50 {
-        entries.push((format!("devices/a/{index}/wire/b/{index}"), "follow"));
-        entries.push((format!("devices/b/{index}/schedule"), "06:00 to 07:00"));
-        entries.push((format!("devices/b/{index}/limit"), "c/window off"));
+        groups.push([
+            (format!("devices/a/{index}/wire/b/{index}"), "follow"),
+            (format!("devices/b/{index}/schedule"), "06:00 to 07:00"),
+            (format!("devices/b/{index}/limit"), "c/window off"),
+        ]);
     }
-    assert_eq!(Import::run(&board, file("", &entries), &[ALLOW_MISSING]).counts(), [350, 0, 0]);
+    // With 200 unrelated keys, the import needs at least three transactions.
+    let entries = [numbered_entries("a/", 200), groups.concat()].concat();
 
-    for group in entries[200..].chunks(3) {
-        let revisions: Vec<i64> = group.iter().map(|(key, _)| mod_revision(&board, key)).collect();
+    let result = import(&server.cli(), export_file("", &entries), ALLOW_MISSING);
+
+    result.assert_changes(Changes { created: 350, ..NO_CHANGES });
+    for group in &groups {
+        let revisions = group.each_ref().map(|(key, _)| mod_revision(&server, key));
         assert_eq!(revisions, [revisions[0]; 3], "{group:?}");
     }
 }
 
-#[test]
-fn a_limit_guards_rules_that_need_several_transactions() {
-    let board = Board::new();
-    let flags = [ALLOW_MISSING, "--prune", "--remove-limits"];
-    let wire = |index| (format!("devices/house/heater/wire/hall/{index:03}"), "follow");
-    let mut entries: Vec<(String, &str)> = (0..200).map(wire).collect();
-    entries.push((LIMIT.to_owned(), "house/window off"));
-
-    // With `all`, the first 128 wires could switch on what all 200 would not.
-    let all = [&entries[..], &[("devices/house/heater/combine".to_owned(), "all")]].concat();
-    Import::run(&board, file("devices/", &all), &flags).failed("limit-reached");
-
-    let added = Import::run(&board, file("devices/", &entries), &flags);
-    assert_eq!(added.counts(), [201, 0, 0]);
-    assert!(mod_revision(&board, LIMIT) <= mod_revision(&board, &entries[0].0));
-    assert_eq!(added.report["changes"][0]["key"], LIMIT);
-
-    let removed = Import::run(&board, file::<&str>("devices/", &[]), &flags);
-    assert_eq!(removed.counts(), [0, 0, 201]);
-    assert_eq!(removed.report["changes"][200]["key"], LIMIT);
-}
-
-#[test]
-fn rejects_a_label_with_broken_json() {
-    const LABEL: &str = "devices/house/lamp/label";
-    const STORED: &str = r#"{"name":"Lamp","room":"Hall"}"#;
-    let (board, _dir) = house();
-    let import = |label: &str| Import::run(&board, file("devices/", &[(LABEL, label)]), &[]);
-    import(STORED).counts();
-
-    let unclosed = STORED.trim_end_matches('}');
-    for broken in [unclosed, r#" {"name":7}"#, r#"{"name":"Lamp"},"#] {
-        import(broken).failed("invalid-input");
+/// Returns 200 wires to the heater, and its limit. A transaction holds only 128 keys.
+fn many_wires_and_a_limit() -> Vec<(String, &'static str)> {
+    let mut entries = Vec::new();
+    for index in 0..200 {
+        entries.push((format!("devices/home/heater/wire/hall/{index:03}"), "follow"));
     }
-    assert_eq!(value(&board, LABEL).as_deref(), Some(STORED));
-    assert_eq!(import("Lamp {old}").counts(), [0, 1, 0]);
-
-    // A broken label that is already stored does not block an import.
-    board.ok(&["put", LABEL, unclosed]);
-    assert_eq!(import(unclosed).counts(), [0, 0, 0]);
+    entries.push((HEATER_LIMIT.to_owned(), "home/window off"));
+    entries
 }
 
 #[test]
-fn a_label_for_a_missing_device_needs_the_flag() {
-    let (board, _dir) = house();
-    board.ok(&["put", "devices/house/lamp/label", "Lamp"]);
-    let import = |label: &str, flags: &[&str]| {
-        Import::run(&board, file("devices/", &[("devices/house/lmap/label", label)]), flags)
-    };
+fn a_limit_is_added_before_its_rules_and_removed_after_them() {
+    let server = Server::new().started();
+    let flags = format!("{ALLOW_MISSING} --prune --remove-limits");
+    let entries = many_wires_and_a_limit();
+    let (first_wire, _) = &entries[0];
 
-    assert!(import("Lamp", &["--prune"]).failed("invalid-input").contains(ALLOW_MISSING));
-    assert_eq!(import("Lamp", &["--prune", ALLOW_MISSING]).counts(), [1, 0, 1]);
+    let added = import_devices(&server, &entries, &flags);
+    added.assert_changes(Changes { created: 201, ..NO_CHANGES });
+    assert_eq!(added.report["changes"][0]["key"], HEATER_LIMIT);
+    assert!(mod_revision(&server, HEATER_LIMIT) <= mod_revision(&server, first_wire));
 
-    assert_eq!(import("Lamp", &[]).counts(), [0, 0, 0]);
-    import("Changed", &[]).failed("invalid-input");
-    let pruned = Import::run(&board, file::<&str>("devices/", &[]), &["--prune"]);
-    assert_eq!(pruned.counts(), [0, 0, 1]);
+    let removed = import(&server.cli(), empty_export_file("devices/"), &flags);
+    removed.assert_changes(Changes { deleted: 201, ..NO_CHANGES });
+    assert_eq!(removed.report["changes"][200]["key"], HEATER_LIMIT);
+}
+
+/// The first 128 wires could switch the output on when all 200 would not.
+#[test]
+fn rejects_wires_combined_with_all_that_need_several_transactions() {
+    let server = Server::new().started();
+    let mut entries = many_wires_and_a_limit();
+    entries.push(("devices/home/heater/combine".to_owned(), "all"));
+
+    let flags = format!("{ALLOW_MISSING} --prune --remove-limits");
+    import_devices(&server, &entries, &flags).assert_error("limit-reached");
+}
+
+#[test]
+fn rejects_a_label_with_invalid_json() {
+    const VALID: &str = r#"{"name":"Heater","room":"Hall"}"#;
+    let server = start_with_devices();
+    let import_label = |label: &str| import_devices(&server, &[(HEATER_LABEL, label)], "");
+    import_label(VALID).assert_ok();
+
+    let unclosed = VALID.trim_end_matches('}');
+    for invalid in [unclosed, r#" {"name":7}"#, r#"{"name":"Heater"},"#] {
+        import_label(invalid).assert_error("invalid-input");
+    }
+    assert_eq!(stored_value(&server, HEATER_LABEL).as_deref(), Some(VALID));
+
+    // A label that does not begin with a brace is plain text.
+    import_label("Heater {old}").assert_changes(Changes { updated: 1, ..NO_CHANGES });
+
+    // An invalid label that is already stored does not block an import.
+    server.cli().ok(["put", HEATER_LABEL, unclosed]);
+    import_label(unclosed).assert_changes(NO_CHANGES);
+}
+
+#[test]
+fn a_label_for_a_missing_device_needs_a_flag() {
+    const MISSPELLED: &str = "devices/home/lmap/label";
+    let server = start_with_devices();
+    server.cli().ok("put devices/home/lamp/label Lamp");
+    let label = [(MISSPELLED, "Lamp")];
+
+    let result = import_devices(&server, &label, "--prune");
+    assert_contains(result.assert_error("invalid-input"), ALLOW_MISSING);
+
+    let result = import_devices(&server, &label, &format!("--prune {ALLOW_MISSING}"));
+    result.assert_changes(Changes { created: 1, updated: 0, deleted: 1 });
+
+    // Without the flag, the stored label can be kept or deleted, but not changed.
+    import_devices(&server, &label, "").assert_changes(NO_CHANGES);
+    import_devices(&server, &[(MISSPELLED, "Changed")], "").assert_error("invalid-input");
+    let result = import(&server.cli(), empty_export_file("devices/"), "--prune");
+    result.assert_changes(Changes { deleted: 1, ..NO_CHANGES });
 }

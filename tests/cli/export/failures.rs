@@ -1,98 +1,117 @@
-//! Other writers, and imports that stop halfway.
+//! Exports and imports while another client writes, and imports that stop halfway.
+//!
+//! An import writes its keys in order, in transactions of 128 keys.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use serde_json::{Value, json};
-use test_support::client::{Client, b64};
-use test_support::wait::until;
+use serde_json::json;
+use test_support::client::b64;
+use test_support::wait::{self, TIMEOUT};
+use test_support::{Cli, Client, Server, assert_contains, assert_fields};
 
-use super::{Import, file, numbered, stored, value};
-use crate::cli::board::Board;
+use super::{Changes, export_file, import, numbered_entries, stored_keys, stored_value};
 use crate::cli::scripted::{Reply, Scripted};
 
-/// Ends the other writer even if the test panics.
+const KEYS_PER_TXN: usize = 128;
+
+/// Ends the background writer even if the test panics.
 const WRITES_MAX: usize = 20_000;
 
-/// Runs `test` while another client calls `write` with a growing number.
-fn while_writing(board: &Board, write: impl Fn(&mut Client, usize) + Sync, test: impl FnOnce()) {
+/// Runs `test` while another thread keeps calling `write` with a growing number. The first write
+/// is complete before `test` starts.
+fn while_writing<T>(server: &Server, write: fn(&mut Client, usize), test: impl FnOnce() -> T) -> T {
     let is_done = AtomicBool::new(false);
-    let mut client = board.0.client();
+    let mut client = server.client();
     write(&mut client, 0);
 
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            for round in (1..WRITES_MAX).take_while(|_| !is_done.load(Ordering::Relaxed)) {
-                write(&mut client, round);
+    let keep_writing = || {
+        for round in 1..WRITES_MAX {
+            if is_done.load(Ordering::Relaxed) {
+                break;
             }
-        });
-        test();
+            write(&mut client, round);
+        }
+    };
+    thread::scope(|scope| {
+        scope.spawn(keep_writing);
+        let result = test();
         is_done.store(true, Ordering::Relaxed);
-    });
+        result
+    })
+}
+
+/// Atomically gives the first and the last of 1000 keys the same value.
+fn write_both_ends(client: &mut Client, round: usize) {
+    let value = b64(round.to_string().as_bytes());
+    let put = |key: &[u8]| json!({ "request_put": { "key": b64(key), "value": value } });
+    client.call("/v3/kv/txn", &json!({ "success": [put(b"k/0000"), put(b"k/0999")] })).unwrap();
 }
 
 #[test]
-fn an_export_is_one_revision() {
-    let board = Board::new();
-    Import::run(&board, file("k/", &numbered("k/", 1000)), &[]).counts();
+fn an_export_reads_all_pages_at_one_revision() {
+    let server = Server::new().started();
+    let cli = server.cli();
+    import(&cli, export_file("k/", &numbered_entries("k/", 1000)), "").assert_ok();
 
-    let write_both_ends = |client: &mut Client, round: usize| {
-        let value = b64(round.to_string().as_bytes());
-        let put = |key: &[u8]| json!({ "request_put": { "key": b64(key), "value": value } });
-        let txn = json!({ "success": [put(b"k/0000"), put(b"k/0999")] });
-        client.call("/v3/kv/txn", &txn).expect("a transaction");
-    };
-    while_writing(&board, write_both_ends, || {
+    while_writing(&server, write_both_ends, || {
         for _ in 0..3 {
-            let exported: Value =
-                serde_json::from_str(&board.ok(&["export", "k/", "-w", "json"])).expect("JSON");
-            assert_eq!(exported["keys"]["k/0000"], exported["keys"]["k/0999"]);
+            let keys = &cli.json("export k/")["keys"];
+            assert_eq!(keys["k/0000"], keys["k/0999"]);
         }
     });
 }
 
-#[test]
-fn a_concurrent_write_stops_the_import_at_its_transaction() {
-    let board = Board::new();
-    let file = file("k/", &numbered("k/", 600));
-
-    let write_last = |client: &mut Client, _| {
-        client.put(b"k/0599", b"theirs").expect("a put");
-    };
-    while_writing(&board, write_last, || {
-        until("an import meets a concurrent write", || {
-            board.ok(&["del", "k/0000", "k/0599"]);
-            let import = Import::run(&board, &file, &[]);
-            if import.error.is_null() {
-                return false;
-            }
-
-            assert!(import.failed("condition-failed").contains("k/0599"));
-            assert_eq!(import.report["created"], 512);
-            assert_eq!(import.report["remaining"], 88);
-            true
-        });
-    });
-
-    assert_eq!(stored(&board, "k/").len(), 513);
-    assert_eq!(value(&board, "k/0599").as_deref(), Some("theirs"));
-    assert_eq!(Import::run(&board, &file, &[]).counts(), [87, 1, 0]);
+/// Overwrites the last of 600 keys.
+fn write_last_key(client: &mut Client, _round: usize) {
+    client.put(b"k/0599", b"theirs").unwrap();
 }
 
 #[test]
-fn a_lost_response_is_reported_as_uncertain() {
-    let reply = |body: Value| Reply::Whole(200, body.to_string());
-    let header = json!({ "revision": "1" });
+fn a_concurrent_write_stops_the_import_at_its_transaction() {
+    let server = Server::new().started();
+    let cli = server.cli();
+    let file = export_file("k/", &numbered_entries("k/", 600));
 
-    // The range, the checks of three transactions, and the first two transactions.
-    let mut replies = vec![reply(json!({ "header": header })); 4];
-    replies.extend([reply(json!({ "header": header, "succeeded": true })), Reply::Nothing]);
-    let server = Scripted::new(replies);
+    // An import succeeds if no write happens to fall between its read and its last transaction.
+    let try_to_conflict = || {
+        cli.ok("del k/0000 k/0599");
+        let result = import(&cli, &file, "");
+        if result.error.is_null() { Err("the import met no conflict") } else { Ok(result) }
+    };
+    let result =
+        while_writing(&server, write_last_key, || wait::until_ok(TIMEOUT, try_to_conflict));
 
-    let flags = ["--endpoints", &server.address.to_string()];
-    let import = Import::run(&Board::new(), file("k/", &numbered("k/", 300)), &flags);
-    import.failed("outcome-unknown");
-    assert_eq!(import.report["created"], 128);
-    assert_eq!(import.report["uncertain"].as_array().map(Vec::len), Some(128));
-    assert_eq!(import.report["remaining"], 44);
+    // The first four transactions are applied. The fifth, with the other 88 keys, is not.
+    assert_contains(result.assert_error("condition-failed"), "k/0599");
+    assert_fields(&result.report, &json!({"created": 4 * KEYS_PER_TXN, "remaining": 88}));
+    assert_eq!(stored_keys(&server, "k/").len(), 4 * KEYS_PER_TXN + 1);
+    assert_eq!(stored_value(&server, "k/0599").as_deref(), Some("theirs"));
+
+    // Repeating the import completes it.
+    import(&cli, &file, "").assert_changes(Changes { created: 87, updated: 1, deleted: 0 });
+}
+
+#[test]
+fn the_keys_of_a_transaction_without_a_response_are_reported_as_uncertain() {
+    let empty = Reply::Whole(200, json!({"header": {"revision": "1"}}).to_string());
+    let applied = json!({"header": {"revision": "1"}, "succeeded": true});
+    let server = Scripted::new(vec![
+        // The import reads the current keys, and checks each of its three transactions.
+        empty.clone(),
+        empty.clone(),
+        empty.clone(),
+        empty,
+        // The first transaction succeeds. The connection breaks during the second.
+        Reply::Whole(200, applied.to_string()),
+        Reply::Nothing,
+    ]);
+
+    let file = export_file("k/", &numbered_entries("k/", 300));
+    let result = import(&Cli::new().endpoint(server.address), file, "");
+
+    result.assert_error("outcome-unknown");
+    assert_eq!(result.report["created"], KEYS_PER_TXN);
+    assert_eq!(result.report["uncertain"].as_array().unwrap().len(), KEYS_PER_TXN);
+    assert_eq!(result.report["remaining"], 300 - 2 * KEYS_PER_TXN);
 }

@@ -1,4 +1,5 @@
-//! `solder export` and `solder import`, with real servers.
+//! `solder export` writes keys to a TOML or JSON file, and `solder import` applies such a file.
+//! With `--prune`, an import also deletes the keys below the file's prefix that the file lacks.
 
 #[cfg(feature = "gpio")]
 mod devices;
@@ -9,13 +10,12 @@ mod validation;
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-
-use super::board::Board;
+use test_support::{Cli, Server};
 
 type Keys = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Builds a file whose first entry is on line 4.
-fn file<K: AsRef<str>>(prefix: &str, entries: &[(K, &str)]) -> String {
+/// Builds an export file. Its first entry is on line 4.
+fn export_file<K: AsRef<str>>(prefix: &str, entries: &[(K, &str)]) -> String {
     let mut text = format!("format = 1\nprefix = {prefix:?}\n[keys]\n");
     for (key, value) in entries {
         text += &format!("{:?} = {value:?}\n", key.as_ref());
@@ -23,51 +23,83 @@ fn file<K: AsRef<str>>(prefix: &str, entries: &[(K, &str)]) -> String {
     text + "[end]\n"
 }
 
-/// Entries from `PREFIX0000` on, with the value "new".
-fn numbered(prefix: &str, count: usize) -> Vec<(String, &'static str)> {
+/// Builds an export file without entries.
+fn empty_export_file(prefix: &str) -> String {
+    export_file::<&str>(prefix, &[])
+}
+
+/// Returns entries with the keys `PREFIX0000`, `PREFIX0001` and so on, and the value "new".
+fn numbered_entries(prefix: &str, count: usize) -> Vec<(String, &'static str)> {
     (0..count).map(|index| (format!("{prefix}{index:04}"), "new")).collect()
 }
 
-fn stored(board: &Board, prefix: &str) -> Keys {
-    let rows = board.0.client().prefix(prefix.as_bytes()).expect("a range").kvs;
-    rows.into_iter().map(|row| (row.key, row.value)).collect()
+fn stored_keys(server: &Server, prefix: &str) -> Keys {
+    let kvs = server.client().prefix(prefix.as_bytes()).unwrap().kvs;
+    kvs.into_iter().map(|kv| (kv.key, kv.value)).collect()
 }
 
-fn value(board: &Board, key: &str) -> Option<String> {
-    let value = stored(board, key).remove(key.as_bytes())?;
-    Some(String::from_utf8(value).expect("UTF-8"))
+fn stored_value(server: &Server, key: &str) -> Option<String> {
+    let kv = server.client().get(key.as_bytes()).unwrap().kvs.pop()?;
+    Some(String::from_utf8(kv.value).unwrap())
 }
 
-/// The outcome of `solder import -w json`. A report or an error that was not printed is null.
-struct Import {
+/// Runs `solder import` with `file` as its standard input, whatever the result.
+#[track_caller]
+fn import(cli: &Cli, file: impl AsRef<[u8]>, flags: &str) -> ImportResult {
+    let output = cli.clone().stdin(file).run(format!("import - -w json {flags}"));
+
+    let report = if output.stdout.is_empty() { Value::Null } else { output.json() };
+    if output.is_success() {
+        return ImportResult { report, error: Value::Null };
+    }
+
+    let last_line = output.stderr.lines().last().unwrap_or_default();
+    let mut failure: Value = serde_json::from_str(last_line).expect(&output.stderr);
+    assert!(failure["error"].is_object(), "{output:?}");
+    ImportResult { report, error: failure["error"].take() }
+}
+
+/// The JSON that an import has printed. An import that fails halfway has a report and an error.
+struct ImportResult {
+    /// Null if the import was rejected before it had a plan.
     report: Value,
+    /// Null if the import has succeeded.
     error: Value,
 }
 
-impl Import {
-    fn run(board: &Board, file: impl AsRef<[u8]>, flags: &[&str]) -> Import {
-        let args = [&["import", "-", "-w", "json"], flags].concat();
-        let (status, stdout, stderr) = board.feed(&args, file.as_ref());
-
-        let parse = |line: &str| serde_json::from_str(line).unwrap_or_else(|_| panic!("{line}"));
-        let report = if stdout.is_empty() { Value::Null } else { parse(&stdout) };
-        let last_line = stderr.lines().last().unwrap_or_default();
-        let error = if status == 0 { Value::Null } else { parse(last_line)["error"].take() };
-        assert_eq!(status == 0, error.is_null(), "{stderr}");
-        Import { report, error }
-    }
-
-    /// Asserts success, and returns the numbers of created, updated and deleted keys.
+impl ImportResult {
     #[track_caller]
-    fn counts(&self) -> [u64; 3] {
+    fn assert_ok(&self) {
         assert_eq!(self.error, Value::Null);
-        ["created", "updated", "deleted"].map(|field| self.report[field].as_u64().expect("a count"))
     }
 
-    /// Asserts a failure with this code, and returns its message.
+    /// Asserts that the import has succeeded and changed this many keys.
     #[track_caller]
-    fn failed(&self, code: &str) -> &str {
+    fn assert_changes(&self, expected: Changes) {
+        self.assert_ok();
+        let count = |field: &str| self.report[field].as_u64().unwrap() as usize;
+        let actual = Changes {
+            created: count("created"),
+            updated: count("updated"),
+            deleted: count("deleted"),
+        };
+        assert_eq!(actual, expected);
+    }
+
+    /// Asserts that the import has failed with this code, and returns the error message.
+    #[track_caller]
+    fn assert_error(&self, code: &str) -> &str {
         assert_eq!(self.error["code"], code, "{} {}", self.error, self.report);
-        self.error["message"].as_str().expect("a message")
+        self.error["message"].as_str().unwrap()
     }
 }
+
+/// The numbers of keys that an import has changed.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Changes {
+    created: usize,
+    updated: usize,
+    deleted: usize,
+}
+
+const NO_CHANGES: Changes = Changes { created: 0, updated: 0, deleted: 0 };

@@ -1,13 +1,15 @@
 //! What an export contains, and that an import reproduces it exactly.
 
-use std::os::unix::fs::symlink;
+use std::fs;
 
+use fastrand::Rng;
 use serde_json::json;
-use test_support::program;
-use test_support::program::server_binary;
+use test_support::{Server, assert_contains, repo_path};
 
-use super::{Import, Keys, file, numbered, stored, value};
-use crate::cli::board::Board;
+use super::{
+    Changes, Keys, NO_CHANGES, export_file, import, numbered_entries, stored_keys, stored_value,
+};
+use crate::cli::inspect::revision;
 
 /// Pieces of keys and values that quoting, line endings or encodings could damage.
 const PIECES: [&[u8]; 20] = [
@@ -33,14 +35,24 @@ const PIECES: [&[u8]; 20] = [
     b"\xff",
 ];
 
-fn awkward_keys() -> Keys {
-    let mut rng = fastrand::Rng::with_seed(1);
-    let mut text = |pieces_max| -> Vec<u8> {
-        let count = rng.usize(0..=pieces_max);
-        (0..count).flat_map(|_| PIECES[rng.usize(..PIECES.len())]).copied().collect()
-    };
+fn random_pieces(rng: &mut Rng, count_max: usize) -> Vec<u8> {
+    let mut text = Vec::new();
+    for _ in 0..rng.usize(0..=count_max) {
+        text.extend(PIECES[rng.usize(..PIECES.len())]);
+    }
+    text
+}
 
-    let mut keys: Keys = (0..300).map(|_| ([b"k/", &text(3)[..]].concat(), text(6))).collect();
+/// Returns keys below `k/` that are made of [`PIECES`], and some that are random bytes.
+fn awkward_keys() -> Keys {
+    let mut rng = Rng::with_seed(1);
+    let mut keys = Keys::new();
+
+    for _ in 0..300 {
+        let name = random_pieces(&mut rng, 3);
+        let value = random_pieces(&mut rng, 6);
+        keys.insert([b"k/", &name[..]].concat(), value);
+    }
     for length in 1..30 {
         let bytes: Vec<u8> = (0..length * 3).map(|_| rng.u8(..)).collect();
         keys.insert([b"k/", &bytes[..]].concat(), bytes);
@@ -50,37 +62,43 @@ fn awkward_keys() -> Keys {
 
 #[test]
 fn any_bytes_survive_git_editors_and_json() {
-    let source = Board::new();
+    let source = Server::new().started();
     let keys = awkward_keys();
-    let mut client = source.0.client();
+    let mut client = source.client();
     for (key, value) in &keys {
-        client.put(key, value).expect("a put");
+        client.put(key, value).unwrap();
     }
 
-    let exported = source.ok(&["export", "k/"]);
-    assert!(exported.lines().all(|line| line == line.trim_end() && !line.contains(['\r', '\t'])));
-    let windows = format!("\u{feff}{}", exported.replace('\n', "\r\n"));
+    // Editors and Git may change trailing spaces, carriage returns and tabs.
+    let toml = source.cli().ok("export k/");
+    for line in toml.lines() {
+        assert_eq!(line, line.trim_end());
+        assert!(!line.contains(['\r', '\t']), "{line:?}");
+    }
+
+    let windows = format!("\u{feff}{}", toml.replace('\n', "\r\n"));
     let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let json = source.ok(&["export", "k/", "-w", "json"]);
+    let json = source.cli().ok("export k/ -w json");
 
-    let target = Board::new();
-    for variant in [exported.as_bytes(), windows.as_bytes(), &utf16, json.as_bytes()] {
-        target.ok(&["del", "k/", "--prefix"]);
-        assert_eq!(Import::run(&target, variant, &[]).counts(), [keys.len() as u64, 0, 0]);
-        assert_eq!(stored(&target, "k/"), keys);
+    let target = Server::new().started();
+    for file in [toml.as_bytes(), windows.as_bytes(), &utf16, json.as_bytes()] {
+        target.cli().ok("del k/ --prefix");
+        let result = import(&target.cli(), file, "");
+        result.assert_changes(Changes { created: keys.len(), ..NO_CHANGES });
+        assert_eq!(stored_keys(&target, "k/"), keys);
     }
-    assert_eq!(target.ok(&["export", "k/"]), exported);
+    assert_eq!(target.cli().ok("export k/"), toml);
 }
 
 #[test]
 fn the_file_is_readable_and_stable() {
-    let board = Board::new();
-    let mut client = board.0.client();
-    client.put(b"site/motd", b"Say \"hi\" \nand go\n").expect("a put");
-    client.put(b"site/label", br#"{"name":"Lamp"}"#).expect("a put");
-    client.put(b"site/\xff", b"").expect("a put");
-    client.put(b"site/logo", b"\x89PNG").expect("a put");
-    client.put(b"other", b"1").expect("a put");
+    let server = Server::new().started();
+    let mut client = server.client();
+    client.put(b"site/motd", b"Say \"hi\" \nand go\n").unwrap();
+    client.put(b"site/label", br#"{"name":"Lamp"}"#).unwrap();
+    client.put(b"site/\xff", b"").unwrap();
+    client.put(b"site/logo", b"\x89PNG").unwrap();
+    client.put(b"other", b"1").unwrap();
 
     let expected = r#"# Keys of a Solder cluster. Apply them with `solder import FILE`.
 format = 1
@@ -100,140 +118,153 @@ and go
 # The next line shows that the file is complete. Add keys above it.
 [end]
 "#;
-    assert_eq!(board.ok(&["export", "site/"]), expected);
+    assert_eq!(server.cli().ok("export site/"), expected);
 }
 
+/// Keys in Solder's own namespaces that users configure.
+const CONFIGURATION: [&str; 5] = [
+    "devices/hall/lamp/label",
+    "mqtt/broker",
+    "queues/photos/config",
+    "services/printer/office",
+    "settings/all/interval",
+];
+
+/// Keys in Solder's own namespaces that hold live state, commands or secrets.
+const OMITTED: [&str; 22] = [
+    "/_etcd/registry/1f/_config/size",
+    "/_etcd/tokens/1f",
+    "demo/cut-off",
+    "devices/hall",
+    "devices/hall/button/press",
+    "devices/hall/lamp",
+    "devices/hall/lamp/asked",
+    "devices/hall/lamp/info",
+    "devices/hall/lamp/reason",
+    "devices/hall/lamp/saved",
+    "devices/hall/lamp/set",
+    "devices/hall/lamp/unknown",
+    "mqtt/cluster",
+    "mqtt/origin/1f",
+    "queues/photos/failed/1",
+    "queues/photos/jobs/2",
+    "queues/photos/taken/1",
+    "queues/photos/tries/1",
+    "singleton/.boards/web.service/hall",
+    "solder/alerts/sent",
+    "solder/mirror/site/",
+    "solder/trouble/hall/render",
+];
+
 #[test]
-fn state_commands_and_secrets_are_neither_exported_nor_pruned() {
-    const CONFIGURATION: [&str; 5] = [
-        "devices/hall/lamp/label",
-        "mqtt/broker",
-        "queues/photos/config",
-        "services/printer/office",
-        "settings/all/interval",
-    ];
-    const OMITTED: [&str; 22] = [
-        "/_etcd/registry/1f/_config/size",
-        "/_etcd/tokens/1f",
-        "demo/cut-off",
-        "devices/hall",
-        "devices/hall/button/press",
-        "devices/hall/lamp",
-        "devices/hall/lamp/asked",
-        "devices/hall/lamp/info",
-        "devices/hall/lamp/reason",
-        "devices/hall/lamp/saved",
-        "devices/hall/lamp/set",
-        "devices/hall/lamp/unknown",
-        "mqtt/cluster",
-        "mqtt/origin/1f",
-        "queues/photos/failed/1",
-        "queues/photos/jobs/2",
-        "queues/photos/taken/1",
-        "queues/photos/tries/1",
-        "singleton/.boards/web.service/hall",
-        "solder/alerts/sent",
-        "solder/mirror/site/",
-        "solder/trouble/hall/render",
-    ];
-
-    let board = Board::new();
+fn state_commands_and_secrets_are_not_exported_imported_or_pruned() {
+    let server = Server::new().started();
+    let cli = server.cli();
     for key in CONFIGURATION.iter().chain(&OMITTED) {
-        board.0.client().put(key.as_bytes(), b"on").expect("a put");
+        server.client().put(key.as_bytes(), b"on").unwrap();
     }
-    board.ok(&["put", "occupied", "yes", "--ttl", "1h"]);
+    // A key with a lease is live state too.
+    cli.ok("put leased yes --ttl 1h");
 
-    let exported: serde_json::Value =
-        serde_json::from_str(&board.ok(&["export", "-w", "json"])).expect("JSON");
-    assert!(exported["keys"].as_object().expect("a table").keys().eq(CONFIGURATION), "{exported}");
+    let exported = cli.json("export");
+    let exported_keys: Vec<&String> = exported["keys"].as_object().unwrap().keys().collect();
+    assert_eq!(exported_keys, CONFIGURATION);
 
-    for key in OMITTED.iter().chain(&["occupied", "/_solder/access/phone"]) {
-        let import = Import::run(&board, file("", &[(key, "off")]), &[]);
-        assert!(import.failed("invalid-input").contains(key));
+    for key in OMITTED.iter().chain(&["leased", "/_solder/access/phone"]) {
+        let result = import(&cli, export_file("", &[(key, "off")]), "");
+        assert_contains(result.assert_error("invalid-input"), key);
     }
 
-    let import = Import::run(&board, file("", &[("new", "1")]), &["--prune"]);
-    assert_eq!(import.counts(), [1, 0, CONFIGURATION.len() as u64]);
-    for key in OMITTED.iter().chain(&["occupied"]) {
-        assert!(value(&board, key).is_some(), "{key}");
+    let pruned = import(&cli, export_file("", &[("new", "1")]), "--prune");
+    pruned.assert_changes(Changes { created: 1, updated: 0, deleted: CONFIGURATION.len() });
+    for key in OMITTED.iter().chain(&["leased"]) {
+        assert!(stored_value(&server, key).is_some(), "{key}");
     }
 }
 
 #[test]
 fn imports_only_differences_within_the_prefix() {
-    let board = Board::new();
+    let server = Server::new().started();
+    let cli = server.cli();
+    // `a` and `a0` sort just before and after the prefix `a/`.
     for key in ["a", "a/changed", "a/extra", "a/same", "a0"] {
-        board.ok(&["put", key, "old"]);
+        cli.ok(["put", key, "old"]);
     }
-    let file = file("a/", &[("a/added", "new"), ("a/changed", "new"), ("a/same", "old")]);
-    let before = board.revision();
+    let file = export_file("a/", &[("a/added", "new"), ("a/changed", "new"), ("a/same", "old")]);
+    let revision_before = revision(&cli);
 
-    let dry_run = Import::run(&board, &file, &["--prune", "--dry-run"]);
-    assert_eq!(
-        dry_run.report["changes"],
-        json!([
-            { "action": "create", "key": "a/added", "weakens_limit": false },
-            { "action": "update", "key": "a/changed", "weakens_limit": false },
-            { "action": "delete", "key": "a/extra", "weakens_limit": false },
-        ])
-    );
-    assert_eq!(board.revision(), before);
+    let dry_run = import(&cli, &file, "--prune --dry-run");
+    let expected = json!([
+        { "action": "create", "key": "a/added", "weakens_limit": false },
+        { "action": "update", "key": "a/changed", "weakens_limit": false },
+        { "action": "delete", "key": "a/extra", "weakens_limit": false },
+    ]);
+    assert_eq!(dry_run.report["changes"], expected);
+    assert_eq!(revision(&cli), revision_before);
 
-    assert_eq!(Import::run(&board, &file, &[]).counts(), [1, 1, 0]);
-    assert_eq!(Import::run(&board, &file, &[]).counts(), [0, 0, 0]);
-    assert_eq!(board.revision(), before + 1);
+    // The first import is one transaction, and the second writes nothing.
+    import(&cli, &file, "").assert_changes(Changes { created: 1, updated: 1, deleted: 0 });
+    import(&cli, &file, "").assert_changes(NO_CHANGES);
+    assert_eq!(revision(&cli), revision_before + 1);
 
-    assert_eq!(Import::run(&board, &file, &["--prune"]).counts(), [0, 0, 1]);
-    let keys = ["a", "a/added", "a/changed", "a/same", "a0"];
-    assert!(stored(&board, "a").keys().eq(keys.map(str::as_bytes)));
+    import(&cli, &file, "--prune").assert_changes(Changes { deleted: 1, ..NO_CHANGES });
+    let remaining: Vec<Vec<u8>> = stored_keys(&server, "a").into_keys().collect();
+    assert_eq!(remaining, ["a", "a/added", "a/changed", "a/same", "a0"].map(str::as_bytes));
 }
 
 #[test]
-fn thousands_of_keys_and_large_values_export_alike_from_a_backup() {
-    let mut board = Board::new();
+fn a_large_backup_exports_the_same_file_as_its_server() {
+    let mut server = Server::new().started();
+    let cli = server.cli().current_dir(server.dir());
     let large = "x".repeat(700 << 10);
-    let mut entries: Vec<(String, &str)> = numbered("many/", 3000);
-    entries.extend((0..3).map(|index| (format!("large/{index}"), large.as_str())));
-    assert_eq!(Import::run(&board, file("", &entries), &[]).counts(), [3003, 0, 0]);
+    let mut entries: Vec<(String, &str)> = numbered_entries("many/", 3000);
+    for index in 0..3 {
+        entries.push((format!("large/{index}"), &large));
+    }
+    let result = import(&cli, export_file("", &entries), "");
+    result.assert_changes(Changes { created: 3003, ..NO_CHANGES });
 
-    board.ok(&["del", "many/0001"]);
-    board.ok(&["put", "many/0002", "leased", "--ttl", "1h"]);
-    board.ok(&["put", "many/0003", "changed"]);
-    let backup = board.0.dir().join("backup.db").display().to_string();
-    board.ok(&["backup", &backup]);
-    let all = board.ok(&["export"]);
-    let many = board.ok(&["export", "many/"]);
+    // The backup also holds a deleted key, a leased key and an old value. None is exported.
+    cli.ok("del many/0001");
+    cli.ok("put many/0002 leased --ttl 1h");
+    cli.ok("put many/0003 changed");
+    cli.ok("backup backup.db");
+    let all = cli.ok("export");
+    let many = cli.ok("export many/");
     assert_eq!(many.lines().filter(|line| line.starts_with("\"many/")).count(), 2998);
 
-    board.0.kill();
-    assert!(board.ok(&["export", "--backup", &backup]) == all);
-    assert!(board.ok(&["export", "many/", "--backup", &backup]) == many);
+    // `assert_eq!` would print megabytes.
+    server.kill();
+    assert!(cli.ok("export --backup backup.db") == all);
+    assert!(cli.ok("export many/ --backup backup.db") == many);
 
-    let bytes = std::fs::read(&backup).expect("the backup");
-    std::fs::write(&backup, &bytes[..bytes.len() - 40]).expect("free space");
-    board.refused(&["export", "--backup", &backup]);
+    // A truncated backup must not produce a partial export.
+    let bytes = fs::read(server.path("backup.db")).unwrap();
+    fs::write(server.path("backup.db"), &bytes[..bytes.len() - 40]).unwrap();
+    cli.fails("export --backup backup.db");
 }
 
 #[test]
 fn exports_a_snapshot_of_etcd() {
-    let snapshot = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/etcd/3.5.db");
-    let board = Board::new();
+    let snapshot = repo_path("tests/data/etcd/3.5.db");
+    let server = Server::new().started();
+    let cli = server.cli();
 
-    let exported = board.ok(&["export", "--backup", snapshot]);
-    let [created, ..] = Import::run(&board, &exported, &[]).counts();
-    assert!(created > 0);
-    assert!(board.ok(&["export"]) == exported);
+    let exported = cli.ok(["export", "--backup", snapshot.to_str().unwrap()]);
+    let result = import(&cli, &exported, "");
+
+    result.assert_ok();
+    assert_ne!(result.report["created"], 0);
+    assert_eq!(cli.ok("export"), exported);
 }
 
+/// Solder imitates etcdctl when it is invoked by that name.
 #[test]
-fn etcdctl_has_neither_command() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let etcdctl = dir.path().join("etcdctl");
-    symlink(server_binary(), &etcdctl).expect("a link");
+fn etcdctl_has_neither_export_nor_import() {
+    let stopped = Server::new();
+    let etcdctl = stopped.cli().invoked_as(&stopped.path("etcdctl"));
 
-    for (command, exists) in [("get", true), ("export", false), ("import", false)] {
-        let output =
-            program::command(&etcdctl).args([command, "--help"]).output().expect("it runs");
-        assert_eq!(output.status.success(), exists, "{command}");
-    }
+    assert!(etcdctl.run("get --help").is_success());
+    assert!(!etcdctl.run("export --help").is_success());
+    assert!(!etcdctl.run("import --help").is_success());
 }

@@ -1,140 +1,183 @@
-//! Imports that must be rejected before they write anything.
+//! `solder import` checks the whole file, the server's limits and the user's permissions before it
+//! writes anything.
 
-use test_support::server::Server;
+use test_support::{Server, assert_contains, golden};
 
-use super::{Import, file, numbered, stored};
-use crate::cli::access::{kitchen, new_access};
-use crate::cli::board::Board;
+use super::{
+    Changes, NO_CHANGES, empty_export_file, export_file, import, numbered_entries, stored_keys,
+};
+use crate::cli::access::{create_token, start_kitchen};
+use crate::cli::inspect::revision;
 
 #[test]
 fn a_truncated_file_prunes_nothing() {
-    let board = Board::new();
-    board.ok(&["put", "a", "1\n[end]\n"]);
-    board.ok(&["put", "b", "2"]);
-    let before = board.revision();
+    let server = Server::new().started();
+    let cli = server.cli();
+    // This value looks like the line that ends a complete file.
+    cli.ok(["put", "a", "1\n[end]\n"]);
+    cli.ok("put b 2");
+    let revision_before = revision(&cli);
 
     for format in ["simple", "json"] {
-        let exported = board.ok(&["export", "-w", format]);
+        let exported = cli.ok(["export", "-w", format]);
         let complete = exported.trim_end();
-        let line_starts = complete.match_indices('\n').map(|(index, _)| index + 1);
-        for length in line_starts.chain([0, complete.len() / 2, complete.len() - 1]) {
-            Import::run(&board, &complete[..length], &["--prune"]).failed("invalid-input");
+
+        // Cut the file after each line, and at three other places.
+        let mut lengths: Vec<usize> = complete.match_indices('\n').map(|(at, _)| at + 1).collect();
+        lengths.extend([0, complete.len() / 2, complete.len() - 1]);
+        for length in lengths {
+            import(&cli, &complete[..length], "--prune").assert_error("invalid-input");
         }
     }
-
-    Import::run(&board, file::<&str>("", &[]), &["--prune"]).failed("invalid-input");
-    assert_eq!(board.revision(), before);
+    assert_eq!(revision(&cli), revision_before);
 }
 
 #[test]
-fn one_bad_entry_rejects_the_file_and_names_its_line() {
-    let board = Board::new();
-    let before = board.revision();
-    let good = file("d", &numbered("data/", 200));
+fn an_empty_file_cannot_prune_the_whole_store() {
+    let server = Server::new().started();
+    server.cli().ok("put a 1");
 
-    for bad in [
-        r#""data/0000" = "twice""#.to_owned(),
-        r#""data/x" = "unterminated"#.to_owned(),
-        r#""data/x" = 30"#.to_owned(),
-        r#""data/x" = { base64 = "?" }"#.to_owned(),
-        r#"data.x = "dotted""#.to_owned(),
-        r#""elsewhere" = "1""#.to_owned(),
-        r#""" = "1""#.to_owned(),
-        r#""devices/hall/lamp/schedule" = "soon""#.to_owned(),
-        r#""devices/hall/lamp/limit" = """#.to_owned(),
-        r#""devices/hall/lamp/combine" = "most""#.to_owned(),
-        r#""devices/hall/lamp/wire/hall/button" = "flip""#.to_owned(),
-        format!("{:?} = '1'", "d".repeat(1025)),
-        format!("'data/x' = '{}'", "x".repeat(1600 << 10)),
-    ] {
-        let text = good.replace("[end]", &format!("{bad}\n[end]"));
-        let import = Import::run(&board, text, &["--allow-missing-devices"]);
-        let message = import.failed("invalid-input");
-        assert!(message.contains("line 204: "), "{message}");
-    }
+    import(&server.cli(), empty_export_file(""), "--prune").assert_error("invalid-input");
 
-    for bad in [
-        good.replace("format = 1", "format = 2"),
-        good.replace("prefix = \"d\"", ""),
-        good.replace("[end]", "[base64-keys]\n'ZGF0YS8wMDAw' = 'twice'\n[end]"),
-        good.replace("[end]", "[typo]\n[end]"),
-        good.replace("[end]", "").replace("[keys]", "[end]\n[keys]"),
-        good.clone() + "'data/x' = 'appended'\n",
-        r#"{"format":1,"prefix":"","keys":{"a":"1","a":"2"}}"#.to_owned(),
+    assert_eq!(stored_keys(&server, "a").len(), 1);
+}
+
+#[test]
+fn one_invalid_entry_rejects_the_file_and_names_its_line() {
+    let server = Server::new().started();
+    let cli = server.cli();
+    let revision_before = revision(&cli);
+    // The valid entries are on lines 4 to 203, and need more than one transaction.
+    let valid = export_file("d", &numbered_entries("data/", 200));
+    let long_key = format!("{:?} = '1'", "d".repeat(1025));
+    let large_value = format!("'data/x' = '{}'", "x".repeat(1600 << 10));
+
+    for entry in [
+        r#""data/0000" = "twice""#,
+        r#""data/x" = "unterminated"#,
+        r#""data/x" = 30"#,
+        r#""data/x" = { base64 = "?" }"#,
+        r#"data.x = "dotted""#,
+        r#""outside-the-prefix" = "1""#,
+        r#""" = "1""#,
+        r#""devices/hall/lamp/schedule" = "soon""#,
+        r#""devices/hall/lamp/limit" = """#,
+        r#""devices/hall/lamp/combine" = "most""#,
+        r#""devices/hall/lamp/wire/hall/button" = "flip""#,
+        &long_key,
+        &large_value,
     ] {
-        Import::run(&board, bad, &[]).failed("invalid-input");
+        let file = valid.replace("[end]", &format!("{entry}\n[end]"));
+        let result = import(&cli, file, "--allow-missing-devices");
+        assert_contains(result.assert_error("invalid-input"), "line 204: ");
     }
-    assert_eq!(board.revision(), before);
+    assert_eq!(revision(&cli), revision_before);
+}
+
+#[test]
+fn rejects_a_file_with_an_invalid_structure() {
+    let server = Server::new().started();
+    let cli = server.cli();
+    let revision_before = revision(&cli);
+    let valid = export_file("d", &numbered_entries("data/", 200));
+
+    let unknown_format = valid.replace("format = 1", "format = 2");
+    let no_prefix = valid.replace("prefix = \"d\"", "");
+    // This is `data/0000` in base64.
+    let duplicate_in_base64 = valid.replace("[end]", "[base64-keys]\n'ZGF0YS8wMDAw' = 'x'\n[end]");
+    let unknown_table = valid.replace("[end]", "[typo]\n[end]");
+    let keys_after_end = valid.replace("[end]", "").replace("[keys]", "[end]\n[keys]");
+    let appended_entry = format!("{valid}'data/x' = 'appended'\n");
+    let duplicate_in_json = r#"{"format":1,"prefix":"","keys":{"a":"1","a":"2"}}"#.to_owned();
+
+    for file in [
+        unknown_format,
+        no_prefix,
+        duplicate_in_base64,
+        unknown_table,
+        keys_after_end,
+        appended_entry,
+        duplicate_in_json,
+    ] {
+        import(&cli, file, "").assert_error("invalid-input");
+    }
+    assert_eq!(revision(&cli), revision_before);
 }
 
 #[test]
 fn adapts_to_a_server_with_lower_limits() {
-    let board =
-        Board(Server::new().args(["--max-txn-ops=10", "--max-request-bytes=20000"]).started());
+    let server = Server::new().args("--max-txn-ops=10 --max-request-bytes=20000").started();
     let large = "x".repeat(9000);
-    let mut entries: Vec<(String, &str)> = numbered("a/", 30);
-    entries.extend((0..5).map(|index| (format!("b/{index}"), large.as_str())));
-
     let too_large = "x".repeat(21_000);
-    let with_too_large = [&entries[..], &[("c".to_owned(), too_large.as_str())]].concat();
-    Import::run(&board, file("", &with_too_large), &[]).failed("invalid-input");
 
-    assert_eq!(Import::run(&board, file("", &entries), &[]).counts(), [35, 0, 0]);
-}
-
-#[test]
-fn a_token_works_within_its_prefix() {
-    let board = kitchen();
-    board.ok(&["put", "hall/old", "1"]);
-    let url = new_access(&board, &["--prefix", "hall/"]);
-    let flags = ["--endpoints", &url, "--prune"];
-
-    let import = Import::run(&board, file("hall/", &numbered("hall/", 200)), &flags);
-    assert_eq!(import.counts(), [200, 0, 1]);
-    assert_eq!(board.ok(&["export", "hall/", "--endpoints", &url]), board.ok(&["export", "hall/"]));
-
-    Import::run(&board, file("attic/", &[("attic/a", "1")]), &flags).failed("permission-denied");
-    board.refused(&["export", "--endpoints", &url]);
-}
-
-#[test]
-fn a_missing_permission_for_the_last_key_stops_the_first() {
-    let board = Board(Server::new().args(["--bcrypt-cost=4"]).started());
-    for command in [
-        "user add root:secret",
-        "user grant-role root root",
-        "role add editor",
-        "role grant-permission editor read site/ --prefix",
-        "role grant-permission editor readwrite site/a/ --prefix",
-        "user add ada:secret",
-        "user grant-role ada editor",
-        "auth enable",
-    ] {
-        board.ok(&command.split(' ').collect::<Vec<_>>());
+    // Together, the small entries exceed the first limit, and the large entries the second.
+    let mut entries: Vec<(String, &str)> = numbered_entries("a/", 30);
+    for index in 0..5 {
+        entries.push((format!("b/{index}"), &large));
     }
+    let splittable = export_file("", &entries);
+    entries.push(("c".to_owned(), &too_large));
+    let with_too_large_entry = export_file("", &entries);
 
-    let entries = [numbered("site/a/", 200), numbered("site/b/", 1)].concat();
-    let import = Import::run(&board, file("site/", &entries), &["--user", "ada:secret"]);
-    import.failed("permission-denied");
-
-    board.ok(&["auth", "disable", "--user", "root:secret"]);
-    assert!(stored(&board, "site/").is_empty());
+    import(&server.cli(), with_too_large_entry, "").assert_error("invalid-input");
+    import(&server.cli(), splittable, "").assert_changes(Changes { created: 35, ..NO_CHANGES });
 }
 
 #[test]
-fn suggests_the_nearest_part_for_a_misspelled_device_key() {
-    let board = Board::new();
-    for (path, expected) in [
-        ("hall/lamp/limt", "unknown. Did you mean `limit`"),
-        ("hall/lamp/shedule", "`schedule`"),
-        ("hall/lamp/Lable", "`label`"),
-        ("hall/lamp/wire/button", "`wire/BOARD/INPUT`"),
-        ("hall/lamp/colour", "label, limit, schedule"),
-        ("hall/lamp/info", "live state"),
-        ("hall", "live state"),
+fn an_access_token_works_within_its_prefix() {
+    let server = start_kitchen();
+    server.cli().ok("put hall/old 1");
+    let guest = server.cli().endpoint(create_token(&server, "--prefix hall/"));
+
+    let hall = export_file("hall/", &numbered_entries("hall/", 200));
+    import(&guest, hall, "--prune").assert_changes(Changes {
+        created: 200,
+        updated: 0,
+        deleted: 1,
+    });
+    assert_eq!(guest.ok("export hall/"), server.cli().ok("export hall/"));
+
+    let attic = export_file("attic/", &[("attic/a", "1")]);
+    import(&guest, attic, "--prune").assert_error("permission-denied");
+    guest.fails("export");
+}
+
+#[test]
+fn a_missing_permission_for_the_last_key_prevents_all_writes() {
+    let server = Server::new().args("--bcrypt-cost=4").started();
+    let cli = server.cli();
+    cli.ok("user add root:secret");
+    cli.ok("user grant-role root root");
+    cli.ok("role add editor");
+    cli.ok("role grant-permission editor read site/ --prefix");
+    cli.ok("role grant-permission editor readwrite site/a/ --prefix");
+    cli.ok("user add ada:secret");
+    cli.ok("user grant-role ada editor");
+    cli.ok("auth enable");
+
+    // The permitted keys fill more than the first transaction.
+    let entries = [numbered_entries("site/a/", 200), numbered_entries("site/b/", 1)].concat();
+    let result = import(&cli, export_file("site/", &entries), "--user ada:secret");
+
+    result.assert_error("permission-denied");
+    cli.ok("auth disable --user root:secret");
+    assert!(stored_keys(&server, "site/").is_empty());
+}
+
+#[test]
+fn explains_why_a_device_key_cannot_be_imported() {
+    let server = Server::new().started();
+
+    for key in [
+        "devices/hall/lamp/limt",
+        "devices/hall/lamp/shedule",
+        "devices/hall/lamp/Lable",
+        "devices/hall/lamp/wire/button",
+        "devices/hall/lamp/colour",
+        "devices/hall/lamp/info",
+        "devices/hall",
     ] {
-        let import = Import::run(&board, file("", &[(format!("devices/{path}"), "on")]), &[]);
-        let message = import.failed("invalid-input");
-        assert!(message.contains(expected), "{message}");
+        let result = import(&server.cli(), export_file("", &[(key, "on")]), "");
+        golden::assert_message(key, result.assert_error("invalid-input"));
     }
 }

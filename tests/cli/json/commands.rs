@@ -1,16 +1,16 @@
-//! Runs every command against real servers. A new command needs a step here, or an exemption.
+//! Runs every command with JSON output against real servers. [`Script`] checks each step.
+//!
+//! A new command needs a step here, or an exemption. The steps are constants so that
+//! `every_command_has_a_step_or_an_exemption` can compare them with the list of commands.
 
 use serde_json::json;
-use test_support::cluster::Cluster;
 use test_support::server::free_address;
-use test_support::skip;
+use test_support::{Cli, Cluster, Server, skip};
 
 use super::script::Step::{Follow, Local, Retry, Run};
 use super::script::{Script, Step};
-use super::{error_code, solder};
-use crate::cli::board::Board;
-use crate::cli::recover::{board, invite, wait_for};
-use crate::cli::systemd::Service;
+use super::{json_cli, validated_error_code};
+use crate::cli::recovery::{invite, start_board, wait_for_condition};
 
 /// The commands that have no step, each with the reason.
 const EXEMPTIONS: &[(&str, &str)] = &[
@@ -59,17 +59,18 @@ const KEYS: &[Step] = &[
 
 #[test]
 fn key_commands_print_json() {
-    let board = Board::new();
-    let source = Board::new();
-    source.ok(&["put", "remote/k", "v"]);
+    let server = Server::new().started();
+    let source = Server::new().started();
+    source.cli().ok("put remote/k v");
 
-    let make_command = |args: &[&str]| board.command(args);
-    let mut script = Script::new(&make_command);
+    let mut script = Script::new(server.cli());
     script.write("transaction", "\nget k\n\n\n");
     script.write("keys.toml", "format = 1\nprefix = ''\n[keys]\nimported = 'v'\n[end]\n");
     script.write("template", "{{ get('k') }}\n");
-    script.set("$SOURCE", source.0.address());
-    script.set("$LEASE", format!("{:x}", script.run(GRANT_LEASE)["ID"].as_i64().unwrap()));
+    script.set("$SOURCE", source.address());
+
+    let lease = script.run(GRANT_LEASE)["ID"].as_i64().unwrap();
+    script.set("$LEASE", format!("{lease:x}"));
     script.run_all(KEYS);
 }
 
@@ -92,23 +93,15 @@ const USERS: &[Step] = &[
     Run("auth status"),
     Run("auth enable"),
     Run("auth disable --user root:secret"),
+    Run("user passwd root --interactive=false"),
 ];
-const CHANGE_PASSWORD: Step = Run("user passwd root --interactive=false");
 
 #[test]
 fn user_commands_print_json() {
-    let board = Board::new();
-    let password = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(password.path(), "another\n").unwrap();
+    let server = Server::new().args("--bcrypt-cost=4").started();
+    let script = Script::new(server.cli().stdin("new-password\n"));
 
-    let make_command = |args: &[&str]| {
-        let mut command = board.command(args);
-        command.stdin(password.reopen().unwrap());
-        command
-    };
-    let script = Script::new(&make_command);
     script.run_all(USERS);
-    script.run(CHANGE_PASSWORD);
 }
 
 const CREATE_INVITATION: Step = Run("invite add");
@@ -145,22 +138,25 @@ const ADMINISTRATION: &[Step] = &[
     Local("defrag --data-dir restored"),
     Local("restore backup.db --accesses none"),
 ];
-const STOPPED: &[Step] =
+const WAL_TOOLS: &[Step] =
     &[Local("wal dump $DATA"), Local("wal verify $DATA"), Local("wal salvage $DATA")];
 
 #[test]
 fn administrative_commands_print_json() {
-    let service = start("kitchen", "");
-    let make_command = |args: &[&str]| service.command(args);
-    let mut script = Script::new(&make_command);
+    let service = start_board("kitchen", "");
+    let mut script = Script::new(service.cli());
     script.write("boot/config.txt", "");
     script.set("$DATA", service.path("data").display());
-    script.set("$INVITATION", script.run(CREATE_INVITATION)["id"].as_str().unwrap());
-    script.set("$TOKEN", script.run(CREATE_TOKEN)["url"].as_str().unwrap());
+
+    let invitation = script.run(CREATE_INVITATION);
+    script.set("$INVITATION", invitation["id"].as_str().unwrap());
+    let token = script.run(CREATE_TOKEN);
+    script.set("$TOKEN", token["url"].as_str().unwrap());
     script.run_all(ADMINISTRATION);
 
+    // These commands need the data directory for themselves.
     service.systemctl("stop");
-    script.run_all(STOPPED);
+    script.run_all(WAL_TOOLS);
 }
 
 const RELOAD: Step = Local("reload");
@@ -171,26 +167,28 @@ fn reload_prints_json() {
         return;
     }
 
-    let service = start("kitchen", "");
-    Script::new(&|args| service.command(args)).run(RELOAD);
+    let service = start_board("kitchen", "");
+    Script::new(service.cli()).run(RELOAD);
 }
 
-const JOIN: Step = Local("join $INVITATION");
+const JOIN: Step = Local("join $INVITE_URL --fresh");
 const RECOVER: Step = Local("recover --yes");
 
 #[test]
 fn join_and_recover_print_json() {
-    let kitchen = start("kitchen", "");
-    let hall = start("hall", "");
-    let make_command = |args: &[&str]| hall.command(args);
-    let mut script = Script::new(&make_command);
+    let kitchen = start_board("kitchen", "");
+    let hall = start_board("hall", "");
+    let mut script = Script::new(hall.cli());
 
-    script.set("$INVITATION", format!("{} --fresh", invite(&kitchen)));
+    script.set("$INVITE_URL", invite(&kitchen));
     assert_eq!(script.run(JOIN)["joined"], true);
 
     kitchen.systemctl("stop");
-    wait_for(&hall, "no-quorum");
-    assert_eq!(script.run(RECOVER), json!({ "old_data": hall.aside().iter().max() }));
+    wait_for_condition(&hall, "no-quorum");
+    let result = script.run(RECOVER);
+
+    let newest_backup = hall.data_backups().into_iter().max();
+    assert_eq!(result, json!({ "old_data": newest_backup }));
 }
 
 const PROMOTE: Step = Retry("member promote m1");
@@ -206,16 +204,12 @@ const MEMBERS: &[Step] = &[
 fn member_commands_print_json() {
     let mut cluster = Cluster::with_voters(1);
     let (learner, _) = cluster.join_learner();
-    let make_command = |args: &[&str]| {
-        let mut command = solder("");
-        let endpoints = format!("{},{}", cluster.address(0), cluster.address(learner));
-        command.env("SOLDER_ENDPOINTS", endpoints).args(args);
-        command
-    };
+    let endpoints = format!("{},{}", cluster.address(0), cluster.address(learner));
 
-    let mut script = Script::new(&make_command);
+    let mut script = Script::new(Cli::new().endpoint(endpoints));
     script.set("$PEER", cluster.peer(learner));
     script.set("$UNUSED", format!("http://{}", free_address()));
+
     script.run(PROMOTE);
     let added = script.run(ADD_MEMBER)["member"]["ID"].as_u64().unwrap();
     script.set("$ADDED", format!("{added:016x}"));
@@ -226,12 +220,9 @@ const DEMO: Step = Follow("demo --size 1 --verbose");
 
 #[test]
 fn the_demo_prints_json() {
-    let make_command = |args: &[&str]| {
-        let mut command = solder("");
-        command.args(args);
-        command
-    };
-    assert!(Script::new(&make_command).run(DEMO)["event"].is_string());
+    let first_event = Script::new(json_cli()).run(DEMO);
+
+    assert!(first_event["event"].is_string());
 }
 
 const SERVICES: &[Step] = &[
@@ -249,8 +240,8 @@ const SERVICES: &[Step] = &[
 
 #[test]
 fn service_commands_print_json() {
-    let service = start("kitchen", "");
-    Script::new(&|args| service.command(args)).run_all(SERVICES);
+    let service = start_board("kitchen", "");
+    Script::new(service.cli()).run_all(SERVICES);
 }
 
 const DEVICES: &[Step] = &[
@@ -283,9 +274,8 @@ const DEVICES_STOPPED: &[Step] = &[Local("run-device blinds on")];
 #[cfg(feature = "gpio")]
 fn device_commands_print_json() {
     let config = "gpio = 'simulated'\n[devices.blinds]\ncommand = '/bin/true'\n";
-    let service = start("kitchen", config);
-    let make_command = |args: &[&str]| service.command(args);
-    let script = Script::new(&make_command);
+    let service = start_board("kitchen", config);
+    let script = Script::new(service.cli());
     script.run_all(DEVICES);
 
     service.systemctl("stop");
@@ -298,28 +288,20 @@ const OFFLINE_DEVICE: &[Step] =
 #[test]
 #[cfg(feature = "gpio")]
 fn commands_for_an_offline_board_print_json() {
-    let kitchen = start("kitchen", "gpio = 'simulated'\n");
+    let kitchen = start_board("kitchen", "gpio = 'simulated'\n");
     let lamp = "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n";
-    let shed = board("shed", &format!("discovery = '{}'\n{lamp}", invite(&kitchen)));
-    let make_command = |args: &[&str]| kitchen.command(args);
-    let script = Script::new(&make_command);
+    let shed = start_board("shed", &format!("discovery = '{}'\n{lamp}", invite(&kitchen)));
+    let script = Script::new(kitchen.cli());
     script.run(Retry("gpio get shed/lamp"));
 
     shed.systemctl("stop");
     script.run_all(OFFLINE_DEVICE);
 }
 
-fn start(name: &str, config: &str) -> Service {
-    let service = board(name, config);
-    service.ok(&["get", "ready"]);
-    service
-}
-
-#[test]
-fn every_command_has_a_step_or_an_exemption() {
+/// Returns the steps of all tests in this file.
+fn all_steps() -> Vec<Step> {
     let single_steps = [
         GRANT_LEASE,
-        CHANGE_PASSWORD,
         CREATE_INVITATION,
         CREATE_TOKEN,
         RELOAD,
@@ -329,22 +311,28 @@ fn every_command_has_a_step_or_an_exemption() {
         ADD_MEMBER,
         DEMO,
     ];
-    let steps = [
+    [
         &single_steps,
         KEYS,
         USERS,
         ADMINISTRATION,
-        STOPPED,
+        WAL_TOOLS,
         MEMBERS,
         SERVICES,
         DEVICES,
         DEVICES_STOPPED,
         OFFLINE_DEVICE,
     ]
-    .concat();
+    .concat()
+}
 
+#[test]
+fn every_command_has_a_step_or_an_exemption() {
+    let steps = all_steps();
     let commands = solder_cli::leaf_commands();
+
     for command in &commands {
+        // The trailing spaces keep a step for `gpio wires` from counting for `gpio wire`.
         let prefix = format!("{command} ");
         let has_step = steps.iter().any(|step| format!("{} ", step.line()).starts_with(&prefix));
         let is_exempt = EXEMPTIONS.iter().any(|(exempt, _)| exempt == command);
@@ -358,8 +346,8 @@ fn every_command_has_a_step_or_an_exemption() {
 #[test]
 fn every_command_reports_an_unknown_flag_in_json() {
     for command in solder_cli::leaf_commands() {
-        let output = solder(&format!("{command} --no-such-flag")).output().unwrap();
-        assert_eq!(error_code(&output).as_deref(), Ok("usage"), "{command}");
+        let output = json_cli().run(format!("{command} --no-such-flag"));
+        assert_eq!(validated_error_code(&output).as_deref(), Ok("usage"), "{command}");
     }
 }
 
@@ -367,8 +355,7 @@ fn every_command_reports_an_unknown_flag_in_json() {
 #[test]
 fn streams_and_locks_report_an_unreachable_server_in_json() {
     for line in ["watch k", "lock door", "elect chair me", "lease keep-alive 1"] {
-        let mut command = solder(line);
-        let output = command.env("SOLDER_ENDPOINTS", free_address().to_string()).output().unwrap();
-        assert_eq!(error_code(&output).as_deref(), Ok("unreachable"), "{line}");
+        let output = json_cli().run(line);
+        assert_eq!(validated_error_code(&output).as_deref(), Ok("unreachable"), "{line}");
     }
 }

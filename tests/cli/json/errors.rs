@@ -1,48 +1,36 @@
-//! The codes of errors, and the cases in which errors stay text.
+//! With JSON output, a failed command prints its error as JSON, with a code that scripts can match.
+//! These tests check the codes and exit statuses, and the cases in which errors stay text.
 
 use std::ffi::OsStr;
 use std::fs::File;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::symlink;
-use std::process::Command;
 
-use rustix::process::Signal;
 use tempfile::TempDir;
-use test_support::cluster::Cluster;
-use test_support::program;
+use test_support::cli::Output;
 use test_support::server::free_address;
-use test_support::wait::until;
+use test_support::{Cli, Cluster, Server};
 
-use super::{error_code, solder};
-use crate::cli::board::Board;
-use crate::cli::running::Running;
+use super::{json_cli, validated_error_code};
 
 #[track_caller]
-fn assert_fails(command: &mut Command, code: &str, status: i32) {
-    let output = command.output().unwrap();
-    assert_eq!(error_code(&output).as_deref(), Ok(code), "{command:?}: {output:?}");
-    assert_eq!(output.status.code(), Some(status), "{command:?}");
+fn assert_json_error(output: &Output, code: &str, status: i32) {
+    assert_eq!(validated_error_code(output).as_deref(), Ok(code), "{output:?}");
+    assert_eq!(output.code, Some(status), "{output:?}");
 }
 
 #[track_caller]
-fn assert_fails_in_text(command: &mut Command) {
-    let output = command.output().unwrap();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && stderr.starts_with("Error: "), "{command:?}: {stderr}");
-}
-
-fn solder_at(endpoint: impl ToString, line: &str) -> Command {
-    let mut command = solder(line);
-    command.env("SOLDER_ENDPOINTS", endpoint.to_string());
-    command
+fn assert_text_error(output: &Output) {
+    assert!(!output.is_success() && output.stderr.starts_with("Error: "), "{output:?}");
 }
 
 #[test]
 fn codes_tell_failures_apart() {
-    let board = Board::new();
-    for line in ["put k 1", "put k 2", "compaction 3", "role add reader"] {
-        board.ok(&super::words(line));
-    }
+    let server = Server::new().started();
+    let cli = json_cli().endpoint(server.address());
+    cli.ok("put k 1");
+    cli.ok("put k 2");
+    cli.ok("compaction 3");
+    cli.ok("role add reader");
 
     for (line, code, status) in [
         ("", "usage", 2),
@@ -66,106 +54,120 @@ fn codes_tell_failures_apart() {
         ("lock door -- sh -c 'exit 7'", "command-failed", 7),
         ("watch k --rev 3 -- false", "command-failed", 1),
     ] {
-        assert_fails(&mut solder_at(board.0.address(), line), code, status);
+        assert_json_error(&cli.run(line), code, status);
     }
 }
 
 #[test]
 fn a_missing_login_differs_from_a_missing_permission() {
-    let board = Board::new();
-    for line in ["user add root:a", "user grant-role root root", "user add ann:b", "auth enable"] {
-        board.ok(&super::words(line));
-    }
+    let server = Server::new().args("--bcrypt-cost=4").started();
+    let cli = json_cli().endpoint(server.address());
+    cli.ok("user add root:a");
+    cli.ok("user grant-role root root");
+    cli.ok("user add ann:b");
+    cli.ok("auth enable");
 
-    for (line, code, status) in [
-        ("get k", "login-required", 1),
-        ("get k --user ann:wrong", "login-required", 1),
-        ("get k --user ann:b", "permission-denied", 1),
-        ("watch k --user ann:b", "permission-denied", 5),
-    ] {
-        assert_fails(&mut solder_at(board.0.address(), line), code, status);
-    }
+    assert_json_error(&cli.run("get k"), "login-required", 1);
+    assert_json_error(&cli.run("get k --user ann:wrong"), "login-required", 1);
+    assert_json_error(&cli.run("get k --user ann:b"), "permission-denied", 1);
+    assert_json_error(&cli.run("watch k --user ann:b"), "permission-denied", 5);
 }
 
 #[test]
 fn only_a_write_that_times_out_has_an_unknown_outcome() {
-    let board = Board::new();
-    board.0.signal(Signal::STOP);
+    let server = Server::new().started();
+    let cli = json_cli().endpoint(server.address());
+    server.pause();
 
-    for (line, code) in [("get k", "timeout"), ("put k v", "outcome-unknown")] {
-        let mut command = solder_at(board.0.address(), line);
-        assert_fails(command.args(["--command-timeout", "100ms"]), code, 1);
-    }
+    assert_json_error(&cli.run("get k --command-timeout 100ms"), "timeout", 1);
+    assert_json_error(&cli.run("put k v --command-timeout 100ms"), "outcome-unknown", 1);
 }
 
 #[test]
 fn a_lost_quorum_has_its_own_code() {
     let mut cluster = Cluster::with_voters(2);
+    let cli = json_cli().endpoint(cluster.address(0));
     cluster.kill(1);
     cluster.server(0).wait_for_condition("no-quorum");
 
-    for line in ["get k", "put k v"] {
-        let mut command = solder_at(cluster.address(0), line);
-        assert_fails(command.args(["--command-timeout", "1s"]), "no-quorum", 1);
-    }
+    assert_json_error(&cli.run("get k --command-timeout 1s"), "no-quorum", 1);
+    assert_json_error(&cli.run("put k v --command-timeout 1s"), "no-quorum", 1);
 }
 
 #[test]
-fn the_flag_overrides_the_variable_even_if_the_command_line_is_wrong() {
-    for flag in ["-w json", "-wjson", "-w=JSON", "--write-out json", "--write-out=json"] {
-        for line in [format!("{flag} get --wrong"), format!("get --wrong {flag}")] {
-            assert_fails(solder(&line).env("SOLDER_WRITE_OUT", "table"), "usage", 2);
-        }
-    }
+fn the_flag_overrides_the_variable_even_if_the_command_line_is_invalid() {
+    let table_cli = json_cli().env("SOLDER_WRITE_OUT", "table");
 
-    assert_fails_in_text(&mut solder("get --wrong -w simple"));
-    assert_fails_in_text(solder("lock --wrong -- jq -w json").env_remove("SOLDER_WRITE_OUT"));
+    for flag in ["-w json", "-wjson", "-w=JSON", "--write-out json", "--write-out=json"] {
+        assert_json_error(&table_cli.run(format!("{flag} get --wrong")), "usage", 2);
+        assert_json_error(&table_cli.run(format!("get --wrong {flag}")), "usage", 2);
+    }
+    assert_text_error(&json_cli().run("get --wrong -w simple"));
+}
+
+#[test]
+fn a_flag_of_a_child_command_does_not_select_json() {
+    let cli = json_cli().env_remove("SOLDER_WRITE_OUT");
+
+    assert_text_error(&cli.run("lock --wrong -- jq -w json"));
 }
 
 #[test]
 fn a_json_error_hides_secrets() {
     let secret = "0f".repeat(16);
-    let output = solder(&format!("status https://a:2380/join/89ab#{secret}")).output().unwrap();
+    let invite_url = format!("https://{}/join/89ab#{secret}", free_address());
 
-    assert_eq!(error_code(&output).as_deref(), Ok("usage"));
-    assert!(!String::from_utf8_lossy(&output.stderr).contains(&secret), "{output:?}");
+    // `status` takes no argument, so the error quotes the URL.
+    let output = json_cli().run(["status", &invite_url]);
+
+    assert_eq!(validated_error_code(&output).as_deref(), Ok("usage"));
+    assert!(!output.stderr.contains(&secret), "{output:?}");
 }
 
 #[test]
 fn a_result_that_cannot_be_written_is_a_json_error() {
-    let full = File::options().write(true).open("/dev/full").unwrap();
-    assert_fails(solder("check-config").stdout(full), "limit-reached", 1);
+    let full_disk = File::options().write(true).open("/dev/full").unwrap();
+
+    let result = json_cli().command("check-config").stdout(full_disk).output().unwrap();
+
+    let output = Output {
+        command_line: "check-config >/dev/full".to_owned(),
+        code: result.status.code(),
+        stdout: String::new(),
+        stderr: String::from_utf8(result.stderr).unwrap(),
+    };
+    assert_json_error(&output, "limit-reached", 1);
 }
 
+/// Solder imitates etcdctl when it is invoked by that name.
 #[test]
-fn etcdctl_keeps_its_text() {
+fn etcdctl_keeps_its_text_errors() {
     let dir = TempDir::new().unwrap();
-    let etcdctl = dir.path().join("etcdctl");
-    symlink(env!("CARGO_BIN_EXE_solder"), &etcdctl).unwrap();
+    let etcdctl = json_cli().invoked_as(&dir.path().join("etcdctl"));
+    let flags = format!("-w json --endpoints {}", free_address());
 
-    for argument in ["--wrong", "k"] {
-        let mut command = program::command(&etcdctl);
-        command.args(["get", argument, "-w", "json", "--endpoints", &free_address().to_string()]);
-        assert_fails_in_text(command.env("SOLDER_WRITE_OUT", "json"));
-    }
+    assert_text_error(&etcdctl.run(format!("get --wrong {flags}")));
+    assert_text_error(&etcdctl.run(format!("get k {flags}")));
 }
 
+/// A user may export the variable in a shell profile, and then start a server from that shell.
 #[test]
 fn the_variable_does_not_affect_the_server() {
-    assert_fails_in_text(&mut solder("serve --election-timeout soon"));
+    assert_text_error(&json_cli().run("serve --election-timeout soon"));
 
     for value in [&b"json"[..], b"", b"yaml", b"\xff"] {
         let dir = TempDir::new().unwrap();
         let address = free_address();
-        let mut command = solder(&format!(
+        // `Server` cannot set a variable that is not UTF-8.
+        let cli = Cli::new().env("SOLDER_WRITE_OUT", OsStr::from_bytes(value)).current_dir(&dir);
+
+        let server = cli.spawn(format!(
             "serve --listen-client-urls http://{address} --advertise-client-urls http://{address} \
              --listen-peer-urls http://127.0.0.1:0 --dns off --no-mdns --data-dir data"
         ));
-        command.env("SOLDER_WRITE_OUT", OsStr::from_bytes(value)).current_dir(dir.path());
+        Cli::new().endpoint(address).retry("get k");
 
-        let server = Running::start(&mut command);
-        until("it serves", || solder_at(address, "get k").output().unwrap().status.success());
-        let log = server.errors();
+        let log = server.stderr();
         assert!(!log.contains("SOLDER_WRITE_OUT") && !log.starts_with('{'), "{log}");
     }
 }

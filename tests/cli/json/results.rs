@@ -1,30 +1,30 @@
-//! The fields of results that are more than a copy of a response.
+//! JSON results that a command builds itself, instead of copying the server's response.
 
 use std::fs;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tempfile::TempDir;
+use test_support::Server;
 
-use super::solder;
-use crate::cli::board::Board;
-
-fn json_of(text: &str) -> Value {
-    serde_json::from_str(text).expect(text)
-}
+use super::json_cli;
 
 #[test]
 fn a_taken_job_keeps_its_exact_content() {
-    let board = Board::new();
+    let server = Server::new().started();
+
+    // `value` is null if the content is not UTF-8.
     for (content, value, base64) in [
         (&b"two\nlines"[..], json!("two\nlines"), "dHdvCmxpbmVz"),
         (b"\xff\0", json!(null), "/wA="),
     ] {
-        let (_, added, _) = board.feed(&["queue", "put", "jobs", "-w", "json"], content);
-        let id = &json_of(&added)["id"];
+        let added = server.cli().stdin(content).json("queue put jobs");
 
+        let taken = server.cli().json("queue take jobs");
+
+        let id = &added["id"];
         assert_eq!(
-            json_of(&board.ok(&["queue", "take", "jobs", "-w", "json"])),
-            json!({ "queue": "jobs", "id": id, "value": value, "value_base64": base64 })
+            taken,
+            json!({"queue": "jobs", "id": id, "value": value, "value_base64": base64})
         );
     }
 }
@@ -35,9 +35,7 @@ fn check_config_gives_typed_settings_and_their_origins() {
     let config = "name = 'a # b'\nmax-txn-ops = 200\n[service.web]\nport = 80\n";
     fs::write(dir.path().join("a.toml"), config).unwrap();
 
-    let output = solder("check-config a.toml").current_dir(dir.path()).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let report = json_cli().current_dir(&dir).json("check-config a.toml");
 
     assert_eq!(report["settings"]["name"], "a # b");
     assert_eq!(report["settings"]["max-txn-ops"], 200);
@@ -46,19 +44,27 @@ fn check_config_gives_typed_settings_and_their_origins() {
 }
 
 #[test]
-fn prompts_stay_out_of_the_result() {
-    let (status, stdout, _) = Board::new().feed(&["txn", "-i", "-w", "json"], b"\nget k\n\n\n");
-    assert_eq!((status, &json_of(&stdout)["succeeded"]), (0, &json!(true)));
+fn the_prompts_of_an_interactive_transaction_stay_out_of_the_result() {
+    let server = Server::new().started();
+    // Blank lines end the comparisons, the success requests and the failure requests.
+    let transaction = "\nget k\n\n\n";
+
+    let result = server.cli().stdin(transaction).json("txn --interactive");
+
+    assert_eq!(result["succeeded"], true);
 }
 
+/// By the time a write prints its result, the change is made. An error would mislead a script.
 #[test]
-fn a_change_does_not_fail_over_the_format() {
-    let board = Board::new();
+fn a_write_succeeds_with_any_output_format() {
+    let server = Server::new().started();
+    let cli = server.cli();
+
     for format in ["table", "fields"] {
-        board.ok(&["put", "k", "v", "-w", format]);
-        board.ok(&["put", "log/", "v", "--in-order", "-w", format]);
-        board.ok(&["del", "k", "-w", format]);
-        board.ok(&["lease", "grant", "60", "-w", format]);
-        board.ok(&["role", "add", format, "-w", format]);
+        cli.ok(format!("put k v -w {format}"));
+        cli.ok(format!("put log/ v --in-order -w {format}"));
+        cli.ok(format!("del k -w {format}"));
+        cli.ok(format!("lease grant 60 -w {format}"));
+        cli.ok(format!("role add role-{format} -w {format}"));
     }
 }

@@ -1,16 +1,18 @@
-//! Runs a list of commands with `SOLDER_WRITE_OUT=json`, and checks their output.
+//! Runs a list of commands with `SOLDER_WRITE_OUT=json`, as a user's script would.
+//!
+//! Each command must succeed and print only JSON. A client command then runs a second time without
+//! a server, and must report that as a JSON error.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::process::Command;
 
 use serde_json::Value;
-use tempfile::{NamedTempFile, TempDir};
+use tempfile::TempDir;
+use test_support::Cli;
 use test_support::server::free_address;
-use test_support::wait::{TIMEOUT, until_ok};
+use test_support::wait::{self, TIMEOUT};
 
-use super::{error_code, json_lines, words};
-use crate::cli::running::Running;
+use super::{parse_json_lines, validated_error_code};
 
 /// A command line, in which `$NAME` is a variable of the script.
 #[derive(Clone, Copy)]
@@ -19,7 +21,7 @@ pub(super) enum Step {
     Run(&'static str),
     /// Like `Run`, but repeated until the cluster is ready for it.
     Retry(&'static str),
-    /// A client command that keeps running, and prints an event without being prompted.
+    /// A client command that keeps running. It is stopped after its first event.
     Follow(&'static str),
     /// A command that ignores `--endpoints`, with one result or several.
     Local(&'static str),
@@ -32,25 +34,26 @@ impl Step {
     }
 }
 
-/// Creates a command with these arguments, for the script's server.
-type MakeCommand<'a> = &'a dyn Fn(&[&str]) -> Command;
-
-pub(super) struct Script<'a> {
-    make_command: MakeCommand<'a>,
+pub(super) struct Script {
+    cli: Cli,
     /// The working directory and the home directory of the commands.
     dir: TempDir,
     variables: BTreeMap<&'static str, String>,
 }
 
-impl<'a> Script<'a> {
-    pub(super) fn new(make_command: MakeCommand<'a>) -> Script<'a> {
-        Script { make_command, dir: TempDir::new().unwrap(), variables: BTreeMap::new() }
+impl Script {
+    pub(super) fn new(cli: Cli) -> Script {
+        let dir = TempDir::new().unwrap();
+        let cli = cli.env("SOLDER_WRITE_OUT", "json").env("HOME", dir.path()).current_dir(&dir);
+        Script { cli, dir, variables: BTreeMap::new() }
     }
 
+    /// Sets a variable. Its name includes the `$`.
     pub(super) fn set(&mut self, variable: &'static str, value: impl ToString) {
         self.variables.insert(variable, value.to_string());
     }
 
+    /// Creates a file in the working directory.
     pub(super) fn write(&self, name: &str, text: &str) {
         let path = self.dir.path().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -69,68 +72,60 @@ impl<'a> Script<'a> {
         assert!(failures.is_empty(), "{}", failures.join("\n"));
     }
 
-    /// Returns the first line of the step's output.
+    /// Runs one step, and returns its first result.
     #[track_caller]
     pub(super) fn run(&self, step: Step) -> Value {
-        self.check(step).unwrap_or_else(|problem| panic!("{}: {problem}", step.line())).remove(0)
+        match self.check(step) {
+            Ok(mut results) => results.remove(0),
+            Err(problem) => panic!("{}: {problem}", step.line()),
+        }
     }
 
     fn check(&self, step: Step) -> Result<Vec<Value>, String> {
+        let line = self.expand_variables(step.line());
         let results = match step {
-            Step::Run(line) => self.results(line)?,
-            Step::Retry(line) => until_ok(TIMEOUT, || self.results(line)),
-            Step::Follow(line) => return self.events(line),
-            Step::Local(line) => return self.results(line),
+            Step::Run(_) => self.run_to_end(&line)?,
+            Step::Retry(_) => wait::until_ok(TIMEOUT, || self.run_to_end(&line)),
+            Step::Follow(_) => return self.run_until_first_event(&line),
+            Step::Local(_) => return self.run_to_end(&line),
         };
         if results.len() > 1 {
             return Err(format!("several results: {results:?}"));
         }
 
-        self.check_unreachable(step.line())?;
+        self.check_error_without_server(&line)?;
         Ok(results)
     }
 
-    fn command(&self, line: &str) -> Command {
+    fn expand_variables(&self, line: &str) -> String {
         let mut line = line.to_owned();
         for (name, value) in &self.variables {
             line = line.replace(name, value);
         }
-
-        let mut command = (self.make_command)(&words(&line));
-        command.env("SOLDER_WRITE_OUT", "json").env_remove("XDG_CONFIG_HOME");
-        command.env("HOME", self.dir.path()).current_dir(self.dir.path());
-        command
+        line
     }
 
-    fn results(&self, line: &str) -> Result<Vec<Value>, String> {
-        let output = self.command(line).output().unwrap();
-        if !output.status.success() || output.stdout.is_empty() {
+    fn run_to_end(&self, line: &str) -> Result<Vec<Value>, String> {
+        let output = self.cli.run(line);
+        if !output.is_success() || output.stdout.is_empty() {
             return Err(format!("{output:?}"));
         }
-        json_lines(&output.stdout)
+        parse_json_lines(&output.stdout)
     }
 
-    /// Stops the command after its first event.
-    fn events(&self, line: &str) -> Result<Vec<Value>, String> {
-        let stdout = NamedTempFile::new().unwrap();
-        let running =
-            Running::with_stdout(&mut self.command(line), stdout.reopen().unwrap().into());
-
-        running.until(|| fs::read(stdout.path()).unwrap().contains(&b'\n'));
-        running.stop();
-        json_lines(&fs::read(stdout.path()).unwrap())
+    fn run_until_first_event(&self, line: &str) -> Result<Vec<Value>, String> {
+        let process = self.cli.spawn(line);
+        process.wait_for_stdout(|stdout| stdout.contains('\n'));
+        parse_json_lines(&process.terminate().stdout)
     }
 
-    fn check_unreachable(&self, line: &str) -> Result<(), String> {
-        let mut command = self.command(line);
-        command.env("SOLDER_ENDPOINTS", free_address().to_string());
+    fn check_error_without_server(&self, line: &str) -> Result<(), String> {
+        let mut output = self.cli.clone().endpoint(free_address()).run(line);
 
-        // A command that queries each endpoint first explains each failure in text.
-        let mut output = command.output().unwrap();
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        output.stderr = stderr.lines().last().unwrap_or_default().into();
+        // A command that queries every endpoint reports each failure in text, before its error.
+        output.stderr = output.stderr.lines().last().unwrap_or_default().to_owned();
 
-        match error_code(&output)?.as_str() {
+        match validated_error_code(&output)?.as_str() {
             "unreachable" => Ok(()),
             "unhealthy" if line == "endpoint health" => Ok(()),
             _ => Err(format!("the wrong code without a server: {output:?}")),

@@ -1,0 +1,47 @@
+//! Access tokens, which let a remote client use a server over HTTPS.
+//!
+//! A token is passed as a URL: `https://HOST/access/NAME#SECRET.PIN`. The pin identifies the
+//! cluster's CA.
+
+mod certificate;
+mod login;
+mod tokens;
+
+use test_support::{Server, wait};
+
+/// Starts a server called `kitchen`, with simulated GPIO lines.
+pub(super) fn start_kitchen() -> Server {
+    let server = Server::new().args("--name=kitchen --gpio=simulated").started();
+    if cfg!(feature = "gpio") {
+        server.cli().wait_for("get devices/kitchen", |lines| !lines.is_empty());
+    }
+    server
+}
+
+/// Creates the token `guest` with these flags of `solder access new`, and returns its URL once
+/// HTTPS works. The command itself waits only briefly for the certificate.
+pub(super) fn create_token(server: &Server, flags: &str) -> String {
+    let url = create_token_without_waiting(server, flags);
+
+    // A token for a prefix may not read this key, but the rejection also proves that HTTPS works.
+    wait::until("HTTPS works", || {
+        let output = server.cli().endpoint(&url).run("get key -w json");
+        output.is_success() || output.error_code() == "permission-denied"
+    });
+    url
+}
+
+fn create_token_without_waiting(server: &Server, flags: &str) -> String {
+    let token = server.cli().json(format!("access new guest {flags}"));
+
+    // The printed host depends on the machine's interfaces. The loopback address always works.
+    let (_host, path) = token["url"].as_str().unwrap().split_once("/access/").unwrap();
+    format!("https://{}/access/{path}", server.address())
+}
+
+/// Returns the secret in a token's URL.
+fn secret_of(url: &str) -> &str {
+    let (_, fragment) = url.split_once('#').unwrap();
+    let (secret, _pin) = fragment.split_once('.').unwrap();
+    secret
+}

@@ -1,0 +1,158 @@
+//! A mirror copies every change exactly once, keeps transactions whole, and deletes no key that
+//! another client has written at the target.
+
+use serde_json::json;
+use test_support::wait::{self, TIMEOUT};
+use test_support::{Server, assert_contains, assert_fields, golden};
+
+use super::{NO_LEASE, compact, contents, once, put_batch, spawn_mirror, wait_for_event};
+use crate::cli::access::{create_token, start_kitchen};
+use crate::cli::inspect::{find_condition, line_containing, status};
+
+#[track_caller]
+fn wait_for_value(server: &Server, key: &str, value: &str) {
+    wait::until(&format!("{key} is {value}"), || {
+        let kvs = server.client().get(key.as_bytes()).unwrap().kvs;
+        kvs.first().is_some_and(|kv| kv.value == value.as_bytes())
+    });
+}
+
+/// Writes several pages of keys below `s/many/`, and a value that just fits in a request.
+fn write_many_keys(server: &Server) {
+    let mut client = server.client();
+    for batch in 0..3 {
+        put_batch(&mut client, &format!("s/many/{batch}"), 128, "x", NO_LEASE).unwrap();
+    }
+    client.put(b"s/many/largest", &vec![b'x'; 1_572_000]).unwrap();
+}
+
+#[test]
+fn resumes_from_its_checkpoint_and_compares_again_after_a_compaction() {
+    // The checkpoint lists at most 32 ranges of revisions that other clients wrote. Exceed that.
+    const UPDATES: i64 = 40;
+    let source = Server::new().started();
+    let target = Server::new().started();
+    write_many_keys(&source);
+
+    // Two mirrors may run at once.
+    let mirrors = [spawn_mirror(&source, &target), spawn_mirror(&source, &target)];
+    for mirror in &mirrors {
+        wait_for_event(mirror, "synced");
+    }
+    assert!(contents(&source) == contents(&target));
+
+    // Alternate between mirrored changes and the target's own writes.
+    target.cli().ok("put s/own kept");
+    for update in 0..UPDATES {
+        source.client().put(b"s/a", update.to_string().as_bytes()).unwrap();
+        wait_for_value(&target, "s/a", &update.to_string());
+        target.client().put(b"other", b"").unwrap();
+    }
+    drop(mirrors);
+
+    // A new mirror replays the changes that it has missed. The version counts the writes of a key.
+    source.cli().ok("del --prefix s/many/");
+    for key in ["s/a", "s/a", "s/b", "s/c"] {
+        source.cli().ok(["put", key, "1"]);
+    }
+    let mirror = spawn_mirror(&source, &target);
+    wait_for_value(&target, "s/c", "1");
+    assert_eq!(contents(&target), "s/a=1 s/b=1 s/c=1 s/own=kept");
+    assert_eq!(target.client().get(b"s/a").unwrap().kvs[0].version, UPDATES + 2);
+    assert!(mirror.terminate().is_success());
+
+    // Without the history, a new mirror writes only the differences.
+    source.cli().ok("del s/a");
+    source.cli().ok("put s/b 2");
+    compact(&source);
+    let mirror = spawn_mirror(&source, &target);
+    assert_fields(&wait_for_event(&mirror, "compared"), &json!({"written": 1, "deleted": 1}));
+    assert_eq!(contents(&target), "s/b=2 s/c=1 s/own=kept");
+
+    let stderr = mirror.wait_for_stderr(|text| text.contains("s/own") && text.ends_with('\n'));
+    golden::assert_message("warning", line_containing(&stderr, "s/own"));
+}
+
+#[test]
+fn the_status_of_the_target_reports_a_lost_source() {
+    let mut source = Server::new().started();
+    let target = Server::new().started();
+    let mirror = spawn_mirror(&source, &target);
+    wait_for_event(&mirror, "synced");
+
+    source.kill();
+
+    let condition = wait::until_ok(TIMEOUT, || {
+        let status = status(&target.cli());
+        find_condition(&status, "task-failed").cloned().ok_or(status)
+    });
+    assert_contains(condition["details"].as_str().unwrap(), "mirror of \"s/\"");
+}
+
+#[test]
+fn transactions_stay_whole_while_a_mirror_catches_up() {
+    let source = Server::new().started();
+    let target = Server::new().started();
+
+    // Store a checkpoint, so that the next mirror replays changes instead of comparing.
+    source.cli().ok("put s/first ''");
+    wait_for_event(&spawn_mirror(&source, &target), "synced");
+
+    let value = "x".repeat(2000);
+    for batch in 0..20 {
+        put_batch(&mut source.client(), &format!("s/{batch}"), 100, &value, NO_LEASE).unwrap();
+    }
+    let _mirror = spawn_mirror(&source, &target);
+    wait_for_value(&target, "s/19/99", &value);
+
+    for batch in 0..20 {
+        let kvs = target.client().prefix(format!("s/{batch}/").as_bytes()).unwrap().kvs;
+        assert_eq!(kvs.len(), 100, "batch {batch}");
+        assert!(kvs.iter().all(|kv| kv.mod_revision == kvs[0].mod_revision), "batch {batch}");
+    }
+}
+
+#[test]
+fn existing_keys_at_the_target_need_merge_or_overwrite() {
+    let source = Server::new().started();
+    let target = Server::new().started();
+    source.cli().ok("put s/a 1");
+    target.cli().ok("put s/own 2");
+
+    golden::assert_message("no flag", &target.cli().fails(once(&source, "--prefix=s/")));
+
+    // After a merge, a key that both sides had belongs to the mirror. The target's own key stays.
+    source.cli().ok("put s/both 3");
+    target.cli().ok("put s/both 3");
+    target.cli().ok(once(&source, "--prefix=s/ --merge"));
+    source.cli().ok("del s/both");
+    target.cli().ok(once(&source, "--prefix=s/"));
+    assert_eq!(contents(&target), "s/a=1 s/own=2");
+
+    let result = target.cli().json(once(&source, "--prefix=s/ --overwrite"));
+    assert_fields(&result, &json!({"written": 0, "deleted": 1}));
+    assert_eq!(contents(&target), "s/a=1");
+}
+
+#[test]
+fn an_access_token_for_the_prefix_is_enough_in_both_directions() {
+    let local = Server::new().started();
+    let remote = start_kitchen();
+    let token = create_token(&remote, "--prefix s/");
+    let cli = local.cli();
+    cli.ok("put s/out/a 1");
+    remote.cli().ok("put s/in/b 2");
+
+    cli.ok(["mirror", "--to", &token, "--once", "--prefix=s/out/"]);
+    cli.ok(["mirror", &token, "--once", "--prefix=s/in/"]);
+    assert_eq!(contents(&local), "s/in/b=2 s/out/a=1");
+    assert_eq!(contents(&remote), "s/in/b=2 s/out/a=1");
+
+    // The token can also read the remote checkpoints, which reveal a cycle.
+    let stderr = cli.fails(["mirror", &token, "--once", "--prefix=s/out/", "--overwrite"]);
+    golden::assert_message("cycle", &stderr);
+
+    let stderr = cli.fails(["mirror", &token, "--once", "--prefix=t/"]);
+    assert_contains(&stderr, "permission denied");
+    assert!(!stderr.contains("/access/"), "the error shows the token's URL: {stderr}");
+}

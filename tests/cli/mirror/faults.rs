@@ -1,0 +1,200 @@
+//! A mirror under crashes, partitions and a slow link. The source and the target each run in a
+//! network namespace of their own, so these tests need root.
+
+use std::collections::BTreeMap;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use fastrand::Rng;
+use rustix::process::Signal;
+use serde_json::json;
+use test_support::client::{CallError, KeyValue, b64};
+use test_support::fault::Network;
+use test_support::random::env_number;
+use test_support::wait::{self, TIMEOUT};
+use test_support::{Client, Process, Server, skip};
+
+use super::{NO_LEASE, compact, once, put_batch, spawn_mirror, wait_for_event};
+
+/// The positions of the two servers in the network.
+const SOURCE: usize = 0;
+const TARGET: usize = 1;
+
+/// A key that a client writes directly to the target. The mirror must never delete it.
+const OWN_KEY: &str = "s/own";
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    KillServer(usize),
+    Unplug(usize),
+    KillMirror,
+    /// The source also compacts its history, so the next mirror must compare all keys.
+    KillMirrorAndCompact,
+}
+
+/// Each round injects the next of these faults.
+const FAULTS: [Fault; 6] = [
+    Fault::KillServer(SOURCE),
+    Fault::KillServer(TARGET),
+    Fault::Unplug(SOURCE),
+    Fault::Unplug(TARGET),
+    Fault::KillMirror,
+    Fault::KillMirrorAndCompact,
+];
+
+/// Starts the source and the target.
+fn start_servers(net: &Network) -> [Server; 2] {
+    [SOURCE, TARGET].map(|position| {
+        let address = net.address(position, 2379);
+        Server::new().listen_at(address).wrapper(net.wrapper(position)).started()
+    })
+}
+
+/// Two servers with a running mirror between them.
+struct MirrorFixture<'a> {
+    net: &'a Network,
+    servers: [Server; 2],
+    mirror: Process,
+}
+
+impl MirrorFixture<'_> {
+    fn start(net: &Network) -> MirrorFixture<'_> {
+        let servers = start_servers(net);
+        let mirror = spawn_mirror(&servers[SOURCE], &servers[TARGET]);
+        wait_for_event(&mirror, "synced");
+        servers[TARGET].cli().ok(["put", OWN_KEY, ""]);
+        MirrorFixture { net, servers, mirror }
+    }
+
+    fn inject(&mut self, fault: Fault) {
+        match fault {
+            Fault::KillServer(position) => self.servers[position].kill(),
+            Fault::Unplug(position) => self.net.unplug(position),
+            Fault::KillMirror | Fault::KillMirrorAndCompact => self.mirror.signal(Signal::KILL),
+        }
+    }
+
+    fn repair(&mut self, fault: Fault, rng: &mut Rng) {
+        match fault {
+            Fault::KillServer(position) => self.servers[position].start(),
+            Fault::Unplug(position) => {
+                // Some partitions are shorter than the mirror's timeouts, and some are longer.
+                thread::sleep(Duration::from_millis(rng.u64(..10_000)));
+                self.net.plug(position);
+            }
+            Fault::KillMirror => self.restart_mirror(),
+            Fault::KillMirrorAndCompact => {
+                compact(&self.servers[SOURCE]);
+                self.restart_mirror();
+            }
+        }
+    }
+
+    fn restart_mirror(&mut self) {
+        self.mirror = spawn_mirror(&self.servers[SOURCE], &self.servers[TARGET]);
+    }
+
+    /// Checks that the target has exactly the source's keys and values, and still its own key.
+    ///
+    /// For the keys below `replayed_prefix`, the versions must be equal too. That shows that no
+    /// write was skipped or repeated.
+    fn check_target(&self, replayed_prefix: Option<&str>) -> Result<(), String> {
+        let source = read_keys(&self.servers[SOURCE]).map_err(|error| format!("{error:?}"))?;
+        let mut target = read_keys(&self.servers[TARGET]).map_err(|error| format!("{error:?}"))?;
+        assert!(target.remove(OWN_KEY).is_some(), "the mirror has deleted {OWN_KEY}");
+
+        if !source.keys().eq(target.keys()) {
+            return Err("the two sides have different keys".to_owned());
+        }
+        for (key, original) in &source {
+            let copy = &target[key];
+            let is_replayed = replayed_prefix.is_some_and(|prefix| key.starts_with(prefix));
+            if copy.value != original.value || (is_replayed && copy.version != original.version) {
+                return Err(format!("{original:?} was copied as {copy:?}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn read_keys(server: &Server) -> Result<BTreeMap<String, KeyValue>, CallError> {
+    let mut keys = BTreeMap::new();
+    for kv in server.client().prefix(b"s/")?.kvs {
+        keys.insert(String::from_utf8(kv.key.clone()).unwrap(), kv);
+    }
+    Ok(keys)
+}
+
+/// Makes random writes below `prefix` for one second. Some also delete the keys of earlier rounds.
+fn write_randomly(mut client: Client, prefix: &str, mut rng: Rng) {
+    let deadline = Instant::now() + Duration::from_secs(1);
+    for step in 0..2000 {
+        if Instant::now() >= deadline {
+            break;
+        }
+        let dir = format!("{prefix}{}", rng.u8(..4));
+        let value = step.to_string();
+
+        // A write may fail because of the fault. The check uses whatever the source has stored.
+        let _ = match rng.u8(..20) {
+            0 => {
+                let range = json!({"key": b64(b"s/"), "range_end": b64(dir.as_bytes())});
+                client.call("/v3/kv/deleterange", &range)
+            }
+            1..4 => put_batch(&mut client, &dir, 128, &value, NO_LEASE),
+            _ => put_batch(&mut client, &dir, 2, &value, NO_LEASE),
+        };
+    }
+}
+
+/// `ROUNDS=200` takes ten minutes.
+#[test]
+fn the_target_converges_after_kills_and_partitions_of_both_sides() {
+    let Some(net) = Network::create(2) else { return };
+    let mut fixture = MirrorFixture::start(&net);
+    let mut rng = Rng::with_seed(1);
+
+    for round in 0..env_number("ROUNDS").unwrap_or(FAULTS.len()) {
+        let fault = FAULTS[round % FAULTS.len()];
+        let prefix = format!("s/{round}/");
+        println!("round {round}: {fault:?}");
+
+        // Inject the fault at a random moment during the writes.
+        let client = fixture.servers[SOURCE].client().with_timeout(Duration::from_secs(1));
+        let writer_rng = rng.fork();
+        thread::scope(|scope| {
+            scope.spawn(|| write_randomly(client, &prefix, writer_rng));
+            thread::sleep(Duration::from_millis(rng.u64(..800)));
+            fixture.inject(fault);
+        });
+        fixture.repair(fault, &mut rng);
+
+        // A comparison copies only the latest value of a key, so the versions may differ.
+        let replayed_prefix = (fault != Fault::KillMirrorAndCompact).then_some(prefix.as_str());
+        wait::until_ok(TIMEOUT, || fixture.check_target(replayed_prefix));
+    }
+}
+
+#[test]
+fn large_values_cross_a_slow_link_in_both_directions() {
+    let Some(net) = Network::create(2) else { return };
+    let [source, target] = start_servers(&net);
+    for index in 0..4 {
+        source.client().put(format!("s/{index}").as_bytes(), &vec![b'x'; 400_000]).unwrap();
+    }
+    // At this rate, the four values together take twice as long as the command's timeout.
+    if !net.limit_bandwidth(SOURCE, "4mbit") {
+        return skip::unsupported("the kernel cannot limit a link's rate");
+    }
+
+    // On the source's machine, the mirror sends the values over the link. On the target's machine,
+    // it receives them.
+    for machine in [SOURCE, TARGET] {
+        target.cli().ok("del --prefix ''");
+        let cli = target.cli().wrapper(net.wrapper(machine));
+
+        let result = cli.json(once(&source, "--command-timeout=2s"));
+
+        assert_eq!(result["written"], 4);
+    }
+}

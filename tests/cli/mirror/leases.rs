@@ -1,0 +1,135 @@
+//! `solder mirror --once` also copies leases, so that a whole store can move to a new cluster. It
+//! keeps the order in which leased keys were created, because that order decides who holds a lock.
+
+use std::env;
+
+use serde_json::{Value, json};
+use test_support::client::{b64, number};
+use test_support::random::env_number;
+use test_support::{Server, assert_fields, skip};
+
+use super::{NO_LEASE, contents, once, put_batch};
+
+fn grant(server: &Server, lease: i64, ttl_s: i64) {
+    server.client().call("/v3/lease/grant", &json!({"ID": lease, "TTL": ttl_s})).unwrap();
+}
+
+#[test]
+fn a_second_run_restores_a_key_whose_lease_has_ended_at_the_target() {
+    let source = Server::new().started();
+    let target = Server::new().started();
+    grant(&source, 7, 600);
+    source.cli().ok("put s/leased 1 --lease=7");
+
+    for _ in 0..2 {
+        assert_eq!(target.cli().json(once(&source, ""))["written"], 1);
+        assert_eq!(contents(&target), "s/leased=1");
+
+        target.cli().ok("lease revoke 7");
+        assert_eq!(contents(&target), "");
+    }
+}
+
+/// Starts the etcd that `ETCD` names, or else Solder.
+fn start_etcd_or_solder() -> Server {
+    let Some(etcd) = env::var_os("ETCD") else {
+        skip::missing("ETCD=/path/to/etcd. Another Solder stands in as the source");
+        return Server::new().started();
+    };
+    Server::new().binary(etcd.into()).started()
+}
+
+/// Returns the name, the value and the lease of each key below `s/`.
+fn keys_with_leases(server: &Server) -> Vec<Value> {
+    let request = json!({"key": b64(b"s/"), "range_end": b64(b"s0")});
+    let response = server.client().call("/v3/kv/range", &request).unwrap();
+
+    let kvs = response["kvs"].as_array().unwrap();
+    kvs.iter().map(|kv| json!([kv["key"], kv["value"], kv["lease"]])).collect()
+}
+
+/// `ROUNDS` sets the number of batches, so `ROUNDS=1000` moves 100 000 keys.
+#[test]
+fn a_store_moves_in_with_its_leases_while_clients_write() {
+    let source = start_etcd_or_solder();
+    let target = Server::new().started();
+    let mut client = source.client();
+
+    // Each batch has a lease, but only the odd batches attach their keys to it.
+    let batches: i64 = env_number("ROUNDS").unwrap_or(10);
+    for batch in 1..=batches {
+        grant(&source, batch, 3600);
+        let lease = if batch % 2 == 1 { batch } else { NO_LEASE };
+        put_batch(&mut client, &format!("s/{batch}"), 100, "value", lease).unwrap();
+    }
+
+    // The source keeps changing during the first run.
+    let mut first_run = target.cli().spawn(once(&source, ""));
+    for step in 0..1_000_000 {
+        if !first_run.is_running() {
+            break;
+        }
+        let batch = step % batches;
+        client.put(format!("s/{batch}/0").as_bytes(), step.to_string().as_bytes()).unwrap();
+        client.delete(format!("s/{batch}/1").as_bytes()).unwrap();
+    }
+    let output = first_run.wait();
+    assert!(output.is_success(), "{output:?}");
+
+    // The second run completes the move.
+    assert_eq!(target.cli().json(once(&source, ""))["leases"], batches);
+    assert!(keys_with_leases(&source) == keys_with_leases(&target));
+
+    // Even a lease without keys has moved, with its TTL.
+    assert_eq!(target.cli().json("lease keep-alive --once 2")["TTL"], 3600);
+}
+
+/// Joins the queue of the lock `lock` with a new lease, as etcd's clients do.
+fn enqueue(server: &Server, lease: i64) {
+    grant(server, lease, 600);
+    server.cli().ok(format!("put lock/{lease} '' --lease={lease:x}"));
+}
+
+/// Returns the leases in the lock's queue, from the holder to the last waiter.
+fn lock_queue(server: &Server) -> Vec<i64> {
+    let request =
+        json!({"key": b64(b"lock/"), "range_end": b64(b"lock0"), "sort_target": "CREATE"});
+    let response = server.client().call("/v3/kv/range", &request).unwrap();
+    let kvs = response["kvs"].as_array().unwrap();
+
+    // Keys with the same create revision would have no order.
+    for pair in kvs.windows(2) {
+        assert_ne!(pair[0]["create_revision"], pair[1]["create_revision"], "{response}");
+    }
+    kvs.iter().map(|kv| number(&kv["lease"]).unwrap()).collect()
+}
+
+#[test]
+fn a_lock_keeps_its_holder_and_its_queue_in_every_run() {
+    let source = Server::new().started();
+    let target = Server::new().started();
+    let mirror = || target.cli().json(once(&source, ""));
+    for lease in [3, 1, 2] {
+        enqueue(&source, lease);
+    }
+
+    mirror();
+    assert_eq!(lock_queue(&target), [3, 1, 2]);
+    assert_fields(&mirror(), &json!({"written": 0, "deleted": 0}));
+
+    // The holder's lease ends at the target, because its client still uses the source.
+    target.cli().ok("lease revoke 3");
+    mirror();
+    assert_eq!(lock_queue(&target), [3, 1, 2]);
+
+    // The holder unlocks and waits again, with the same key, value and lease.
+    source.cli().ok("lease revoke 3");
+    enqueue(&source, 3);
+    assert_fields(&mirror(), &json!({"written": 1, "deleted": 1}));
+    assert_eq!(lock_queue(&target), [1, 2, 3]);
+
+    // A new value does not move a key.
+    source.cli().ok("put lock/1 new --lease=1");
+    assert_fields(&mirror(), &json!({"written": 1, "deleted": 0}));
+    assert_eq!(lock_queue(&target), [1, 2, 3]);
+}

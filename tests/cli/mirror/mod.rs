@@ -1,0 +1,83 @@
+//! `solder mirror` copies the keys below a prefix from a *source* cluster to a *target* cluster.
+//!
+//! The mirror first *compares* both sides and writes the differences. Then it follows the source's
+//! changes, unless it was started with `--once`. It stores a *checkpoint* at the target, from which
+//! the next run resumes. Keys that other clients write at the target are left alone.
+//!
+//! Most tests mirror the prefix `s/`.
+
+mod copying;
+mod faults;
+mod gateway;
+mod leases;
+mod sources;
+
+use serde_json::{Value, json};
+use test_support::client::{CallError, b64};
+use test_support::{Client, Process, Server};
+
+use super::inspect::revision;
+
+fn url(server: &Server) -> String {
+    format!("http://{}", server.address())
+}
+
+/// Returns a command for the target that copies from `source` once.
+fn once(source: &Server, flags: &str) -> String {
+    format!("mirror {} --once {flags}", url(source))
+}
+
+/// Starts a mirror of `s/` that keeps running. It prints its events as JSON.
+fn spawn_mirror(source: &Server, target: &Server) -> Process {
+    target.cli().spawn(["mirror", &url(source), "--prefix=s/", "-w", "json"])
+}
+
+/// Waits until the mirror has printed an event of this kind, and returns the event.
+#[track_caller]
+fn wait_for_event(mirror: &Process, kind: &str) -> Value {
+    let find = |stdout: &str| {
+        let mut events = stdout.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        events.find(|event| event["event"] == kind)
+    };
+    let stdout = mirror.wait_for_stdout(|stdout| find(stdout).is_some());
+    find(&stdout).unwrap()
+}
+
+/// Returns the keys below `s/` with their values, as in `s/a=1 s/b=2`.
+fn contents(server: &Server) -> String {
+    let mut entries = Vec::new();
+    for kv in server.client().prefix(b"s/").unwrap().kvs {
+        let key = String::from_utf8_lossy(&kv.key);
+        let value = String::from_utf8_lossy(&kv.value);
+        entries.push(format!("{key}={value}"));
+    }
+    entries.join(" ")
+}
+
+/// The lease ID of a key without a lease.
+const NO_LEASE: i64 = 0;
+
+/// Writes the keys `DIR/0`, `DIR/1` and so on in one transaction.
+fn put_batch(
+    client: &mut Client,
+    dir: &str,
+    count: usize,
+    value: &str,
+    lease: i64,
+) -> Result<Value, CallError> {
+    let mut puts = Vec::new();
+    for index in 0..count {
+        let key = b64(format!("{dir}/{index}").as_bytes());
+        let value = b64(value.as_bytes());
+        puts.push(json!({"request_put": {"key": key, "value": value, "lease": lease}}));
+    }
+    client.call("/v3/kv/txn", &json!({"success": puts}))
+}
+
+/// Deletes the server's whole history, so that a mirror cannot resume and must compare again.
+fn compact(server: &Server) {
+    // The extra write moves the compaction past the last change below `s/`.
+    let cli = server.cli();
+    cli.ok("put elsewhere ''");
+    cli.ok(format!("compaction {}", revision(&cli)));
+}

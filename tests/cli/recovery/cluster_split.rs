@@ -1,0 +1,74 @@
+//! A restored board starts a new cluster. If the other boards still have a quorum, two clusters
+//! accept writes. All boards must report `cluster-split` until one side has joined the other.
+
+use test_support::{Service, golden};
+
+use super::{
+    join_fresh, replace_sd_card, restore, save_backup, start_cluster, wait_for_condition,
+    wait_for_healthy_status, wait_for_learner_count,
+};
+use crate::cli::inspect::line_containing;
+
+#[track_caller]
+fn wait_until_all_report_split(boards: &[Service]) {
+    for board in boards {
+        wait_for_condition(board, "cluster-split");
+    }
+}
+
+#[track_caller]
+fn wait_until_all_healthy(boards: &[Service]) {
+    for board in boards {
+        wait_for_healthy_status(board);
+    }
+}
+
+#[test]
+fn both_sides_report_the_split_until_the_restored_board_rejoins() {
+    let boards = start_cluster(["a", "b", "c"]);
+    let [a, b, _] = &boards;
+    let backup = save_backup(b, "backup", "");
+
+    let notes = restore(b, &backup, "");
+    golden::assert_message("other boards", line_containing(&notes, "a, c"));
+    wait_until_all_report_split(&boards);
+
+    a.cli().ok("member remove b");
+    join_fresh(b, a);
+    wait_until_all_healthy(&boards);
+}
+
+/// The backup has no CA, so the two sides do not trust each other's certificates.
+#[test]
+fn a_board_with_a_new_sd_card_reports_the_split_until_the_others_join_it() {
+    let boards = start_cluster(["a", "b", "c"]);
+    let [a, b, c] = &boards;
+    let backup = save_backup(a, "backup", "");
+
+    replace_sd_card(a);
+    restore(a, &backup, "");
+    wait_until_all_report_split(&boards);
+
+    join_fresh(b, a);
+    join_fresh(c, a);
+    wait_until_all_healthy(&boards);
+}
+
+#[test]
+fn restoring_the_same_backup_a_second_time_also_reports_the_split() {
+    let boards = start_cluster(["a", "b", "c"]);
+    let [a, b, c] = &boards;
+    let backup = save_backup(a, "backup", "--with-authority");
+
+    // All boards move to a restored cluster, which the backup knows nothing about.
+    restore(a, &backup, "");
+    join_fresh(b, a);
+    join_fresh(c, a);
+    for board in &boards {
+        wait_for_learner_count(board, 0);
+    }
+
+    replace_sd_card(a);
+    restore(a, &backup, "");
+    wait_until_all_report_split(&boards);
+}

@@ -1,0 +1,336 @@
+//! Replacing the data when the data directory is a separate partition.
+//!
+//! Solder usually builds the new data next to the data directory, and exchanges the two. A mount
+//! point cannot be renamed, so there Solder swaps the files one by one. It works in subdirectories
+//! called `replace.*`, and keeps the old data in `solder.old-*`.
+//!
+//! These tests need root to mount file systems.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, chown, symlink};
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+use test_support::fault::{CRASH_AT, SmallDisk};
+use test_support::{Cli, Service, golden, repo_path, skip};
+
+use super::{
+    join_fresh, restore, save_backup, start_board, start_cluster, value_of, wait_for_condition,
+};
+use crate::cli::inspect::{file_names, line_containing};
+
+/// Stands in for the service's user.
+const NOBODY: u32 = 65534;
+
+/// The crash points of a swap before its commit point, and from that point on.
+const UNCOMMITTED_STEPS: [&str; 6] = [
+    "swap-filled",
+    "swap-created",
+    "swap-out-member.toml",
+    "swap-out-wal",
+    "swap-out-services.toml",
+    "swap-out-db",
+];
+const COMMITTED_STEPS: [&str; 6] = [
+    "swap-committed",
+    "swap-backed-up",
+    "swap-in-db",
+    "swap-in-services.toml",
+    "swap-in-wal",
+    "swap-in-member.toml",
+];
+
+/// A directory that is bind-mounted onto itself. It keeps its parent's device number, so this is
+/// the hardest kind of mount point to detect.
+struct BindMount {
+    dir: PathBuf,
+}
+
+impl BindMount {
+    /// Returns `None` if the test must be skipped.
+    fn new(dir: &Path, options: &str) -> Option<BindMount> {
+        if !skip::require_root("to mount a file system") {
+            return None;
+        }
+        let path = dir.to_str().unwrap();
+        if !Cli::new().program("mount").run(["-o", options, path, path]).is_success() {
+            skip::unsupported("the kernel does not allow bind mounts");
+            return None;
+        }
+        Some(BindMount { dir: dir.to_owned() })
+    }
+
+    /// Makes `dir` a mount point that also has files which are not Solder's.
+    fn partition(dir: &Path) -> Option<BindMount> {
+        fs::create_dir_all(dir.join("lost+found/#12")).unwrap();
+        fs::write(dir.join("notes.txt"), "mine").unwrap();
+        BindMount::new(dir, "bind")
+    }
+
+    /// Checks that the partition has this many copies of old data, no temporary directories, and
+    /// still the files that are not Solder's.
+    #[track_caller]
+    fn assert_clean_with_backups(&self, backups: usize) {
+        let names = file_names(&self.dir);
+        let old_data = names.iter().filter(|name| name.starts_with("solder.old-"));
+        assert_eq!(old_data.count(), backups, "{names:?}");
+        assert!(!names.iter().any(|name| name.starts_with("replace.")), "{names:?}");
+        assert!(self.dir.join("lost+found/#12").exists(), "{names:?}");
+        assert!(self.dir.join("notes.txt").exists(), "{names:?}");
+    }
+}
+
+impl Drop for BindMount {
+    fn drop(&mut self) {
+        Cli::new().program("umount").run(["--lazy", self.dir.to_str().unwrap()]);
+    }
+}
+
+/// Returns a service in which `key` is "current", and a backup in which `key` is "restored".
+fn service_with_backup() -> (Service, String) {
+    let service = Service::start();
+    let cli = service.cli();
+    cli.ok("put key restored");
+    // This creates `services.toml`, which a restore must carry over.
+    cli.ok("service add web --port 8080 --check off");
+    let backup = save_backup(&service, "backup", "");
+    cli.ok("put key current");
+    (service, backup)
+}
+
+/// Moves the data of a service to `target`, and leaves a symbolic link.
+fn move_data(service: &Service, target: &Path) {
+    let data = service.path("data");
+    service.systemctl("stop");
+    Cli::new().program("cp").ok(format!("-aT {} {}", data.display(), target.display()));
+    fs::remove_dir_all(&data).unwrap();
+    symlink(target, &data).unwrap();
+
+    service.systemctl("restart");
+    assert_eq!(value_of(service, "key"), "current");
+}
+
+#[test]
+fn restores_and_rolls_back_at_a_mount_point() {
+    let (service, backup) = service_with_backup();
+    let Some(partition) = BindMount::partition(&service.path("data")) else { return };
+
+    service.fail_next_start();
+    golden::assert_message("failed start", &service.cli().fails(["restore", &backup]));
+    assert_eq!(value_of(&service, "key"), "current");
+    partition.assert_clean_with_backups(0);
+
+    for backups in 1..=2 {
+        restore(&service, &backup, "");
+        assert_eq!(value_of(&service, "key"), "restored");
+        partition.assert_clean_with_backups(backups);
+    }
+}
+
+#[test]
+fn recovers_and_rejoins_at_a_mount_point() {
+    let [kitchen, hall] = start_cluster(["kitchen", "hall"]);
+    hall.cli().ok("put key first-cluster");
+    let Some(partition) = BindMount::partition(&hall.path("data")) else { return };
+
+    kitchen.systemctl("stop");
+    wait_for_condition(&hall, "no-quorum");
+    hall.cli().ok("recover --yes");
+    assert_eq!(value_of(&hall, "key"), "first-cluster");
+    partition.assert_clean_with_backups(1);
+
+    let attic = start_board("attic", "");
+    attic.cli().ok("put key second-cluster");
+    join_fresh(&hall, &attic);
+    assert_eq!(value_of(&hall, "key"), "second-cluster");
+    partition.assert_clean_with_backups(2);
+}
+
+/// Runs `solder restore`, and makes it abort at the crash point `step`.
+#[track_caller]
+fn crash_restore(service: &Service, backup: &str, step: &str) {
+    // A core dump would go to the current directory.
+    let cli = service.cli().current_dir(service.dir()).env(CRASH_AT, step);
+    let output = cli.run(["restore", backup]);
+    assert_eq!(output.code, None, "{step} was not reached: {output:?}");
+}
+
+/// Crashes a restore at `step` and restarts the service. Returns the value of `key` afterwards.
+#[track_caller]
+fn value_after_crash(service: &Service, backup: &str, step: &str) -> String {
+    service.cli().ok("put key current");
+    crash_restore(service, backup, step);
+
+    service.systemctl("restart");
+    let value = value_of(service, "key");
+    assert!(service.path("data/services.toml").exists(), "{step}");
+    value
+}
+
+#[test]
+fn a_crash_while_exchanging_directories_leaves_the_old_or_the_new_data() {
+    let (service, backup) = service_with_backup();
+
+    assert_eq!(value_after_crash(&service, &backup, "exchange-filled"), "current");
+    assert_eq!(value_after_crash(&service, &backup, "exchange-done"), "restored");
+}
+
+#[test]
+fn a_crash_while_swapping_files_leaves_the_old_or_the_new_data() {
+    let (service, backup) = service_with_backup();
+    let Some(partition) = BindMount::partition(&service.path("data")) else { return };
+
+    for step in UNCOMMITTED_STEPS {
+        assert_eq!(value_after_crash(&service, &backup, step), "current", "{step}");
+    }
+    for step in COMMITTED_STEPS {
+        assert_eq!(value_after_crash(&service, &backup, step), "restored", "{step}");
+    }
+
+    // The user repeats a crashed restore, and that crashes too while it moves the old files back.
+    service.cli().ok("put key current");
+    crash_restore(&service, &backup, "swap-out-db");
+    crash_restore(&service, &backup, "swap-in-db");
+    restore(&service, &backup, "");
+
+    assert_eq!(value_of(&service, "key"), "restored");
+    partition.assert_clean_with_backups(COMMITTED_STEPS.len() + 1);
+}
+
+#[test]
+fn a_full_partition_keeps_its_data() {
+    let Some(disk) = SmallDisk::mount(256 << 20) else { return };
+    let (service, backup) = service_with_backup();
+    move_data(&service, disk.path());
+
+    disk.fill(32 << 10);
+    let stderr = service.cli().fails(["restore", &backup]);
+    golden::assert_message("advice", line_containing(&stderr, "both"));
+    assert!(!disk.path().join("replace.partial").exists());
+
+    disk.free();
+    assert_eq!(value_of(&service, "key"), "current");
+
+    restore(&service, &backup, "");
+    assert_eq!(value_of(&service, "key"), "restored");
+    assert!(service.path("data").is_symlink());
+}
+
+/// A board may have a read-only root file system, with only its data partition writable.
+#[test]
+fn restores_below_a_read_only_parent() {
+    let parent = TempDir::new().unwrap();
+    let dir = parent.path().join("solder");
+    let (service, backup) = service_with_backup();
+    move_data(&service, &dir);
+    service.write("solder.toml", &format!("data-dir = {dir:?}\n{}", service.read("solder.toml")));
+
+    let Some(partition) = BindMount::partition(&dir) else { return };
+    let Some(_read_only) = BindMount::new(parent.path(), "rbind,ro") else { return };
+    assert!(fs::write(parent.path().join("file"), "").is_err());
+
+    restore(&service, &backup, "");
+
+    assert_eq!(value_of(&service, "key"), "restored");
+    partition.assert_clean_with_backups(1);
+}
+
+/// Creates a directory with one file, `file`, that a restore must not touch.
+fn create_private_dir(service: &Service) -> PathBuf {
+    fs::create_dir(service.path("private")).unwrap();
+    service.write("private/file", "private");
+    service.path("private")
+}
+
+/// The service's user owns the data directory, but root runs the restore. A link must not make
+/// root read or change other files.
+#[test]
+fn root_does_not_follow_links_in_the_data_directory() {
+    let (service, backup) = service_with_backup();
+    let data = service.path("data");
+    let Some(partition) = BindMount::partition(&data) else { return };
+    service.systemctl("stop");
+    chown(&data, Some(NOBODY), Some(NOBODY)).unwrap();
+
+    let private = create_private_dir(&service);
+    for name in ["replace.partial", "replace.old", "replace.new"] {
+        symlink(&private, data.join(name)).unwrap();
+    }
+    for (name, target) in [("services.toml", "file"), ("db/LOCK", "missing")] {
+        fs::remove_file(data.join(name)).unwrap();
+        symlink(private.join(target), data.join(name)).unwrap();
+    }
+
+    // The restore would have to copy `services.toml`, so it fails until that link is removed.
+    golden::assert_message("linked file", &service.cli().fails(["restore", &backup]));
+    fs::remove_file(data.join("services.toml")).unwrap();
+    restore(&service, &backup, "");
+
+    assert_eq!(fs::metadata(data.join("db")).unwrap().uid(), NOBODY);
+    partition.assert_clean_with_backups(1);
+    assert_eq!(file_names(&private), ["file"]);
+    assert_eq!(fs::metadata(private.join("file")).unwrap().uid(), 0);
+}
+
+/// An interrupted `snapshot restore` leaves a marker that lists the files to delete next time.
+#[test]
+fn snapshot_restore_does_not_delete_files_outside_the_data_directory() {
+    let (service, backup) = service_with_backup();
+    let private = create_private_dir(&service);
+    fs::create_dir_all(service.path("other/restore.partial")).unwrap();
+    service.write("other/restore.partial/RESTORING", "../private/file\n");
+
+    let data_dir = service.path("other");
+    service.cli().ok(format!("snapshot restore {backup} --data-dir {}", data_dir.display()));
+
+    assert_eq!(file_names(&private), ["file"]);
+}
+
+/// Runs the shell function `purge_data` of the Debian package on `parent/solder`, as `apt purge`
+/// does.
+fn purge(parent: &Path) {
+    let postrm = fs::read_to_string(repo_path("packaging/debian/postrm")).unwrap();
+    let (_, rest) = postrm.split_once("purge_data() {\n").unwrap();
+    let (body, _) = rest.split_once("\n}\n").unwrap();
+
+    let data_dir = parent.join("solder");
+    Cli::new().program("sh").ok(["-ec", body, "postrm", data_dir.to_str().unwrap()]);
+}
+
+fn temp_dir_with(subdirs: &[&str]) -> TempDir {
+    let parent = TempDir::new().unwrap();
+    for subdir in subdirs {
+        fs::create_dir_all(parent.path().join(subdir)).unwrap();
+    }
+    parent
+}
+
+#[test]
+fn purge_deletes_a_plain_directory_and_its_backups() {
+    let parent = temp_dir_with(&["solder/db", "solder.old-2026-12-24/db"]);
+
+    purge(parent.path());
+
+    assert!(file_names(parent.path()).is_empty());
+}
+
+#[test]
+fn purge_deletes_only_solders_files_behind_a_link() {
+    let parent = temp_dir_with(&["usb/db", "usb/tls", "usb/photos", "usb.old-2026-12-24/db"]);
+    symlink("usb", parent.path().join("solder")).unwrap();
+
+    purge(parent.path());
+
+    assert_eq!(file_names(parent.path()), ["usb"]);
+    assert_eq!(file_names(&parent.path().join("usb")), ["photos"]);
+}
+
+#[test]
+fn purge_empties_a_mount_point() {
+    let parent = temp_dir_with(&["solder/db", "solder/solder.old-2026-12-24/db"]);
+    let Some(partition) = BindMount::partition(&parent.path().join("solder")) else { return };
+
+    purge(parent.path());
+
+    assert_eq!(file_names(&partition.dir), ["lost+found"]);
+}

@@ -1,0 +1,173 @@
+//! `solder recover` turns one board of a cluster without a quorum into a new cluster. The other
+//! boards then rejoin with `solder join --fresh`.
+
+use test_support::{Service, assert_contains, golden};
+
+use super::{
+    invite, start_board, start_cluster, value_of, wait_for_condition, wait_for_healthy_status,
+};
+use crate::cli::inspect::{line_containing, revision};
+
+/// Runs `solder recover --yes`, which must succeed. Returns the notes on its standard error.
+#[track_caller]
+fn recover(board: &Service, flags: &str) -> String {
+    let output = board.cli().run(format!("recover --yes {flags}"));
+    assert!(output.is_success() && output.stdout.starts_with("recovered"), "{output:?}");
+    output.stderr
+}
+
+/// Runs a command that must fail, and returns its error without the notes before it.
+#[track_caller]
+fn error_of(board: &Service, command: &str) -> String {
+    let stderr = board.cli().fails(command);
+    let error_start = stderr.find("Error: ").unwrap();
+    stderr[error_start..].to_owned()
+}
+
+#[test]
+fn a_rejected_or_failed_recovery_changes_nothing() {
+    let [kitchen, hall] = start_cluster(["kitchen", "hall"]);
+
+    // Only kitchen votes, and the status warns about that.
+    wait_for_condition(&hall, "no-failover");
+    let status = wait_for_healthy_status(&hall);
+    golden::assert_message("risk", line_containing(&status, "kitchen fails"));
+    golden::assert_message("advice", line_containing(&status, "always-on"));
+    golden::assert_message("with a quorum", &error_of(&hall, "recover --yes"));
+
+    kitchen.systemctl("stop");
+    wait_for_condition(&hall, "no-quorum");
+    golden::assert_message("not confirmed", &error_of(&hall, "recover"));
+
+    hall.fail_next_start();
+    golden::assert_message("failed start", &error_of(&hall, "recover --yes"));
+    assert!(hall.data_backups().is_empty());
+    wait_for_condition(&hall, "no-quorum");
+
+    recover(&hall, "");
+}
+
+#[test]
+fn the_learner_of_two_boards_continues_and_the_voter_rejoins() {
+    let [kitchen, hall] = start_cluster(["kitchen", "hall"]);
+    hall.cli().ok("put k v");
+    hall.cli().ok("put devices/kitchen/pump/set on");
+    hall.cli().ok("put devices/kitchen/fan/set off");
+    let old_revision = revision(&hall.cli());
+    kitchen.systemctl("stop");
+    wait_for_condition(&hall, "no-quorum");
+
+    let notes = recover(&hall, "");
+
+    assert_contains(&notes, hall.data_backups()[0].to_str().unwrap());
+    assert_contains(&notes, "solder invite");
+    // Hall has the only copy of the data, so the status must not suggest discarding it.
+    assert!(!wait_for_healthy_status(&hall).contains("--fresh"));
+
+    // The keys survive, except for a pending command that would switch an output on.
+    assert_eq!(value_of(&hall, "k"), "v");
+    assert_eq!(hall.cli().ok("get --prefix devices/"), "devices/kitchen/fan/set\noff\n");
+
+    // The revision jumps ahead of any write that only kitchen has, and the history is compacted.
+    assert!(revision(&hall.cli()) > old_revision + 1_000_000);
+    assert_eq!(hall.cli().error_code(format!("get k --rev={old_revision}")), "out-of-range");
+
+    // The old voter is a quorum on its own, so there are two clusters when it restarts.
+    kitchen.systemctl("restart");
+    wait_for_condition(&kitchen, "cluster-split");
+    wait_for_condition(&hall, "cluster-split");
+
+    let url = invite(&hall);
+    assert_contains(&kitchen.cli().fails(["join", &url]), "--fresh");
+    kitchen.cli().ok(["join", "--fresh", &url]);
+    assert_eq!(revision(&kitchen.cli()), revision(&hall.cli()));
+    wait_for_healthy_status(&hall);
+    wait_for_healthy_status(&kitchen);
+}
+
+#[test]
+fn a_board_of_the_old_cluster_reports_that_it_was_replaced() {
+    let [a, b, c] = start_cluster(["a", "b", "c"]);
+    b.systemctl("stop");
+    c.systemctl("stop");
+    wait_for_condition(&a, "no-quorum");
+    recover(&a, "");
+
+    // Alone, b has no quorum. It must not become a second recovered cluster.
+    b.systemctl("restart");
+    wait_for_condition(&b, "cluster-replaced");
+    wait_for_condition(&a, "old-board-online");
+    golden::assert_message("second recovery", &error_of(&b, "recover --yes"));
+    assert_contains(&b.cli().fails(["join", &invite(&a)]), "sudo solder join --fresh");
+
+    // With c, the old cluster has a quorum again.
+    c.systemctl("restart");
+    for board in [&a, &b, &c] {
+        wait_for_condition(board, "cluster-split");
+    }
+}
+
+#[test]
+fn rejects_recovery_if_a_reachable_board_has_newer_data() {
+    let [a, b, c, d, e] = start_cluster(["a", "b", "c", "d", "e"]);
+    b.systemctl("stop");
+    a.cli().ok("put k newer");
+    for board in [&c, &d, &e] {
+        board.systemctl("stop");
+    }
+    wait_for_condition(&a, "no-quorum");
+
+    // The command starts b's service. Two of five boards are still no quorum.
+    golden::assert_message("on b", &error_of(&b, "recover --yes"));
+
+    let notes = recover(&a, "");
+    golden::assert_message("on a", line_containing(&notes, " b: "));
+    assert_eq!(value_of(&a, "k"), "newer");
+}
+
+#[test]
+fn only_the_chosen_access_tokens_survive() {
+    let [kitchen, hall] = start_cluster(["kitchen", "hall"]);
+    hall.cli().ok("access new laptop");
+    hall.cli().ok("access new stolen");
+    kitchen.systemctl("stop");
+    wait_for_condition(&hall, "no-quorum");
+
+    let notes = recover(&hall, "--accesses=laptop");
+
+    golden::assert_message("kept token", line_containing(&notes, "valid: laptop"));
+    golden::assert_message("new CA", line_containing(&notes, "new CA"));
+    let tokens = hall.cli().ok("access list");
+    assert_contains(&tokens, "laptop");
+    assert!(!tokens.contains("stolen"), "{tokens}");
+}
+
+/// Without a service, these errors suggest `solder serve`. Here that would start a second server.
+#[test]
+fn commands_report_a_failed_service_instead_of_suggesting_serve() {
+    let service = Service::start();
+    service.fail_next_start();
+    service.systemctl("restart");
+    wait_for_condition(&service, "server-down");
+
+    for command in ["status", "get k", "service add web", "endpoint health"] {
+        let stderr = service.cli().run(command).stderr;
+        golden::assert_message(command, &stderr);
+        assert!(!stderr.contains("solder serve"), "{stderr}");
+    }
+}
+
+/// The keys and files that a board writes for its own devices do not count as data to protect.
+#[test]
+fn a_replacement_board_with_devices_joins_without_fresh() {
+    let kitchen = start_board("kitchen", "");
+    let lamp = "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n";
+    let hall = start_board("hall", lamp);
+    hall.cli().retry("gpio get hall/lamp");
+    hall.systemctl("restart");
+    hall.wait_until_ready();
+
+    hall.cli().ok(["join", &invite(&kitchen)]);
+
+    assert!(hall.data_backups().is_empty());
+}

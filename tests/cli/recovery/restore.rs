@@ -1,0 +1,61 @@
+//! `solder restore` on a single board. It keeps the old data, and rolls back if anything fails.
+
+use std::fs;
+
+use test_support::{Service, assert_contains, golden};
+
+use super::{save_backup, value_of};
+
+#[test]
+fn restores_a_backup_and_keeps_the_old_data() {
+    let service = Service::start();
+    let cli = service.cli();
+    cli.ok("put a before");
+    cli.ok("put b 1");
+    cli.ok("service add web --port 8080 --check off");
+    let backup = save_backup(&service, "backup", "");
+    cli.ok("put a after");
+
+    let output = cli.run(["restore", &backup, "-w", "json"]);
+
+    assert!(output.is_success(), "{output:?}");
+    assert_eq!(value_of(&service, "a"), "before");
+    assert_eq!(output.json()["keys"], cli.json("get '' --prefix")["count"]);
+
+    // The list of local services is carried over, so that the server publishes `web` again.
+    assert!(service.path("data/services.toml").exists());
+
+    let old_data = service.data_backups();
+    assert_eq!(old_data.len(), 1);
+    assert!(old_data[0].join("member.toml").exists());
+    assert_contains(&output.stderr, old_data[0].to_str().unwrap());
+}
+
+#[test]
+fn rejects_a_truncated_backup_without_restarting_the_service() {
+    let service = Service::start();
+    let backup = save_backup(&service, "backup", "");
+    let bytes = fs::read(&backup).unwrap();
+    fs::write(&backup, &bytes[..bytes.len() - 1]).unwrap();
+
+    let stderr = service.cli().fails(["restore", &backup]);
+
+    golden::assert_message("error", &stderr);
+    assert_eq!(service.start_count(), 1);
+    assert!(service.data_backups().is_empty());
+}
+
+#[test]
+fn rolls_back_if_the_service_fails_to_start() {
+    let service = Service::start();
+    service.cli().ok("put a before");
+    let backup = save_backup(&service, "backup", "");
+    service.cli().ok("put a after");
+    service.fail_next_start();
+
+    let stderr = service.cli().fails(["restore", &backup]);
+
+    golden::assert_message("error", &stderr);
+    assert_eq!(value_of(&service, "a"), "after");
+    assert!(service.data_backups().is_empty());
+}

@@ -1,0 +1,177 @@
+//! A backup may record that a pump was on. Restoring it weeks later must not start that pump.
+//!
+//! After a restore, an output with a safety setting (`failsafe` or `longest-on`) is switched off.
+//! Any other output resumes its level from the backup.
+
+use std::fs;
+
+use tempfile::TempDir;
+use test_support::program::write_script;
+use test_support::{Service, wait};
+
+use super::{erase_data, join_board, join_fresh, restore, save_backup, start_board, value_of};
+
+/// The outputs of the board `shed` that have a safety setting. Only `lamp` has none.
+const SAFE_OUTPUTS: [&str; 3] = ["pump", "plug", "valve"];
+
+/// Fake outputs. Each runs a script that appends its level to a file with the output's name.
+struct Relays {
+    dir: TempDir,
+}
+
+impl Relays {
+    fn new() -> Relays {
+        let dir = TempDir::new().unwrap();
+        let script = format!("#!/bin/sh\necho $2 >>{}/$1\n", dir.path().display());
+        write_script(&dir.path().join("relay"), &script);
+        Relays { dir }
+    }
+
+    /// Returns the config file's sections for all outputs.
+    fn config(&self) -> String {
+        let relay = self.dir.path().join("relay");
+        let mut config = String::new();
+        for (name, settings) in [
+            ("lamp", ""),
+            ("pump", "failsafe = 'off'"),
+            ("plug", "failsafe = 'off'\nrun-at-startup = false"),
+            ("valve", "longest-on = '1h'"),
+        ] {
+            let command = format!("{} {name}", relay.display());
+            config += &format!("[devices.{name}]\ncommand = '{command}'\n{settings}\n");
+        }
+        config
+    }
+
+    /// Returns each level that the output was switched to, one per line.
+    fn history(&self, output: &str) -> String {
+        fs::read_to_string(self.dir.path().join(output)).unwrap_or_default()
+    }
+
+    fn clear_history(&self) {
+        for output in SAFE_OUTPUTS.iter().chain(&["lamp"]) {
+            fs::write(self.dir.path().join(output), "").unwrap();
+        }
+    }
+
+    #[track_caller]
+    fn wait_until_on(&self, output: &str) {
+        wait::until(&format!("{output} is on"), || self.history(output).ends_with("on\n"));
+    }
+}
+
+/// Checks that the lamp is switched on, and that the safe outputs are switched off and never on.
+#[track_caller]
+fn assert_only_the_lamp_resumes(shed: &Service, relays: &Relays) {
+    relays.wait_until_on("lamp");
+
+    for output in SAFE_OUTPUTS {
+        // The board also overwrites the backup's command, so that it cannot take effect later.
+        wait_for_value(shed, &format!("devices/shed/{output}/set"), "off");
+        wait::until(&format!("{output} is off"), || relays.history(output).contains("off"));
+        assert!(!relays.history(output).contains("on"), "{output} was switched on");
+    }
+}
+
+#[track_caller]
+fn wait_for_value(board: &Service, key: &str, value: &str) {
+    wait::until(&format!("{key} is {value}"), || value_of(board, key) == value);
+}
+
+/// Switches outputs, and waits until the board reports their new level.
+#[track_caller]
+fn switch(shed: &Service, outputs: &[&str], level: &str) {
+    for output in outputs {
+        let key = format!("devices/shed/{output}");
+        wait::until(&format!("{key} exists"), || !value_of(shed, &key).is_empty());
+
+        shed.cli().ok(format!("gpio set shed/{output} {level}"));
+        wait_for_value(shed, &key, level);
+    }
+}
+
+/// Replaces the data of `shed` with `solder snapshot restore`, and leaves the service stopped.
+fn restore_offline(shed: &Service, backup: &str) {
+    let config: toml::Table = shed.read("solder.toml").parse().unwrap();
+    let peer_url = config["listen-peer-urls"].as_str().unwrap();
+
+    erase_data(shed);
+    shed.cli().current_dir(shed.dir()).ok(format!(
+        "snapshot restore {backup} --data-dir=data --name=shed \
+         --initial-advertise-peer-urls={peer_url}"
+    ));
+}
+
+#[test]
+fn a_restored_board_starts_safe_and_resumes_after_later_restarts() {
+    let relays = Relays::new();
+    let shed = start_board("shed", &relays.config());
+    switch(&shed, &["lamp", "pump", "plug", "valve"], "on");
+    let backup = save_backup(&shed, "backup", "");
+    switch(&shed, &["lamp"], "off");
+    shed.systemctl("stop");
+    let latest_levels = fs::read(shed.path("data/devices.live")).unwrap();
+
+    relays.clear_history();
+    restore(&shed, &backup, "");
+    assert_only_the_lamp_resumes(&shed, &relays);
+
+    // Under systemd, `devices.live` is outside the data directory and survives a restore. The
+    // board must ignore the levels in it.
+    restore_offline(&shed, &backup);
+    fs::write(shed.path("data/devices.live"), latest_levels).unwrap();
+    relays.clear_history();
+    shed.systemctl("restart");
+    assert_only_the_lamp_resumes(&shed, &relays);
+
+    // An ordinary restart resumes safe outputs again.
+    switch(&shed, &["pump"], "on");
+    shed.systemctl("stop");
+    relays.clear_history();
+    shed.systemctl("restart");
+    relays.wait_until_on("pump");
+}
+
+#[test]
+fn a_board_that_rejoins_drops_levels_and_pending_commands() {
+    let relays = Relays::new();
+    let kitchen = start_board("kitchen", "");
+    let shed = join_board(&kitchen, "shed", &relays.config());
+
+    // In the backup, two outputs are on, and the other two have commands that shed has not seen.
+    switch(&shed, &["lamp", "plug"], "on");
+    shed.systemctl("stop");
+    kitchen.cli().ok("put devices/shed/pump/set on");
+    kitchen.cli().ok("put devices/shed/valve/set on");
+    let backup = save_backup(&kitchen, "backup", "");
+
+    restore(&kitchen, &backup, "");
+    relays.clear_history();
+    join_fresh(&shed, &kitchen);
+
+    assert_only_the_lamp_resumes(&shed, &relays);
+}
+
+#[test]
+fn a_sensor_reading_in_the_backup_does_not_switch_an_output() {
+    let relays = Relays::new();
+    let shed = start_board("shed", &relays.config());
+    let tank = join_board(&shed, "tank", "[devices.level]\nsensor-command = '/bin/echo 15'\n");
+    switch(&shed, &["lamp", "plug", "valve"], "on");
+
+    // In the backup, the tank's low level keeps the pump on.
+    wait_for_value(&shed, "devices/tank/level", "15");
+    shed.cli().ok("gpio wire tank/level shed/pump --below 20 --until 30");
+    wait_for_value(&shed, "devices/shed/pump", "on");
+    let backup = save_backup(&shed, "backup", "");
+    tank.systemctl("stop");
+    shed.systemctl("stop");
+
+    relays.clear_history();
+    restore(&shed, &backup, "");
+    assert_only_the_lamp_resumes(&shed, &relays);
+
+    // A current reading does start the pump.
+    join_fresh(&tank, &shed);
+    relays.wait_until_on("pump");
+}
