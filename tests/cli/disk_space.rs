@@ -46,13 +46,14 @@ fn restore(file: &Path, data_dir: &Path) -> String {
     format!("snapshot restore {} --data-dir {}", file.display(), data_dir.display())
 }
 
-/// Replaces each number with `N`, since sizes and process IDs vary between runs. `dir` becomes
-/// `DIR`.
+/// Replaces `dir` with `DIR`, and each number after a space with `N`. Sizes and process IDs vary
+/// between runs.
 fn without_numbers(message: &str, dir: &Path) -> String {
-    let message = message.replace(dir.to_str().unwrap(), "DIR");
-    let is_number = |word: &str| word.starts_with(|first: char| first.is_ascii_digit());
-    let words: Vec<&str> =
-        message.split(' ').map(|word| if is_number(word) { "N" } else { word }).collect();
+    let mut words = Vec::new();
+    for word in message.replace(dir.to_str().unwrap(), "DIR").split(' ') {
+        let rest = word.trim_start_matches(|symbol: char| symbol.is_ascii_digit());
+        words.push(if rest == word { word.to_owned() } else { format!("N{rest}") });
+    }
     words.join(" ")
 }
 
@@ -129,8 +130,9 @@ fn snapshot_restore_removes_its_directory_when_the_disk_fills_up() {
 
         let stderr = cli.fails(restore(&file, &disk.path().join("data")));
 
-        let label = format!("{} MiB free", spare_bytes / MIB);
-        golden::assert_message(&label, &without_numbers(&stderr, disk.path()));
+        // The error comes from the database or from the WAL, whichever fills the disk.
+        let is_disk_full = stderr.contains("out of space") || stderr.contains("No space left");
+        assert!(is_disk_full, "{stderr}");
         assert_contains(&stderr, disk.path().to_str().unwrap());
         assert_eq!(file_names(disk.path()), ["ballast"], "only the file of `fill` is left");
         disk.free();

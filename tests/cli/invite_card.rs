@@ -1,8 +1,8 @@
 //! `solder invite --card` prepares an SD card, so that a new board installs Solder and joins the
 //! cluster at its first boot.
 //!
-//! A directory stands in for the card's boot partition. `tests/system/first-boot.sh` boots real
-//! images.
+//! These tests use a directory as the card's boot partition. `tests/system/first-boot.sh` boots
+//! real images.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -28,7 +28,7 @@ struct JoinFixture {
 
 impl JoinFixture {
     fn new(systemd_state: &str) -> JoinFixture {
-        let server = Server::new().started();
+        let server = Server::new().args("--name=kitchen").started();
         let service = Service::stopped(server.address(), "");
         service.fake_state(systemd_state);
 

@@ -240,7 +240,7 @@ fn services_are_listed_in_the_natural_order_of_their_boards() {
 #[cfg(feature = "gpio")]
 #[test]
 fn devices_and_lines_are_listed_in_the_natural_order_of_their_boards() {
-    let board = super::access::kitchen();
+    let board = Board(super::access::start_kitchen());
     let mut list =
         serde_json::from_str::<Value>(&run(&board, "get devices/kitchen --print-value-only"))
             .expect("JSON");

@@ -113,7 +113,7 @@ fn status_reports_that_permissions_may_hide_problems() {
     assert!(!root.ok("status").contains(note));
 }
 
-/// These commands involve two users: the one who logs in, and the one who is changed.
+/// These commands must not confuse the logged-in user with the user that they change.
 #[test]
 fn root_revokes_and_grants_the_roles_of_another_user() {
     let server = start_with_auth();

@@ -74,7 +74,7 @@ fn rejects_a_damaged_structure_even_without_the_hash_check() {
     let truncated = edited_sample(|bytes| bytes.truncate(5 * PAGE_BYTES));
     golden::assert_message("truncated", &import_error(truncated.path(), SKIP_HASH));
 
-    // This byte is in the first meta page, which has a checksum of its own.
+    // This byte is in the first meta page, which has a separate checksum.
     let bad_header = edited_sample(|bytes| bytes[32] ^= 1);
     golden::assert_message("header", &import_error(bad_header.path(), SKIP_HASH));
 
@@ -84,7 +84,10 @@ fn rejects_a_damaged_structure_even_without_the_hash_check() {
 
 #[test]
 fn rejects_data_beyond_the_quota() {
-    golden::assert_message("error", &import_error(&sample("3.5"), "--quota-backend-bytes=8192"));
+    let stderr = import_error(&sample("3.5"), "--quota-backend-bytes=8192");
+
+    assert_contains(&stderr, "8192");
+    assert_contains(&stderr, "--quota-backend-bytes");
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn check_config_gives_typed_settings_and_their_origins() {
 #[test]
 fn the_prompts_of_an_interactive_transaction_stay_out_of_the_result() {
     let server = Server::new().started();
-    // Blank lines end the comparisons, the success requests and the failure requests.
+    // Empty lines end the comparisons, the success requests and the failure requests.
     let transaction = "\nget k\n\n\n";
 
     let result = server.cli().stdin(transaction).json("txn --interactive");

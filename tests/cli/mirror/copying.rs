@@ -34,7 +34,7 @@ fn resumes_from_its_checkpoint_and_compares_again_after_a_compaction() {
     let target = Server::new().started();
     write_many_keys(&source);
 
-    // Two mirrors may run at once.
+    // Two mirrors may run concurrently.
     let mirrors = [spawn_mirror(&source, &target), spawn_mirror(&source, &target)];
     for mirror in &mirrors {
         wait_for_event(mirror, "synced");

@@ -1,5 +1,5 @@
 //! A mirror under crashes, partitions and a slow link. The source and the target each run in a
-//! network namespace of their own, so these tests need root.
+//! separate network namespace, so these tests need root.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -42,28 +42,35 @@ const FAULTS: [Fault; 6] = [
     Fault::KillMirrorAndCompact,
 ];
 
-/// Starts the source and the target.
-fn start_servers(net: &Network) -> [Server; 2] {
-    [SOURCE, TARGET].map(|position| {
-        let address = net.address(position, 2379);
-        Server::new().listen_at(address).wrapper(net.wrapper(position)).started()
-    })
+/// Starts the source and the target in a new network. Returns `None` if the test must be skipped.
+fn start_servers() -> Option<(Network, [Server; 2])> {
+    // `Server::new` needs a loopback interface, and `Network::create` moves this thread to a
+    // namespace that has none.
+    let source = Server::new();
+    let target = Server::new();
+    let net = Network::create(2)?;
+
+    let start = |server: Server, position| {
+        server.listen_at(net.address(position, 2379)).wrapper(net.wrapper(position)).started()
+    };
+    let servers = [start(source, SOURCE), start(target, TARGET)];
+    Some((net, servers))
 }
 
-/// Two servers with a running mirror between them.
-struct MirrorFixture<'a> {
-    net: &'a Network,
-    servers: [Server; 2],
+/// Two servers with a running mirror between them. The network is dropped last.
+struct MirrorFixture {
     mirror: Process,
+    servers: [Server; 2],
+    net: Network,
 }
 
-impl MirrorFixture<'_> {
-    fn start(net: &Network) -> MirrorFixture<'_> {
-        let servers = start_servers(net);
+impl MirrorFixture {
+    fn start() -> Option<MirrorFixture> {
+        let (net, servers) = start_servers()?;
         let mirror = spawn_mirror(&servers[SOURCE], &servers[TARGET]);
         wait_for_event(&mirror, "synced");
         servers[TARGET].cli().ok(["put", OWN_KEY, ""]);
-        MirrorFixture { net, servers, mirror }
+        Some(MirrorFixture { mirror, servers, net })
     }
 
     fn inject(&mut self, fault: Fault) {
@@ -150,8 +157,7 @@ fn write_randomly(mut client: Client, prefix: &str, mut rng: Rng) {
 /// `ROUNDS=200` takes ten minutes.
 #[test]
 fn the_target_converges_after_kills_and_partitions_of_both_sides() {
-    let Some(net) = Network::create(2) else { return };
-    let mut fixture = MirrorFixture::start(&net);
+    let Some(mut fixture) = MirrorFixture::start() else { return };
     let mut rng = Rng::with_seed(1);
 
     for round in 0..env_number("ROUNDS").unwrap_or(FAULTS.len()) {
@@ -177,8 +183,7 @@ fn the_target_converges_after_kills_and_partitions_of_both_sides() {
 
 #[test]
 fn large_values_cross_a_slow_link_in_both_directions() {
-    let Some(net) = Network::create(2) else { return };
-    let [source, target] = start_servers(&net);
+    let Some((net, [source, target])) = start_servers() else { return };
     for index in 0..4 {
         source.client().put(format!("s/{index}").as_bytes(), &vec![b'x'; 400_000]).unwrap();
     }

@@ -1,5 +1,5 @@
 //! `solder mirror --once` also copies leases, so that a whole store can move to a new cluster. It
-//! keeps the order in which leased keys were created, because that order decides who holds a lock.
+//! keeps the order in which leased keys were created, because that order decides a lock's holder.
 
 use std::env;
 
@@ -33,7 +33,7 @@ fn a_second_run_restores_a_key_whose_lease_has_ended_at_the_target() {
 /// Starts the etcd that `ETCD` names, or else Solder.
 fn start_etcd_or_solder() -> Server {
     let Some(etcd) = env::var_os("ETCD") else {
-        skip::missing("ETCD=/path/to/etcd. Another Solder stands in as the source");
+        skip::missing("ETCD=/path/to/etcd. Using Solder as the source instead");
         return Server::new().started();
     };
     Server::new().binary(etcd.into()).started()

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::cli::inspect::{file_names, line_containing};
 
-/// Stands in for the service's user.
+/// The user ID that these tests use for the service's user.
 const NOBODY: u32 = 65534;
 
 /// The crash points of a swap before its commit point, and from that point on.
@@ -205,7 +205,9 @@ fn a_full_partition_keeps_its_data() {
 
     disk.fill(32 << 10);
     let stderr = service.cli().fails(["restore", &backup]);
-    golden::assert_message("advice", line_containing(&stderr, "both"));
+    // The rest of the line has the free space, which depends on the file system.
+    let (explanation, _) = line_containing(&stderr, "both").split_once(',').unwrap();
+    golden::assert_message("explanation", explanation);
     assert!(!disk.path().join("replace.partial").exists());
 
     disk.free();

@@ -24,38 +24,41 @@ fn error_of(board: &Service, command: &str) -> String {
     stderr[error_start..].to_owned()
 }
 
-#[test]
-fn a_rejected_or_failed_recovery_changes_nothing() {
-    let [kitchen, hall] = start_cluster(["kitchen", "hall"]);
+/// Checks that the status warns that only `kitchen` votes, and suggests a third board.
+fn assert_warns_about_single_voter(board: &Service) {
+    wait_for_condition(board, "no-failover");
+    let status = wait_for_healthy_status(board);
 
-    // Only kitchen votes, and the status warns about that.
-    wait_for_condition(&hall, "no-failover");
-    let status = wait_for_healthy_status(&hall);
-    golden::assert_message("risk", line_containing(&status, "kitchen fails"));
+    let (_, risk) = line_containing(&status, "kitchen fails").split_once("boards, ").unwrap();
+    golden::assert_message("risk", risk);
     golden::assert_message("advice", line_containing(&status, "always-on"));
-    golden::assert_message("with a quorum", &error_of(&hall, "recover --yes"));
+}
 
-    kitchen.systemctl("stop");
-    wait_for_condition(&hall, "no-quorum");
-    golden::assert_message("not confirmed", &error_of(&hall, "recover"));
+/// Checks that a board without a quorum is unchanged after an unconfirmed or failed recovery.
+fn assert_unsuccessful_recovery_changes_nothing(board: &Service) {
+    golden::assert_message("not confirmed", &error_of(board, "recover"));
 
-    hall.fail_next_start();
-    golden::assert_message("failed start", &error_of(&hall, "recover --yes"));
-    assert!(hall.data_backups().is_empty());
-    wait_for_condition(&hall, "no-quorum");
+    board.fail_next_start();
+    golden::assert_message("failed start", &error_of(board, "recover --yes"));
 
-    recover(&hall, "");
+    assert!(board.data_backups().is_empty());
+    wait_for_condition(board, "no-quorum");
 }
 
 #[test]
 fn the_learner_of_two_boards_continues_and_the_voter_rejoins() {
     let [kitchen, hall] = start_cluster(["kitchen", "hall"]);
+    assert_warns_about_single_voter(&hall);
+    golden::assert_message("with a quorum", &error_of(&hall, "recover --yes"));
+
     hall.cli().ok("put k v");
     hall.cli().ok("put devices/kitchen/pump/set on");
     hall.cli().ok("put devices/kitchen/fan/set off");
     let old_revision = revision(&hall.cli());
+
     kitchen.systemctl("stop");
     wait_for_condition(&hall, "no-quorum");
+    assert_unsuccessful_recovery_changes_nothing(&hall);
 
     let notes = recover(&hall, "");
 

@@ -40,7 +40,9 @@ fn rejects_a_truncated_backup_without_restarting_the_service() {
 
     let stderr = service.cli().fails(["restore", &backup]);
 
-    golden::assert_message("error", &stderr);
+    // The offset depends on what the server has written at startup.
+    let (error, _) = stderr.split_once(" (offset").unwrap();
+    golden::assert_message("error", error);
     assert_eq!(service.start_count(), 1);
     assert!(service.data_backups().is_empty());
 }

@@ -10,6 +10,7 @@ use test_support::program::write_script;
 use test_support::{Service, wait};
 
 use super::{erase_data, join_board, join_fresh, restore, save_backup, start_board, value_of};
+use crate::cli::inspect::line_containing;
 
 /// The outputs of the board `shed` that have a safety setting. Only `lamp` has none.
 const SAFE_OUTPUTS: [&str; 3] = ["pump", "plug", "valve"];
@@ -92,8 +93,8 @@ fn switch(shed: &Service, outputs: &[&str], level: &str) {
 
 /// Replaces the data of `shed` with `solder snapshot restore`, and leaves the service stopped.
 fn restore_offline(shed: &Service, backup: &str) {
-    let config: toml::Table = shed.read("solder.toml").parse().unwrap();
-    let peer_url = config["listen-peer-urls"].as_str().unwrap();
+    let config = shed.read("solder.toml");
+    let (_, peer_url) = line_containing(&config, "listen-peer-urls").split_once(" = ").unwrap();
 
     erase_data(shed);
     shed.cli().current_dir(shed.dir()).ok(format!(
