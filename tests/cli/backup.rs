@@ -1,69 +1,140 @@
-//! Snapshots on standard output, and the JSON results of the maintenance commands.
+//! `solder backup` and `solder snapshot`: saving a snapshot to a file or to standard output, and
+//! reading it back. Also the JSON results of the other maintenance commands.
 
 use std::fs::{self, File};
-use std::path::Path;
-use std::process::Output;
 
 use serde_json::{Value, json};
-use test_support::cluster::Cluster;
-use test_support::wait::until;
+use tempfile::TempDir;
+use test_support::golden::assert_message;
+use test_support::process::open_terminal;
+use test_support::server::free_address;
+use test_support::{Cli, Cluster, Server, assert_contains, wait};
 
-use super::board::Board;
-use super::moves::solder;
-use super::pty;
+use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_PARSE_ERROR, fails_with};
 use super::scripted::{Reply, Scripted};
 
-fn run_in(dir: &Path, board: &Board, arguments: &[&str]) -> Output {
-    board.command(arguments).current_dir(dir).output().expect("the command runs")
+/// Starts a server with one key, so that its revision is 2.
+fn server_with_one_key() -> Server {
+    let server = Server::new().started();
+    server.cli().ok("put key value");
+    server
 }
 
+/// Checks that a command prints a valid snapshot of [`server_with_one_key`], and creates no file.
 #[track_caller]
-fn json_of(board: &Board, arguments: &[&str]) -> Value {
-    let output = board.ok(&[arguments, &["-w", "json"]].concat());
-    serde_json::from_str(&output).unwrap_or_else(|_| panic!("{arguments:?}: {output}"))
+fn assert_prints_snapshot(server: &Server, command: &str) {
+    let dir = TempDir::new().unwrap();
+    let cli = server.cli().current_dir(&dir);
+
+    // `Cli::run` would convert the binary output to text.
+    let output = cli.command(command).output().unwrap();
+    assert!(output.status.success(), "{command}: {output:?}");
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 0, "{command}");
+
+    fs::write(dir.path().join("saved"), output.stdout).unwrap();
+    assert_eq!(cli.json("snapshot status saved")["revision"], 2, "{command}");
 }
 
-/// Checks that a command has written a valid snapshot with one key, and created no file.
-#[track_caller]
-fn assert_streams_snapshot(board: &Board, arguments: &[&str]) {
-    let dir = tempfile::tempdir().expect("a directory");
-    let output = run_in(dir.path(), board, arguments);
-    assert!(output.status.success(), "{output:?}");
-    assert_eq!(fs::read_dir(dir.path()).expect("a listing").count(), 0);
+#[test]
+fn backup_saves_a_snapshot_to_a_file() {
+    let server = server_with_one_key();
+    let cli = server.cli().current_dir(server.dir());
 
-    let file = dir.path().join("saved");
-    fs::write(&file, output.stdout).expect("free space");
-    let status = json_of(board, &["snapshot", "status", file.to_str().expect("text")]);
-    assert_eq!(status["revision"], 2, "{arguments:?}");
+    let output = cli.run("backup backup.db");
+
+    assert!(output.is_success(), "{output:?}");
+    assert_eq!(output.stdout, "Snapshot saved at backup.db\n");
+    assert_eq!(output.stderr, "");
+    assert_eq!(cli.json("snapshot status backup.db")["revision"], 2);
+}
+
+#[test]
+fn backup_requires_a_file_in_an_existing_directory() {
+    let server = Server::new().started();
+    let cli = server.cli().current_dir(server.dir());
+
+    fails_with(&cli, EXIT_PARSE_ERROR, "backup");
+
+    // The error names the user's file, and not the temporary file next to it.
+    let stderr = fails_with(&cli, 5, "backup missing/x.db");
+    assert_contains(&stderr, "/x.db (");
+}
+
+#[test]
+fn backup_skips_an_unreachable_endpoint() {
+    let server = Server::new().started();
+    let endpoints = format!("{},{}", free_address(), server.address());
+    let cli = server.cli().current_dir(server.dir());
+
+    cli.ok(format!("backup backup.db --endpoints={endpoints}"));
+
+    // As in etcdctl, `snapshot save` accepts only one endpoint.
+    let save = format!("snapshot save backup.db --endpoints={endpoints}");
+    fails_with(&cli, EXIT_BAD_ARGUMENTS, save);
+}
+
+#[test]
+fn a_saved_snapshot_can_be_restored() {
+    let server = server_with_one_key();
+    let dir = TempDir::new().unwrap();
+    let cli = server.cli().current_dir(&dir);
+
+    assert_eq!(cli.ok("snapshot save saved"), "Snapshot saved at saved\n");
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 1, "a temporary file remains");
+    assert_contains(&cli.ok("snapshot status saved -w fields"), "\"Revision\" : 2\n");
+
+    // The second restore fails because the data directory exists.
+    let mut restored = Server::new();
+    let data_dir = format!("--data-dir={}", restored.data_dir().display());
+    cli.ok(["snapshot", "restore", "saved", &data_dir]);
+    cli.fails(["snapshot", "restore", "saved", &data_dir]);
+
+    // The restored directory is valid both for an offline snapshot and for a server.
+    cli.ok(["snapshot", "save", "offline", &data_dir]);
+    restored.start();
+    assert_eq!(cli.ok(format!("get key --endpoints {}", restored.address())), "key\nvalue\n");
+}
+
+#[test]
+fn snapshot_status_detects_a_flipped_bit() {
+    let server = server_with_one_key();
+    let cli = server.cli().current_dir(server.dir());
+    cli.ok("snapshot save saved");
+
+    let mut bytes = fs::read(server.path("saved")).unwrap();
+    bytes[20] ^= 1;
+    fs::write(server.path("saved"), bytes).unwrap();
+
+    assert_message("error", &cli.fails("snapshot status saved"));
 }
 
 #[test]
 fn a_dash_writes_only_the_snapshot_to_standard_output() {
-    let mut board = Board::new();
-    board.ok(&["put", "key", "value"]);
+    let mut server = server_with_one_key();
 
-    assert_streams_snapshot(&board, &["backup", "-"]);
-    assert_streams_snapshot(&board, &["backup", "-", "-w", "json"]);
-    assert_streams_snapshot(&board, &["snapshot", "save", "-"]);
+    assert_prints_snapshot(&server, "backup -");
+    assert_prints_snapshot(&server, "backup - -w json");
+    assert_prints_snapshot(&server, "snapshot save -");
 
-    board.0.terminate();
-    let data_dir = format!("--data-dir={}", board.0.data_dir().display());
-    assert_streams_snapshot(&board, &["backup", "-", &data_dir]);
+    server.terminate();
+    let offline_backup = format!("backup - --data-dir={}", server.data_dir().display());
+    assert_prints_snapshot(&server, &offline_backup);
 }
 
 #[test]
-fn a_terminal_a_full_disk_and_a_request_for_the_ca_are_errors() {
-    let board = Board::new();
-    let status_with = |stdout: File| {
-        board.command(&["backup", "-"]).stdout(stdout).output().expect("it runs").status.code()
-    };
+fn backup_to_standard_output_rejects_a_terminal_a_full_disk_and_the_ca() {
+    let server = Server::new().started();
+    let cli = server.cli();
 
-    let (_master, terminal) = pty::terminal();
-    assert_eq!(status_with(terminal), Some(128));
-    assert_eq!(status_with(File::create("/dev/full").expect("the device")), Some(1));
+    let (_test_end, terminal) = open_terminal();
+    let output = cli.command("backup -").stdout(terminal).output().unwrap();
+    assert_eq!(output.status.code(), Some(EXIT_BAD_ARGUMENTS));
 
-    let (status, output, errors) = board.run(&["backup", "-", "--with-authority"]);
-    assert_eq!((status, output.as_str()), (128, ""), "{errors}");
+    let full_disk = File::create("/dev/full").unwrap();
+    let output = cli.command("backup -").stdout(full_disk).output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+
+    fails_with(&cli, EXIT_BAD_ARGUMENTS, "backup - --with-authority");
 }
 
 #[test]
@@ -71,61 +142,59 @@ fn a_truncated_transfer_fails() {
     let first_chunk = json!({ "result": { "remaining_bytes": "100", "blob": "AAAA" } });
     let server = Scripted::new(vec![Reply::Whole(200, format!("{first_chunk}\n"))]);
 
-    let output = solder(&[server.address.to_string()], &["backup", "-"]).output().expect("it runs");
+    let output = server.cli().run("backup -");
 
-    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert_eq!(output.code, Some(1), "{output:?}");
 }
 
 #[test]
 fn commands_that_read_a_snapshot_reject_standard_input() {
-    for command in [
-        &["restore", "-"][..],
-        &["snapshot", "status", "-"],
-        &["snapshot", "restore", "-"],
-        &["export", "--backup", "-"],
-    ] {
-        let output = solder(&["127.0.0.1:9".to_owned()], command).output().expect("it runs");
+    let cli = Cli::new().endpoint(free_address());
 
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && errors.contains("standard input"), "{errors}");
+    for command in ["restore -", "snapshot status -", "snapshot restore -", "export --backup -"] {
+        let output = cli.run(command);
+
+        assert!(!output.is_success(), "{output:?}");
+        assert_message(command, &output.stderr);
     }
 }
 
 #[test]
 fn maintenance_commands_print_json() {
-    let board = Board::new();
-    board.ok(&["put", "key", "value"]);
-    let dir = tempfile::tempdir().expect("a directory");
-    let [file, restored] =
-        ["saved", "restored"].map(|name| dir.path().join(name).display().to_string());
+    let server = server_with_one_key();
+    let cli = server.cli().current_dir(server.dir());
 
-    assert_eq!(json_of(&board, &["version"])["version"], env!("CARGO_PKG_VERSION"));
-    assert_eq!(json_of(&board, &["compaction", "2"]), json!({ "revision": 2 }));
-    assert_eq!(json_of(&board, &["defrag"])[0].get("error"), Some(&Value::Null));
+    assert_eq!(cli.json("version")["version"], env!("CARGO_PKG_VERSION"));
+    assert_eq!(cli.json("compaction 2"), json!({ "revision": 2 }));
+    assert_eq!(cli.json("defrag")[0].get("error"), Some(&Value::Null));
 
-    let saved = json_of(&board, &["backup", &file]);
-    assert_eq!(saved["sizeBytes"], fs::metadata(&file).expect("the snapshot").len());
+    let backup = cli.json("backup saved");
+    assert_eq!(backup["sizeBytes"], fs::metadata(server.path("saved")).unwrap().len());
 
-    let restore = json_of(&board, &["snapshot", "restore", &file, "--data-dir", &restored]);
-    assert_eq!(restore, json!({ "dataDir": restored, "revision": 2 }));
-    assert!(json_of(&board, &["defrag", "--data-dir", &restored])["afterBytes"].is_number());
+    let data_dir = server.path("restored").display().to_string();
+    let restore = cli.json(["snapshot", "restore", "saved", "--data-dir", &data_dir]);
+    assert_eq!(restore, json!({ "dataDir": data_dir, "revision": 2 }));
+    assert!(cli.json(["defrag", "--data-dir", &data_dir])["afterBytes"].is_number());
 }
 
 #[test]
 fn a_backup_without_a_leader_succeeds_with_a_warning() {
     let mut cluster = Cluster::with_voters(2);
-    let dir = tempfile::tempdir().expect("a directory");
-    let file = dir.path().join("saved").display().to_string();
-    let endpoints = [cluster.address(0).to_string()];
-    let warns = |file: &str| {
-        let output = solder(&endpoints, &["backup", file]).output().expect("it runs");
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8_lossy(&output.stderr).contains("local copy")
-    };
-    until("a backup with a leader has no warning", || !warns(&file));
+    let cli = cluster.cli(0).current_dir(cluster.dir(0));
+    wait::until("a backup with a leader prints no warning", || {
+        let output = cli.run("backup saved");
+        assert!(output.is_success(), "{output:?}");
+        output.stderr.is_empty()
+    });
 
     cluster.kill(1);
-    until("the board has no leader", || cluster.status(0).is_some_and(|status| status.leader == 0));
-    assert!(warns(&file));
-    assert!(warns("-"));
+    wait::until("the member has no leader", || {
+        cluster.status(0).is_some_and(|status| status.leader == 0)
+    });
+
+    for command in ["backup saved", "backup -"] {
+        let output = cli.run(command);
+        assert!(output.is_success(), "{command}: {}", output.stderr);
+        assert_message(command, &output.stderr);
+    }
 }

@@ -1,94 +1,91 @@
-//! What `solder demo` prints. `tests/cluster/startup/demo.rs` tests its cluster.
+//! What `solder demo` prints on a terminal. The tests in `tests/cluster` cover the cluster that it
+//! starts.
+//!
+//! The demo puts `n1 | ` before each log line of the member `n1`, and `-- | ` before its own.
 
 use std::fs;
 use std::net::TcpListener;
-use std::path::Path;
 
+use tempfile::TempDir;
+use test_support::golden::assert_message;
 use test_support::server::free_address;
+use test_support::{Cli, Process};
 
-use super::moves::solder;
-use super::pty::OnTerminal;
-
-fn demo(dir: &Path, flags: &[&str]) -> OnTerminal {
-    let mut command = solder(&[], &["demo", "--dir", dir.to_str().expect("UTF-8")]);
-    command.args(flags).env("NO_COLOR", "1");
-    OnTerminal::start(command)
+fn start_demo(dir: &TempDir, flags: &str) -> Process {
+    let command = format!("demo --dir {} {flags}", dir.path().display());
+    Cli::new().env("NO_COLOR", "1").spawn_on_terminal(command)
 }
 
-fn instructions(demo: &OnTerminal) -> String {
-    demo.wait_for(|shown| {
-        shown.to_lowercase().split_once("failover").is_some_and(|(_, rest)| rest.contains('\n'))
-    })
+/// Returns the line of the demo's instructions that is about failover, once it is complete.
+fn failover_line(output: &str) -> Option<&str> {
+    let mut lines = output.split_inclusive('\n');
+    lines.find(|line| line.to_lowercase().contains("failover") && line.ends_with('\n'))
+}
+
+/// Waits until the demo has printed its instructions, and returns all of its output.
+fn wait_for_instructions(demo: &Process) -> String {
+    demo.wait_for_stdout(|output| failover_line(output).is_some())
 }
 
 #[test]
-fn a_small_demo_is_quiet_and_promises_no_failover() {
-    for size in ["1", "2"] {
-        let dir = tempfile::tempdir().expect("a directory");
-        let shown = instructions(&demo(dir.path(), &["--size", size]));
-        assert!(
-            shown.contains("Failover needs at least 3 members") && !shown.contains("kill"),
-            "{shown}"
-        );
-        assert!(!shown.contains("-- | ") && !shown.contains("n1 | "), "{shown}");
+fn a_small_demo_prints_no_log_and_promises_no_failover() {
+    for size in [1, 2] {
+        let dir = TempDir::new().unwrap();
+        let demo = start_demo(&dir, &format!("--size {size}"));
+
+        let output = wait_for_instructions(&demo);
+
+        assert_message(&format!("size {size}"), failover_line(&output).unwrap());
+        assert!(!output.contains("kill"), "{output}");
+        assert!(!output.contains("-- | ") && !output.contains("n1 | "), "{output}");
     }
 }
 
 #[test]
 fn verbose_prints_the_log() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let shown = instructions(&demo(dir.path(), &["--size", "1", "--verbose"]));
-    assert!(
-        shown.lines().any(|line| line.starts_with("n1 | ") && line.contains(" info ")),
-        "{shown}"
-    );
-    assert!(shown.lines().any(|line| line.starts_with("-- | ")), "{shown}");
+    let dir = TempDir::new().unwrap();
+    let demo = start_demo(&dir, "--size 1 --verbose");
+
+    let output = wait_for_instructions(&demo);
+
+    let is_member_log = |line: &str| line.starts_with("n1 | ") && line.contains(" info ");
+    assert!(output.lines().any(is_member_log), "{output}");
+    assert!(output.lines().any(|line| line.starts_with("-- | ")), "{output}");
 }
 
 #[test]
-fn the_demo_reports_why_a_member_failed() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let port = taken.local_addr().expect("an address").port();
-    fs::write(dir.path().join("ports"), format!("{port} {}\n", free_address().port()))
-        .expect("a file");
-    let shown = demo(dir.path(), &["--size", "1"]).finish();
-    let (before, _) = shown.split_once("n1 exited").unwrap_or_else(|| panic!("{shown}"));
-    assert!(
-        before.lines().any(|line| line.starts_with("n1 | ") && line.contains(&port.to_string())),
-        "{shown}"
-    );
+fn prints_the_log_of_a_member_that_fails() {
+    // The file `ports` assigns two ports to each member. The first one is already in use.
+    let dir = TempDir::new().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let used_port = listener.local_addr().unwrap().port().to_string();
+    let ports = format!("{used_port} {}\n", free_address().port());
+    fs::write(dir.path().join("ports"), ports).unwrap();
+
+    let output = start_demo(&dir, "--size 1").wait();
+
+    assert!(output.is_success(), "{output:?}");
+    let (before_exit, _) = output.stdout.split_once("n1 exited").unwrap();
+    let names_the_port = |line: &str| line.starts_with("n1 | ") && line.contains(&used_port);
+    assert!(before_exit.lines().any(names_the_port), "{output:?}");
 }
 
+/// All three members of the default demo register the service `music` at the same address.
 #[cfg(feature = "gpio")]
 #[test]
 fn an_address_that_several_boards_share_is_resolved_once() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let demo = demo(dir.path(), &[]);
-    let shown = instructions(&demo);
-    assert!(shown.contains("The others keep running"), "{shown}");
-    let endpoints =
-        shown.lines().find_map(|line| line.split_once("SOLDER_ENDPOINTS=")).expect("endpoints").1;
-    let run = |verb| {
-        let output =
-            solder(&[endpoints.to_owned()], &["service", verb, "music"]).output().expect("it runs");
-        String::from_utf8(output.stdout).expect("UTF-8")
-    };
-    test_support::wait::until("all boards serve music", || {
-        run("list").matches("healthy").count() == 3
-    });
-    assert_eq!(run("resolve").lines().count(), 1);
-}
+    let dir = TempDir::new().unwrap();
+    let demo = start_demo(&dir, "");
+    let output = wait_for_instructions(&demo);
 
-#[cfg(feature = "gpio")]
-#[test]
-fn a_definite_answer_gets_no_endpoint_advice() {
-    use super::scripted::{Reply, Scripted};
+    // The instructions contain the process ID of a member.
+    let failover = failover_line(&output).unwrap().replace(|c: char| c.is_ascii_digit(), "");
+    assert_message("failover", &failover);
 
-    let text = "n3 did not respond within 5 s, so the command was withdrawn";
-    let body = serde_json::json!({ "error": text, "code": 4, "message": text }).to_string();
-    let server = Scripted::new(vec![Reply::Whole(504, body); 8]);
-    let endpoints = [server.address.to_string(), free_address().to_string()];
-    let output = solder(&endpoints, &["gpio", "set", "n3/lamp", "on"]).output().expect("it runs");
-    assert_eq!(String::from_utf8_lossy(&output.stderr), format!("Error: {text}\n"));
+    let (_, endpoints) =
+        output.lines().find_map(|line| line.split_once("SOLDER_ENDPOINTS=")).unwrap();
+    let cli = Cli::new().endpoint(endpoints);
+    cli.wait_for("service list music", |list| list.matches("healthy").count() == 3);
+
+    assert_eq!(cli.ok("service resolve music").lines().count(), 1);
 }

@@ -1,50 +1,54 @@
-//! The client commands: their output compared with recorded answers of etcd, how they change
-//! endpoints, and how they work with a running server.
+//! The `solder` commands, run as separate processes as a user would run them.
+//!
+//! Most tests start a real server. Those that need an unusual response or a broken connection use
+//! the mock server in [`scripted`]. The expected wording of a file's messages is in the `.golden`
+//! file next to it.
 
 mod access;
+mod aliases;
+mod arguments;
 mod backup;
 pub(crate) mod board;
-mod check;
-mod commands;
+mod check_config;
+mod check_perf;
 mod demo;
 mod disk_space;
+mod disk_wear;
 mod etcd_import;
+mod etcdctl;
 mod export;
+mod failover;
 #[cfg(feature = "gpio")]
 mod gpio_add;
-mod hanging;
-mod held;
 mod help;
+mod help_text;
+mod helpers;
 mod inspect;
 mod invite_card;
 mod join;
 mod json;
-mod lamp;
+mod keys;
 mod leases;
 mod lists;
 mod locks;
-mod long_running;
+mod lost_responses;
 mod mirror;
-mod moves;
 mod progress;
 mod pty;
 mod queue;
-mod recorded;
 mod recovery;
+mod rejected_member;
 mod reload;
 mod render;
 mod running;
 mod scripted;
 mod secrets;
-mod service_checks;
-mod service_json;
-mod services;
 mod service_config;
+mod services;
 mod settings;
+mod signals;
 mod systemd;
 mod terminal;
 mod trace;
-mod typed;
 mod users;
-mod verbs;
-mod wear;
+mod watch;

@@ -1,227 +1,252 @@
-//! `solder queue`: each job is done by one taker, and comes back only if that has failed or died.
+//! `solder queue`: one worker runs each job. A job runs again only if its command has failed or its
+//! worker has died.
+//!
+//! All tests use the queue `q`. It stores a job in `queues/q/jobs/ID`, the number of attempts in
+//! `queues/q/tries/ID`, and a job that has used up its attempts in `queues/q/failed/ID`.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::process::Command;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use test_support::skip;
+use test_support::golden::assert_message;
+use test_support::{Cli, Process, Server, random, skip, wait};
 
-use super::board::Board;
-use super::running::{Running, assert_has};
+use super::helpers::wait_for_stderr;
 
-/// Value, state and tries of each job.
-fn jobs(board: &Board) -> Value {
-    let list: Vec<Value> =
-        serde_json::from_str(&board.ok(&["queue", "list", "q", "-w", "json"])).expect("JSON");
-    list.iter().map(|job| json!([job["value"], job["state"], job["tries"]])).collect()
+/// Parts of a worker's log lines: about a job whose worker has died, and about its own lost lease.
+const DEAD_WORKER_MARKER: &str = "its worker died";
+const LOST_LEASE_MARKER: &str = "left the job to other workers";
+
+/// Starts a worker that runs a shell script for each job, until it is stopped.
+fn spawn_worker(cli: &Cli, flags: &str, script: &str) -> Process {
+    let mut args = vec!["queue", "take", "q", "--forever"];
+    args.extend(flags.split(' '));
+    args.extend(["--", "sh", "-c", script]);
+    cli.spawn(args)
+}
+
+fn jobs(cli: &Cli) -> Vec<Value> {
+    cli.json("queue list q").as_array().unwrap().clone()
+}
+
+/// Returns the value, the state and the number of attempts of the queue's only job.
+#[track_caller]
+fn only_job(cli: &Cli) -> Value {
+    let jobs = jobs(cli);
+    let [job] = jobs.as_slice() else { panic!("expected one job: {jobs:?}") };
+    json!({ "value": job["value"], "state": job["state"], "tries": job["tries"] })
 }
 
 #[test]
-fn jobs_are_taken_in_order_and_leave_nothing() {
-    let board = Board::new();
-    board.ok(&["queue", "put", "q", "first"]);
-    board.ok(&["put", "queues/q/tries/0-by-another-language", "5 of an earlier job"]);
-    board.ok(&["put", "queues/q/jobs/0-by-another-language", "second"]);
-    assert_eq!(board.feed(&["queue", "put", "q"], b"thi\0rd").0, 0);
+fn jobs_are_taken_in_order_and_leave_no_keys() {
+    let server = Server::new().started();
+    let cli = server.cli();
+    cli.ok("queue put q first");
+    // Any client can add a job with a plain put. This job's ID sorts first, and a stale counter of
+    // an earlier job has the same ID. Neither may matter.
+    cli.ok("put queues/q/tries/0-plain-put '5 of an earlier job'");
+    cli.ok("put queues/q/jobs/0-plain-put second");
+    server.cli().stdin("thi\0rd").ok("queue put q");
     assert_eq!(
-        board.ok(&["queue", "list"]),
-        "QUEUE  WAITING  TAKEN  FAILED  IDLE WORKERS\nq      3        0      0       0\n"
+        cli.ok("queue list"),
+        "QUEUE  WAITING  TAKEN  FAILED  IDLE WORKERS\n\
+         q      3        0      0       0\n"
     );
-    assert_eq!(board.ok(&["queue", "take", "q"]), "first\n");
-    assert_eq!(
-        board.ok(&[
-            "queue",
-            "take",
-            "q",
-            "--",
-            "sh",
-            "-c",
-            "echo $SOLDER_JOB_VALUE $SOLDER_JOB_TRY"
-        ]),
-        "second 1\n"
-    );
-    assert_eq!(board.ok(&["queue", "take", "q", "--", "cat"]), "thi\0rd");
-    assert_has(
-        &board.refused(&["queue", "take", "q", "--wait=200ms"]),
-        "no job from q within 200ms",
-    );
-    assert_eq!(board.ok(&["get", "--prefix", ""]), "");
+
+    // A worker prints the job, or passes it to a command in a variable and on standard input.
+    assert_eq!(cli.ok("queue take q"), "first\n");
+    let echo = "queue take q -- sh -c 'echo $SOLDER_JOB_VALUE $SOLDER_JOB_TRY'";
+    assert_eq!(cli.ok(echo), "second 1\n");
+    assert_eq!(cli.ok("queue take q -- cat"), "thi\0rd");
+
+    assert_message("empty queue", &cli.fails("queue take q --wait=200ms"));
+    assert_eq!(cli.ok("get --prefix ''"), "");
 }
 
 #[test]
-fn a_job_that_never_works_is_moved_to_the_failed_jobs() {
-    let board = Board::new();
-    board.ok(&["queue", "put", "q", "bad"]);
-    let take = |command| board.refused(&["queue", "take", "q", "--tries=2", "--", command]);
-    assert_has(&take("/no/such/program"), "no such file");
-    assert_eq!(jobs(&board), json!([["bad", "waiting", 0]]));
-    assert_has(&take("false"), "try 1 (exit status 1). Retrying in 2s");
-    assert_has(&take("false"), "try 2 (exit status 1). It was moved to the failed jobs");
-    assert_eq!(jobs(&board), json!([["bad", "failed", 2]]));
-    assert_eq!(board.ok(&["queue", "retry", "q"]), "1 job is back in q\n");
-    // A job that kills its takers ends there too.
-    let flags = ["queue", "take", "q", "--tries=1"];
-    board.command(&flags).args(["--", "sh", "-c", "kill -9 $PPID"]).output().expect("it starts");
-    let worker = Running::start(board.command(&flags).arg("--forever"));
-    worker.until(|| jobs(&board) == json!([["bad", "failed", 1]]));
-    worker.says("its worker died");
+fn a_job_is_marked_as_failed_after_its_last_attempt() {
+    let server = Server::new().started();
+    let cli = server.cli();
+    cli.ok("put queues/q/jobs/1 bad");
+
+    // A command that cannot start is not the job's fault, so it does not count as an attempt.
+    assert_message("no program", &cli.fails("queue take q --tries=2 -- /no/such/program"));
+    assert_eq!(only_job(&cli), json!({ "value": "bad", "state": "waiting", "tries": 0 }));
+
+    assert_message("attempt 1", &cli.fails("queue take q --tries=2 -- false"));
+    assert_message("attempt 2", &cli.fails("queue take q --tries=2 -- false"));
+    assert_eq!(only_job(&cli), json!({ "value": "bad", "state": "failed", "tries": 2 }));
+
+    // After a retry, the count starts again. An attempt that kills its worker counts too.
+    assert_message("retry", &cli.ok("queue retry q"));
+    cli.run("queue take q --tries=1 -- sh -c 'kill -9 $PPID'");
+    let worker = cli.spawn("queue take q --tries=1 --forever");
+    wait_for_stderr(&worker, DEAD_WORKER_MARKER);
+    let failed = json!({ "value": "bad", "state": "failed", "tries": 1 });
+    wait::until("the job has failed", || jobs(&cli).len() == 1 && only_job(&cli) == failed);
 }
 
-#[test]
-fn a_job_at_the_limits_does_not_stop_the_workers() {
-    let board = Board::new();
-    let mut client = board.0.client();
-    let value = vec![b'x'; 1_572_864];
-    let largest = (0..value.len())
-        .rev()
-        .find(|size| client.put(b"queues/q/jobs/1", &value[..*size]).is_ok())
-        .expect("a size");
-    client.put(b"queues/q/jobs/2", &value[..largest - 10]).expect("it fits");
-    for key_bytes in [1022, 1023, 1024] {
-        client
-            .put(format!("queues/q/jobs/{}", "x".repeat(key_bytes - 14)).as_bytes(), b"long")
-            .expect("it fits");
+/// Adds six jobs whose value, key or counter is at or near the server's size limit. Returns the
+/// size of the value of job 2.
+fn add_jobs_at_the_size_limits(server: &Server) -> usize {
+    const REQUEST_LIMIT_BYTES: usize = 1_572_864;
+    const JOB_PREFIX: &str = "queues/q/jobs/";
+    let mut client = server.client();
+
+    // Job 1 has the largest value that the server accepts.
+    let mut value = vec![b'x'; REQUEST_LIMIT_BYTES - 1];
+    while client.put(b"queues/q/jobs/1", &value).is_err() {
+        value.pop().unwrap();
     }
-    client.put(b"queues/q/jobs/3", b"noted").expect("it fits");
-    client.put(b"queues/q/tries/3", &[b"9 ", &value[..largest - 10]].concat()).expect("it fits");
-    board.ok(&["queue", "put", "q", "good"]);
-    let states = || {
-        Vec::from_iter(jobs(&board).as_array().expect("a list").iter().map(|job| job[1].clone()))
-    };
-    let worker = |script| {
-        Running::start(&mut board.command(&[
-            "queue",
-            "take",
-            "q",
-            "--forever",
-            "--tries=1",
-            "--ttl=6s",
-            "--",
-            "sh",
-            "-c",
-            script,
-        ]))
-    };
-    worker("[ \"$SOLDER_JOB_VALUE\" = good ]").until(|| states() == ["failed"; 6]);
-    assert_eq!(
-        client.get(b"queues/q/failed/2").expect("it serves").kvs[0].value.len(),
-        largest - 10
-    );
-    assert_eq!(board.ok(&["queue", "retry", "q"]), "6 jobs are back in q\n");
-    worker("true").until(|| states().is_empty());
+
+    value.truncate(value.len() - 10);
+    client.put(b"queues/q/jobs/2", &value).unwrap();
+
+    client.put(b"queues/q/jobs/3", b"large counter").unwrap();
+    client.put(b"queues/q/tries/3", &[b"9 ", value.as_slice()].concat()).unwrap();
+
+    for key_bytes in [1022, 1023, 1024] {
+        let key = format!("{JOB_PREFIX}{}", "x".repeat(key_bytes - JOB_PREFIX.len()));
+        client.put(key.as_bytes(), b"long key").unwrap();
+    }
+    value.len()
+}
+
+/// A worker writes larger requests and longer keys than the job itself has.
+#[test]
+fn jobs_at_the_size_limits_do_not_stop_a_worker() {
+    let server = Server::new().started();
+    let cli = server.cli();
+    let job_2_bytes = add_jobs_at_the_size_limits(&server);
+    cli.ok("queue put q good");
+
+    // This worker fails the six large jobs, and completes the last job.
+    let worker = spawn_worker(&cli, "--tries=1 --ttl=6s", r#"[ "$SOLDER_JOB_VALUE" = good ]"#);
+    wait::until("only six failed jobs remain", || {
+        let jobs = jobs(&cli);
+        jobs.len() == 6 && jobs.iter().all(|job| job["state"] == "failed")
+    });
+    drop(worker);
+    let failed_job = server.client().get(b"queues/q/failed/2").unwrap();
+    assert_eq!(failed_job.kvs[0].value.len(), job_2_bytes);
+
+    assert_message("retry", &cli.ok("queue retry q"));
+    let _worker = spawn_worker(&cli, "--tries=1 --ttl=6s", "true");
+    wait::until("all jobs are done", || jobs(&cli).is_empty());
 }
 
 #[test]
-fn a_taker_that_is_stopped_or_cut_off_gives_its_job_up() {
-    let board = Board::new();
-    board.ok(&["queue", "put", "q", "long"]);
-    let start = |ttl| {
-        let taker = Running::start(&mut board.command(&[
-            "queue",
-            "take",
-            "q",
-            "--forever",
-            ttl,
-            "--",
-            "sh",
-            "-c",
-            "trap 'kill $!; exit 0' TERM; sleep 600 & echo begun >&2; wait",
-        ]));
-        taker.says("begun");
-        taker
-    };
-    assert_eq!(start("--ttl=60s").stop(), Some(0));
-    assert_eq!(jobs(&board), json!([["long", "waiting", 0]]));
-    let taker = start("--ttl=3s");
-    board.0.signal(Signal::STOP);
-    taker.says("left the job to other workers");
-    board.0.signal(Signal::CONT);
-    taker.until(|| taker.errors().matches("begun").count() > 1);
+fn a_worker_releases_its_job_when_it_is_stopped_or_loses_its_lease() {
+    let server = Server::new().started();
+    let cli = server.cli();
+    cli.ok("queue put q long");
+    let endless_job = "trap 'kill $!; exit 0' TERM; sleep 600 & echo begun >&2; wait";
+
+    // An interrupted attempt does not count.
+    let mut worker = spawn_worker(&cli, "--ttl=60s", endless_job);
+    wait_for_stderr(&worker, "begun");
+    worker.signal(Signal::TERM);
+    assert_eq!(worker.wait_for_exit(), Some(0));
+    assert_eq!(only_job(&cli), json!({ "value": "long", "state": "waiting", "tries": 0 }));
+
+    // This worker cannot renew its lease, so it stops the job. Later it takes the job again.
+    let worker = spawn_worker(&cli, "--ttl=3s", endless_job);
+    wait_for_stderr(&worker, "begun");
+    server.pause();
+    wait_for_stderr(&worker, LOST_LEASE_MARKER);
+    server.resume();
+    worker.wait_for_stderr(|stderr| stderr.matches("begun").count() > 1);
 }
 
-/// strace holds the forked child while it redirects its input, before it asks the kernel to kill it
-/// with its parent.
+/// Returns the process ID at the start of each line of an strace log that contains `text`.
+fn traced_pids(log: &str, text: &str) -> Vec<String> {
+    let lines = log.lines().filter(|line| line.contains(text));
+    lines.map(|line| line.split(' ').next().unwrap().to_owned()).collect()
+}
+
+/// A worker's child asks the kernel to kill it when the worker dies. This test kills the worker
+/// just before that request: strace delays the `dup2` call with which the child redirects its input.
 #[test]
 fn a_worker_that_dies_while_it_starts_a_command_leaves_no_process() {
     if !skip::require_root("to trace a worker") || !skip::require_programs(&["strace"]) {
         return;
     }
-    let (board, log) = (Board::new(), tempfile::NamedTempFile::new().expect("a file"));
-    board.ok(&["queue", "put", "q", "job"]);
-    let solder = board.command(&["queue", "take", "q", "--", "sleep", "120"]);
-    let mut strace = Command::new("strace");
-    // With -D, the process that starts here is the worker itself.
-    strace
-        .args(["-D", "-f", "-e", "trace=/dup[23]", "-e", "inject=/dup[23]:delay_enter=2s", "-o"])
-        .arg(log.path());
-    strace.arg(solder.get_program()).args(solder.get_args());
-    let worker = Running::start(strace.env("SOLDER_ENDPOINTS", board.0.address().to_string()));
-    let pids = |call: &str| {
-        let log = fs::read_to_string(log.path()).expect("text");
-        let lines = log.lines().filter(|line| line.contains(call));
-        Vec::from_iter(lines.filter_map(|line| Some(line.split_once(' ')?.0.to_owned())))
-    };
-    worker.until(|| !pids(" dup").is_empty());
+    let server = Server::new().started();
+    server.cli().ok("queue put q job");
+    let read_log = || fs::read_to_string(server.path("strace.log")).unwrap_or_default();
+
+    // With -D, the process that starts here is the worker itself, and not strace.
+    let strace = "strace -D -f -e trace=/dup[23] -e inject=/dup[23]:delay_enter=2s -o strace.log";
+    let cli = server.cli().current_dir(server.dir()).wrapper(strace);
+    let worker = cli.spawn("queue take q -- sleep 120");
+    let child_pid = wait::until_ok(wait::TIMEOUT, || {
+        traced_pids(&read_log(), " dup").first().cloned().ok_or("the worker has no child")
+    });
+
     worker.signal(Signal::KILL);
-    worker.until(|| pids(" +++ ").contains(&pids(" dup")[0]));
+
+    // strace logs the end of a process as `PID +++ exited with 1 +++`.
+    wait::until("the child has exited", || traced_pids(&read_log(), " +++ ").contains(&child_pid));
+}
+
+/// Checks in a log of `JOB_ID WORKER_PID EVENT` lines that one worker ran the job to its end, and
+/// that every earlier attempt was made by a worker that was killed.
+fn assert_only_killed_workers_repeat_job(log: &str, job: u64, killed_pids: &BTreeSet<String>) {
+    let prefix = format!("{job} ");
+    let lines = log.lines().filter_map(|line| line.strip_prefix(&prefix));
+    let events: Vec<(&str, &str)> = lines.filter_map(|line| line.split_once(' ')).collect();
+
+    let [earlier @ .., (begun_by, "begun"), (done_by, "done")] = events.as_slice() else {
+        panic!("job {job} was not completed: {events:?}");
+    };
+    assert_eq!(begun_by, done_by, "job {job}: {events:?}");
+    for (pid, _) in earlier {
+        assert!(killed_pids.contains(*pid), "job {job} was taken from a live worker: {events:?}");
+    }
 }
 
 #[test]
-fn ten_takers_are_killed_at_random() {
-    let count = test_support::random::env_number("ROUNDS").unwrap_or(6) * 20;
-    let (board, log) = (Board::new(), tempfile::NamedTempFile::new().expect("a file"));
-    let mut client = board.0.client();
-    for job in 0..count {
-        client.put(format!("queues/q/jobs/{job}").as_bytes(), b"").expect("it serves");
+fn every_job_is_completed_while_workers_are_killed_at_random() {
+    const WORKERS: usize = 10;
+    const JOBS_PER_ROUND: u64 = 20;
+    const KILLS_PER_ROUND: usize = 2;
+    let rounds = random::rounds(6, 6);
+    let job_count = rounds * JOBS_PER_ROUND;
+
+    let server = Server::new().started();
+    let cli = server.cli().current_dir(server.dir());
+    let mut client = server.client();
+    for job in 0..job_count {
+        client.put(format!("queues/q/jobs/{job}").as_bytes(), b"").unwrap();
     }
-    let script = format!(
-        "exec >>{}; echo $SOLDER_JOB_ID $PPID begun; sleep 0.3; echo $SOLDER_JOB_ID $PPID done",
-        log.path().display()
-    );
-    let start = || {
-        Running::start(&mut board.command(&[
-            "queue",
-            "take",
-            "q",
-            "--forever",
-            "--tries=99",
-            "--",
-            "sh",
-            "-c",
-            &script,
-        ]))
-    };
-    let read = || fs::read_to_string(log.path()).expect("text");
-    let (mut takers, mut killed, mut chance) =
-        ([(); 10].map(|()| start()), BTreeSet::new(), fastrand::Rng::with_seed(1));
-    for done in (0..count).step_by(20) {
-        takers[0].until(|| read().matches("done").count() > done);
-        for _ in 0..2 {
-            killed.insert(
-                std::mem::replace(&mut takers[chance.usize(..10)], start()).id().to_string(),
-            );
+
+    let script = "
+        exec >>jobs.log
+        echo $SOLDER_JOB_ID $PPID begun
+        sleep 0.3
+        echo $SOLDER_JOB_ID $PPID done";
+    let read_log = || fs::read_to_string(server.path("jobs.log")).unwrap_or_default();
+    let new_worker = || spawn_worker(&cli, "--tries=99", script);
+    let mut workers: Vec<Process> = (0..WORKERS).map(|_| new_worker()).collect();
+
+    let mut rng = fastrand::Rng::with_seed(1);
+    let mut killed_pids = BTreeSet::new();
+    for round in 0..rounds {
+        wait::until("the round has begun", || {
+            read_log().matches("done").count() as u64 > round * JOBS_PER_ROUND
+        });
+        for _ in 0..KILLS_PER_ROUND {
+            // Replacing a worker drops its process, which kills it.
+            let victim = rng.usize(..WORKERS);
+            killed_pids.insert(workers[victim].id().to_string());
+            workers[victim] = new_worker();
         }
     }
-    takers[0].until(|| jobs(&board) == json!([]));
-    let log = read();
-    for job in 0..count {
-        let steps: Vec<_> = log
-            .lines()
-            .filter_map(|line| line.strip_prefix(&format!("{job} "))?.split_once(' '))
-            .collect();
-        let [earlier @ .., (last, "begun"), (same, "done")] = &steps[..] else {
-            panic!("job {job}: {steps:?}")
-        };
-        assert!(
-            last == same && earlier.iter().all(|(taker, _)| killed.contains(*taker)),
-            "job {job}: {steps:?}"
-        );
+    wait::until("the queue is empty", || jobs(&cli).is_empty());
+
+    let log = read_log();
+    for job in 0..job_count {
+        assert_only_killed_workers_repeat_job(&log, job, &killed_pids);
     }
-    println!(
-        "{count} jobs, {} takers killed, {} tries",
-        killed.len(),
-        log.matches("begun").count()
-    );
 }

@@ -1,151 +1,149 @@
-//! A server that follows a script: the expected requests, and the bytes of the answers.
+//! A mock HTTP server that sends a fixed list of replies, and records the requests.
+//!
+//! It does not look at a request: the first request gets the first reply, and so on. Tests use it
+//! for responses that a real server rarely sends, and for connections that break at a chosen point.
 
-use std::io::{Read as _, Write as _};
+use std::collections::VecDeque;
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
-use std::{thread, vec};
+use std::thread;
 
-use test_support::wait::until;
+use test_support::{Cli, wait};
 
-/// The reaction to a request.
+/// What the server does with one request.
 #[derive(Clone, Debug)]
 pub(crate) enum Reply {
-    /// A complete answer. `127.0.0.1:PORT` in it is replaced by this server's address.
+    /// Sends this status and body. `127.0.0.1:PORT` in the body becomes the server's address.
     Whole(u16, String),
-    /// The pieces of a chunked body, split like this. With `end`, the connection is closed before
-    /// the end of the body.
-    Pieces { pieces: Vec<String>, end: bool },
-    /// The pieces of a chunked body, and its end. The last piece waits until the flag is set.
-    Gated(Vec<String>, Arc<AtomicBool>),
-    /// No answer: the connection is closed.
+    /// Sends these chunks of a streamed body, and closes the connection before the body has ended.
+    BrokenStream(Vec<String>),
+    /// Sends these chunks of a streamed body, and keeps the connection open.
+    OpenStream(Vec<String>),
+    /// Sends a complete streamed body, but holds back the last chunk until `may_finish` is set.
+    GatedStream { chunks: Vec<String>, may_finish: Arc<AtomicBool> },
+    /// Closes the connection without a response.
     Nothing,
 }
 
-/// Path and body.
-pub(crate) type Asked = (String, String);
+/// A request that the server has received.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct ReceivedRequest {
+    pub path: String,
+    pub body: String,
+}
 
+/// The mock server. It runs until the test program exits.
 pub(crate) struct Scripted {
     pub address: SocketAddr,
-    asked: Receiver<Asked>,
+    script: Arc<Mutex<Script>>,
+}
+
+/// All connections share one script, because a client may leave a connection idle and open another.
+struct Script {
+    replies: VecDeque<Reply>,
+    requests: Vec<ReceivedRequest>,
 }
 
 impl Scripted {
-    /// Answers one request after the other. Further requests are only recorded.
+    /// Starts a server on a free port. After the last reply, it uses [`Reply::Nothing`].
     pub(crate) fn new(replies: Vec<Reply>) -> Scripted {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = listener.local_addr().expect("an address");
-        let (told, asked) = channel();
-        let here = |body: String| body.replace("127.0.0.1:PORT", &address.to_string());
-        let replies = replies.into_iter().map(|reply| match reply {
-            Reply::Whole(status, body) => Reply::Whole(status, here(body)),
-            reply => reply,
-        });
-        let replies = replies.collect();
-        thread::spawn(move || serve(&listener, replies, &told));
-        Scripted { address, asked }
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let script = Arc::new(Mutex::new(Script { replies: replies.into(), requests: Vec::new() }));
+
+        let shared_script = script.clone();
+        thread::spawn(move || accept_connections(&listener, &shared_script));
+        Scripted { address, script }
     }
 
-    /// The requests so far, in order.
-    pub(crate) fn asked(&self) -> Vec<Asked> {
-        self.asked.try_iter().collect()
+    /// Runs commands against this server.
+    pub(crate) fn cli(&self) -> Cli {
+        Cli::new().endpoint(self.address)
+    }
+
+    /// Returns the requests so far, in the order of their arrival.
+    pub(crate) fn requests(&self) -> Vec<ReceivedRequest> {
+        self.script.lock().unwrap().requests.clone()
     }
 }
 
-/// A client may leave a connection idle and open another one, so the requests are answered in the
-/// order in which they arrive.
-fn serve(listener: &TcpListener, replies: Vec<Reply>, told: &Sender<Asked>) {
-    let replies = Arc::new(Mutex::new(replies.into_iter()));
+impl Script {
+    /// Records a request, and returns the reply to it.
+    fn next_reply(&mut self, request: ReceivedRequest) -> Reply {
+        self.requests.push(request);
+        self.replies.pop_front().unwrap_or(Reply::Nothing)
+    }
+}
+
+fn accept_connections(listener: &TcpListener, script: &Arc<Mutex<Script>>) {
     for stream in listener.incoming() {
-        let (mut stream, replies, told) =
-            (stream.expect("a connection"), replies.clone(), told.clone());
-        thread::spawn(move || {
-            if talk(&mut stream, &replies, &told) {
+        let stream = stream.unwrap();
+        let script = script.clone();
+        // An I/O error only means that the client has closed the connection.
+        thread::spawn(move || serve_connection(&stream, &script));
+    }
+}
+
+/// Serves requests until the connection should be closed.
+fn serve_connection(mut stream: &TcpStream, script: &Mutex<Script>) -> io::Result<()> {
+    let address = stream.local_addr()?.to_string();
+    let mut reader = BufReader::new(stream);
+    loop {
+        let request = read_request(&mut reader)?;
+        let reply = script.lock().unwrap().next_reply(request);
+
+        match reply {
+            Reply::Whole(status, body) => {
+                let body = body.replace("127.0.0.1:PORT", &address);
+                let length = body.len();
+                write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: {length}\r\n\r\n{body}")?;
+            }
+            Reply::BrokenStream(chunks) => return begin_stream(stream, &chunks),
+            Reply::OpenStream(chunks) => {
+                begin_stream(stream, &chunks)?;
                 loop {
                     thread::park();
                 }
             }
-        });
-    }
-}
-
-/// Returns whether the connection must stay open.
-fn talk(
-    stream: &mut TcpStream,
-    replies: &Mutex<vec::IntoIter<Reply>>,
-    told: &Sender<Asked>,
-) -> bool {
-    while let Some(asked) = request(stream) {
-        if told.send(asked).is_err() {
-            return false;
-        }
-        let reply = replies
-            .lock()
-            .expect("no thread panics with the lock")
-            .next()
-            .unwrap_or(Reply::Nothing);
-        let stays = matches!(reply, Reply::Whole(..));
-        let held_open = matches!(reply, Reply::Pieces { end: false, .. });
-        // A client that has its answer may have closed the connection.
-        let _ = answer(stream, reply);
-        if !stays {
-            return held_open;
-        }
-    }
-    false
-}
-
-fn request(stream: &mut TcpStream) -> Option<Asked> {
-    let mut bytes = Vec::new();
-    let end = loop {
-        if let Some(end) = bytes.windows(4).position(|four| four == b"\r\n\r\n") {
-            break end + 4;
-        }
-        more(stream, &mut bytes)?;
-    };
-    let head = String::from_utf8(bytes[..end].to_vec()).expect("a head in ASCII");
-    let length =
-        head.lines().find_map(|line| line.strip_prefix("Content-Length: ")).expect("a length");
-    let length: usize = length.parse().expect("a number");
-    while bytes.len() < end + length {
-        more(stream, &mut bytes)?;
-    }
-    let path = head.split(' ').nth(1).expect("a path").to_string();
-    Some((path, String::from_utf8(bytes[end..].to_vec()).expect("a body of text")))
-}
-
-fn more(stream: &mut TcpStream, bytes: &mut Vec<u8>) -> Option<()> {
-    let mut room = [0; 4096];
-    let read = stream.read(&mut room).ok().filter(|read| *read > 0)?;
-    bytes.extend_from_slice(&room[..read]);
-    Some(())
-}
-
-fn answer(stream: &mut TcpStream, reply: Reply) -> std::io::Result<()> {
-    match reply {
-        Reply::Whole(status, body) => {
-            let length = body.len();
-            write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: {length}\r\n\r\n{body}")
-        }
-        Reply::Pieces { pieces, .. } => {
-            write!(stream, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")?;
-            for piece in pieces {
-                write!(stream, "{:x}\r\n{piece}\r\n", piece.len())?;
+            Reply::GatedStream { chunks, may_finish } => {
+                let (last, earlier) = chunks.split_last().unwrap();
+                begin_stream(stream, earlier)?;
+                wait::until("the response may finish", || may_finish.load(Ordering::SeqCst));
+                write_chunk(stream, last)?;
+                // An empty chunk ends the body.
+                return write_chunk(stream, "");
             }
-            stream.flush()
+            Reply::Nothing => return Ok(()),
         }
-        Reply::Gated(pieces, may_finish) => {
-            write!(stream, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")?;
-            for (index, piece) in pieces.iter().enumerate() {
-                if index + 1 == pieces.len() {
-                    until("the response may finish", || may_finish.load(Ordering::SeqCst));
-                }
-                write!(stream, "{:x}\r\n{piece}\r\n", piece.len())?;
-                stream.flush()?;
-            }
-            write!(stream, "0\r\n\r\n")
-        }
-        Reply::Nothing => Ok(()),
     }
+}
+
+fn read_request(reader: &mut BufReader<&TcpStream>) -> io::Result<ReceivedRequest> {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        if reader.read_line(&mut head)? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    let path = head.split(' ').nth(1).unwrap();
+    let length = head.lines().find_map(|line| line.strip_prefix("Content-Length: ")).unwrap();
+
+    let mut body = vec![0; length.parse().unwrap()];
+    reader.read_exact(&mut body)?;
+    Ok(ReceivedRequest { path: path.to_owned(), body: String::from_utf8(body).unwrap() })
+}
+
+/// Sends the head of a chunked response, and its first chunks.
+fn begin_stream(mut stream: &TcpStream, chunks: &[String]) -> io::Result<()> {
+    write!(stream, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")?;
+    for chunk in chunks {
+        write_chunk(stream, chunk)?;
+    }
+    Ok(())
+}
+
+fn write_chunk(mut stream: &TcpStream, chunk: &str) -> io::Result<()> {
+    write!(stream, "{:x}\r\n{chunk}\r\n", chunk.len())
 }

@@ -1,141 +1,143 @@
-//! Output that appears only on a terminal.
+//! What commands do differently on a terminal: progress lines, prompts, and escaped control
+//! characters.
 
 use std::io::{Read as _, Write as _};
-use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 
 use rustix::termios::{LocalModes, tcgetattr};
-use test_support::program;
+use serde_json::json;
+use tempfile::TempDir;
+use test_support::cli::{Args, Output};
+use test_support::golden::assert_message;
+use test_support::process::open_terminal;
+use test_support::{Process, Server, assert_contains};
 
-use super::board::Board;
-use super::moves::solder;
-use super::pty::terminal;
 use super::scripted::{Reply, Scripted};
 
-/// A snapshot with a wrong checksum. Its last piece arrives once `may_finish` is set.
-fn slow_snapshot(may_finish: Arc<AtomicBool>) -> Scripted {
-    let piece = |left: u64| {
-        let blob = "A".repeat(4000);
-        format!("{{\"result\":{{\"remaining_bytes\":\"{left}\",\"blob\":\"{blob}\"}}}}\n")
-    };
-    Scripted::new(vec![Reply::Gated(vec![piece(6000), piece(3000), piece(0)], may_finish)])
+/// Makes standard input the controlling terminal of a command, so that it can open `/dev/tty`.
+const WITH_CONTROLLING_TERMINAL: &str = "setsid --ctty --wait";
+
+/// The escape sequence that erases the rest of the line.
+const ERASE_LINE: &str = "\x1b[K";
+
+/// Starts a mock server that sends a corrupt snapshot in three chunks of 3 kB. It holds back the
+/// last chunk until `may_finish` is set.
+fn server_with_corrupt_snapshot(may_finish: Arc<AtomicBool>) -> Scripted {
+    let mut chunks = Vec::new();
+    for remaining_bytes in ["6000", "3000", "0"] {
+        let result = json!({ "remaining_bytes": remaining_bytes, "blob": "A".repeat(4000) });
+        chunks.push(format!("{}\n", json!({ "result": result })));
+    }
+    Scripted::new(vec![Reply::GatedStream { chunks, may_finish }])
 }
 
-fn save(errors: impl Into<Stdio>, may_finish: Arc<AtomicBool>) -> Output {
-    let scratch = tempfile::tempdir().expect("a directory");
-    let file = scratch.path().join("snapshot");
-    let server = slow_snapshot(may_finish);
-    let arguments = ["snapshot", "save", file.to_str().expect("text")];
-    let mut command = solder(&[server.address.to_string()], &arguments);
-    command.stderr(errors).output().expect("it runs")
+/// Runs a command on its own terminal, and types `input`. The output includes standard error.
+fn run_on_terminal(server: &Server, args: impl Args, input: &str) -> Output {
+    let mut process = server.cli().wrapper(WITH_CONTROLLING_TERMINAL).spawn_on_terminal(args);
+    process.write(input);
+    process.wait()
 }
 
 #[test]
-fn the_progress_of_a_snapshot_appears_on_a_terminal() {
-    let (mut ours, theirs) = terminal();
+fn a_snapshot_shows_its_progress_on_a_terminal() {
     let may_finish = Arc::new(AtomicBool::new(false));
-    let gate = may_finish.clone();
-    let saving = thread::spawn(move || save(theirs, gate));
-    let mut told = Vec::new();
-    // Reading from a terminal that no process has open is an error.
-    let mut piece = [0; 4096];
-    while let Ok(read @ 1..) = ours.read(&mut piece) {
-        told.extend_from_slice(&piece[..read]);
-        may_finish.store(String::from_utf8_lossy(&told).contains("6.0 kB"), Ordering::SeqCst);
-    }
-    assert_eq!(saving.join().expect("no panic").status.code(), Some(1));
-    let told = String::from_utf8(told).expect("text");
-    let lines: Vec<&str> = told.split('\r').collect();
-    assert!(lines.contains(&"snapshot: 6.0 kB of 9.0 kB \x1b[K"), "{lines:?}");
-    let error = lines.iter().find(|line| line.contains("Error: ")).expect("it failed");
-    assert!(
-        error.starts_with("\x1b[KError: the snapshot is corrupt"),
-        "on a clean line: {lines:?}"
-    );
+    let server = server_with_corrupt_snapshot(may_finish.clone());
+    let dir = TempDir::new().unwrap();
+
+    let save = server.cli().current_dir(&dir).spawn_on_terminal("snapshot save snapshot");
+    save.wait_for_stdout(|output| output.contains("6.0 kB"));
+    may_finish.store(true, Ordering::SeqCst);
+    let output = save.wait();
+
+    // Each update returns to the start of the line. The error erases the last update.
+    assert_eq!(output.code, Some(1), "{output:?}");
+    let updates: Vec<&str> = output.stdout.split('\r').collect();
+    let progress = format!("snapshot: 6.0 kB of 9.0 kB {ERASE_LINE}");
+    assert!(updates.contains(&progress.as_str()), "{updates:?}");
+    let error = updates.last().unwrap().strip_prefix(ERASE_LINE).unwrap();
+    assert_message("error", error);
 }
 
 #[test]
-fn no_progress_appears_in_a_pipe() {
-    let output = save(Stdio::piped(), Arc::new(AtomicBool::new(true)));
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        told.starts_with("Error: the snapshot is corrupt") && told.lines().count() == 1,
-        "{told}"
-    );
-    assert_eq!(output.stdout, b"");
+fn a_snapshot_shows_no_progress_in_a_pipe() {
+    let server = server_with_corrupt_snapshot(Arc::new(AtomicBool::new(true)));
+    let dir = TempDir::new().unwrap();
+
+    let stderr = server.cli().current_dir(&dir).fails("snapshot save snapshot");
+
+    assert_message("all of standard error", &stderr);
 }
 
-/// Programs type the password as soon as they see the prompt. It is neither shown nor lost.
+/// A program types the password as soon as it sees the prompt. If the command switched off the echo
+/// only after the prompt, the password would be shown or lost.
 #[test]
-fn a_password_is_hidden_once_it_is_asked_for() {
-    let board = Board::new();
+fn echo_is_off_when_the_password_prompt_appears() {
+    let server = Server::new().started();
+    let cli = server.cli().wrapper(WITH_CONTROLLING_TERMINAL);
+
+    // The wrong order would be a race, so try several times.
     for _ in 0..5 {
-        let (mut ours, theirs) = terminal();
-        let solder = program::command(env!("CARGO_BIN_EXE_solder"));
-        let mut command = Command::new("setsid");
-        command.args(["--ctty", "--wait"]).arg(solder.get_program()).args(solder.get_args());
-        command.args(["--user", "alice", "get", "k"]);
-        command.env("SOLDER_ENDPOINTS", board.0.address().to_string());
-        let mut child = command.stdin(theirs).stdout(Stdio::null()).spawn().expect("it starts");
-        let prompt = &mut [0; 10];
-        ours.read_exact(prompt).expect("a prompt");
-        assert_eq!(prompt, b"Password: ");
-        let modes = tcgetattr(&ours).expect("a terminal").local_modes;
-        assert!(!modes.contains(LocalModes::ECHO));
-        ours.write_all(b"secret\n").expect("a terminal");
-        assert!(child.wait().expect("it ends").success());
+        let (mut terminal, program_end) = open_terminal();
+        let mut command = cli.command("--user alice get k");
+        command.stdin(program_end);
+        let get = Process::spawn(command);
+
+        let mut prompt = [0; 10];
+        terminal.read_exact(&mut prompt).unwrap();
+        assert_eq!(&prompt, b"Password: ");
+        assert!(!tcgetattr(&terminal).unwrap().local_modes.contains(LocalModes::ECHO));
+
+        terminal.write_all(b"secret\n").unwrap();
+        assert!(get.wait().is_success());
     }
 }
 
-/// Runs a command with a terminal of its own, types `answers`, and returns what the terminal shows.
-fn on_terminal(board: &Board, arguments: &[&str], answers: &str) -> String {
-    let (mut ours, theirs) = terminal();
-    let solder = program::command(env!("CARGO_BIN_EXE_solder"));
-    let mut command = Command::new("setsid");
-    command
-        .args(["--ctty", "--wait"])
-        .arg(solder.get_program())
-        .args(solder.get_args())
-        .args(arguments);
-    command.env("SOLDER_ENDPOINTS", board.0.address().to_string());
-    let again = || theirs.try_clone().expect("a second handle");
-    let mut child =
-        command.stdin(again()).stdout(again()).stderr(again()).spawn().expect("it starts");
-    drop((command, theirs));
-    ours.write_all(answers.as_bytes()).expect("a terminal");
-    let mut shown = Vec::new();
-    let mut piece = [0; 4096];
-    while let Ok(read @ 1..) = ours.read(&mut piece) {
-        shown.extend_from_slice(&piece[..read]);
-    }
-    child.wait().expect("it ends");
-    String::from_utf8_lossy(&shown).replace("\r\n", "\n")
-}
-
-/// Any client can write what would clear the screen of another.
+/// Otherwise, any client could store a value that clears the screen of another user.
 #[test]
-fn control_characters_are_text_on_a_terminal_only() {
-    let board = Board::new();
-    board.ok(&["put", "k\x1b[31m", "a\x1b[2Jb"]);
-    assert_eq!(board.ok(&["get", "k", "--prefix"]), "k\x1b[31m\na\x1b[2Jb\n");
-    assert_eq!(on_terminal(&board, &["get", "k", "--prefix"], ""), "k\\x1b[31m\na\\x1b[2Jb\n");
-    let shown = on_terminal(&board, &["member", "remove", "none\x1b[2J"], "");
-    assert!(shown.contains("Error: ") && !shown.contains('\x1b'), "{shown}");
+fn control_characters_are_escaped_only_on_a_terminal() {
+    let server = Server::new().started();
+    server.cli().ok(["put", "k\x1b[31m", "a\x1b[2Jb"]);
+
+    assert_eq!(server.cli().ok("get k --prefix"), "k\x1b[31m\na\x1b[2Jb\n");
+
+    let get = run_on_terminal(&server, "get k --prefix", "");
+    assert_eq!(get.stdout, "k\\x1b[31m\na\\x1b[2Jb\n");
+
+    // This error repeats the argument.
+    let remove = run_on_terminal(&server, ["member", "remove", "none\x1b[2J"], "");
+    assert_contains(&remove.stdout, "Error: ");
+    assert!(!remove.stdout.contains('\x1b'), "{remove:?}");
 }
 
 #[test]
-fn deleting_everything_is_confirmed_on_a_terminal() {
-    let board = Board::new();
-    board.ok(&["put", "a", "1"]);
-    board.ok(&["put", "b", "1"]);
-    let shown = on_terminal(&board, &["del", "", "--prefix"], "\n");
-    assert!(shown.contains("This deletes all 2 keys in the store. Continue? [y/N]"), "{shown}");
-    assert!(shown.contains("Error: nothing was deleted"), "{shown}");
-    assert_eq!(board.ok(&["get", "", "--prefix", "--keys-only"]), "a\n\nb\n\n");
-    let shown = on_terminal(&board, &["del", "a", "--prefix"], "");
-    assert_eq!(shown, "1\n", "that is not everything");
-    assert!(on_terminal(&board, &["del", "", "--from-key"], "y\n").ends_with("[y/N] 1\n"));
-    assert_eq!(board.ok(&["get", "", "--prefix", "--keys-only"]), "");
+fn deleting_all_keys_needs_confirmation_on_a_terminal() {
+    let server = Server::new().started();
+    let cli = server.cli();
+    cli.ok("put a 1");
+    cli.ok("put b 1");
+
+    // The default response is no.
+    let mut declined =
+        server.cli().wrapper(WITH_CONTROLLING_TERMINAL).spawn_on_terminal("del '' --prefix");
+    declined.wait_for_stdout(|output| output.ends_with("[y/N] "));
+    declined.write("\n");
+    assert_message("declined", &declined.wait().stdout);
+    assert_eq!(cli.ok("get '' --prefix --keys-only"), "a\n\nb\n\n");
+
+    // Deleting only some keys needs no confirmation.
+    assert_eq!(run_on_terminal(&server, "del a --prefix", "").stdout, "1\n");
+
+    let confirmed = run_on_terminal(&server, "del '' --from-key", "y\n");
+    assert_contains(&confirmed.stdout, "[y/N] ");
+    assert!(confirmed.stdout.ends_with("1\n"), "{confirmed:?}");
+    assert_eq!(cli.ok("get '' --prefix --keys-only"), "");
+}
+
+#[test]
+fn deleting_all_keys_needs_no_confirmation_in_a_script() {
+    let server = Server::new().started();
+    server.cli().ok("put k v");
+
+    assert_eq!(server.cli().ok("del '' --prefix"), "1\n");
 }

@@ -1,77 +1,97 @@
-//! Stored data never changes the structure of a rendered file or of a command's output.
-
-use std::fs;
-use std::process::Command;
+//! Stored data must not change the structure of a rendered file or of a command's output.
+//!
+//! Any client can write keys. If a template prints `x={{ get('v') }}`, a line break in the value
+//! would add a line to a config file. `solder render` rejects that, unless the template quotes the
+//! value or clearly expects several lines.
 
 use serde_json::json;
-use test_support::random::env_number;
-use test_support::skip;
+use test_support::golden::assert_message;
+use test_support::{assert_contains, skip};
 
-use super::{Site, assert_has};
+use super::RenderFixture;
+
+/// Templates that print a stored value in the middle of a line, each in a different way.
+const INLINE_TEMPLATES: [&str; 15] = [
+    "x={{ get('v') }}",
+    "{{ get('v') }};",
+    "{{ 'x=' ~ get('v') }}",
+    "{{ ('x=' ~ get('v')) | trim }}",
+    "{{ get('port') }}\nx={{ get('v') | trim | upper }}",
+    "x={{ get('v').rstrip('\\n') }}",
+    "x={{ get('v') | replace('a', 'c') | escape | safe }}",
+    "{{ 'x=%s' | format(get('v')) }}",
+    "{{ 'x={}'.format(get('v')) }}",
+    "{{ ['x', get('v')] | join('=') }}",
+    "{{ get('v') | raw }}\nx={{ get('v') }}",
+    "{% macro m(v) %}\nx={{ v }}\n{% endmacro %}\n{{ m(get('v')) | trim }}",
+    "{% macro m(v) %}\nx={{ v }}\n{% endmacro %}\n{{ m(get('v')) | indent }}",
+    "{% set block %}x={{ get('v') }}{% endset %}{{ block }}",
+    "x={{ json(get('json')).list[0] }}",
+];
 
 #[test]
-fn stored_line_breaks_within_a_line_are_rejected() {
-    let site = Site::new("");
-    site.put("piped", "80\n");
-    for (value, shown) in [("a\nb", "LF"), ("a\rb", "CR"), ("a\0b", "NUL"), ("a\r\nb\n", "CRLF")] {
-        site.put("v", value);
-        site.put("json", &json!({"list": [value.to_uppercase()]}).to_string());
-        for (template, key) in [
-            ("x={{ get('v') }}", "v"),
-            ("{{ get('v') }};", "v"),
-            ("{{ 'x=' ~ get('v') }}", "v"),
-            ("{{ ('x=' ~ get('v')) | trim }}", "v"),
-            ("{{ get('piped') }}\nx={{ get('v') | trim | upper }}", "v"),
-            ("x={{ get('v').rstrip('\\n') }}", "v"),
-            ("x={{ get('v') | replace('a', 'c') | escape | safe }}", "v"),
-            ("{{ 'x=%s' | format(get('v')) }}", "v"),
-            ("{{ 'x={}'.format(get('v')) }}", "v"),
-            ("{{ ['x', get('v')] | join('=') }}", "v"),
-            ("{{ get('v') | raw }}\nx={{ get('v') }}", "v"),
-            ("{% macro m(v) %}\nx={{ v }}\n{% endmacro %}\n{{ m(get('v')) | trim }}", "v"),
-            ("{% macro m(v) %}\nx={{ v }}\n{% endmacro %}\n{{ m(get('v')) | indent }}", "v"),
-            ("{% set block %}x={{ get('v') }}{% endset %}{{ block }}", "v"),
-            ("x={{ json(get('json')).list[0] }}", "json"),
-        ] {
-            let error = site.text(template).expect_err(&format!("{shown}: {template}"));
-            assert_has(
-                &error,
-                &format!(
-                    "the key \"{key}\" contains a line break or NUL that would land in the middle"
-                ),
-            );
+fn rejects_a_stored_line_break_or_nul_within_a_line() {
+    let fixture = RenderFixture::new();
+    // This key's line break is harmless where it is used, so no error may name the key.
+    fixture.put("port", "80\n");
+
+    for value in ["a\nb", "a\rb", "a\0b", "a\r\nb\n"] {
+        fixture.put("v", value);
+        fixture.put("json", &json!({ "list": [value.to_uppercase()] }).to_string());
+
+        // A template has the same error for all four values.
+        for template in INLINE_TEMPLATES {
+            assert_message(template, &fixture.render_error(template));
         }
     }
-    assert_has(&site.text("{{ get('piped') }};").expect_err("rejected"), "the key \"piped\"");
-    site.put("names/a\nb=", "1");
-    let error = site
-        .text("{% for name in keys('names/') %}{{ name }}=1{% endfor %}")
-        .expect_err("rejected");
-    assert_has(&error, r#"the key "names/a\nb=""#);
-    site.put("services/web/hall", r#"{"addresses":["10.0.0.1"],"meta":{"path":"/\nc"}}"#);
-    assert_has(
-        &site.text("x={{ services('web')[0].meta.path }}").expect_err("rejected"),
-        "services/web/hall",
-    );
-    // Only the first pass prints the value, so the second one must not vouch for it.
-    assert_has(
-        &site.text("{% if '\\n' in get('v') %}x={{ get('v') }}{% endif %}").expect_err("rejected"),
-        "cannot be checked",
-    );
 }
 
 #[test]
-fn intended_line_breaks_are_kept() {
-    let site = Site::new("");
-    for (key, value) in
-        [("piped", "80\n"), ("windows", "81\r\n"), ("cert", "A\nB\n"), ("list", "a,b\n")]
-    {
-        site.put(key, value);
-    }
-    site.put("rare", "a\rb\u{2028}c");
-    let strict = || site.run(&["render", "in.j2", "-", "--strict"]);
-    for (template, text) in [
-        ("a={{ get('piped') }}\nb={{ get('windows') }}", "a=80\n\nb=81\r\n"),
+fn the_error_names_the_key_that_has_the_line_break() {
+    let fixture = RenderFixture::new();
+
+    fixture.put("port", "80\n");
+    let error = fixture.render_error("{{ get('port') }};");
+    assert_contains(&error, r#"key "port""#);
+
+    fixture.put("names/a\nb=", "1");
+    let error = fixture.render_error("{% for name in keys('names/') %}{{ name }}=1{% endfor %}");
+    assert_contains(&error, r#"key "names/a\nb=""#);
+
+    fixture.put("services/web/hall", r#"{"addresses":["10.0.0.1"],"meta":{"path":"/\nc"}}"#);
+    let error = fixture.render_error("x={{ services('web')[0].meta.path }}");
+    assert_contains(&error, "services/web/hall");
+}
+
+/// To find stored line breaks, Solder renders a second time with markers in their place. This
+/// template prints the value only in the first pass, so the second pass proves nothing.
+#[test]
+fn rejects_a_template_that_hides_a_line_break_from_the_check() {
+    let fixture = RenderFixture::new();
+    fixture.put("v", "a\r\nb\n");
+
+    let error = fixture.render_error("{% if '\\n' in get('v') %}x={{ get('v') }}{% endif %}");
+
+    assert_message("error", &error);
+}
+
+#[test]
+fn keeps_line_breaks_that_the_template_handles() {
+    let fixture = RenderFixture::new();
+    fixture.put("lf", "80\n");
+    fixture.put("crlf", "81\r\n");
+    fixture.put("cert", "A\nB\n");
+    fixture.put("list", "a,b\n");
+    fixture.put("rare", "a\rb\u{2028}c");
+
+    for (template, expected) in [
+        // A final line break at the end of a line.
+        ("a={{ get('lf') }}\nb={{ get('crlf') }}", "a=80\n\nb=81\r\n"),
+        (
+            "{% macro m(v) %}\na={{ v }}\nb\n{% endmacro %}\n({{ m(get('lf')) | trim }})",
+            "(a=80\n\nb)",
+        ),
+        // Filters that allow, quote, indent or remove line breaks.
         ("x={{ get('cert') | raw }};", "x=A\nB\n;"),
         (
             "x={{ get('cert') | shell }} {{ get('cert') | ini }} {{ [get('cert')] }}",
@@ -79,8 +99,10 @@ fn intended_line_breaks_are_kept() {
         ),
         ("x: |\n  {{ get('cert') | indent(2) }}", "x: |\n  A\n  B"),
         ("x: |\n  {{ get('rare') | indent(width=2) }}", "x: |\n  a\r  b\u{2028}  c"),
+        ("{% if '\\n' in get('cert') %}x={{ get('cert') | indent(1) }}{% endif %}", "x=A\n B"),
         ("x={{ {'a': get('cert')} | json(indent=2) }}", "x={\n  \"a\": \"A\\nB\\n\"\n}"),
-        ("x={{ [get('piped') | int, get('windows') | word] | join('\\n') }};", "x=80\n81;"),
+        ("x={{ [get('lf') | int, get('crlf') | word] | join('\\n') }};", "x=80\n81;"),
+        // The template splits the value, or adds line breaks of its own.
         (
             "{% for line in get('cert').split('\\n') if line %}\nx={{ line }};\n{% endfor %}",
             "x=A;\nx=B;\n",
@@ -88,215 +110,96 @@ fn intended_line_breaks_are_kept() {
         ("x={{ get('cert').splitlines() | join('\\n') }};", "x=A\nB;"),
         ("# {{ get('cert') | replace('\\n', '\\n# ') }}", "# A\n# B\n# "),
         ("x={{ get('list') | replace(',', '\\n') }}", "x=a\nb\n"),
-        (
-            "{% macro m(v) %}\na={{ v }}\nb\n{% endmacro %}\n({{ m(get('piped')) | trim }})",
-            "(a=80\n\nb)",
-        ),
-        ("{% if '\\n' in get('cert') %}x={{ get('cert') | indent(1) }}{% endif %}", "x=A\n B"),
     ] {
-        assert_eq!(site.text(template).as_deref(), Ok(text), "{template}");
-        assert_eq!(strict().as_deref(), Ok(text), "{template}");
-    }
-    for (template, text) in [
-        ("<ca>\n{{ get('cert') }}\n</ca>", "<ca>\nA\nB\n\n</ca>"),
-        ("  {{ get('cert') | trim | replace('A', 'C') | lower }}\n", "  c\nb\n"),
-        ("{{ [get('cert'), get('cert')] | join('\\n') }}", "A\nB\n\nA\nB\n"),
-    ] {
-        assert_eq!(site.text(template).as_deref(), Ok(text), "{template}");
-        assert_has(
-            &strict().expect_err(template),
-            "the key \"cert\" contains a line break or NUL that --strict does not allow",
-        );
+        assert_eq!(fixture.render(template), expected, "{template}");
+        assert_eq!(fixture.cli().ok("render in.j2 - --strict"), expected, "{template}");
     }
 }
 
 #[test]
-fn validating_filters_name_the_key() {
-    let site = Site::new("");
-    for (filter, good, bad) in [
-        ("word", "Küche-2.a", &["a b", "", "a;", "#a", "a\\"][..]),
-        ("address", "fd00::A", &["10.0.0.999", "10.0.0.1/8", "host"]),
-        ("hostname", "nas-1.lan", &["a/b", "-a", "a..b", "ü"]),
+fn only_strict_mode_rejects_a_multiline_value_on_its_own_lines() {
+    let fixture = RenderFixture::new();
+    fixture.put("cert", "A\nB\n");
+
+    for (template, expected) in [
+        ("<ca>\n{{ get('cert') }}\n</ca>", "<ca>\nA\nB\n\n</ca>"),
+        ("  {{ get('cert') | trim | replace('A', 'C') | lower }}\n", "  c\nb\n"),
+        ("{{ [get('cert'), get('cert')] | join('\\n') }}", "A\nB\n\nA\nB\n"),
     ] {
-        site.put("v", &format!("{good}\r\n"));
-        assert_eq!(site.text(&format!("{{{{ get('v') | {filter} }}}};")), Ok(format!("{good};")));
-        for value in bad {
-            site.put("v", value);
-            assert_has(
-                &site.text(&format!("{{{{ get('v') | {filter} }}}}")).expect_err(value),
-                "in the key \"v\" is not a",
-            );
-            assert_eq!(
-                site.text(&format!("{{{{ 1 if get('v') is not {filter} }}}}")).as_deref(),
-                Ok("1")
-            );
+        assert_eq!(fixture.render(template), expected, "{template}");
+        assert_message(template, &fixture.cli().fails("render in.j2 - --strict"));
+    }
+}
+
+#[test]
+fn validating_filters_trim_valid_values_and_reject_others() {
+    let fixture = RenderFixture::new();
+
+    for (filter, valid, invalid_values) in [
+        ("word", "Küche-2.a", vec!["a b", "", "a;", "#a", "a\\"]),
+        ("address", "fd00::A", vec!["10.0.0.999", "10.0.0.1/8", "host"]),
+        ("hostname", "nas-1.lan", vec!["a/b", "-a", "a..b", "ü"]),
+    ] {
+        // Each filter also exists as a test, which does not fail the template.
+        let with_filter = "{{ get('v') | NAME }};".replace("NAME", filter);
+        let with_test = "{{ 'invalid' if get('v') is not NAME }}".replace("NAME", filter);
+
+        fixture.put("v", &format!("{valid}\r\n"));
+        assert_eq!(fixture.render(&with_filter), format!("{valid};"));
+
+        for value in invalid_values {
+            fixture.put("v", value);
+            assert_message(&format!("{filter} {value:?}"), &fixture.render_error(&with_filter));
+            assert_eq!(fixture.render(&with_test), "invalid", "{filter} {value:?}");
         }
     }
 }
 
 #[test]
 fn invalid_instances_are_skipped_and_add_no_lines() {
-    let site = Site::new(
-        "{% for one in services('web') %}{{ one.board }};{% endfor %}{{ self.services | length }}",
+    let fixture = RenderFixture::with_template(
+        "{% for web in services('web') %}{{ web.board }};{% endfor %}{{ self.services | length }}",
     );
-    site.put("services/web/good", "10.0.0.1:80");
-    site.put("services/web/a\nadded", "10.0.0.2:80");
-    site.put("services/web/a 10.0.0.9:22 #", "10.0.0.2:80");
-    site.put("services/web/tagged", r#"{"addresses":["10.0.0.3"],"tags":["a\nadded"]}"#);
-    site.put("services/web/named", "example:80");
-    site.put(
-        "services/db/hall",
-        r#"{"addresses":["10.0.0.3"],"healthy":false,"error":"a\nadded"}"#,
-    );
-    site.board
-        .0
-        .client()
-        .put(b"services/web/latin1", b"{\"meta\":{\"room\":\"K\xfcche\"}}")
-        .expect("it serves");
-    let (status, text, warnings) =
-        site.board.run(&["render", &site.path("in.j2").to_string_lossy(), "-"]);
-    assert_eq!((status, text.as_str(), warnings.lines().count()), (0, "good;0", 5), "{warnings}");
-    site.put("solder/trouble/hall/render", "a\nadded");
-    for command in [&["status"][..], &["service", "list"]] {
-        let text = site.board.run(command).1;
-        assert!(text.contains(r"a\nadded") && !text.contains("\nadded"), "{text}");
+    fixture.put("services/web/valid", "10.0.0.1:80");
+    fixture.put("services/web/a\nadded", "10.0.0.2:80");
+    fixture.put("services/web/a 10.0.0.9:22 #", "10.0.0.2:80");
+    fixture.put("services/web/tagged", r#"{"addresses":["10.0.0.3"],"tags":["a\nadded"]}"#);
+    fixture.put("services/web/named", "example:80");
+    let not_utf8 = b"{\"meta\":{\"room\":\"K\xfcche\"}}";
+    fixture.server.client().put(b"services/web/latin1", not_utf8).unwrap();
+    let unhealthy = r#"{"addresses":["10.0.0.3"],"healthy":false,"error":"a\nadded"}"#;
+    fixture.put("services/db/hall", unhealthy);
+
+    // Each of the five invalid instances of `web` causes a warning of one line.
+    let output = fixture.cli().run("render in.j2 -");
+    assert!(output.is_success(), "{output:?}");
+    assert_eq!(output.stdout, "valid;0");
+    assert_eq!(output.stderr.lines().count(), 5, "{output:?}");
+
+    // Other commands escape line breaks, also in the key where `render` reports its failures.
+    fixture.put("solder/trouble/hall/render", "a\nadded");
+    for command in ["status", "service list"] {
+        let stdout = fixture.cli().run(command).stdout;
+        assert!(stdout.contains(r"a\nadded") && !stdout.contains("\nadded"), "{stdout}");
     }
 }
 
 #[test]
-fn git_reads_what_ini_writes() {
+fn git_reads_back_what_the_ini_filter_writes() {
     if !skip::require_programs(&["git"]) {
         return;
     }
-    let site = Site::new("[a]\nb = {{ get('v') | ini }}\n");
+    let fixture = RenderFixture::with_template("[a]\nb = {{ get('v') | ini }}\n");
+    let git = fixture.cli().program("git");
+
     for value in ["plain", " a\t\"b\" \\ ;#\n", "\x01\x08\x0c\x1b\x7f\u{85}", "5%", ""] {
-        site.put("v", value);
-        site.run(&["render", "in.j2", "out", "--once"]).expect(value);
-        let read = Command::new("git")
-            .args(["config", "--null", "--file"])
-            .arg(site.path("out"))
-            .arg("a.b")
-            .output();
-        assert_eq!(String::from_utf8_lossy(&read.expect("git runs").stdout), format!("{value}\0"));
-    }
-    site.put("v", "a\rb");
-    assert_has(
-        &site.run(&["render", "in.j2", "-"]).expect_err("rejected"),
-        r#"the key "v" contains '\r'"#,
-    );
-}
+        fixture.put("v", value);
+        fixture.cli().ok("render in.j2 out --once");
 
-/// One key of a random store. `valid` holds its name and value without surrounding whitespace, if
-/// both are valid.
-struct Item {
-    name: String,
-    value: String,
-    valid: Option<(String, String)>,
-}
-
-fn random_item(rng: &mut fastrand::Rng, name: &str, value: &str, is_name_fixed: bool) -> Item {
-    const SYNTAX: [&str; 14] = [
-        "\n", "\r", "\0", "\r\n", " ", "\t", ";", "#", "}", "\"", "\\", "/", "\u{2028}", "{{ 1 }}",
-    ];
-    let mut inject = |text: &str| {
-        let payload: String =
-            (0..rng.usize(1..4)).map(|_| SYNTAX[rng.usize(..SYNTAX.len())]).collect();
-        let split = rng.usize(1..=text.len());
-        format!("{}{payload}evil{}", &text[..split], &text[split..])
-    };
-    let (bad_name, bad_value) = (inject(name), inject(value));
-    match rng.u8(..10) {
-        0 if !is_name_fixed => Item { name: bad_name, value: value.to_owned(), valid: None },
-        0 | 1 => Item { name: name.to_owned(), value: bad_value, valid: None },
-        kind => {
-            let ending = ["", "\n", "\r\n"][usize::from(kind % 3)];
-            Item {
-                name: name.to_owned(),
-                value: format!("{value}{ending}"),
-                valid: Some((name.to_owned(), value.to_owned())),
-            }
-        }
+        assert_eq!(git.ok("config --null --file out a.b"), format!("{value}\0"));
     }
-}
 
-/// The file that each template of the manual must produce, or `None` if it must fail.
-fn expected(template: &str, port: &Item, hosts: &[Item], instances: &[Item]) -> Option<String> {
-    let instances = instances.iter().filter_map(|item| item.valid.as_ref());
-    match template {
-        "nginx" => {
-            let servers: String =
-                instances.map(|(_, endpoint)| format!("    server {endpoint};\n")).collect();
-            let servers =
-                if servers.is_empty() { "    server 127.0.0.1:9 down;\n" } else { &servers };
-            let port = &port.valid.as_ref()?.1;
-            Some(format!(
-                "upstream web {{\n{servers}}}\nserver {{\n    listen {port};\n    location / {{ proxy_pass http://web; }}\n}}\n"
-            ))
-        }
-        "haproxy" => {
-            let servers: String = instances
-                .map(|(board, endpoint)| format!("    server {board} {endpoint} weight 1\n"))
-                .collect();
-            let (port, timeouts) = (
-                &port.valid.as_ref()?.1,
-                "    timeout connect 5s\n    timeout client 1m\n    timeout server 1m",
-            );
-            Some(format!("listen web\n    bind :{port}\n{timeouts}\n{servers}"))
-        }
-        "dnsmasq" => hosts
-            .iter()
-            .map(|host| {
-                host.valid
-                    .as_ref()
-                    .map(|(name, address)| format!("address=/{name}.lan/{address}\n"))
-            })
-            .collect(),
-        _ => panic!("the manual has a template {template} that this test does not know"),
-    }
-}
-
-/// `ROUNDS=2000` takes a few minutes.
-#[test]
-fn the_manuals_templates_keep_their_structure() {
-    let manual = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/use/templates.md"))
-        .expect("the manual");
-    let templates = Vec::from_iter(
-        manual.split("```jinja\n").skip(1).filter_map(|block| block.split("```").next()),
-    );
-    assert_eq!(templates.len(), 3);
-    let (site, mut failures) = (Site::new(""), 0);
-    let rounds = env_number("ROUNDS").unwrap_or(20);
-    for seed in 0..rounds {
-        let mut rng = fastrand::Rng::with_seed(seed);
-        let port = random_item(&mut rng, "port", &(8000 + seed).to_string(), true);
-        let [hosts, instances] = ["", ":80"].map(|port| {
-            let numbers = 0..rng.u8(..4);
-            Vec::from_iter(numbers.map(|n| {
-                random_item(&mut rng, &format!("{n}-board"), &format!("10.0.0.{n}{port}"), false)
-            }))
-        });
-        site.board.ok(&["del", "--prefix", ""]);
-        let ports = [("site/", &port), ("balancer/", &port)].into_iter();
-        for (prefix, item) in ports
-            .chain(hosts.iter().map(|host| ("hosts/", host)))
-            .chain(instances.iter().map(|one| ("services/web/", one)))
-        {
-            site.put(&format!("{prefix}{}", item.name), &item.value);
-        }
-        for template in &templates {
-            let name = template.trim_start_matches("{# ").split(".j2").next().expect("a name");
-            site.write("in.j2", template);
-            site.write("out", "old");
-            let result = site.run(&["render", "in.j2", "out", "--once", "--strict"]);
-            let expected = expected(name, &port, &hosts, &instances);
-            assert_eq!(result.is_ok(), expected.is_some(), "seed {seed}, {name}: {result:?}");
-            assert_eq!(
-                site.read("out"),
-                expected.as_deref().unwrap_or("old"),
-                "seed {seed}, {name}"
-            );
-            failures += u64::from(result.is_err());
-        }
-    }
-    assert!((1..2 * rounds).contains(&failures), "{failures} renders failed");
+    // The format has no escape for a carriage return.
+    fixture.put("v", "a\rb");
+    assert_message("carriage return", &fixture.cli().fails("render in.j2 -"));
 }

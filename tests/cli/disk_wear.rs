@@ -1,0 +1,90 @@
+//! How much a server writes to its disk, which matters because writes wear out an SD card. The
+//! amount appears in a metric and in `solder endpoint status`.
+
+use serde_json::json;
+use tempfile::TempDir;
+use test_support::cli::Output;
+use test_support::http::{Connection, Request};
+use test_support::{Cli, Server, assert_contains, skip};
+
+use super::helpers::{etcdctl, status_condition};
+use super::scripted::{Reply, Scripted};
+
+const BLOCK_BYTES: u64 = 4096;
+
+/// The summary that the mock server puts in its status.
+const WEAR_TEXT: &str = "written to the card: 7 bytes a day";
+
+/// Reads the metric. The server omits it if the data directory is not on a disk.
+fn written_bytes(server: &Server) -> Option<u64> {
+    let mut connection = Connection::open(server.address()).unwrap();
+    let metrics = connection.call(&Request::get("/metrics")).unwrap();
+
+    let mut lines = metrics.text().lines();
+    let value = lines.find_map(|line| line.strip_prefix("solder_disk_written_bytes_total "))?;
+    Some(value.parse().unwrap())
+}
+
+/// Some kernels count whole folios of the page cache, which would give a much larger number.
+#[test]
+fn the_metric_counts_about_one_block_for_each_put() {
+    const PUTS: u64 = 200;
+    let server = Server::new().started();
+    let Some(bytes_before) = written_bytes(&server) else {
+        assert!(status_condition(&server.cli(), "storage-unsafe").is_some());
+        skip::unsupported("the temporary directory is in memory, so writes are not counted");
+        return;
+    };
+
+    // The puts are sequential, so each one syncs a block of the WAL.
+    let mut client = server.client();
+    for _ in 0..PUTS {
+        client.put(b"k", b"v").unwrap();
+    }
+
+    let blocks = (written_bytes(&server).unwrap() - bytes_before) / BLOCK_BYTES;
+    assert!((PUTS..2 * PUTS).contains(&blocks), "{blocks} blocks");
+}
+
+/// Starts a mock server that responds to one status request.
+fn server_that_reports_wear() -> Scripted {
+    let status = json!({
+        "header": { "member_id": "10" },
+        "version": "3.5.30",
+        "leader": "10",
+        "wear": { "bytesPerDay": "7", "text": WEAR_TEXT },
+    });
+    Scripted::new(vec![Reply::Whole(200, status.to_string())])
+}
+
+/// Runs `endpoint status`. Scripts parse its standard output, so that must never mention the wear.
+fn endpoint_status(cli: &Cli, server: &Scripted, format: &str) -> Output {
+    let output = cli.run(format!("endpoint status -w {format} --endpoints={}", server.address));
+    assert_contains(&output.stdout, "3.5.30");
+    assert!(!output.stdout.contains("7 bytes"), "{output:?}");
+    output
+}
+
+#[test]
+fn formats_for_people_show_the_wear_on_standard_error() {
+    for format in ["simple", "table"] {
+        let server = server_that_reports_wear();
+
+        let output = endpoint_status(&Cli::new(), &server, format);
+
+        assert_eq!(output.stderr, format!("{}: {WEAR_TEXT}\n", server.address), "{format}");
+    }
+}
+
+#[test]
+fn formats_for_programs_and_etcdctl_mode_omit_the_wear() {
+    let dir = TempDir::new().unwrap();
+
+    for (cli, format) in
+        [(Cli::new(), "json"), (Cli::new(), "fields"), (etcdctl(dir.path()), "simple")]
+    {
+        let output = endpoint_status(&cli, &server_that_reports_wear(), format);
+
+        assert_eq!(output.stderr, "", "{format}");
+    }
+}

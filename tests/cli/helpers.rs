@@ -1,0 +1,80 @@
+//! Small additions to [`Cli`] and [`Process`] that several test files use.
+
+use std::path::Path;
+use std::process::Stdio;
+
+use test_support::cli::Args;
+use test_support::{Cli, Process, program};
+
+/// The exit status when the argument parser rejects a command line.
+pub(super) const EXIT_PARSE_ERROR: i32 = 2;
+
+/// The exit status when a command rejects arguments that the parser accepted, as in etcdctl.
+pub(super) const EXIT_BAD_ARGUMENTS: i32 = 128;
+
+/// Runs a command that must exit with `status` and no result. Returns its standard error.
+#[track_caller]
+pub(super) fn fails_with(cli: &Cli, status: i32, args: impl Args) -> String {
+    let output = cli.run(args);
+    assert_eq!(output.code, Some(status), "{output:?}");
+    assert_eq!(output.stdout, "", "{output:?}");
+    output.stderr
+}
+
+/// Runs `solder` under the name `etcdctl`, in which it imitates etcdctl. The link is put in `dir`.
+pub(super) fn etcdctl(dir: &Path) -> Cli {
+    Cli::new().invoked_as(&dir.join("etcdctl"))
+}
+
+/// Returns the path of the binary, for a shell script that calls `solder` itself.
+pub(super) fn solder_path() -> String {
+    program::solder().display().to_string()
+}
+
+/// Returns the store's current revision.
+#[track_caller]
+pub(super) fn current_revision(cli: &Cli) -> i64 {
+    cli.json("get any-key")["header"]["revision"].as_i64().unwrap()
+}
+
+/// Returns the details of the condition with this code, if `solder status` reports it.
+#[track_caller]
+pub(super) fn status_condition(cli: &Cli, code: &str) -> Option<String> {
+    let status = cli.run("status -w json").json();
+    let conditions = status["conditions"].as_array().unwrap();
+    let condition = conditions.iter().find(|condition| condition["code"] == code)?;
+    Some(condition["details"].as_str().unwrap().to_owned())
+}
+
+/// Starts a command whose standard input stays open until [`Process::close_stdin`].
+pub(super) fn spawn_with_open_stdin(cli: &Cli, args: impl Args) -> Process {
+    let mut command = cli.command(args);
+    command.stdin(Stdio::piped());
+    Process::spawn(command)
+}
+
+/// Waits until the process has printed `N` lines, and returns its first `N` lines.
+#[track_caller]
+pub(super) fn first_lines<const N: usize>(process: &Process) -> [String; N] {
+    let stdout = process.wait_for_stdout(|stdout| stdout.matches('\n').count() >= N);
+    let mut lines = stdout.lines();
+    std::array::from_fn(|_| lines.next().unwrap().to_owned())
+}
+
+/// Waits until the process has printed `count` lines that start with `prefix`, and returns the
+/// first `count` of them.
+#[track_caller]
+pub(super) fn lines_with_prefix(process: &Process, prefix: &str, count: usize) -> Vec<String> {
+    let matching_lines = |stdout: &str| -> Vec<String> {
+        let complete = stdout.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+        complete.filter(|line| line.starts_with(prefix)).take(count).map(str::to_owned).collect()
+    };
+    let stdout = process.wait_for_stdout(|stdout| matching_lines(stdout).len() == count);
+    matching_lines(&stdout)
+}
+
+/// Waits until the standard error of the process contains `text`, and returns all of it.
+#[track_caller]
+pub(super) fn wait_for_stderr(process: &Process, text: &str) -> String {
+    process.wait_for_stderr(|stderr| stderr.contains(text))
+}

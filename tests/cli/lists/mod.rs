@@ -1,0 +1,190 @@
+//! The list commands, such as `solder lease list`. Each must work in the plain, JSON and table
+//! formats, and must explain an empty list.
+
+#[cfg(feature = "gpio")]
+mod devices;
+
+use serde_json::{Value, json};
+use test_support::golden::assert_message;
+use test_support::{Cli, Server, assert_contains, wait};
+
+use super::help_text::Help;
+use super::helpers::{etcdctl, fails_with};
+
+struct ListCase {
+    list: &'static str,
+    /// The JSON pointer to the items in the result. It is empty if they are the whole result.
+    items: &'static str,
+    /// A command that adds one item.
+    add: &'static str,
+}
+
+/// The lists that start empty, and to which a single command adds an item.
+const SIMPLE_LISTS: [ListCase; 10] = [
+    ListCase { list: "ls fruit", items: "", add: "put fruit/apple 1" },
+    ListCase { list: "lease list", items: "/leases", add: "lease add 10min" },
+    ListCase { list: "queue list", items: "", add: "queue add photos cat.jpg" },
+    ListCase { list: "queue list mail", items: "", add: "queue add mail hello" },
+    ListCase { list: "service list", items: "", add: "service add web --port 8080 --check off" },
+    ListCase { list: "service list db", items: "", add: "service add db --port 5432 --check off" },
+    ListCase { list: "user list", items: "/users", add: "user add alice:secret" },
+    ListCase { list: "role list", items: "/roles", add: "role add kitchen" },
+    ListCase { list: "invite list", items: "/invites", add: "invite add" },
+    ListCase { list: "access list", items: "/accesses", add: "access add laptop" },
+];
+
+/// The list commands that have their own tests in this module.
+const OTHER_LISTS: [&str; 5] =
+    ["alarm list", "member list", "gpio list", "gpio wires list", "gpio automations list"];
+
+#[derive(Debug, PartialEq)]
+struct ListSize {
+    json_items: usize,
+    table_rows: usize,
+}
+
+impl ListSize {
+    /// The size of a list that has `count` items in both formats.
+    fn of(count: usize) -> ListSize {
+        ListSize { json_items: count, table_rows: count }
+    }
+}
+
+/// Runs a list command in each format, and counts its items. `items` is a JSON pointer to them.
+#[track_caller]
+fn list_size(cli: &Cli, list: &str, items: &str) -> ListSize {
+    cli.ok(list);
+
+    let json_items = match cli.run(format!("{list} -w json")).json().pointer(items) {
+        Some(Value::Array(items)) => items.len(),
+        Some(Value::Object(items)) => items.len(),
+        // Like etcdctl, Solder omits an empty list.
+        _ => 0,
+    };
+
+    let table = cli.ok(format!("{list} -w table"));
+    assert!(table.starts_with('┌') && table.contains("┘\n"), "{list}: {table}");
+    let rows_with_heading = table.lines().filter(|line| line.starts_with('│')).count();
+
+    ListSize { json_items, table_rows: rows_with_heading - 1 }
+}
+
+/// Waits until a list has `count` items in each format. Some items are published asynchronously.
+#[track_caller]
+fn wait_for_list_size(cli: &Cli, list: &str, items: &str, count: usize) {
+    wait::until_ok(wait::TIMEOUT, || {
+        let size = list_size(cli, list, items);
+        if size == ListSize::of(count) { Ok(()) } else { Err(format!("{list}: {size:?}")) }
+    });
+}
+
+/// Returns which of the boards `n1`, `n2` and `n10` each row of a list belongs to.
+fn board_of_each_row(list: &str) -> Vec<&str> {
+    let is_board = |word: &&str| ["n1", "n2", "n10"].contains(word);
+    list.lines().filter_map(|row| row.split([' ', ',', '/']).find(is_board)).collect()
+}
+
+#[test]
+fn every_list_command_has_a_test() {
+    let mut tested = SIMPLE_LISTS.map(|case| case.list).to_vec();
+    tested.extend(OTHER_LISTS);
+
+    for help in Help::of_all_commands() {
+        if help.command.ends_with(" list") {
+            assert!(tested.contains(&help.command.as_str()), "`{}` has no test", help.command);
+        }
+    }
+}
+
+#[test]
+fn lists_show_an_added_item_in_every_format() {
+    let server = Server::new().args("--no-mdns").started();
+    let cli = server.cli();
+
+    for case in SIMPLE_LISTS {
+        assert_eq!(list_size(&cli, case.list, case.items), ListSize::of(0), "{}", case.list);
+        cli.ok(case.add);
+        wait_for_list_size(&cli, case.list, case.items, 1);
+    }
+
+    assert_eq!(cli.ok("ls fruit -w json"), "[\"fruit/apple\"]\n");
+    assert_eq!(list_size(&cli, "member list", "/members"), ListSize::of(1));
+}
+
+#[test]
+fn alarm_list_shows_an_alarm_until_it_is_removed() {
+    let server = Server::new().started();
+    let cli = server.cli();
+    assert_eq!(list_size(&cli, "alarm list", "/alarms"), ListSize::of(0));
+
+    let alarm = json!({ "action": "ACTIVATE", "memberID": "7", "alarm": "NOSPACE" });
+    server.client().call("/v3/maintenance/alarm", &alarm).unwrap();
+    assert_eq!(list_size(&cli, "alarm list", "/alarms"), ListSize::of(1));
+
+    cli.ok("alarm remove");
+    assert_eq!(list_size(&cli, "alarm list", "/alarms"), ListSize::of(0));
+}
+
+#[test]
+fn etcdctl_mode_rejects_the_tables_that_etcdctl_lacks() {
+    const EXIT_UNSUPPORTED_FEATURE: i32 = 4;
+    let server = Server::new().started();
+    let etcdctl = etcdctl(server.dir());
+
+    for group in ["lease", "alarm", "user", "role"] {
+        let command = format!("{group} list -w table --endpoints {}", server.address());
+        fails_with(&etcdctl, EXIT_UNSUPPORTED_FEATURE, command);
+    }
+}
+
+#[test]
+fn an_empty_service_list_prints_its_heading_and_a_hint() {
+    let server = Server::new().started();
+
+    let output = server.cli().run("service list");
+
+    assert!(output.is_success(), "{output:?}");
+    assert_eq!(output.stdout.lines().count(), 1, "{output:?}");
+    assert_contains(&output.stderr, "solder service add");
+}
+
+#[test]
+fn other_empty_lists_print_a_hint_except_in_json() {
+    let server = Server::new().started();
+
+    for group in ["invite", "access", "queue"] {
+        let output = server.cli().run([group, "list"]);
+        assert!(output.is_success(), "{output:?}");
+        assert_message(group, &output.stderr);
+
+        assert_eq!(server.cli().run([group, "list", "-w", "json"]).stderr, "");
+    }
+}
+
+#[test]
+fn invitation_and_token_tables_have_clear_headings() {
+    let server = Server::new().started();
+
+    for command in ["invite list -w table", "access list -w table"] {
+        assert_message(command, &server.cli().ok(command));
+    }
+}
+
+#[test]
+fn removing_an_unknown_invitation_points_to_the_list() {
+    let server = Server::new().started();
+
+    assert_contains(&server.cli().fails("invite rm x"), "`solder invite list`");
+}
+
+#[test]
+fn services_are_listed_in_the_natural_order_of_their_boards() {
+    let server = Server::new().started();
+    for board in ["n1", "n10", "n2"] {
+        server.cli().ok(format!("put services/web/{board} 192.0.2.7:80"));
+    }
+
+    let list = server.cli().ok("service list");
+
+    assert_eq!(board_of_each_row(&list), ["n1", "n2", "n10"]);
+}

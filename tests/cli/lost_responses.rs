@@ -1,0 +1,132 @@
+//! Commands whose server stops responding in the middle of a sequence of requests.
+//!
+//! A proxy between the command and a real server drops the responses. The server still accepts
+//! connections and executes the requests, so the command can detect the fault only by a timeout.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use test_support::{Cli, Server};
+
+use super::helpers::first_lines;
+use super::locks::{HeldLock, wait_for_contenders};
+
+/// Drops all responses from the first request for `trigger_path` on.
+///
+/// The connection with the first lease renewal is exempt. This keeps a `lock` command's lease
+/// alive, so that the command has to notice the fault in the request under test.
+struct DroppingProxy {
+    server: SocketAddr,
+    trigger_path: &'static str,
+    is_dropping: AtomicBool,
+    has_seen_renewal: AtomicBool,
+}
+
+impl DroppingProxy {
+    /// Starts a proxy that runs until the test program exits, and returns its address.
+    fn start(server: SocketAddr, trigger_path: &'static str) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let proxy = Arc::new(DroppingProxy {
+            server,
+            trigger_path,
+            is_dropping: AtomicBool::new(false),
+            has_seen_renewal: AtomicBool::new(false),
+        });
+
+        thread::spawn(move || proxy.accept_connections(&listener));
+        address
+    }
+
+    fn accept_connections(self: Arc<Self>, listener: &TcpListener) {
+        for client in listener.incoming() {
+            let proxy = self.clone();
+            thread::spawn(move || proxy.serve(&client.unwrap()));
+        }
+    }
+
+    fn serve(&self, client: &TcpStream) {
+        let server = TcpStream::connect(self.server).unwrap();
+        let is_exempt = AtomicBool::new(false);
+
+        let inspect_request = |bytes: &[u8]| {
+            let request = String::from_utf8_lossy(bytes);
+            let is_renewal = request.contains("/v3/lease/keepalive");
+            if is_renewal && !self.has_seen_renewal.swap(true, SeqCst) {
+                is_exempt.store(true, SeqCst);
+            }
+            if request.contains(self.trigger_path) {
+                self.is_dropping.store(true, SeqCst);
+            }
+            true
+        };
+        let keeps_response = |_: &[u8]| is_exempt.load(SeqCst) || !self.is_dropping.load(SeqCst);
+
+        // An I/O error only means that one side has closed the connection.
+        thread::scope(|scope| {
+            scope.spawn(|| forward(client, &server, inspect_request));
+            scope.spawn(|| forward(&server, client, keeps_response));
+        });
+    }
+}
+
+/// Copies the bytes that `should_forward` accepts, until `from` is closed.
+fn forward(
+    mut from: &TcpStream,
+    mut to: &TcpStream,
+    should_forward: impl Fn(&[u8]) -> bool,
+) -> io::Result<()> {
+    let mut buffer = [0; 16 * 1024];
+    loop {
+        let count = from.read(&mut buffer)?;
+        if count == 0 {
+            return to.shutdown(Shutdown::Write);
+        }
+        if should_forward(&buffer[..count]) {
+            to.write_all(&buffer[..count])?;
+        }
+    }
+}
+
+#[test]
+fn lock_fails_over_whichever_response_is_lost() {
+    let server = Server::new().started();
+
+    // To wait for a lock, the command sends these three requests. The cases run concurrently,
+    // because each takes seconds. Each case has its own lock, which is named after the request.
+    let mut cases = Vec::new();
+    for path in ["/v3/kv/txn", "/v3/kv/range", "/v3/watch"] {
+        let held_lock = HeldLock::acquire(server.client(), path);
+        let proxy = DroppingProxy::start(server.address(), path);
+        let cli = Cli::new().endpoint(format!("{proxy},{}", server.address()));
+        let waiter = cli.spawn(["lock", "--ttl", "6s", path]);
+        cases.push((path, held_lock, waiter));
+    }
+
+    for (path, held_lock, waiter) in &mut cases {
+        wait_for_contenders(server.client(), path, 2);
+        held_lock.release();
+        let released_at = Instant::now();
+
+        let [key] = first_lines(waiter);
+        assert!(key.starts_with(&format!("{path}/")), "{path}: {key}");
+        let delay = released_at.elapsed();
+        assert!(delay < Duration::from_secs(30), "{path}: {delay:?}");
+    }
+}
+
+/// The put may have been applied, so the command must not revoke the lease that it has created.
+#[test]
+fn put_with_a_ttl_keeps_the_key_after_a_timeout() {
+    let server = Server::new().started();
+    let proxy = DroppingProxy::start(server.address(), "/v3/kv/put");
+
+    let output = Cli::new().endpoint(proxy).run("put key value --ttl=1h");
+
+    assert!(!output.is_success(), "{output:?}");
+    assert_eq!(server.cli().ok("get key --print-value-only"), "value\n");
+}

@@ -1,0 +1,238 @@
+//! How `solder render` replaces its output file.
+//!
+//! For each change, it writes the file, runs the `--check` command, and runs the `--reload`
+//! command. If either command fails, it restores the previous content.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
+
+use rustix::fs::{FlockOperation, flock};
+use test_support::golden::assert_message;
+use test_support::{assert_contains, skip, wait};
+
+use super::RenderFixture;
+use crate::cli::helpers::{status_condition, wait_for_stderr};
+
+/// Renders `out` for a fake program. A reload copies `out` to `loaded`, or fails if the file
+/// `broken` exists.
+const RENDER_AND_RELOAD: &str = "render in.j2 out --min-interval=0 \
+    --reload '[ ! -e broken ] || { echo no socket; exit 3; }; cp out loaded'";
+
+/// Part of the log line about a successful update.
+const RELOADED_MARKER: &str = "was written and reloaded";
+
+#[track_caller]
+fn wait_for_file(fixture: &RenderFixture, name: &str, content: &str) {
+    wait::until(&format!("{name} contains {content:?}"), || fixture.read(name) == content);
+}
+
+/// Creates a fixture whose template renders as `new`. `out` is a symbolic link to the file `real`,
+/// which contains `old`.
+fn fixture_with_linked_output() -> RenderFixture {
+    let fixture = RenderFixture::with_template("new");
+    fixture.write("real", "old");
+    symlink("real", fixture.path("out")).unwrap();
+    fixture
+}
+
+#[test]
+fn a_failed_reload_is_rolled_back_reported_and_retried() {
+    let fixture = RenderFixture::with_template("{{ get('port') }}");
+    let cli = fixture.cli();
+
+    // The command reports the missing key, and waits for it.
+    let render = cli.spawn(RENDER_AND_RELOAD);
+    wait_for_stderr(&render, r#"key "port""#);
+    fixture.put("port", "80");
+    wait_for_stderr(&render, RELOADED_MARKER);
+
+    // The status shows the reload's exit status and output, and the file is rolled back.
+    fixture.write("broken", "");
+    fixture.put("port", "81");
+    wait::until("the status reports the failure", || {
+        let details = status_condition(&cli, "task-failed").unwrap_or_default();
+        details.contains("(exit status 3): no socket") && cli.run("status").code == Some(1)
+    });
+    wait_for_file(&fixture, "out", "80");
+
+    fs::remove_file(fixture.path("broken")).unwrap();
+    wait_for_file(&fixture, "loaded", "81");
+    wait::until("the condition has ended", || status_condition(&cli, "task-failed").is_none());
+
+    assert!(render.terminate().is_success());
+    assert_eq!(fixture.file_names(), ["in.j2", "loaded", "out"]);
+}
+
+#[test]
+fn follows_the_keys_across_a_server_restart_and_follows_the_template() {
+    let mut fixture = RenderFixture::with_template("{{ get('port') }}");
+    fixture.put("port", "81");
+    let render = fixture.cli().spawn(RENDER_AND_RELOAD);
+    wait_for_file(&fixture, "loaded", "81");
+
+    fixture.server.kill();
+    fixture.server.start();
+    for port in 82..=99 {
+        fixture.put("port", &port.to_string());
+    }
+    wait_for_file(&fixture, "loaded", "99");
+
+    fixture.write("in.j2", "port {{ get('port') }}");
+    wait_for_file(&fixture, "loaded", "port 99");
+
+    assert!(render.terminate().is_success());
+    assert_eq!(fixture.file_names(), ["in.j2", "loaded", "out"]);
+}
+
+#[test]
+fn a_failed_check_keeps_the_old_file() {
+    let fixture = fixture_with_linked_output();
+
+    for flags in [
+        // By default, the check sees the new content at the file's own path.
+        "--check 'cat out; false'",
+        // With `{}`, the check gets a temporary file, and the output file keeps its old content.
+        "--check 'cat out {}; false'",
+        "--check 'sleep 600' --time-limit=100ms",
+    ] {
+        let stderr = fixture.cli().fails(format!("{RENDER_AND_RELOAD} --once {flags}"));
+
+        assert_message(flags, &stderr);
+        assert_eq!(fixture.read("real"), "old");
+        assert_eq!(fixture.read("loaded"), "");
+    }
+}
+
+#[test]
+fn fails_if_another_process_keeps_the_directory_locked() {
+    let fixture = fixture_with_linked_output();
+    let dir = File::open(&fixture.dir).unwrap();
+    flock(&dir, FlockOperation::LockShared).unwrap();
+
+    let command = format!("{RENDER_AND_RELOAD} --once --check true --time-limit=100ms");
+
+    assert_message("error", &fixture.cli().fails(command));
+}
+
+#[test]
+fn keeps_the_link_the_mode_and_the_owner() {
+    let fixture = fixture_with_linked_output();
+    let real = fixture.path("real");
+    fs::set_permissions(&real, Permissions::from_mode(0o640)).unwrap();
+    if rustix::process::geteuid().is_root() {
+        chown(&real, Some(33), Some(34)).unwrap();
+    }
+    let before = fs::metadata(&real).unwrap();
+
+    // Neither a rollback nor an update may change them. `@FILE` reads the arguments from a file.
+    fixture.cli().fails("render in.j2 out --once --check false");
+    fixture.write("arguments", "solder render in.j2 out\n--once --check 'true'\n");
+    fixture.cli().ok("render @arguments");
+
+    assert_eq!(fixture.read("real"), "new");
+    let after = fs::metadata(&real).unwrap();
+    assert_eq!(after.mode(), before.mode());
+    assert_eq!(after.uid(), before.uid());
+    assert_eq!(after.gid(), before.gid());
+}
+
+#[test]
+fn an_unchanged_file_is_neither_checked_nor_reloaded() {
+    let fixture = fixture_with_linked_output();
+    fixture.cli().ok("render in.j2 out --once --check true");
+
+    fixture.cli().ok(format!("{RENDER_AND_RELOAD} --once --check false"));
+
+    assert_eq!(fixture.read("loaded"), "");
+}
+
+#[test]
+fn reloads_again_after_being_killed_during_a_reload() {
+    let fixture = RenderFixture::with_template("new");
+    fixture.write("out", "old");
+    let killed =
+        fixture.cli().run("render in.j2 out --once --reload 'cp out loaded; kill -9 $PPID'");
+    assert!(!killed.is_success(), "{killed:?}");
+
+    // The text now equals the last confirmed content, but the program has loaded `new`.
+    fixture.write("in.j2", "old");
+    fixture.cli().ok(format!("{RENDER_AND_RELOAD} --once"));
+
+    assert_eq!(fixture.read("out"), "old");
+    assert_eq!(fixture.read("loaded"), "old");
+}
+
+#[test]
+fn in_place_overwrites_the_same_inode() {
+    // Like a file that is mounted in a container, a hard link does not see a replaced file.
+    let fixture = RenderFixture::with_template("new");
+    fixture.write("out", "old and longer");
+    fs::hard_link(fixture.path("out"), fixture.path("link")).unwrap();
+    let render_with_check = |check: &str| {
+        fixture.cli().run(format!("render in.j2 out --once --in-place --check '{check}'"))
+    };
+
+    // The check sees the new content through the link. Its failure restores the old content.
+    let rejected = render_with_check("cat link; false");
+    assert!(!rejected.is_success(), "{rejected:?}");
+    assert_contains(&rejected.stderr, "(exit status 1): new");
+    assert_eq!(fixture.read("link"), "old and longer");
+
+    // After a crash during the check, the next run checks the change again and can undo it.
+    assert!(!render_with_check("kill -9 $PPID").is_success());
+    assert!(!render_with_check("false").is_success());
+    assert_eq!(fixture.read("link"), "old and longer");
+
+    assert!(render_with_check("true").is_success());
+    assert_eq!(fixture.read("link"), "new");
+    assert_eq!(fixture.file_names(), ["in.j2", "link", "out"]);
+}
+
+/// A mount point cannot be replaced by a rename.
+#[test]
+fn overwrites_a_mount_point_in_place() {
+    if !skip::require_root("bind mounts") || !skip::require_programs(&["unshare", "mount"]) {
+        return;
+    }
+    let fixture = RenderFixture::with_template("new");
+    fixture.write("real", "old");
+    fixture.write("out", "");
+
+    for (mount_mode, check, expected) in
+        [("rw", "false", "old"), ("ro", "true", "old"), ("rw", "true", "new")]
+    {
+        let mount = format!(r#"mount --bind -o {mount_mode} real out && exec "$@""#);
+        let cli = fixture.cli().wrapper(["unshare", "--mount", "sh", "-c", &mount, "-"]);
+
+        let output = cli.run(format!("render in.j2 out --once --check {check}"));
+
+        assert_eq!(fixture.read("real"), expected, "{output:?}");
+        assert_eq!(output.is_success(), expected == "new", "{output:?}");
+        assert_eq!(fixture.file_names(), ["in.j2", "out", "real"], "{output:?}");
+    }
+}
+
+/// Waits for a line `CONTENT TIME` in the file `reloads`, and returns the time in seconds.
+fn wait_for_reload_time(fixture: &RenderFixture, content: &str) -> f64 {
+    let prefix = format!("{content} ");
+    wait::until_ok(wait::TIMEOUT, || {
+        let reloads = fixture.read("reloads");
+        let time = reloads.lines().find_map(|line| line.strip_prefix(&prefix));
+        time.map(|time| time.parse().unwrap()).ok_or("no reload yet")
+    })
+}
+
+/// A reload may restart a service, and systemd allows only five starts in ten seconds.
+#[test]
+fn waits_more_than_two_seconds_between_reloads() {
+    let fixture = RenderFixture::with_template("{{ get('n', 0) }}");
+    let command = "render in.j2 out --reload 'echo $(cat out) $(date +%s.%N) >>reloads'";
+    let _render = fixture.cli().spawn(command);
+
+    fixture.put("n", "0");
+    let first = wait_for_reload_time(&fixture, "0");
+    fixture.put("n", "1");
+    let second = wait_for_reload_time(&fixture, "1");
+
+    assert!(second - first > 2.0, "reloads at {first} and {second}");
+}

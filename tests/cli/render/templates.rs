@@ -1,0 +1,214 @@
+//! The functions and filters that `solder render` provides to templates, and their errors.
+
+use std::thread;
+
+use serde_json::json;
+use test_support::client::b64;
+use test_support::golden::assert_message;
+
+use super::RenderFixture;
+
+/// Renders each template, and compares the result with the text next to it.
+#[track_caller]
+fn assert_renders(fixture: &RenderFixture, cases: &[(&str, &str)]) {
+    for (template, expected) in cases {
+        assert_eq!(fixture.render(template), *expected, "{template}");
+    }
+}
+
+#[test]
+fn reads_keys_and_json_values() {
+    let fixture = RenderFixture::new();
+    fixture.put("a/x", "1");
+    fixture.put("a/y", r#"{"port":80}"#);
+
+    let cases = [
+        // A template from a Windows editor has a byte order mark and CRLF.
+        ("\u{feff}{{ get('a/x') | int + 1 }}\r\n", "2\n"),
+        (
+            "{% for name, value in keys('a/').items() %}\n{{ name }}={{ value[0] }}\n{% endfor %}\n",
+            "x=1\ny={\n",
+        ),
+        ("{{ json(get('a/y')).port }} {{ (get('a/y') | from_json).port }}", "80 80"),
+    ];
+    assert_renders(&fixture, &cases);
+}
+
+#[test]
+fn a_missing_key_can_have_a_default() {
+    let cases = [
+        ("{{ get('no', 1) }}", "1"),
+        ("{{ get('no', default=2) }}", "2"),
+        ("{{ get('no') | default(3) }}", "3"),
+        ("{{ 4 if get('no') is not defined }}", "4"),
+        (
+            "{{ get('no', 1) }}{{ get('no', default=2) }}{{ get('no') | default(3) }}\
+             {{ 4 if get('no') is not defined }}",
+            "1234",
+        ),
+        (
+            "{% set no = get('no') %}\
+             {{ no | default(1) }}{{ no | default(2) }}{{ no if no is defined }}",
+            "12",
+        ),
+    ];
+    assert_renders(&RenderFixture::new(), &cases);
+}
+
+#[test]
+fn any_other_use_of_a_missing_key_is_an_error() {
+    let fixture = RenderFixture::new();
+
+    for expression in [
+        "get('no')",
+        "get('no') | int",
+        "get('no') | upper",
+        "get('no') | indent",
+        "'{}'.format(get('no'))",
+        "get('no') ~ 'x'",
+        "get('no') == 'x'",
+        "[get('no')]",
+        "[get('no')] | join",
+        "{'a': get('no')} | json",
+        "get('no') | shell",
+        "json(get('no'))",
+        "get('no').split(',')",
+        // A default or a test elsewhere in the expression does not excuse the first use.
+        "[get('no')] | join ~ self.settings.port | default(80)",
+        "[get('no')] | join ~ get('no') | default(80)",
+        "[get('no')] | length ~ (other is defined)",
+    ] {
+        let template = ["{{", expression, "}}"].join(" ");
+        assert_message(expression, &fixture.render_error(&template));
+    }
+}
+
+#[test]
+fn converts_text_to_numbers_and_booleans() {
+    let fixture = RenderFixture::new();
+    fixture.put("padded", "\u{feff} 8080\r\n");
+
+    let cases = [
+        ("{{ get('padded') | int }}", "8080"),
+        ("{{ get('padded') | int(80) }}", "8080"),
+        ("{{ get('padded') | float }}", "8080.0"),
+        ("{{ 'nan' | int(7) }}", "7"),
+        ("{{ 'ff' | int(base=16) }}", "255"),
+        ("{{ 2.5 | int }}", "2"),
+        ("{{ 'never' if 'False' | bool }}", ""),
+    ];
+    assert_renders(&fixture, &cases);
+}
+
+#[test]
+fn quotes_values_for_each_file_format() {
+    let fixture = RenderFixture::new();
+    fixture.put("plain", "1");
+    fixture.put("special", "it's \"so\"\n#2");
+
+    let cases = [
+        ("{{ get('special') | json }}", r#""it's \"so\"\n#2""#),
+        ("{{ [1] | tojson(indent=2) }}", "[\n  1\n]"),
+        ("{{ get('special') | shell }}", "'it'\\''s \"so\"\n#2'"),
+        ("{{ get('plain') | ini }} {{ get('special') | ini }}", r#"1 "it's \"so\"\n#2""#),
+        ("{{ ['no', '\u{85}'] | yaml }}", r#"["no","\u0085"]"#),
+        (
+            "{{ [1e-7, 1.5e-7, 1e30, '1e-7', true] | yaml }}",
+            r#"[1.0e-7,1.5e-7,1.0e+30,"1e-7",true]"#,
+        ),
+        ("{{ 'A=5%\\r' | systemd }}", r#""A=5%%\r""#),
+    ];
+    assert_renders(&fixture, &cases);
+}
+
+#[test]
+fn reads_healthy_instances_and_the_settings_of_its_board() {
+    let fixture = RenderFixture::new();
+    fixture.put("services/web/hall", r#"{"addresses":["fd00::2"],"port":81,"tags":["v2"]}"#);
+    fixture.put("services/web/kitchen", "10.0.0.1:80");
+    fixture.put("services/web/shed", r#"{"addresses":["10.0.0.3"],"healthy":false}"#);
+    fixture.put("settings/all/interval", "30");
+    fixture.put("settings/kitchen/interval", "5");
+
+    let cases = [
+        (
+            "{% for web in services('web') %}{{ web.board }} {{ web.endpoint }};{% endfor %}",
+            "hall [fd00::2]:81;kitchen 10.0.0.1:80;",
+        ),
+        ("{{ services('web', 'v2') | map(attribute='address') | join }}", "fd00::2"),
+        ("{{ services('no') | length }}", "0"),
+        (
+            "{{ self.board }} {{ self.settings.interval }} {{ self.services.web.port }}",
+            "kitchen 5 80",
+        ),
+    ];
+    assert_renders(&fixture, &cases);
+}
+
+#[test]
+fn lists_all_services_with_ids_and_free_form_tags() {
+    let fixture = RenderFixture::new();
+    fixture.put("services/db/shed", r#"{"addresses":["10.0.0.3"],"healthy":false}"#);
+    fixture.put("services/web/hall", r#"{"addresses":["10.0.0.2"],"tags":["traefik.enable=true"]}"#);
+    fixture.put("services/web/kitchen/web-2", "10.0.0.1:82");
+    fixture.put("services/invalid name/hall", "10.0.0.2:80");
+
+    let text = fixture.render(
+        "{% for name, instances in services().items() %}\
+           {{ name }}:\
+           {% for instance in instances %} {{ instance.id }}{{ instance.tags | json }}{% endfor %};\
+         {% endfor %}\
+         {{ self.services['web-2'].port }}",
+    );
+
+    assert_eq!(text, r#"db:;web: web["traefik.enable=true"] web-2[];82"#);
+}
+
+#[test]
+fn errors_give_the_line_and_the_cause() {
+    let fixture = RenderFixture::new();
+    fixture.put("object", r#"{"port":80}"#);
+    fixture.put("text", "it's \"so\"\n#2");
+
+    for template in [
+        "\n{% if %}",
+        "{{ '21,5' | float }}",
+        "{{ 'inf' | int }}",
+        "{{ (get('object') | json).port }}",
+        "{{ json(get('text')) }}",
+        "{% for a in range(9999) %}{% for b in range(9999) %}{% endfor %}{% endfor %}",
+    ] {
+        assert_message(template, &fixture.render_error(template));
+    }
+}
+
+#[test]
+fn reads_all_keys_at_one_revision() {
+    // The 30 reads in the middle give a writer time to change both keys.
+    let fixture = RenderFixture::with_template(
+        "{{ get('a', 0) }}\
+         {% for n in range(30) %}{{ get('no' ~ n, '') }}{% endfor %} \
+         {{ get('b', 0) }}",
+    );
+    let cli = fixture.cli();
+
+    let reader = thread::spawn(move || {
+        for _ in 0..5 {
+            let text = cli.ok("render in.j2 -");
+            let (a, b) = text.split_once(' ').unwrap();
+            assert_eq!(a, b);
+        }
+    });
+
+    // Meanwhile, keep setting both keys to the same number in one transaction.
+    let mut client = fixture.server.client();
+    let mut counter = 0;
+    while !reader.is_finished() {
+        let value = b64(counter.to_string().as_bytes());
+        let put_a = json!({ "request_put": { "key": b64(b"a"), "value": value } });
+        let put_b = json!({ "request_put": { "key": b64(b"b"), "value": value } });
+        client.call("/v3/kv/txn", &json!({ "success": [put_a, put_b] })).unwrap();
+        counter += 1;
+    }
+    reader.join().unwrap();
+}

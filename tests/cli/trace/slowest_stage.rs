@@ -1,0 +1,225 @@
+//! When a request is slow, its trace and the server's log must name the real cause.
+//!
+//! Each test slows down one member's disk, or stops members. `hall` is the leader. Many tests kill
+//! `shed`, so that a write needs the disks of both `hall` and `attic`.
+
+use std::thread;
+use std::time::Duration;
+
+use test_support::fault::Hold;
+use test_support::{Cluster, assert_contains, wait};
+
+use super::{
+    SLOWEST_STAGE, assert_steps, cluster_with_disk_hold, stopped_cluster,
+    wait_for_pending_proposals,
+};
+
+/// How long a slow disk takes to sync. It is far above the delays of a busy machine.
+const SLOW_SYNC: Duration = Duration::from_secs(2);
+
+/// What precedes the slowest stage in the log's warning about a write, and about a read.
+const SLOW_WRITE_MARKER: &str = " ms. ";
+const SLOW_READ_MARKER: &str = "to return its first results. ";
+
+/// Runs a put at `member` while the held disk needs [`SLOW_SYNC`], and returns the trace.
+fn trace_put_with_slow_disk(cluster: &Cluster, member: &str, hold: &Hold) -> String {
+    hold.begin();
+    let put = cluster.cli(member).spawn("put k v --trace --command-timeout=60s");
+    wait_for_pending_proposals(cluster, member, 1);
+    hold.wait();
+    thread::sleep(SLOW_SYNC);
+    hold.release();
+
+    let output = put.wait();
+    assert!(output.is_success(), "{output:?}");
+    assert_eq!(output.stdout, "OK\n");
+    output.stderr
+}
+
+/// Returns the text that names `stage` as the slowest. Its duration follows the comma.
+fn slowest(stage: &str) -> String {
+    format!("{SLOWEST_STAGE}{stage}, ")
+}
+
+/// Asserts that the trace ends with this slowest stage. Only the command's error may follow.
+#[track_caller]
+fn assert_slowest(trace: &str, stage: &str) {
+    let last_line = trace.lines().rfind(|line| !line.starts_with("Error: ")).unwrap();
+    assert!(last_line.starts_with(&slowest(stage)), "{trace}");
+}
+
+fn wait_for_slow_write_warning(cluster: &Cluster, member: &str, stage: &str) {
+    cluster.wait_for_log(member, &format!("{SLOW_WRITE_MARKER}{}", slowest(stage)));
+}
+
+fn wait_for_slow_read_warning(cluster: &Cluster, member: &str, stage: &str) {
+    cluster.wait_for_log(member, &format!("{SLOW_READ_MARKER}{}", slowest(stage)));
+}
+
+#[test]
+fn the_leader_names_the_follower_with_the_slow_disk() {
+    let (mut cluster, hold) = cluster_with_disk_hold("attic");
+    cluster.kill("shed");
+
+    let trace = trace_put_with_slow_disk(&cluster, "hall", &hold);
+
+    let steps = [
+        "received by hall, the leader",
+        "proposed as entry ",
+        "written to the WAL and synced",
+        "acknowledged by attic",
+        "committed",
+        "applied",
+        "answered",
+        "Not acknowledged before the response: shed\n",
+    ];
+    assert_steps(&trace, &steps);
+    assert_slowest(&trace, "waiting for attic");
+    wait_for_slow_write_warning(&cluster, "hall", "waiting for attic");
+}
+
+#[test]
+fn the_leader_names_its_own_slow_disk() {
+    let (mut cluster, hold) = cluster_with_disk_hold("hall");
+    cluster.kill("shed");
+
+    let trace = trace_put_with_slow_disk(&cluster, "hall", &hold);
+
+    assert_steps(&trace, &["acknowledged by attic", "synced", "committed"]);
+    assert_slowest(&trace, "syncing the WAL on hall");
+    wait_for_slow_write_warning(&cluster, "hall", "syncing the WAL on hall");
+}
+
+#[test]
+fn a_follower_with_a_slow_disk_does_not_blame_the_leader() {
+    let (mut cluster, hold) = cluster_with_disk_hold("attic");
+    cluster.kill("shed");
+
+    let trace = trace_put_with_slow_disk(&cluster, "attic", &hold);
+
+    // Only the leader sees the acknowledgements, so the trace refers the user to it.
+    let steps = [
+        "received by attic, a follower",
+        "forwarded to the leader, hall",
+        "replicated to this member as entry ",
+        "synced",
+        "committed",
+        "applied",
+        "answered",
+        "The leader has the full timeline. Point --endpoints at it, or run this command on hall",
+    ];
+    assert_steps(&trace, &steps);
+    assert!(!trace.contains("acknowledged"), "{trace}");
+    assert_slowest(&trace, "syncing the WAL on attic");
+    wait_for_slow_write_warning(&cluster, "attic", "syncing the WAL on attic");
+}
+
+#[test]
+fn a_follower_names_its_slow_disk_when_the_others_commit_without_it() {
+    let (cluster, hold) = cluster_with_disk_hold("attic");
+    hold.begin();
+
+    // The follower learns of the commit from the next heartbeat. If that arrives immediately, the
+    // wait is not the slowest stage, so try again.
+    wait::until("a trace names the disk", || {
+        let output = cluster.cli("attic").run("put k v --trace --command-timeout=60s");
+        assert!(output.is_success() && !output.stderr.contains("synced"), "{output:?}");
+        output.stderr.contains(&slowest("syncing the WAL on attic"))
+    });
+}
+
+#[test]
+fn a_follower_names_its_disk_while_it_syncs_an_earlier_entry() {
+    let (mut cluster, hold) = cluster_with_disk_hold("attic");
+    hold.begin();
+    cluster.put("hall", "earlier", "1");
+    wait::until("the earlier sync is held", || hold.is_reached());
+    cluster.kill("shed");
+
+    let trace = trace_put_with_slow_disk(&cluster, "attic", &hold);
+
+    assert_slowest(&trace, "syncing the WAL on attic");
+    wait_for_slow_write_warning(&cluster, "attic", "syncing the WAL on attic");
+}
+
+/// Starts a cluster, and pauses its leader `hall`. The others elect a new leader after 5 s or more.
+fn cluster_with_paused_leader() -> Cluster {
+    let mut cluster = stopped_cluster();
+    cluster.flags.push("--election-timeout=5000".to_owned());
+
+    let cluster = cluster.bootstrap();
+    cluster.move_leader_to(0);
+    cluster.put("attic", "first", "1");
+    cluster.pause("hall");
+    cluster
+}
+
+#[test]
+fn a_write_during_an_election_does_not_blame_the_new_leader() {
+    let cluster = cluster_with_paused_leader();
+
+    cluster.cli("attic").run("put k v --command-timeout=60s");
+
+    wait_for_slow_write_warning(&cluster, "attic", "waiting for a leader");
+}
+
+#[test]
+fn a_read_during_an_election_does_not_blame_a_healthy_member() {
+    let cluster = cluster_with_paused_leader();
+
+    // One of the two wins the election, so this covers both the new leader and its follower.
+    let command = "get first --trace --command-timeout=60s";
+    let attic_get = cluster.cli("attic").spawn(command);
+    let shed_get = cluster.cli("shed").spawn(command);
+
+    for (member, get) in [("attic", attic_get), ("shed", shed_get)] {
+        let trace = get.wait().stderr;
+        let names_old_leader = trace.contains(&slowest("waiting for hall"));
+        let names_election = trace.contains(&slowest("waiting for a leader"));
+        assert!(names_old_leader || names_election, "{trace}");
+        wait_for_slow_read_warning(&cluster, member, "waiting for a leader");
+    }
+}
+
+#[test]
+fn a_timeout_names_the_missing_quorum_or_the_missing_leader() {
+    let (mut cluster, hold) = cluster_with_disk_hold("attic");
+    let cli = cluster.cli("hall");
+
+    // `attic` still responds to heartbeats, so `hall` remains the leader but cannot commit.
+    cluster.kill("shed");
+    hold.begin();
+    let trace = cli.fails("put k v --trace --command-timeout=2s");
+    let steps = ["synced", "failed", "Not acknowledged", "Error: context deadline exceeded"];
+    assert_steps(&trace, &steps);
+    assert!(!trace.contains("committed"), "{trace}");
+    let stage = trace.lines().find_map(|line| line.strip_prefix(SLOWEST_STAGE)).unwrap();
+    assert!(stage.starts_with("waiting for a quorum ("), "{trace}");
+    assert_contains(stage, "attic");
+    assert_contains(stage, "shed");
+
+    // Without any follower, `hall` soon steps down.
+    cluster.kill("attic");
+    for command in ["put k v --command-timeout=1s", "get k --command-timeout=1s"] {
+        let traced = wait::until_ok(wait::TIMEOUT, || {
+            let output = cli.run(format!("{command} --trace"));
+            let has_no_leader = output.stderr.contains("received by hall, which has no leader");
+            if has_no_leader { Ok(output) } else { Err(output) }
+        });
+
+        assert_slowest(&traced.stderr, "waiting for a leader");
+        assert_steps(&traced.stderr, &["failed", "Error: context deadline exceeded"]);
+        assert_eq!(traced.code, cli.run(command).code);
+    }
+}
+
+#[test]
+fn a_slow_read_is_logged_even_without_a_trace() {
+    let (mut cluster, _hold) = cluster_with_disk_hold("attic");
+    cluster.kill("shed");
+    cluster.kill("attic");
+
+    cluster.cli("hall").fails("get k --command-timeout=60s");
+
+    wait_for_slow_read_warning(&cluster, "hall", "waiting for a leader");
+}
