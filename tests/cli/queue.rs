@@ -211,7 +211,7 @@ fn every_job_is_completed_while_workers_are_killed_at_random() {
     const WORKERS: usize = 10;
     const JOBS_PER_ROUND: u64 = 20;
     const KILLS_PER_ROUND: usize = 2;
-    let rounds = random::rounds(6, 6);
+    let rounds = random::env_number("ROUNDS").unwrap_or(6);
     let job_count = rounds * JOBS_PER_ROUND;
 
     let server = Server::new().started();

@@ -164,7 +164,7 @@ fn malformed_data_never_changes_the_structure_of_the_examples() {
     let templates = templates_in_manual();
     assert_eq!(templates.len(), 3);
     let fixture = RenderFixture::new();
-    let seed_count = random::rounds(20, 20);
+    let seed_count = random::env_number("ROUNDS").unwrap_or(20);
     let mut failed_renders = 0;
 
     for seed in 0..seed_count {
