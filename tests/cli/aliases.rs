@@ -76,7 +76,7 @@ fn every_group_accepts_the_common_verbs() {
 
 #[test]
 fn top_level_commands_have_no_aliases() {
-    // `ls` is a command of its own, which lists keys.
+    // `ls` is a separate command, which lists keys.
     assert_message("ls", Help::of("ls").text.lines().next().unwrap());
 
     for command in ["add -h", "list -h"] {

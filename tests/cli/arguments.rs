@@ -166,7 +166,7 @@ fn rejects_invalid_numbers_and_durations() {
 
 #[test]
 fn errors_show_the_correct_form() {
-    let server = Server::new().args("--name=hall").started();
+    let server = Server::new().started();
     let peer = free_address();
 
     for command in [
@@ -176,7 +176,6 @@ fn errors_show_the_correct_form() {
         "put k v --ttl 0",
         "get k --endpoints 2379",
         "snapshot save /",
-        &format!("member update none --peer-urls {peer}"),
         &format!("member add n --peer-urls {peer}"),
         "check-config --discovery ~/none",
     ] {
@@ -185,6 +184,15 @@ fn errors_show_the_correct_form() {
         assert!(!output.is_success(), "{output:?}");
         assert_message(command, &output.stderr);
     }
+}
+
+#[test]
+fn an_unknown_member_is_reported_before_an_invalid_url() {
+    let server = Server::new().started();
+    let command = format!("member update none --peer-urls {}", free_address());
+
+    assert_eq!(server.cli().error_code(&command), "not-found");
+    assert_contains(&server.cli().run(&command).stderr, r#""none""#);
 }
 
 #[test]

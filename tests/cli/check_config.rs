@@ -52,7 +52,7 @@ fn accepts_no_as_a_boolean() {
 fn warns_about_a_host_pattern_that_cannot_match() {
     let report = check_file("host-whitelist = *.local\n");
 
-    assert_message("warning", &lines_containing(&report, "line 1"));
+    assert_message("warning", &lines_containing(&report, "# warning: "));
 }
 
 #[test]

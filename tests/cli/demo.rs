@@ -78,9 +78,9 @@ fn an_address_that_several_boards_share_is_resolved_once() {
     let demo = start_demo(&dir, "");
     let output = wait_for_instructions(&demo);
 
-    // The instructions contain the process ID of a member.
-    let failover = failover_line(&output).unwrap().replace(|c: char| c.is_ascii_digit(), "");
-    assert_message("failover", &failover);
+    // The line begins with process IDs, so check only its last sentence.
+    let (_, promise) = failover_line(&output).unwrap().rsplit_once(". ").unwrap();
+    assert_message("failover", promise);
 
     let (_, endpoints) =
         output.lines().find_map(|line| line.split_once("SOLDER_ENDPOINTS=")).unwrap();

@@ -43,8 +43,8 @@ fn jobs_are_taken_in_order_and_leave_no_keys() {
     let server = Server::new().started();
     let cli = server.cli();
     cli.ok("queue put q first");
-    // Any client can add a job with a plain put. This job's ID sorts first, and a stale counter of
-    // an earlier job has the same ID. Neither may matter.
+    // Any client can add a job with a plain put. Its ID must not affect the order, and the stale
+    // counter of an earlier job with that ID must be ignored.
     cli.ok("put queues/q/tries/0-plain-put '5 of an earlier job'");
     cli.ok("put queues/q/jobs/0-plain-put second");
     server.cli().stdin("thi\0rd").ok("queue put q");
@@ -166,7 +166,7 @@ fn traced_pids(log: &str, text: &str) -> Vec<String> {
 }
 
 /// A worker's child asks the kernel to kill it when the worker dies. This test kills the worker
-/// just before that request: strace delays the `dup2` call with which the child redirects its input.
+/// just before that request, while strace delays the `dup2` call that redirects the child's input.
 #[test]
 fn a_worker_that_dies_while_it_starts_a_command_leaves_no_process() {
     if !skip::require_root("to trace a worker") || !skip::require_programs(&["strace"]) {

@@ -43,7 +43,7 @@ fn a_rejected_server_keeps_running_and_reports_the_fix() {
         .args(format!("--initial-cluster=default={member_url}"))
         .started();
 
-    // Nobody has run `solder member add` for this server.
+    // This server is not in the cluster's member list.
     let joiner_url = format!("http://{}", free_address());
     let joiner = server_with_peer_url(&joiner_url)
         .args("--name=hall --initial-cluster-state=existing")

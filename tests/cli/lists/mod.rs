@@ -55,7 +55,8 @@ impl ListSize {
 fn list_size(cli: &Cli, list: &str, items: &str) -> ListSize {
     cli.ok(list);
 
-    let json_items = match cli.run(format!("{list} -w json")).json().pointer(items) {
+    let json: Value = serde_json::from_str(&cli.ok(format!("{list} -w json"))).unwrap();
+    let json_items = match json.pointer(items) {
         Some(Value::Array(items)) => items.len(),
         Some(Value::Object(items)) => items.len(),
         // Like etcdctl, Solder omits an empty list.

@@ -189,6 +189,7 @@ fn put_if_locked_fails_after_the_lock_is_lost() {
 
     // With this long TTL, `lock` does not notice the revocation in time. `$0` is `solder`.
     let script = r#"
+        echo $SOLDER_LOCK_KEY
         "$0" put --if-locked k 1
         "$0" lease revoke ${SOLDER_LOCK_KEY#door/}
         "$0" put --if-locked k 2"#;
@@ -196,13 +197,12 @@ fn put_if_locked_fails_after_the_lock_is_lost() {
         server.cli().run(["lock", "--ttl=1h", "door", "--", "sh", "-c", script, &solder_path()]);
 
     assert_eq!(output.code, Some(1), "{output:?}");
-    assert!(output.stdout.starts_with("OK\nlease "), "{output:?}");
+    let (key, results) = output.stdout.split_once('\n').unwrap();
+    assert!(results.starts_with("OK\nlease "), "{output:?}");
     assert_eq!(server.cli().ok("get k"), "k\n1\n");
 
-    // `lease revoke` pads the ID with zeros, but the key does not.
-    let lease_id = output.stdout.split(' ').nth(1).unwrap().trim_start_matches('0');
     let put_error = output.stderr.lines().next().unwrap();
-    assert_message("error", &put_error.replace(lease_id, "<lease>"));
+    assert_message("error", &put_error.replace(key, "<key>"));
 }
 
 #[test]

@@ -149,7 +149,8 @@ fn reads_healthy_instances_and_the_settings_of_its_board() {
 fn lists_all_services_with_ids_and_free_form_tags() {
     let fixture = RenderFixture::new();
     fixture.put("services/db/shed", r#"{"addresses":["10.0.0.3"],"healthy":false}"#);
-    fixture.put("services/web/hall", r#"{"addresses":["10.0.0.2"],"tags":["traefik.enable=true"]}"#);
+    fixture
+        .put("services/web/hall", r#"{"addresses":["10.0.0.2"],"tags":["traefik.enable=true"]}"#);
     fixture.put("services/web/kitchen/web-2", "10.0.0.1:82");
     fixture.put("services/invalid name/hall", "10.0.0.2:80");
 
@@ -200,7 +201,7 @@ fn reads_all_keys_at_one_revision() {
         }
     });
 
-    // Meanwhile, keep setting both keys to the same number in one transaction.
+    // While the reader runs, keep setting both keys to the same number in one transaction.
     let mut client = fixture.server.client();
     let mut counter = 0;
     while !reader.is_finished() {

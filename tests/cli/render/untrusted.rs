@@ -102,7 +102,7 @@ fn keeps_line_breaks_that_the_template_handles() {
         ("{% if '\\n' in get('cert') %}x={{ get('cert') | indent(1) }}{% endif %}", "x=A\n B"),
         ("x={{ {'a': get('cert')} | json(indent=2) }}", "x={\n  \"a\": \"A\\nB\\n\"\n}"),
         ("x={{ [get('lf') | int, get('crlf') | word] | join('\\n') }};", "x=80\n81;"),
-        // The template splits the value, or adds line breaks of its own.
+        // The template splits the value, or inserts its own line breaks.
         (
             "{% for line in get('cert').split('\\n') if line %}\nx={{ line }};\n{% endfor %}",
             "x=A;\nx=B;\n",

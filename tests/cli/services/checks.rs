@@ -144,7 +144,8 @@ fn only_the_first_output_of_a_failing_check_command_is_published() {
 
     // Under systemd, `solder run-device` runs the check for the server. It returns the output too.
     if cfg!(feature = "gpio") {
-        let command = format!("run-device - --config-file={}", server.path("solder.toml").display());
+        let command =
+            format!("run-device - --config-file={}", server.path("solder.toml").display());
         let response = server.cli().stdin("service/disk \n").run(command).stdout;
         assert!(response.starts_with("failed "), "{response}");
         assert_contains(&response, "DISK FULL");
@@ -160,7 +161,9 @@ fn a_long_error_is_truncated_to_fit_a_large_instance() {
 
     // This definition would leave no space for an error.
     let response = http_request(&server, "PUT", "/services/job", &definition(4000));
-    assert_message("too large", response.text());
+    // The size after the colon depends on this machine's addresses.
+    let (problem, _) = response.text().split_once(':').unwrap();
+    assert_message("too large", problem);
 
     http_put(&server, "/services/job", &definition(3400));
     http_put(&server, "/services/job/fail", &"€".repeat(5000));

@@ -142,7 +142,8 @@ fn resolve_with_wait_fails_after_its_timeout_or_for_an_invalid_name() {
     let server = start_hall();
     let cli = server.cli();
 
-    assert_message("timeout", &cli.fails("service resolve web --wait 1s"));
+    assert_contains(&cli.fails("service resolve web --wait 1s"), "1s");
+    assert_eq!(cli.error_code("service resolve web --wait 1s"), "timeout");
 
     let stderr = fails_with(&cli, EXIT_BAD_ARGUMENTS, "service resolve 'a b' --wait");
     assert_message("invalid name", &stderr);
@@ -184,7 +185,9 @@ fn a_drain_hides_an_instance_or_a_board_and_survives_a_restart() {
     // Drain one instance.
     cli.ok("service drain web-2 --reason='new version'");
     assert_contains(&cli.ok("service list"), "drained: new version");
-    wait::until("the status counts the drain", || cli.run("status").stdout.contains(": 1 drained\n"));
+    wait::until("the status counts the drain", || {
+        cli.run("status").stdout.contains(": 1 drained\n")
+    });
 
     server.kill();
     server.start();
@@ -192,7 +195,7 @@ fn a_drain_hides_an_instance_or_a_board_and_survives_a_restart() {
 
     // Undraining the service does not end a drain of the whole board.
     cli.ok("service drain --board=hall");
-    assert_message("undrain", &cli.ok("service undrain web"));
+    assert_contains(&cli.ok("service undrain web"), "`solder service undrain --board hall`");
     assert_message("resolve", &cli.fails("service resolve web"));
 
     cli.ok("service undrain --board=hall");

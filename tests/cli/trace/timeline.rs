@@ -95,7 +95,7 @@ fn concurrent_requests_have_separate_timelines() {
     let (cluster, _hold) = cluster_with_disk_hold("attic");
     let mut traced_entries = BTreeSet::new();
 
-    // Each member gets 18 traced puts in total. That exceeds `TRACE_LIMIT`, so it must release them.
+    // Each member gets 18 traced puts, which exceeds `TRACE_LIMIT` unless it frees old traces.
     for _ in 0..9 {
         let mut puts = Vec::new();
         for n in 0..12 {
