@@ -2,10 +2,14 @@
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use serde_json::Value;
 use test_support::program;
 use test_support::server::Server;
+
+/// Much longer than any step here takes.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Status, standard output, standard error.
 pub(crate) type Ended = (i32, String, String);

@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 use test_support::wait::until_ok;
 
-use super::lamp::PATIENCE;
+use super::board::PATIENCE;
 
 pub(crate) struct Running {
     child: Child,
