@@ -44,8 +44,6 @@ const FAULTS: [Fault; 6] = [
 
 /// Starts the source and the target in a new network. Returns `None` if the test must be skipped.
 fn start_servers() -> Option<(Network, [Server; 2])> {
-    // `Server::new` needs a loopback interface, and `Network::create` moves this thread to a
-    // namespace that has none.
     let source = Server::new();
     let target = Server::new();
     let net = Network::create(2)?;
