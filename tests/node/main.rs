@@ -1,4 +1,6 @@
 //! Tests of `solder-node`. Members run in this process, with real threads, files and sockets.
 
 mod engine;
+mod files;
 mod peer;
+mod runtime;

@@ -1,111 +1,182 @@
-//! A member for tests.
+//! Runs a member in the test's process, and sends it common requests.
+//!
+//! A new store is at revision 1, so the first write of a test creates revision 2. The member has no
+//! network: it never connects to the peer URLs that a test gives it.
 
 use std::path::Path;
-use std::rc::Rc;
-use std::time::Duration;
+use std::sync::Arc;
 
-use async_io::Timer;
 use futures_lite::future;
-use smol::LocalExecutor;
-use solder_base::types::{Command, Error, KeyRange, Outcome, PutRequest, RangeRequest, Revision};
-use solder_core::store::RevRecord;
+use smol::Task;
+use solder_base::types::{
+    Command, DeleteRangeRequest, Error, KeyRange, NodeId, Outcome, PutRequest, RangeRequest,
+    Revision,
+};
+use solder_core::store::{RevRecord, SimBackend};
 use solder_node::board::Options;
-use solder_node::member::{Applied, FatalError, Member, OpenedMember};
+use solder_node::member::{FatalError, Member, OpenedMember};
 use solder_node::startup;
+use tempfile::{TempDir, tempdir};
+use test_support::sim_disk::SimDisk;
 
-/// Small files make the tests fast.
-pub(crate) fn options(dir: &Path) -> Options {
-    let mut options = Options::new(dir);
+use crate::runtime::{eventually, run, sleep_ms, spawn};
+
+/// Returns the default options, but with small WAL segments, which are faster to create.
+pub(crate) fn options(dir: impl AsRef<Path>) -> Options {
+    let mut options = Options::new(dir.as_ref());
     options.storage.wal_segment_bytes = 2 << 20;
     options
 }
 
-/// Runs further tasks of a test.
-pub(crate) type Executor = Rc<LocalExecutor<'static>>;
-
-/// Runs `test` with a member that is ready, and simulates a power cut when it returns.
-pub(crate) fn with<T, F>(options: Options, test: impl FnOnce(Member, Executor) -> F) -> T
-where
-    F: Future<Output = T>,
-{
-    with_opened(startup::open(options).expect("the member opens"), test)
+/// Like [`with_member`], with an empty data directory and the default options.
+pub(crate) fn with_new_member<T>(test: impl AsyncFnOnce(Member) -> T) -> T {
+    let dir = tempdir().unwrap();
+    with_member(options(&dir), test)
 }
 
-pub(crate) fn with_opened<T, F>(opened: OpenedMember, test: impl FnOnce(Member, Executor) -> F) -> T
-where
-    F: Future<Output = T>,
-{
-    let executor = Rc::new(LocalExecutor::new());
-    let (member, life) = opened.start(None);
-    let test = test(member.clone(), executor.clone());
-    let life = async {
-        let ended = life.await;
-        panic!("the member ended by itself: {ended:?}");
-    };
-    let served = async {
-        member.ready().await;
-        test.await
-    };
-    async_io::block_on(executor.run(future::or(life, served)))
+/// Starts a member, and runs `test` when the member is ready. Afterwards, drops the member without
+/// a clean shutdown, as in a crash.
+pub(crate) fn with_member<T>(options: Options, test: impl AsyncFnOnce(Member) -> T) -> T {
+    with_opened_member(startup::open(options).unwrap(), test)
 }
 
-/// Runs a member until it ends.
-pub(crate) fn run_to_end<F>(
+/// Like [`with_member`], for a member whose storage is already open.
+pub(crate) fn with_opened_member<T>(
     opened: OpenedMember,
-    test: impl FnOnce(Member) -> F,
-) -> Result<(), FatalError>
-where
-    F: Future<Output = ()>,
-{
-    let (member, life) = opened.start(None);
-    let executor = LocalExecutor::new();
-    let test = test(member);
-    let never = async {
-        test.await;
+    test: impl AsyncFnOnce(Member) -> T,
+) -> T {
+    let (member, engine) = opened.start(None);
+    let engine = async { panic!("the member exited: {:?}", engine.await) };
+    let test = async {
+        member.ready().await;
+        test(member.clone()).await
+    };
+    run(future::or(engine, test))
+}
+
+/// Runs `test` when the member is ready, and keeps running the member until it exits.
+pub(crate) fn run_until_exit(
+    opened: OpenedMember,
+    test: impl AsyncFnOnce(Member),
+) -> Result<(), FatalError> {
+    let (member, engine) = opened.start(None);
+    let test = async {
+        member.ready().await;
+        test(member).await;
         future::pending().await
     };
-    async_io::block_on(executor.run(future::or(life, never)))
+    run(future::or(engine, test))
 }
 
-/// Waits until the member has published everything about itself.
-pub(crate) async fn introduced(member: &Member) {
-    let committed = || member.health().metrics().proposals_committed;
-    let mut before = 0;
-    while before != committed()
-        || member.membership().cluster_level() == 0
-        || member.membership().list(false).await.is_ok_and(|all| all[0].name.is_empty())
-    {
-        before = committed();
-        Timer::after(Duration::from_millis(400)).await;
+/// In-memory storage for a member, into which a test can inject faults.
+pub(crate) struct SimStorage {
+    pub(crate) options: Options,
+    pub(crate) wal_disk: SimDisk,
+    pub(crate) database: Arc<SimBackend>,
+    /// Holds the member's other files.
+    _dir: TempDir,
+}
+
+impl SimStorage {
+    pub(crate) fn new() -> SimStorage {
+        let dir = tempdir().unwrap();
+        SimStorage {
+            options: options(&dir),
+            wal_disk: SimDisk::new(),
+            database: Arc::new(SimBackend::new()),
+            _dir: dir,
+        }
+    }
+
+    pub(crate) fn open(&self) -> OpenedMember {
+        startup::open_on(self.options.clone(), self.database.clone(), self.wal_disk.clone())
+            .unwrap()
     }
 }
 
-pub(crate) fn put_of(key: &str, value: &str) -> Command {
-    Command::Put(PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() })
+/// Waits until the member has finished its own writes after startup, such as publishing its name.
+/// Use this before counting proposals or syncs.
+pub(crate) async fn wait_for_startup_writes(member: &Member) {
+    eventually("the member has published its attributes and is idle", async || {
+        let committed_before = proposals_committed(member);
+        sleep_ms(400).await;
+
+        let members = member.membership().list(false).await;
+        let has_name = members.is_ok_and(|members| !members[0].name.is_empty());
+        let has_level = member.membership().cluster_level() > 0;
+        has_name && has_level && proposals_committed(member) == committed_before
+    })
+    .await;
+}
+
+pub(crate) fn proposals_committed(member: &Member) -> u64 {
+    member.health().metrics().proposals_committed
+}
+
+pub(crate) fn put_request(key: &str, value: &str) -> PutRequest {
+    PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }
+}
+
+pub(crate) fn range_request(range: KeyRange) -> RangeRequest {
+    RangeRequest { range, ..RangeRequest::default() }
+}
+
+pub(crate) fn delete_all() -> Command {
+    Command::DeleteRange(DeleteRangeRequest { range: KeyRange::all(), prev_kv: false })
 }
 
 pub(crate) async fn put(member: &Member, key: &str, value: &str) -> Result<Revision, Error> {
-    let Applied { outcome, .. } = member.propose(put_of(key, value)).await?;
-    match outcome {
+    let applied = member.propose(Command::Put(put_request(key, value))).await?;
+    match applied.outcome {
         Outcome::Put(put) => Ok(put.revision),
-        outcome => panic!("a put led to {outcome:?}"),
+        outcome => panic!("unexpected outcome of a put: {outcome:?}"),
     }
 }
 
+/// Starts a put as a concurrent task.
+pub(crate) fn spawn_put(member: &Member, key: &str, value: &str) -> Task<Result<Revision, Error>> {
+    let member = member.clone();
+    let key = key.to_owned();
+    let value = value.to_owned();
+    spawn(async move { put(&member, &key, &value).await })
+}
+
 pub(crate) async fn get(member: &Member, key: &str) -> Option<String> {
-    let rows = rows(member, KeyRange::single(key)).await;
+    let rows = read_range(member, KeyRange::single(key)).await;
     rows.first().map(|row| String::from_utf8_lossy(&row.value).into_owned())
 }
 
-pub(crate) async fn rows(member: &Member, range: KeyRange) -> Vec<RevRecord> {
-    let request = RangeRequest { range, ..RangeRequest::default() };
-    let mut reader = member.range(request, false).await.expect("a range");
+pub(crate) async fn read_range(member: &Member, range: KeyRange) -> Vec<RevRecord> {
+    let mut reader = member.range(range_request(range), false).await.unwrap();
     let mut rows = Vec::new();
     loop {
-        let slice = reader.next().await.expect("a slice");
+        let slice = reader.next().await.unwrap();
         rows.extend(slice.rows.iter().map(RevRecord::from));
         if slice.end.is_some() {
             return rows;
         }
     }
+}
+
+/// Compacts the history up to `revision`. Does not wait until the database has deleted it.
+pub(crate) async fn compact(member: &Member, revision: Revision) -> Result<(), Error> {
+    member.compact(revision, false).await.map(drop)
+}
+
+/// Compacts the whole history, and waits until the database has deleted it.
+pub(crate) async fn compact_physically(member: &Member) {
+    member.compact(member.header().revision, true).await.unwrap();
+}
+
+/// Adds a member that never starts. As a voter, it costs a single member its quorum.
+pub(crate) async fn add_absent_member(member: &Member, role: Role) -> NodeId {
+    let peer_urls = vec!["http://10.0.0.2:2380".into()];
+    let is_learner = matches!(role, Role::Learner);
+    let (added, _) = member.membership().add(peer_urls, is_learner).await.unwrap();
+    added.id
+}
+
+pub(crate) enum Role {
+    Voter,
+    Learner,
 }

@@ -1,10 +1,15 @@
-//! A member with its threads, on a real log and a real database.
+//! Tests of a single member through its `Member` handle, without peers or an API server.
 
-mod basics;
-mod directory;
+mod data_dir;
+mod disk_faults;
 mod fixture;
-mod founding;
-mod queues;
-mod refound;
-mod trouble;
-mod watching;
+mod force_new_cluster;
+mod formation;
+mod kv;
+mod leases;
+mod lock_queue;
+mod quota;
+mod shutdown;
+mod watch;
+mod watch_compaction;
+mod watch_fixture;

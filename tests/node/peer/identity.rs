@@ -1,13 +1,15 @@
-//! The files of a board's identity: created, kept, interrupted, damaged.
+//! `TlsIdentity`, which manages a board's key directory.
+//!
+//! Every board creates `member.key`. The founder of a cluster then creates `ca.key`, `ca.crt` and
+//! `member.crt`, in this order. A joining board receives the two certificates, and receives
+//! `ca.key` when it becomes a voter.
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rcgen::PublicKeyData;
+use rcgen::{KeyPair, PublicKeyData, SignatureAlgorithm};
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
@@ -16,268 +18,302 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use solder_base::types::NodeId;
-use solder_node::peer::{TlsIdentity, Validity};
-use tempfile::TempDir;
+use solder_node::peer::{IdentityError, TlsIdentity, Validity};
+use tempfile::tempdir;
+use test_support::{assert_contains, golden};
 
-use super::boards::Homes;
+use super::fixture::{ClusterKeys, open_identity};
+use crate::files::{file_names, permissions};
 
-const TWO: NodeId = NodeId(2);
+const FOUNDER_FILES: [&str; 4] = ["ca.crt", "ca.key", "member.crt", "member.key"];
 
-fn open(folder: &Path) -> TlsIdentity {
-    TlsIdentity::open(folder).expect("good files").expect("there are some")
-}
+#[test]
+fn new_board_has_only_a_key() {
+    let parent = tempdir().unwrap();
+    let dir = parent.path().join("data/tls");
+    assert!(TlsIdentity::open(&dir).unwrap().is_none());
 
-fn names(folder: &Path) -> BTreeSet<String> {
-    let names = fs::read_dir(folder).expect("a folder");
-    names.map(|entry| entry.expect("a file").file_name().to_string_lossy().into_owned()).collect()
+    let identity = TlsIdentity::open_or_create(&dir).unwrap();
+
+    assert!(!identity.has_certificate());
+    assert!(!identity.has_ca_key());
+    assert_eq!(identity.ca_fingerprint(), None);
+    assert_eq!(identity.key_hash().len(), 32, "a SHA-256 hash");
+    assert_eq!(identity.public_key().len(), 91, "a P-256 key in DER");
+    assert_eq!(TlsIdentity::open_or_create(&dir).unwrap().key_hash(), identity.key_hash());
+    let error = identity.issue_certificate(&identity.public_key(), NodeId(2)).unwrap_err();
+    golden::assert_message("issuing a certificate", &error.to_string());
 }
 
 #[test]
-fn a_board_keeps_its_identity() {
-    let dir = TempDir::new().expect("room");
-    let folder = dir.path().join("data/tls");
-    assert!(TlsIdentity::open(&folder).expect("nothing is nothing bad").is_none());
-    let mut board = TlsIdentity::open_or_create(&folder).expect("room");
-    assert!(!board.has_certificate() && !board.has_ca_key() && board.ca_fingerprint().is_none());
-    assert_eq!((board.key_hash().len(), board.public_key().len()), (32, 91));
-    assert_eq!(
-        TlsIdentity::open_or_create(&folder).expect("it is there").key_hash(),
-        board.key_hash()
-    );
-    assert!(
-        board
-            .issue_certificate(&board.public_key(), TWO)
-            .expect_err("it has no authority")
-            .to_string()
-            .contains("Only voters")
-    );
-    board.found_cluster().expect("room");
-    let (pin, certificate) =
-        (board.ca_fingerprint(), fs::read(folder.join("member.crt")).expect("a file"));
-    board.found_cluster().expect("it has");
-    let mut again = open(&folder);
-    again.found_cluster().expect("it has");
-    assert_eq!((again.ca_fingerprint(), again.key_hash()), (pin, board.key_hash()));
-    assert_eq!(fs::read(folder.join("member.crt")).expect("a file"), certificate, "not made anew");
-    assert!(again.has_certificate() && again.has_ca_key());
-    assert_eq!(
-        names(&folder),
-        ["ca.crt", "ca.key", "member.crt", "member.key"].map(String::from).into()
-    );
-    let mode = |path: &Path| fs::metadata(path).expect("there").permissions().mode() & 0o777;
-    assert_eq!(mode(&folder), 0o700);
-    for name in names(&folder) {
-        assert_eq!(mode(&folder.join(&name)), 0o600, "{name}");
+fn founder_creates_its_files_once_and_keeps_them_private() {
+    let parent = tempdir().unwrap();
+    let dir = parent.path().join("data/tls");
+    let mut founder = TlsIdentity::open_or_create(&dir).unwrap();
+    founder.found_cluster().unwrap();
+    let fingerprint = founder.ca_fingerprint();
+    let certificate = fs::read(dir.join("member.crt")).unwrap();
+
+    // Founding again changes nothing, before or after a restart.
+    founder.found_cluster().unwrap();
+    let mut reopened = open_identity(&dir);
+    reopened.found_cluster().unwrap();
+
+    assert_eq!(reopened.ca_fingerprint(), fingerprint);
+    assert_eq!(reopened.key_hash(), founder.key_hash());
+    assert_eq!(fs::read(dir.join("member.crt")).unwrap(), certificate);
+    assert!(reopened.has_certificate() && reopened.has_ca_key());
+
+    assert_eq!(file_names(&dir), FOUNDER_FILES);
+    assert_eq!(permissions(&dir), 0o700);
+    for name in FOUNDER_FILES {
+        assert_eq!(permissions(&dir.join(name)), 0o600, "{name}");
     }
 }
 
 #[test]
-fn joining_boards_keep_only_certificates_for_their_key() {
-    let homes = Homes::new();
-    let mut two = TlsIdentity::open_or_create(&homes.path("2")).expect("room");
-    let founder = homes.founder();
-    let ca = founder.ca().expect("it has founded");
-    let mine = founder.issue_certificate(&two.public_key(), TWO).expect("a P-256 key");
-    let others = founder.issue_certificate(&founder.public_key(), TWO).expect("a P-256 key");
-    let stranger = Homes::new();
-    let foreign =
-        stranger.founder().issue_certificate(&two.public_key(), TWO).expect("a P-256 key");
-    let wrong = |two: &mut TlsIdentity, ca: &[u8], certificate: &[u8]| {
-        two.install_certificates(ca, certificate).expect_err("it is wrong").to_string()
-    };
-    assert!(wrong(&mut two, &ca, &others).contains("is for another key"));
-    assert!(wrong(&mut two, &ca, &foreign).contains("was not signed by the CA"));
-    assert!(wrong(&mut two, &ca, b"x").contains("cannot be read"));
-    assert!(wrong(&mut two, b"x", &mine).contains("was not signed by the CA"));
-    assert_eq!(names(&homes.path("2")), ["member.key".to_owned()].into(), "nothing of it was kept");
-    two.install_certificates(&ca, &mine).expect("good");
-    let mut two = open(&homes.path("2"));
-    assert_eq!(
-        (two.ca_fingerprint(), two.has_certificate(), two.has_ca_key()),
-        (founder.ca_fingerprint(), true, false)
-    );
-    assert!(
-        two.found_cluster()
-            .expect_err("it is another's")
-            .to_string()
-            .contains("another board created")
-    );
-    // The board's data was cleared, and it joins another cluster.
-    two.install_certificates(&stranger.founder().ca().expect("founded"), &foreign).expect("good");
-    assert_eq!(open(&homes.path("2")).ca_fingerprint(), stranger.founder().ca_fingerprint());
-}
-
-#[test]
-fn voters_keep_only_the_key_of_their_own_ca() {
-    let homes = Homes::new();
-    let mut two = homes.member("2");
-    assert_eq!(two.ca_key(), None);
-    let foreign = Homes::new().founder().ca_key().expect("it founded");
-    assert!(
-        two.install_ca_key(&foreign)
-            .expect_err("another's")
-            .to_string()
-            .contains("does not match ca.crt")
-    );
-    assert!(two.install_ca_key(b"x").expect_err("no key").to_string().contains("cannot read"));
-    assert!(!two.has_ca_key() && !homes.path("2").join("ca.key").exists());
-    two.install_ca_key(&homes.founder().ca_key().expect("it founded")).expect("the right one");
-    let two = open(&homes.path("2"));
-    let mut three = TlsIdentity::open_or_create(&homes.path("3")).expect("room");
-    let certificate = two.issue_certificate(&three.public_key(), TWO).expect("it can now");
-    three
-        .install_certificates(&two.ca().expect("it has"), &certificate)
-        .expect("as good as the founder's");
-    assert_eq!(three.ca_fingerprint(), homes.founder().ca_fingerprint());
-    let mut nobody = TlsIdentity::open_or_create(&homes.path("4")).expect("room");
-    assert!(
-        nobody.install_ca_key(&foreign).is_err(),
-        "without a CA certificate, the key cannot be checked"
-    );
-}
-
-/// The power fails after each step.
-#[test]
-fn an_interrupted_founding_is_continued() {
-    let order = ["ca.key", "ca.crt", "member.crt"];
-    for kept in 0..=order.len() {
-        let homes = Homes::new();
-        let folder = homes.path("1");
-        for name in &order[kept..] {
-            fs::remove_file(folder.join(name)).expect("it was there");
+fn founding_resumes_after_a_crash_at_each_step() {
+    const WRITE_ORDER: [&str; 3] = ["ca.key", "ca.crt", "member.crt"];
+    for files_written in 0..=WRITE_ORDER.len() {
+        // Delete the later files of a complete founder, and leave the next one half written.
+        let keys = ClusterKeys::new();
+        let dir = keys.dir(1);
+        for name in &WRITE_ORDER[files_written..] {
+            fs::remove_file(dir.join(name)).unwrap();
         }
-        let next = order.get(kept).unwrap_or(&"member.crt");
-        fs::write(folder.join(format!("{next}.new")), "-----BEGIN").expect("room");
-        let mut board = open(&folder);
-        assert_eq!(board.has_ca_key(), kept >= 2, "{kept} files");
-        board.found_cluster().expect("it goes on");
-        let is_same = board.ca_key() == homes.founder().ca_key();
-        assert_eq!(
-            (is_same, board.ca_fingerprint() == homes.founder().ca_fingerprint()),
-            (kept >= 1, kept >= 2),
-            "{kept} files"
-        );
-        assert!(open(&folder).has_certificate());
+        let next = WRITE_ORDER.get(files_written).unwrap_or(&"member.crt");
+        fs::write(dir.join(format!("{next}.new")), "-----BEGIN").unwrap();
+
+        let mut resumed = open_identity(&dir);
+        assert_eq!(resumed.has_ca_key(), files_written >= 2, "{files_written} files");
+        resumed.found_cluster().unwrap();
+
+        let kept_ca_key = resumed.ca_key() == keys.founder.ca_key();
+        let kept_ca_certificate = resumed.ca_fingerprint() == keys.founder.ca_fingerprint();
+        assert_eq!(kept_ca_key, files_written >= 1, "{files_written} files");
+        assert_eq!(kept_ca_certificate, files_written >= 2, "{files_written} files");
+        assert!(open_identity(&dir).has_certificate());
     }
-    // A board that founded a cluster and never served joins another one. Its files match each other
-    // after each step.
-    let (homes, other) = (Homes::new(), Homes::new());
-    let mut board = homes.member("1");
-    let certificate =
-        other.founder().issue_certificate(&board.public_key(), TWO).expect("a P-256 key");
-    board
-        .install_certificates(&other.founder().ca().expect("founded"), &certificate)
-        .expect("good");
-    let board = open(&homes.path("1"));
-    assert_eq!(
-        (board.ca_fingerprint(), board.has_ca_key()),
-        (other.founder().ca_fingerprint(), false)
-    );
 }
 
 #[test]
-fn damaged_files_are_reported_with_advice() {
-    let trouble = |spoil: &dyn Fn(&Path)| {
-        let homes = Homes::new();
-        spoil(&homes.path("1"));
-        let told = TlsIdentity::open(&homes.path("1")).err().expect("it is damaged").to_string();
-        assert_eq!(told.lines().count(), 1, "{told}");
-        assert!(told.contains(&homes.path("1").display().to_string()), "{told}");
-        assert!(
-            TlsIdentity::open_or_create(&homes.path("1")).is_err(),
-            "damaged files must not be overwritten"
-        );
-        told
-    };
-    for name in ["member.key", "member.crt", "ca.crt", "ca.key"] {
-        let half = |folder: &Path| {
-            let text = fs::read(folder.join(name)).expect("a file");
-            fs::write(folder.join(name), &text[..text.len() / 2]).expect("room");
-        };
-        let told = trouble(&half);
-        assert!(told.contains(name) && told.contains("remove the whole data directory"), "{told}");
-        assert!(trouble(&|folder| fs::write(folder.join(name), "").expect("room")).contains(name));
-        let large =
-            |folder: &Path| fs::write(folder.join(name), vec![b'x'; 1 << 20]).expect("room");
-        assert!(trouble(&large).contains("too large"));
+fn joining_board_stores_only_a_valid_certificate_for_its_key() {
+    let keys = ClusterKeys::new();
+    let dir = keys.path("joining");
+    let mut identity = TlsIdentity::open_or_create(&dir).unwrap();
+    let ca = keys.ca();
+    let valid = keys.certify(&identity.public_key(), 2);
+    let for_other_key = keys.certify(&keys.founder.public_key(), 2);
+    let from_other_ca = ClusterKeys::new().certify(&identity.public_key(), 2);
+
+    let cases: [(&str, &[u8], &[u8]); 4] = [
+        ("another key", &ca, &for_other_key),
+        ("another CA", &ca, &from_other_ca),
+        ("invalid certificate", &ca, b"x"),
+        ("invalid CA", b"x", &valid),
+    ];
+    for (case, ca, certificate) in cases {
+        let error = identity.install_certificates(ca, certificate).unwrap_err();
+        golden::assert_message(case, &error.to_string());
     }
-    let other = Homes::new();
-    let swap = |name: &'static str| {
-        let other = other.path("1");
-        move |folder: &Path| {
-            fs::copy(other.join(name), folder.join(name)).expect("room");
-        }
-    };
-    assert!(trouble(&swap("member.key")).contains("member.crt is for another key"));
-    assert!(trouble(&swap("ca.crt")).contains("ca.key does not match ca.crt"));
-    assert!(trouble(&swap("ca.key")).contains("ca.key does not match ca.crt"));
-    assert!(trouble(&swap("member.crt")).contains("member.crt is for another key"));
-    let remove = |name: &'static str| {
-        move |folder: &Path| fs::remove_file(folder.join(name)).expect("there")
-    };
-    assert!(trouble(&remove("member.key")).contains("member.key is missing"));
-    assert!(trouble(&remove("ca.crt")).contains("ca.crt is missing"));
+    assert_eq!(file_names(&dir), ["member.key"]);
+
+    identity.install_certificates(&ca, &valid).unwrap();
+    let reopened = open_identity(&dir);
+    assert_eq!(reopened.ca_fingerprint(), Some(keys.ca_fingerprint()));
+    assert!(reopened.has_certificate());
+    assert!(!reopened.has_ca_key());
 }
 
 #[test]
-fn certificates_are_valid_at_any_time_for_one_name() {
-    let homes = Homes::new();
-    homes.member("2");
-    let ca = CertificateDer::from(homes.founder().ca().expect("founded").to_vec());
-    let member =
-        CertificateDer::from_pem_file(homes.path("2").join("member.crt")).expect("a certificate");
-    for certificate in [&ca, &member] {
-        let validity = Validity { not_before_s: 0, not_after_s: 253_402_300_799 };
-        assert_eq!(Validity::parse(certificate), Some(validity));
-    }
-    let mut roots = RootCertStore::empty();
-    roots.add(ca.clone()).expect("an authority");
-    let (roots, provider) = (Arc::new(roots), Arc::new(ring::default_provider()));
-    let called = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
-        .build()
-        .expect("good");
-    let callers =
-        WebPkiClientVerifier::builder_with_provider(roots, provider).build().expect("good");
-    let name = |name| ServerName::try_from(name).expect("a name");
-    const YEAR_S: u64 = 365 * 86_400;
-    for now_s in [0, 56 * YEAR_S, 120 * YEAR_S, 8000 * YEAR_S] {
-        let now = UnixTime::since_unix_epoch(Duration::from_secs(now_s));
-        let verify =
-            |der, host| called.verify_server_cert(der, &[], &name(host), &[], now).map(|_| ());
-        for name in ["member.solder.internal", "2.member.solder.internal"] {
-            assert_eq!(verify(&member, name), Ok(()), "at {now_s}");
-        }
-        assert!(verify(&member, "3.member.solder.internal").is_err());
-        assert!(
-            verify(&member, "127.0.0.1").is_err() && verify(&ca, "member.solder.internal").is_err()
-        );
-        assert!(callers.verify_client_cert(&member, &[], now).is_ok(), "at {now_s}");
-    }
-    // A member's certificate cannot sign others: its key is not a CA's.
-    let again = homes
-        .founder()
-        .issue_certificate(&homes.member("2").public_key(), TWO)
-        .expect("a P-256 key");
-    assert_ne!(again[..], member[..], "another number each time");
+fn joined_board_cannot_found_a_cluster() {
+    let keys = ClusterKeys::new();
+
+    let error = keys.identity(2).found_cluster().unwrap_err();
+
+    assert!(matches!(error, IdentityError::ForeignCa { .. }), "{error}");
 }
 
 #[test]
-fn only_valid_keys_are_certified() {
-    let homes = Homes::new();
-    let of = |algorithm| {
-        let key = rcgen::KeyPair::generate_for(algorithm).expect("a key").subject_public_key_info();
-        homes.founder().issue_certificate(&key, TWO)
-    };
-    assert!(of(&rcgen::PKCS_ED25519).is_ok() && of(&rcgen::PKCS_ECDSA_P256_SHA256).is_ok());
-    assert!(
-        of(&rcgen::PKCS_ECDSA_P384_SHA384)
-            .expect_err("another kind")
-            .to_string()
-            .contains("neither P-256")
-    );
-    let good = homes.founder().public_key();
-    for length in 0..good.len() {
-        assert!(homes.founder().issue_certificate(&good[..length], TWO).is_err(), "{length} bytes");
+fn joining_another_cluster_replaces_the_old_ca() {
+    let old_keys = ClusterKeys::new();
+    let new_keys = ClusterKeys::new();
+
+    // Member 1 is the founder, which must also delete its CA key.
+    for id in [2, 1] {
+        let mut identity = old_keys.identity(id);
+        let certificate = new_keys.certify(&identity.public_key(), 2);
+        identity.install_certificates(&new_keys.ca(), &certificate).unwrap();
+
+        let reopened = old_keys.identity(id);
+        assert_eq!(reopened.ca_fingerprint(), Some(new_keys.ca_fingerprint()));
+        assert!(!reopened.has_ca_key());
     }
-    assert!(homes.founder().issue_certificate(&[&good[..], &[0]].concat(), TWO).is_err());
+}
+
+#[test]
+fn stores_only_the_key_of_its_own_ca() {
+    let keys = ClusterKeys::new();
+    let foreign_key = ClusterKeys::new().founder.ca_key().unwrap();
+    let mut voter = keys.identity(2);
+    assert_eq!(voter.ca_key(), None);
+
+    let error = voter.install_ca_key(&foreign_key).unwrap_err();
+    golden::assert_message("another CA", &error.to_string());
+    let error = voter.install_ca_key(b"x").unwrap_err();
+    golden::assert_message("not a key", &error.to_string());
+    assert!(!voter.has_ca_key());
+    assert!(!keys.dir(2).join("ca.key").exists());
+
+    // Without a CA certificate, there is nothing to check a key against.
+    let mut new_board = TlsIdentity::open_or_create(&keys.path("new")).unwrap();
+    assert!(new_board.install_ca_key(&foreign_key).is_err());
+}
+
+#[test]
+fn voter_with_the_ca_key_can_certify_a_new_board() {
+    let keys = ClusterKeys::new();
+    keys.identity(2).install_ca_key(&keys.founder.ca_key().unwrap()).unwrap();
+    let voter = keys.identity(2);
+    let mut new_board = TlsIdentity::open_or_create(&keys.path("new")).unwrap();
+
+    let certificate = voter.issue_certificate(&new_board.public_key(), NodeId(3)).unwrap();
+
+    new_board.install_certificates(&voter.ca().unwrap(), &certificate).unwrap();
+    assert_eq!(new_board.ca_fingerprint(), Some(keys.ca_fingerprint()));
+}
+
+/// Damages one file of a new founder, and returns the error message from opening its directory.
+fn error_after_damage(name: &str, damage: impl FnOnce(&Path)) -> String {
+    let keys = ClusterKeys::new();
+    let dir = keys.dir(1);
+    damage(&dir.join(name));
+
+    let message = TlsIdentity::open(&dir).err().expect("the damage is detected").to_string();
+
+    assert_eq!(message.lines().count(), 1, "{message}");
+    assert_contains(&message, dir.to_str().unwrap());
+    assert!(TlsIdentity::open_or_create(&dir).is_err(), "damaged files must not be replaced");
+    message
+}
+
+fn truncate_to_half(path: &Path) {
+    let bytes = fs::read(path).unwrap();
+    fs::write(path, &bytes[..bytes.len() / 2]).unwrap();
+}
+
+#[test]
+fn reports_a_corrupt_file() {
+    for name in FOUNDER_FILES {
+        let message = error_after_damage(name, truncate_to_half);
+        golden::assert_message(&format!("truncated {name}"), &message);
+
+        let message = error_after_damage(name, |path| fs::write(path, "").unwrap());
+        assert_contains(&message, name);
+
+        let message =
+            error_after_damage(name, |path| fs::write(path, "x".repeat(1 << 20)).unwrap());
+        golden::assert_message(&format!("oversized {name}"), &message);
+    }
+}
+
+#[test]
+fn reports_a_file_from_another_cluster() {
+    let other_keys = ClusterKeys::new();
+    for name in FOUNDER_FILES {
+        let foreign = fs::read(other_keys.dir(1).join(name)).unwrap();
+
+        let message = error_after_damage(name, |path| fs::write(path, foreign).unwrap());
+
+        golden::assert_message(name, &message);
+    }
+}
+
+#[test]
+fn reports_a_missing_file() {
+    for name in ["member.key", "ca.crt"] {
+        let message = error_after_damage(name, |path| fs::remove_file(path).unwrap());
+
+        golden::assert_message(name, &message);
+    }
+}
+
+/// Checks the certificates with the standard verifiers of rustls.
+#[test]
+fn certificates_are_valid_at_any_time_but_only_for_member_names() {
+    const END_OF_YEAR_9999_S: u64 = 253_402_300_799;
+    let keys = ClusterKeys::new();
+    let ca = CertificateDer::from(keys.ca().to_vec());
+    let member = CertificateDer::from_pem_file(keys.dir(2).join("member.crt")).unwrap();
+    let forever = Validity { not_before_s: 0, not_after_s: END_OF_YEAR_9999_S };
+    assert_eq!(Validity::parse(&ca), Some(forever));
+    assert_eq!(Validity::parse(&member), Some(forever));
+
+    for year in [1970, 2026, 2090, 9970] {
+        let verifier = StandardVerifier::new(&ca, year);
+        assert!(verifier.accepts_client(&member), "{year}");
+        assert!(verifier.accepts_server(&member, "member.solder.internal"), "{year}");
+        assert!(verifier.accepts_server(&member, "2.member.solder.internal"), "{year}");
+        assert!(!verifier.accepts_server(&member, "3.member.solder.internal"), "{year}");
+        assert!(!verifier.accepts_server(&member, "127.0.0.1"), "{year}");
+        assert!(!verifier.accepts_server(&ca, "member.solder.internal"), "{year}");
+    }
+}
+
+/// Verifies certificates against one CA at a fixed time.
+struct StandardVerifier {
+    roots: Arc<RootCertStore>,
+    now: UnixTime,
+}
+
+impl StandardVerifier {
+    fn new(ca: &CertificateDer<'_>, year: u64) -> StandardVerifier {
+        let mut roots = RootCertStore::empty();
+        roots.add(ca.clone()).unwrap();
+        let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
+        StandardVerifier { roots: Arc::new(roots), now }
+    }
+
+    fn accepts_server(&self, certificate: &CertificateDer<'_>, host: &str) -> bool {
+        let provider = Arc::new(ring::default_provider());
+        let builder = WebPkiServerVerifier::builder_with_provider(self.roots.clone(), provider);
+        let name = ServerName::try_from(host).unwrap();
+        builder.build().unwrap().verify_server_cert(certificate, &[], &name, &[], self.now).is_ok()
+    }
+
+    fn accepts_client(&self, certificate: &CertificateDer<'_>) -> bool {
+        let provider = Arc::new(ring::default_provider());
+        let builder = WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider);
+        builder.build().unwrap().verify_client_cert(certificate, &[], self.now).is_ok()
+    }
+}
+
+#[test]
+fn two_certificates_for_one_key_differ() {
+    let keys = ClusterKeys::new();
+    let public_key = keys.identity(2).public_key();
+
+    assert_ne!(keys.certify(&public_key, 2), keys.certify(&public_key, 2));
+}
+
+fn generate_public_key(algorithm: &'static SignatureAlgorithm) -> Vec<u8> {
+    KeyPair::generate_for(algorithm).unwrap().subject_public_key_info()
+}
+
+#[test]
+fn certifies_only_p256_and_ed25519_keys() {
+    let keys = ClusterKeys::new();
+    let certify = |public_key: &[u8]| keys.founder.issue_certificate(public_key, NodeId(2));
+
+    certify(&generate_public_key(&rcgen::PKCS_ED25519)).unwrap();
+    certify(&generate_public_key(&rcgen::PKCS_ECDSA_P256_SHA256)).unwrap();
+    let error = certify(&generate_public_key(&rcgen::PKCS_ECDSA_P384_SHA384)).unwrap_err();
+    golden::assert_message("P-384", &error.to_string());
+
+    let valid = keys.founder.public_key();
+    for length in 0..valid.len() {
+        assert!(certify(&valid[..length]).is_err(), "truncated to {length} bytes");
+    }
+    let with_trailing_byte = [&valid[..], &[0]].concat();
+    assert!(certify(&with_trailing_byte).is_err());
 }

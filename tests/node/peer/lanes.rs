@@ -1,201 +1,197 @@
-//! Two lanes with limited queues: which messages wait for others, and which do not.
+//! Message order and backpressure.
+//!
+//! A node has up to two connections (lanes) to each peer. The urgent lane carries small messages.
+//! The bulk lane carries large messages, so that they cannot delay heartbeats. Each lane has a
+//! bounded send queue, and drops messages when the queue is full.
 
-use std::time::Duration;
-
-use solder_base::types::NodeId;
-use solder_node::peer::{Frame, MemberAddress, PeerTable, Purpose};
+use solder_node::peer::{Frame, Purpose};
 use test_support::wait::until_async;
 
-use super::fixture::{Board, append, describe, heartbeat, limits, pause, run};
-use super::raw::{Raw, RawListener};
+use super::fixture::{
+    PeerNode, RawConnection, RawListener, append, describe, limits, member_at, options, unused_url,
+};
+use crate::runtime::{run, sleep_ms};
 
-/// Larger than a message of the urgent lane.
-const LARGE: usize = 1 << 20;
+const SMALL_BYTES: usize = 10;
+/// Still small enough for the urgent lane.
+const MEDIUM_BYTES: usize = 200 << 10;
+/// Too large for the urgent lane.
+const LARGE_BYTES: usize = 1 << 20;
 
-/// The next message; other frames are skipped.
-async fn next_message(raw: &mut Raw) -> String {
+/// Returns the next message, and skips other frames such as pings.
+async fn read_message(connection: &mut RawConnection) -> String {
     loop {
-        if let Frame::Message(message) = raw.next().await.expect("it stays connected") {
+        if let Frame::Message(message) = connection.read_frame().await.unwrap() {
             return describe(&message);
         }
     }
 }
 
-fn knows_raw(board: &Board, listener: &RawListener) {
-    let members = vec![MemberAddress {
-        id: NodeId(2),
-        urls: vec![listener.url()],
-        keep_alive: true,
-        ..MemberAddress::default()
-    }];
-    board.peers.set_members(PeerTable { members, ..PeerTable::default() });
+async fn start_connected_pair() -> (PeerNode, PeerNode) {
+    let node1 = PeerNode::start(1);
+    let node2 = PeerNode::start(2);
+    node1.keep_connected_to(&[&node2]);
+    node2.connect_on_demand_to(&[&node1]);
+    node1.wait_until_connected(2).await;
+    (node1, node2)
 }
 
 #[test]
-fn heartbeats_overtake_large_messages() {
-    run(|executor| async move {
-        let (one, listener) = (Board::start(&executor, 1), RawListener::bind());
-        knows_raw(&one, &listener);
-        let (mut urgent, purpose) = listener.accept().await;
-        assert_eq!(purpose, Purpose::Urgent);
-        one.peers.send(append(1, 2, 0, LARGE));
-        let (mut bulk, purpose) = listener.accept().await;
-        assert_eq!(purpose, Purpose::Bulk);
-        // The test does not read this lane, so it fills up.
-        let mut sent = 1;
-        until_async("bulk is full", || {
-            if one.figures(2).dropped == 0 {
-                one.peers.send(append(1, 2, sent, LARGE));
-                sent += 1;
-            }
-            one.figures(2).dropped > 0
-        })
-        .await;
+fn heartbeats_overtake_a_full_bulk_lane_but_appends_do_not() {
+    run(async {
+        let node = PeerNode::start(1);
+        let peer = RawListener::bind();
+        node.set_members([member_at(2, peer.url())]);
+        let mut urgent = peer.accept(Purpose::Urgent).await;
+        node.peers.send(append(1, 2, 0, LARGE_BYTES));
+        let mut bulk = peer.accept(Purpose::Bulk).await;
+        let first_dropped = fill_bulk_lane(&node).await;
+
         for round in 1..=100 {
-            one.peers.send(heartbeat(1, 2, round));
-            assert_eq!(next_message(&mut urgent).await, format!("heartbeat {round}"));
+            node.send_heartbeat(2, round);
+            assert_eq!(read_message(&mut urgent).await, format!("heartbeat {round}"));
         }
-        one.peers.send(append(1, 2, 1000, 10));
-        // The remaining messages arrive in order, and before the small Append.
-        for index in 0..sent - 1 {
-            assert_eq!(next_message(&mut bulk).await, format!("append {index}"));
+
+        // A small append waits behind the large ones, because Raft needs appends in order.
+        node.peers.send(append(1, 2, 1000, SMALL_BYTES));
+        for number in 0..first_dropped {
+            assert_eq!(read_message(&mut bulk).await, format!("append {number}"));
         }
-        assert_eq!(next_message(&mut bulk).await, "append 1000");
-        // Once the other side has confirmed that bulk is empty, small Appends are urgent again.
-        pongs(&mut bulk, &one).await;
-        one.peers.send(append(1, 2, 2000, 10));
-        assert_eq!(next_message(&mut urgent).await, "append 2000");
+        assert_eq!(read_message(&mut bulk).await, "append 1000");
+
+        confirm_bulk_lane_is_empty(&node, &mut bulk).await;
+        node.peers.send(append(1, 2, 2000, SMALL_BYTES));
+        assert_eq!(read_message(&mut urgent).await, "append 2000");
     });
 }
 
-/// Answers the last ping in bulk.
-async fn pongs(bulk: &mut Raw, board: &Board) {
-    let Some(Frame::Ping { number }) = bulk.next().await else {
-        panic!("bulk is empty: a ping follows")
-    };
-    let before = board.figures(2).bytes_received;
+/// Sends large appends, numbered from 1, until one is dropped. Returns its number.
+async fn fill_bulk_lane(node: &PeerNode) -> u64 {
+    let mut number = 0;
+    until_async("the bulk lane is full", || {
+        if node.metrics(2).dropped == 0 {
+            number += 1;
+            node.peers.send(append(1, 2, number, LARGE_BYTES));
+        }
+        node.metrics(2).dropped > 0
+    })
+    .await;
+    number
+}
+
+/// A node sends a ping after its last bulk message. The pong shows that all messages have arrived.
+async fn confirm_bulk_lane_is_empty(node: &PeerNode, bulk: &mut RawConnection) {
+    let Some(Frame::Ping { number }) = bulk.read_frame().await else { panic!("expected a ping") };
+    let received_before = node.metrics(2).bytes_received;
     bulk.send(Frame::Pong { number }).await;
-    until_async("the pong came", || board.figures(2).bytes_received > before).await;
+    until_async("the pong has arrived", || node.metrics(2).bytes_received > received_before).await;
 }
 
 #[test]
-fn appends_stay_in_order_over_both_lanes() {
-    run(|executor| async move {
-        let (one, two) = (Board::start(&executor, 1), Board::start(&executor, 2));
-        one.keeps(&[&two]);
-        two.knows(&[&one]);
-        until_async("connected", || one.is_connected(2)).await;
-        let mut wanted = Vec::new();
+fn appends_stay_in_order_across_both_lanes() {
+    const SIZES: [usize; 6] =
+        [SMALL_BYTES, LARGE_BYTES, SMALL_BYTES, SMALL_BYTES, LARGE_BYTES / 2, SMALL_BYTES];
+    run(async {
+        let (node1, node2) = start_connected_pair().await;
+
         for round in 0..20 {
-            for (place, bytes) in [10, LARGE, 10, 10, LARGE / 2, 10].into_iter().enumerate() {
-                let prev = round * 10 + place as u64;
-                one.peers.send(append(1, 2, prev, bytes));
-                wanted.push(format!("append {prev}"));
+            let earlier = round * SIZES.len();
+            let mut sent = Vec::new();
+            for (index, size) in SIZES.into_iter().enumerate() {
+                let number = (earlier + index) as u64;
+                node1.peers.send(append(1, 2, number, size));
+                sent.push(format!("append {number}"));
             }
-            // A large Append may overtake an urgent one that was sent just before. It is then
-            // rejected and probed. That is rare, and not tested here.
-            until_async("all came", || two.messages().len() == wanted.len()).await;
-            let mut got = two.messages();
-            got[wanted.len() - 6..].sort();
-            let mut sorted = wanted.clone();
-            sorted[wanted.len() - 6..].sort();
-            assert_eq!(got, sorted);
-            let last = two.messages()[wanted.len() - 5..].to_vec();
-            assert_eq!(last, wanted[wanted.len() - 5..], "from the first large one on in order");
-        }
-        assert!(one.figures(2).connections[1] >= 1);
-        assert_eq!(one.figures(2).dropped, 0);
-    });
-}
-
-#[test]
-fn a_slow_reader_delays_no_other_peer() {
-    run(|executor| async move {
-        let (one, three) = (Board::start(&executor, 1), Board::start(&executor, 3));
-        let listener = RawListener::bind();
-        let two = MemberAddress {
-            id: NodeId(2),
-            urls: vec![listener.url()],
-            keep_alive: true,
-            ..MemberAddress::default()
-        };
-        let members = vec![two, three.address(true)];
-        one.peers.set_members(PeerTable { members, ..PeerTable::default() });
-        let (mut slow, _) = listener.accept().await;
-        until_async("connected", || one.is_connected(2) && one.is_connected(3)).await;
-        let mut sent = 0;
-        while one.figures(2).dropped == 0 {
-            for to in [2, 3] {
-                one.peers.send(append(1, to, sent, 200 << 10));
-            }
-            sent += 1;
-            until_async("the message has reached the peer that reads", || {
-                three.messages().len() as u64 == sent
+            until_async("all appends have arrived", || {
+                node2.messages().len() == earlier + SIZES.len()
             })
             .await;
-            assert!(sent < 1000, "the queue has no limit");
+
+            assert_eq!(node2.messages()[earlier..], sent, "round {round}");
         }
-        assert_eq!(one.figures(3).dropped, 0);
-        let slow_bytes = one.figures(2).bytes_sent;
-        assert!(slow_bytes < one.figures(3).bytes_sent);
-        // After the full queue, the heartbeat is sent first.
-        one.heartbeat(2, 7);
-        let mut before = 0;
-        while next_message(&mut slow).await != "heartbeat 7" {
-            before += 1;
-        }
-        assert!(
-            before < sent - 5,
-            "{before} of {sent} were before it: it did not pass those that waited"
-        );
+
+        assert!(node1.connections_made(2).bulk >= 1);
+        assert_eq!(node1.metrics(2).dropped, 0);
     });
 }
 
 #[test]
-fn a_peer_that_takes_no_messages_slows_down_the_senders() {
-    run(|executor| async move {
-        let (one, two) = (Board::start(&executor, 1), Board::start(&executor, 2));
-        one.keeps(&[&two]);
-        two.knows(&[&one]);
-        until_async("connected", || one.is_connected(2)).await;
-        let most = limits().inbox_bytes_max + (200 << 10) + (1 << 20);
+fn slow_peer_does_not_delay_other_peers() {
+    run(async {
+        let sender = PeerNode::start(1);
+        let slow_peer = RawListener::bind();
+        let fast_peer = PeerNode::start(3);
+        sender.set_members([member_at(2, slow_peer.url()), fast_peer.address()]);
+        let mut slow_connection = slow_peer.accept(Purpose::Urgent).await;
+        sender.wait_until_connected(2).await;
+        sender.wait_until_connected(3).await;
+
+        // Send each append to both peers, until the queue of the peer that does not read is full.
         let mut sent = 0;
-        while one.figures(2).dropped == 0 {
-            one.peers.send(append(1, 2, sent, 200 << 10));
+        while sender.metrics(2).dropped == 0 {
+            sender.peers.send(append(1, 2, sent, MEDIUM_BYTES));
+            sender.peers.send(append(1, 3, sent, MEDIUM_BYTES));
             sent += 1;
-            pause(Duration::from_millis(1)).await;
-            let read = two.figures(1).bytes_received;
-            assert!(read <= most, "{read} bytes were read although no messages were taken");
+            until_async("the append has arrived", || fast_peer.messages().len() as u64 == sent)
+                .await;
+            assert!(sent < 1000, "the queue has no limit");
         }
-        assert!(two.figures(1).bytes_received >= limits().inbox_bytes_max);
-        until_async("all that was not dropped came", || {
-            two.messages().len() as u64 == sent - one.figures(2).dropped
+        assert_eq!(sender.metrics(3).dropped, 0);
+        assert!(sender.metrics(2).bytes_sent < sender.metrics(3).bytes_sent);
+
+        // A heartbeat overtakes the queued appends, though not those in the socket's buffer.
+        sender.send_heartbeat(2, 7);
+        let mut ahead = 0;
+        while read_message(&mut slow_connection).await != "heartbeat 7" {
+            ahead += 1;
+        }
+        assert!(ahead < sent - 5, "{ahead} of {sent} appends arrived before the heartbeat");
+    });
+}
+
+#[test]
+fn node_stops_reading_while_its_inbox_is_full() {
+    run(async {
+        let (sender, receiver) = start_connected_pair().await;
+        let inbox_bytes = limits().inbox_bytes_max;
+        // The inbox can overshoot by one message, and there is a read buffer.
+        let received_max = inbox_bytes + MEDIUM_BYTES as u64 + (1 << 20);
+
+        // Nothing calls `messages` here, so the receiver's inbox fills up.
+        let mut sent = 0;
+        while sender.metrics(2).dropped == 0 {
+            sender.peers.send(append(1, 2, sent, MEDIUM_BYTES));
+            sent += 1;
+            sleep_ms(1).await;
+            let received = receiver.metrics(1).bytes_received;
+            assert!(received <= received_max, "read {received} bytes into a full inbox");
+        }
+        assert!(receiver.metrics(1).bytes_received >= inbox_bytes);
+
+        until_async("all appends that were not dropped have arrived", || {
+            receiver.messages().len() as u64 == sent - sender.metrics(2).dropped
         })
         .await;
     });
 }
 
 #[test]
-fn the_queue_of_an_unreachable_peer() {
-    run(|executor| async move {
-        let one = Board::start(&executor, 1);
-        let url = Board::start(&executor, 2).url;
-        let members = vec![MemberAddress {
-            id: NodeId(2),
-            urls: vec![url.clone()],
-            keep_alive: true,
-            ..MemberAddress::default()
-        }];
-        one.peers.set_members(PeerTable { members, ..PeerTable::default() });
-        until_async("tried", || one.figures(2).dials_failed >= 2).await;
+fn unreachable_peer_gets_only_the_latest_heartbeat_when_it_starts() {
+    run(async {
+        let node1 = PeerNode::start(1);
+        let url2 = unused_url("http");
+        node1.set_members([member_at(2, url2.clone())]);
+        node1.wait_for_failed_dials(2, 2).await;
         for round in 1..=500 {
-            one.heartbeat(2, round);
-            one.peers.send(append(1, 2, round, 10));
-            pause(Duration::from_millis(1)).await;
+            node1.send_heartbeat(2, round);
+            node1.peers.send(append(1, 2, round, SMALL_BYTES));
+            sleep_ms(1).await;
         }
-        let two = Board::start_at(&executor, crate::peer::fixture::options(2), &url.to_string());
-        until_async("the first message arrives", || !two.messages().is_empty()).await;
-        assert_eq!(two.messages()[0], "heartbeat 500");
-        assert!(one.figures(2).dropped >= 400, "{:?}", one.figures(2));
+
+        let node2 = PeerNode::start_at(options(2), url2);
+
+        until_async("a message arrives", || !node2.messages().is_empty()).await;
+        assert_eq!(node2.messages()[0], "heartbeat 500");
+        assert!(node1.metrics(2).dropped >= 400, "{:?}", node1.metrics(2));
     });
 }

@@ -1,18 +1,18 @@
-//! Peers over real sockets.
+//! Tests of the peer transport, which carries messages between members, over real sockets.
 
-mod ask;
-mod boards;
-mod copy;
+mod ca_backup;
+mod ca_key;
+mod connections;
 mod fixture;
-mod hostile;
 mod identity;
 mod join;
-mod keys;
+mod key_auth;
+mod key_renewal;
+mod key_renewal_files;
 mod lanes;
-mod members;
-mod plain;
-mod raw;
-mod refusals;
-mod renewal;
-mod simultaneous;
-mod tls;
+mod malformed_input;
+mod member_list;
+mod member_table;
+mod rejections;
+mod tls_files;
+mod wiped_disk;

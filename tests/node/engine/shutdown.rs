@@ -1,0 +1,39 @@
+//! A clean shutdown with `Member::stop`.
+
+use futures_lite::future;
+use solder_base::types::{Error, RangeRequest, Revision};
+use solder_core::store::Store;
+
+use super::fixture::{SimStorage, put, run_until_exit};
+
+#[test]
+fn flushes_all_writes_to_the_database() {
+    let storage = SimStorage::new();
+
+    let exit = run_until_exit(storage.open(), async |member| {
+        for number in 0..100 {
+            put(&member, &format!("key{number}"), "1").await.unwrap();
+        }
+        member.stop().await;
+    });
+    exit.unwrap();
+
+    // Open the database alone, so that nothing is replayed from the WAL.
+    let store = Store::open(storage.database, storage.options.storage.store).unwrap();
+    assert_eq!(store.revision(), Revision(101));
+}
+
+#[test]
+fn rejects_requests_while_stopping() {
+    let storage = SimStorage::new();
+
+    let exit = run_until_exit(storage.open(), async |member| {
+        let late_requests = async {
+            assert_eq!(put(&member, "a", "1").await, Err(Error::NoLeader));
+            assert!(member.range(RangeRequest::default(), true).await.is_err());
+        };
+        future::zip(member.stop(), late_requests).await;
+    });
+
+    exit.unwrap();
+}

@@ -1,0 +1,107 @@
+//! A watch that is up to date loses no events to a concurrent compaction.
+
+use futures_lite::future::zip;
+use solder_base::types::{KeyRange, Revision};
+use solder_node::member::{Member, WatchRequest, WatchStream, WatchUpdate};
+
+use super::fixture::{compact, put, spawn_put, with_new_member};
+use super::watch_fixture::{
+    assert_no_message, events_in, events_until, from_now, from_revision, next_message, revisions,
+    start_watch,
+};
+use crate::runtime::spawn;
+
+/// A burst of this many large puts is more than the store passes to watches directly, so a watch
+/// has to read the events from history.
+const BURST_PUTS: i64 = 20;
+const BURST_VALUE_BYTES: usize = 200 << 10;
+
+/// The last revision of a burst that follows [`start_up_to_date_watch`].
+const BURST_END: i64 = 2 + BURST_PUTS;
+
+/// Starts a watch, writes revision 2, and reads its event.
+async fn start_up_to_date_watch(member: &Member, request: WatchRequest) -> WatchStream {
+    let mut stream = start_watch(member, request);
+    assert_no_message(&mut stream).await;
+
+    put(member, "a", "0").await.unwrap();
+    assert_eq!(events_in(&next_message(&mut stream).await).len(), 1);
+    assert_no_message(&mut stream).await;
+    stream
+}
+
+/// Writes one more revision, and checks that the watch delivers the burst and that revision.
+async fn assert_burst_is_delivered(member: &Member, stream: &mut WatchStream) {
+    put(member, "a", "1").await.unwrap();
+    let events = events_until(stream, BURST_END + 1).await;
+    assert_eq!(revisions(&events), Vec::from_iter(3..=BURST_END + 1));
+}
+
+#[test]
+fn delivers_events_that_are_compacted_immediately() {
+    with_new_member(async |member| {
+        let mut stream = start_up_to_date_watch(&member, from_now(KeyRange::all())).await;
+
+        for _ in 0..20 {
+            // Propose two puts and their compaction together.
+            let second_revision = member.header().revision.0 + 2;
+            let puts = zip(put(&member, "a", "1"), put(&member, "a", "2"));
+            let compaction = compact(&member, Revision(second_revision));
+            let ((first, second), compacted) = zip(puts, compaction).await;
+            first.unwrap();
+            second.unwrap();
+            compacted.unwrap();
+
+            let events = events_until(&mut stream, second_revision).await;
+            assert_eq!(events.len(), 2, "{events:?}");
+        }
+    });
+}
+
+#[test]
+fn delivers_a_burst_with_a_compaction_in_the_middle() {
+    with_new_member(async |member| {
+        let mut stream = start_up_to_date_watch(&member, from_now(KeyRange::all())).await;
+
+        let mut writers = Vec::new();
+        for number in 0..BURST_PUTS {
+            let member = member.clone();
+            writers.push(spawn(async move {
+                if number == BURST_PUTS / 2 {
+                    compact(&member, Revision(2)).await.unwrap();
+                }
+                put(&member, "a", &"v".repeat(BURST_VALUE_BYTES)).await.unwrap();
+            }));
+        }
+        for writer in writers {
+            writer.await;
+        }
+
+        assert_burst_is_delivered(&member, &mut stream).await;
+    });
+}
+
+#[test]
+fn delivers_a_burst_that_is_compacted_before_it_is_read() {
+    with_new_member(async |member| {
+        let request = WatchRequest { prev_kv: true, ..from_now(KeyRange::all()) };
+        let mut stream = start_up_to_date_watch(&member, request).await;
+
+        let mut puts = Vec::new();
+        for _ in 0..BURST_PUTS {
+            puts.push(spawn_put(&member, "a", &"v".repeat(BURST_VALUE_BYTES)));
+        }
+        let compactor = member.clone();
+        let compaction = spawn(async move { compact(&compactor, Revision(BURST_END)).await });
+        for task in puts {
+            task.await.unwrap();
+        }
+        compaction.await.unwrap();
+
+        // A new watch cannot read the burst any more, but the existing watch can.
+        let mut new_stream = start_watch(&member, from_revision(KeyRange::all(), 3));
+        let message = next_message(&mut new_stream).await;
+        assert!(matches!(message.payload, WatchUpdate::Compacted(Revision(BURST_END))));
+        assert_burst_is_delivered(&member, &mut stream).await;
+    });
+}

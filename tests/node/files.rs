@@ -1,0 +1,33 @@
+//! File helpers for tests of data directories and key directories.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+/// Copies a directory recursively.
+pub(crate) fn copy_dir(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for name in file_names(from) {
+        let source = from.join(&name);
+        if source.is_dir() {
+            copy_dir(&source, &to.join(name));
+        } else {
+            fs::copy(source, to.join(name)).unwrap();
+        }
+    }
+}
+
+/// Returns the sorted names of the entries in a directory.
+pub(crate) fn file_names(dir: &Path) -> Vec<String> {
+    let mut names = BTreeSet::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        names.insert(entry.unwrap().file_name().into_string().unwrap());
+    }
+    names.into_iter().collect()
+}
+
+/// Returns the permission bits, such as `0o600`.
+pub(crate) fn permissions(path: &Path) -> u32 {
+    fs::metadata(path).unwrap().permissions().mode() & 0o777
+}
