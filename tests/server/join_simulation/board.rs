@@ -1,139 +1,144 @@
-//! A board on its way from nothing to a member, in steps. The power may fail after each. The order
-//! is that of `join` and `run/beginning`.
+//! A simulated board, as a state machine from its first start to cluster membership.
+//!
+//! Each step makes at most one change to the disk that matters, so the board can crash between any
+//! two changes. The order of the changes is the same as in the real startup code.
 
 use solder_node::join::registration_id;
 
-use super::service::{SECRET, TOKEN};
+use super::discovery::{SECRET, TOKEN};
 
-/// The data that survives a power cut.
+/// Stands for a board's private key. A cluster is identified by the key of its founder.
+pub(super) type Key = u32;
+
+/// The state that survives a crash.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Card {
-    /// Identifies the board. Random, made once for each card.
-    pub(crate) key: Option<u32>,
-    /// Made from the key and the URL's secret.
-    pub(crate) id: Option<String>,
-    pub(crate) formation: bool,
-    pub(crate) certificate: bool,
-    /// The cluster of its data, given by the key of its founder, from which the cluster's id is
-    /// made.
-    pub(crate) data: Option<u32>,
+pub(super) struct BoardDisk {
+    /// Created at the first start.
+    pub(super) key: Option<Key>,
+    /// The board's ID at the discovery service, derived from its key and the secret.
+    pub(super) registration_id: Option<String>,
+    /// The board has decided to found the cluster, and must continue after a crash.
+    pub(super) is_founding: bool,
+    pub(super) has_certificate: bool,
+    /// The cluster whose data the board has.
+    pub(super) cluster: Option<Key>,
 }
 
-/// The state of a board's process.
+/// The state of a board's process, which a crash resets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Life {
+pub(super) enum State {
     Off,
-    Begins,
-    /// It must ask the service for the registered boards.
-    Looks,
-    /// It waits for an answer. Without one it asks again.
-    Waits,
-    /// It stores that it founds a cluster of `size`.
-    Founds(Founds),
-    /// It was admitted to the cluster of this founder.
-    IsLetIn(u32, LetIn),
-    /// It serves its data.
+    Starting,
+    /// The next step is to request the list of registrations.
+    Polling,
+    /// The board waits for a response, and polls again after a timeout.
+    Waiting,
+    Founding(FoundingStep),
+    /// The founder of this cluster has admitted the board.
+    Joining(Key, JoiningStep),
     Member,
-    /// It has ended with a message that says what to do.
-    GivenUp,
+    /// The process has exited with an error.
+    Failed,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Founds {
-    KeepsFormation,
-    MakesAuthority,
-    MakesCluster,
+pub(super) enum FoundingStep {
+    RecordDecision,
+    CreateCa,
+    CreateStore,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LetIn {
-    KeepsCertificate,
-    MakesStore,
+pub(super) enum JoiningStep {
+    SaveCertificate,
+    CreateStore,
 }
 
 #[derive(Debug)]
-pub(crate) struct Board {
-    pub(crate) card: Card,
-    pub(crate) life: Life,
-    /// The number of its current start. Answers to questions of earlier starts are ignored.
-    pub(crate) lives: u32,
-    /// How often the founder did not answer.
-    pub(crate) in_vain: u32,
+pub(super) struct SimBoard {
+    pub(super) disk: BoardDisk,
+    pub(super) state: State,
+    /// Counts the board's starts. It ignores responses to the requests of an earlier start.
+    pub(super) boot: u32,
+    /// How often it has tried to join since it started.
+    pub(super) join_attempts: u32,
 }
 
-impl Board {
-    pub(crate) fn new() -> Board {
-        Board { card: Card::default(), life: Life::Off, lives: 0, in_vain: 0 }
+impl SimBoard {
+    pub(super) fn new() -> SimBoard {
+        SimBoard { disk: BoardDisk::default(), state: State::Off, boot: 0, join_attempts: 0 }
     }
 
-    pub(crate) fn id(&self) -> Option<String> {
-        self.card.id.clone()
+    pub(super) fn has_id(&self, id: &str) -> bool {
+        self.disk.registration_id.as_deref() == Some(id)
     }
 
-    pub(crate) fn is_on(&self) -> bool {
-        self.life != Life::Off
+    pub(super) fn power_on(&mut self) {
+        self.state = State::Starting;
+        self.boot += 1;
+        self.join_attempts = 0;
     }
 
-    pub(crate) fn switch_on(&mut self) {
-        (self.life, self.lives, self.in_vain) = (Life::Begins, self.lives + 1, 0);
-    }
+    /// Continues from the state on disk. Uses `new_key` if the disk has no key yet.
+    pub(super) fn start(&mut self, new_key: Key) {
+        if self.disk.key.is_none() {
+            assert_ne!(new_key, 0);
+            let key_bytes = u64::from(new_key).to_be_bytes();
+            self.disk.key = Some(new_key);
+            self.disk.registration_id = Some(registration_id(&SECRET, TOKEN, &key_bytes));
+        }
 
-    pub(crate) fn switch_off(&mut self) {
-        self.life = Life::Off;
-    }
-
-    /// Starts the board. Its card decides which step comes next.
-    pub(crate) fn begin(&mut self, new_key: u32) {
-        let key = *self.card.key.get_or_insert(new_key);
-        self.card
-            .id
-            .get_or_insert_with(|| registration_id(&SECRET, TOKEN, &u64::from(key).to_be_bytes()));
-        self.life = match self.card {
-            Card { data: Some(_), .. } => Life::Member,
-            Card { formation: true, .. } => Life::Founds(Founds::MakesAuthority),
-            _ => Life::Looks,
+        self.state = if self.disk.cluster.is_some() {
+            State::Member
+        } else if self.disk.is_founding {
+            State::Founding(FoundingStep::CreateCa)
+        } else {
+            State::Polling
         };
-        assert_ne!(key, 0, "keys are drawn");
     }
 
-    /// Takes a step of founding. Returns the cluster that it creates, if any.
-    pub(crate) fn found(&mut self, at: Founds) -> Option<u32> {
-        let key = self.card.key.expect("a board that founds has a key");
-        match at {
-            Founds::KeepsFormation => {
-                self.card.formation = true;
-                self.life = Life::Founds(Founds::MakesAuthority);
+    /// Runs one step of founding. After the last step, returns the new cluster.
+    pub(super) fn run_founding_step(&mut self, step: FoundingStep) -> Option<Key> {
+        match step {
+            FoundingStep::RecordDecision => {
+                self.disk.is_founding = true;
+                self.state = State::Founding(FoundingStep::CreateCa);
+                None
             }
-            Founds::MakesAuthority => {
-                self.card.certificate = true;
-                self.life = Life::Founds(Founds::MakesCluster);
+            FoundingStep::CreateCa => {
+                self.disk.has_certificate = true;
+                self.state = State::Founding(FoundingStep::CreateStore);
+                None
             }
-            Founds::MakesCluster => {
-                self.card.data = Some(key);
-                self.life = Life::Member;
-                return Some(key);
-            }
-        }
-        None
-    }
-
-    pub(crate) fn come_in(&mut self, cluster: u32, at: LetIn) {
-        match at {
-            LetIn::KeepsCertificate => {
-                self.card.certificate = true;
-                self.life = Life::IsLetIn(cluster, LetIn::MakesStore);
-            }
-            LetIn::MakesStore => {
-                self.card.data = Some(cluster);
-                self.life = Life::Member;
+            FoundingStep::CreateStore => {
+                self.disk.cluster = Some(self.disk.key.expect("a started board has a key"));
+                self.state = State::Member;
+                self.disk.cluster
             }
         }
     }
 
-    /// The cluster to which it can admit boards. Only the founder has the CA key at first; other
-    /// members get it later.
-    pub(crate) fn lets_in(&self) -> Option<u32> {
-        let founded = self.card.data.filter(|cluster| Some(*cluster) == self.card.key);
-        founded.filter(|_| self.life == Life::Member)
+    pub(super) fn run_joining_step(&mut self, cluster: Key, step: JoiningStep) {
+        match step {
+            JoiningStep::SaveCertificate => {
+                self.disk.has_certificate = true;
+                self.state = State::Joining(cluster, JoiningStep::CreateStore);
+            }
+            JoiningStep::CreateStore => {
+                self.disk.cluster = Some(cluster);
+                self.state = State::Member;
+            }
+        }
+    }
+
+    /// Returns whether the board has the data of a cluster that it founded itself.
+    pub(super) fn is_founder(&self) -> bool {
+        self.disk.cluster.is_some() && self.disk.cluster == self.disk.key
+    }
+
+    /// Returns the cluster to which this board can admit others. That needs the CA key, which at
+    /// first only the founder has.
+    pub(super) fn admits_to(&self) -> Option<Key> {
+        if self.state == State::Member && self.is_founder() { self.disk.cluster } else { None }
     }
 }

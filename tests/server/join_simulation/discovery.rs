@@ -1,5 +1,7 @@
-//! The discovery service. Its registry and its store are real; the order of events between two
-//! reads of the registry is random.
+//! The discovery service, with the real registry code on a real in-memory store.
+//!
+//! A registration has two steps. The service reads the registry, and later writes with a
+//! transaction that fails if the registry has changed. The simulation runs other events in between.
 
 use std::sync::Arc;
 
@@ -11,95 +13,85 @@ use solder_core::store::{Options, RangeCursor, RevRecord, SimBackend, SliceLimit
 use solder_node::join::{RegisteredBoard, Registrations};
 use solder_server::api::discovery::{Registry, Token};
 
-const LEASE: LeaseId = LeaseId(7);
-
 const TOKEN_BYTES: [u8; 16] = [0xab; 16];
-pub(crate) const TOKEN: &str = "abababababababababababababababab";
+pub(super) const TOKEN: &str = "abababababababababababababababab";
 
-/// The part after the # of the URL, which the service never sees.
-pub(crate) const SECRET: [u8; 16] = *b"0123456789abcdef";
+/// The part of the discovery URL after the `#`. The boards know it, and the service does not.
+pub(super) const SECRET: [u8; 16] = *b"0123456789abcdef";
 
-pub(crate) struct Service {
+/// All keys of the token are attached to this lease.
+const TOKEN_LEASE: LeaseId = LeaseId(7);
+const TOKEN_TTL_S: i64 = 7 * 86_400;
+
+pub(super) struct DiscoveryService {
     store: Store,
     token: Token,
-    /// Registrations that have read the registry, and will write next.
-    pub(crate) underway: Vec<Underway>,
 }
 
-/// A registration within the service.
-pub(crate) struct Underway {
-    pub(crate) id: String,
-    pub(crate) reply_to: (usize, u32),
-    txn: TxnRequest,
+/// The result of the first step of a registration.
+pub(super) enum Prepared {
+    /// Pass this transaction to [`DiscoveryService::commit_registration`].
+    Write(TxnRequest),
+    /// The ID is already registered, or the registry is full.
+    NothingToWrite,
+    TokenExpired,
 }
 
-/// The result of a step.
-pub(crate) enum Taken {
-    Registered,
-    /// Another registration was faster, so the service reads the registry again.
-    Outrun,
-}
+impl DiscoveryService {
+    /// Creates a service with one token, for a cluster of `size` boards.
+    pub(super) fn new(size: u32) -> DiscoveryService {
+        let store = Store::open(Arc::new(SimBackend::new()), Options::default()).unwrap();
+        let mut service = DiscoveryService { store, token: Token::new(TOKEN_BYTES) };
+        service.store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).unwrap();
 
-impl Service {
-    pub(crate) fn new(size: u32) -> Service {
-        let store =
-            Store::open(Arc::new(SimBackend::new()), Options::default()).expect("a fresh database");
-        let token = Token::new(TOKEN_BYTES);
-        let mut service = Service { store, token, underway: Vec::new() };
-        service
-            .store
-            .init(ClusterId(1), Membership::from_voters([NodeId(1)]))
-            .expect("a fresh database");
-        service.apply(&Command::LeaseGrant { id: LEASE, ttl_s: 604_800 });
-        let (key, value) = (service.token.size_key(), size.to_string().into_bytes().into());
-        let put = PutRequest { key, value, lease: LEASE, ..PutRequest::default() };
-        let txn = TxnRequest { success: vec![TxnOp::Put(put)], ..TxnRequest::default() };
+        service.apply(&Command::LeaseGrant { id: TOKEN_LEASE, ttl_s: TOKEN_TTL_S });
+        let put_size = TxnOp::Put(PutRequest {
+            key: service.token.size_key(),
+            value: size.to_string().into_bytes().into(),
+            lease: TOKEN_LEASE,
+            ..PutRequest::default()
+        });
+        let txn = TxnRequest { success: vec![put_size], ..TxnRequest::default() };
         service.apply(&Command::Txn(txn));
         service
     }
 
-    /// Ends the token.
-    pub(crate) fn end(&mut self) {
-        self.apply(&Command::LeaseRevoke { id: LEASE, only_in: None });
+    pub(super) fn expire_token(&mut self) {
+        self.apply(&Command::LeaseRevoke { id: TOKEN_LEASE, only_in: None });
     }
 
-    /// The registry as boards see it. `None`: the token does not exist.
-    pub(crate) fn registered(&self) -> Option<Registrations> {
-        let registry = self.registry()?;
-        let size = registry.node("_config/size")?.value.parse().expect("a number");
+    /// Returns the registrations as a board parses them, or `None` if the token has expired.
+    pub(super) fn registrations(&self) -> Option<Registrations> {
+        let registry = self.read_registry()?;
+        let size = registry.node("_config/size")?.value.parse().unwrap();
         let boards =
             registry.members().map(|node| RegisteredBoard::parse(node.name.to_owned(), node.value));
         Some(Registrations::new(size, boards, &SECRET, TOKEN))
     }
 
-    /// Reads the registry for a registration. `Some`: it is answered at once, because the id exists
-    /// or the token is full.
-    pub(crate) fn begin(&mut self, id: &str, reply_to: (usize, u32)) -> Option<()> {
-        let registry = self.registry()?;
+    pub(super) fn prepare_registration(&self, id: &str) -> Prepared {
+        let Some(registry) = self.read_registry() else { return Prepared::TokenExpired };
         if registry.node(id).is_some() || registry.is_full() {
-            return Some(());
+            return Prepared::NothingToWrite;
         }
-        let txn = registry.register_txn(&self.token, id, &format!("{id}=https://{id}:2380"));
-        self.underway.push(Underway { id: id.to_owned(), reply_to, txn });
-        None
+        Prepared::Write(registry.register_txn(&self.token, id, &format!("{id}=https://{id}:2380")))
     }
 
-    pub(crate) fn finish(&mut self, underway: &Underway) -> Taken {
-        match self.apply(&Command::Txn(underway.txn.clone())) {
-            Outcome::Txn(txn) if txn.succeeded => Taken::Registered,
-            Outcome::Txn(_) => Taken::Outrun,
-            outcome => panic!("a txn led to {outcome:?}"),
+    /// Returns false if the registry has changed since the transaction was prepared.
+    pub(super) fn commit_registration(&mut self, txn: TxnRequest) -> bool {
+        match self.apply(&Command::Txn(txn)) {
+            Outcome::Txn(outcome) => outcome.succeeded,
+            outcome => panic!("unexpected outcome of a transaction: {outcome:?}"),
         }
     }
 
-    fn registry(&self) -> Option<Registry> {
+    fn read_registry(&self) -> Option<Registry> {
         let request = RangeRequest { range: self.token.keys(), ..RangeRequest::default() };
-        let at = self.store.range_at(&request).expect("a range");
-        let revision = at.at.main;
-        let slice = self
-            .store
-            .range(&mut RangeCursor::new(at), SliceLimits { rows: 64, bytes: 64 << 10 })
-            .expect("a range");
+        let range = self.store.range_at(&request).unwrap();
+        let revision = range.at.main;
+
+        let limits = SliceLimits { rows: 64, bytes: 64 << 10 };
+        let slice = self.store.range(&mut RangeCursor::new(range), limits).unwrap();
         let rows: Vec<RevRecord> = slice.rows.iter().map(RevRecord::from).collect();
         Registry::from_rows(&self.token, &rows, revision)
     }
@@ -107,6 +99,6 @@ impl Service {
     fn apply(&mut self, command: &Command) -> Outcome {
         let id = EntryId { term: Term(1), index: self.store.applied().index.next() };
         let payload = Payload::Command { id: ProposalId::default(), data: command.encode() };
-        self.store.apply_fully(&Entry { id, payload }).expect("a command")
+        self.store.apply_fully(&Entry { id, payload }).unwrap()
     }
 }

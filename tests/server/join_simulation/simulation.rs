@@ -1,397 +1,364 @@
-//! One seed: boards, the service and the network, with events in random order.
+//! One simulated run: boards, a discovery service and a network, with events in random order.
+//!
+//! In the first phase, boards are switched on at random and faults are injected. In the second
+//! phase, all boards have power and nothing fails, so the cluster must form.
 
 use fastrand::Rng;
+use solder_base::types::TxnRequest;
 use solder_node::join::{JoinStep, Registrations, next_step};
 
-use super::board::{Board, Founds, LetIn, Life};
-use super::service::{Service, Taken, Underway};
+use super::board::{BoardDisk, FoundingStep, JoiningStep, Key, SimBoard, State};
+use super::checker::{Ending, SafetyChecker, check_liveness};
+use super::discovery::{DiscoveryService, Prepared};
+use super::stats::Stats;
 
-/// The steps of the first half, with faults.
-const STEPS: u32 = 600;
+const FAULTY_STEPS: u32 = 600;
+const HEALTHY_STEPS_MAX: u32 = 4000;
 
-/// The steps after it, without faults. By then, all boards must have joined.
-const CALM_STEPS: u32 = 4000;
-
-/// A board with the bug `Impatient` asks this often before it gives up.
-const PATIENCE: u32 = 2;
-
-/// The start of no board.
-const NO_LIFE: u32 = u32::MAX;
-
-/// Deliberate bugs that would make two clusters from one token, or none.
+/// A deliberate bug in the boards, which the checks must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Bend {
-    /// A board that waits too long for the founder founds the cluster itself.
-    Impatient,
-    /// The order of the ids decides which board is first, not that of the registrations.
-    FirstById,
-    /// Every registration is taken for a board of the cluster.
-    Credulous,
+pub(super) enum Bug {
+    /// A board founds the cluster itself after three failed attempts to join.
+    FoundAfterTimeout,
+    /// The board with the lowest ID founds the cluster, not the one that registered first.
+    OrderById,
+    /// A registration that was made without the secret counts as a board of the cluster.
+    TrustForeignRegistrations,
 }
 
-/// Counts of what happened.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Report {
-    pub(crate) founded: u32,
-    pub(crate) joined: u32,
-    pub(crate) blocked: u32,
-    pub(crate) crashes: u32,
-    pub(crate) wiped: u32,
-    pub(crate) lost_data: u32,
-    pub(crate) lost: u32,
-    pub(crate) doubled: u32,
-    pub(crate) outrun: u32,
-    pub(crate) late: u32,
-    pub(crate) ended: u32,
-    pub(crate) restarts: u32,
-    pub(crate) strangers: u32,
+/// Identifies the process that sent a request: one start of one board.
+#[derive(Clone, Copy, Debug)]
+struct Requester {
+    board: usize,
+    boot: u32,
 }
 
-impl Report {
-    pub(crate) fn add(&mut self, other: &Report) {
-        let Report { founded, joined, blocked, crashes, wiped, lost_data, .. } = *other;
-        let Report { lost, doubled, outrun, late, ended, restarts, strangers, .. } = *other;
-        self.founded += founded;
-        self.joined += joined;
-        self.blocked += blocked;
-        self.crashes += crashes;
-        self.wiped += wiped;
-        self.lost_data += lost_data;
-        self.lost += lost;
-        self.doubled += doubled;
-        self.outrun += outrun;
-        self.late += late;
-        self.ended += ended;
-        self.restarts += restarts;
-        self.strangers += strangers;
-    }
-}
+/// No board is ever started this often, so responses to this requester are ignored.
+const FOREIGN_CLIENT: Requester = Requester { board: 0, boot: u32::MAX };
 
-/// A board, and the number of its start.
-type Whose = (usize, u32);
-
-/// Messages under way. A board receives only answers to its current start.
 #[derive(Clone, Debug)]
 enum Message {
-    Look { from: Whose },
-    Register { from: Whose, id: String },
-    Registered { to: Whose, told: Option<Registrations> },
-    Taken { to: Whose },
-    LetMeIn { from: Whose, at: String },
-    Welcome { to: Whose, cluster: u32 },
+    // Between a board and the discovery service.
+    ListRequest { from: Requester },
+    ListResponse { to: Requester, registrations: Option<Registrations> },
+    RegisterRequest { from: Requester, id: String },
+    RegisterResponse { to: Requester },
+    // Between two boards.
+    JoinRequest { from: Requester, to_id: String },
+    JoinResponse { to: Requester, cluster: Key },
 }
 
-pub(crate) struct World {
+/// A registration for which the service has read the registry, but has not written yet.
+struct PendingRegistration {
+    from: Requester,
+    id: String,
+    txn: TxnRequest,
+}
+
+pub(super) struct Simulation {
     rng: Rng,
-    bend: Option<Bend>,
-    size: u32,
-    /// The probability of faults, out of 200.
-    harm: u32,
-    /// The token may end.
-    ends: bool,
-    service: Service,
-    boards: Vec<Board>,
-    wires: Vec<Message>,
-    /// All boards that have created a cluster, by the key from which its id is made.
-    founders: Vec<u32>,
-    keys: u32,
-    has_ended: bool,
-    report: Report,
+    bug: Option<Bug>,
+    /// How many of 200 steps inject a fault, on average.
+    fault_rate: u32,
+    token_can_expire: bool,
+    /// Messages can be lost and duplicated. They are always reordered.
+    is_network_faulty: bool,
+    service: DiscoveryService,
+    pending_registrations: Vec<PendingRegistration>,
+    boards: Vec<SimBoard>,
+    /// The number of starts of all boards, from which new keys are derived.
+    starts: u32,
+    in_flight: Vec<Message>,
+    safety: SafetyChecker,
+    stats: Stats,
 }
 
-impl World {
-    pub(crate) fn new(seed: u64, bend: Option<Bend>) -> World {
+impl Simulation {
+    pub(super) fn new(seed: u64, bug: Option<Bug>) -> Simulation {
         let mut rng = Rng::with_seed(seed);
-        let size = rng.u32(1..=9);
-        let boards = size + if rng.bool() { rng.u32(0..3) } else { 0 };
-        let service = Service::new(size);
-        World {
-            bend,
-            size,
-            harm: rng.u32(..8),
-            ends: rng.u32(..8) == 0,
-            service,
-            boards: (0..boards).map(|_| Board::new()).collect(),
-            wires: Vec::new(),
-            founders: Vec::new(),
-            keys: 0,
-            has_ended: false,
-            report: Report::default(),
+        let cluster_size = rng.u32(1..=9);
+        let extra_boards = if rng.bool() { rng.u32(0..3) } else { 0 };
+        let fault_rate = rng.u32(..8);
+        let token_can_expire = rng.u32(..8) == 0;
+        Simulation {
             rng,
+            bug,
+            fault_rate,
+            token_can_expire,
+            is_network_faulty: true,
+            service: DiscoveryService::new(cluster_size),
+            pending_registrations: Vec::new(),
+            boards: (0..cluster_size + extra_boards).map(|_| SimBoard::new()).collect(),
+            starts: 0,
+            in_flight: Vec::new(),
+            safety: SafetyChecker::default(),
+            stats: Stats::default(),
         }
     }
 
-    pub(crate) fn run(mut self) -> Result<Report, String> {
-        for _ in 0..STEPS {
+    /// Runs both phases. Returns an error if a check fails.
+    pub(super) fn run(mut self) -> Result<Stats, String> {
+        for _ in 0..FAULTY_STEPS {
             match self.rng.u32(..200) {
-                chance if chance < self.harm => self.something_goes_wrong(),
-                chance if chance < 50 => self.switch_on_somebody(),
-                _ => self.go_on(true)?,
+                roll if roll < self.fault_rate => self.inject_fault(),
+                roll if roll < 50 => self.power_on_random_board(),
+                _ => self.run_random_event()?,
             }
         }
-        for _ in 0..CALM_STEPS {
-            self.boards.iter_mut().filter(|board| !board.is_on()).for_each(Board::switch_on);
-            if self.is_done() {
+
+        self.is_network_faulty = false;
+        for board in &mut self.boards {
+            if board.state == State::Off {
+                board.power_on();
+            }
+        }
+        for _ in 0..HEALTHY_STEPS_MAX {
+            if self.boards.iter().all(|board| matches!(board.state, State::Member | State::Failed))
+            {
                 break;
             }
-            self.go_on(false)?;
+            self.run_random_event()?;
         }
-        self.judge()?;
-        Ok(self.report)
+
+        self.finish()
     }
 
-    fn something_goes_wrong(&mut self) {
-        let place = self.rng.usize(..self.boards.len());
-        match self.rng.u32(..24) {
-            0..11 => self.crash(place),
-            11 => {
-                self.crash(place);
-                self.boards[place].card = Default::default();
-                self.report.wiped += 1;
-            }
-            12 => {
-                self.crash(place);
-                self.boards[place].card.data = None;
-                self.report.lost_data += 1;
-            }
-            13..19 => {
-                // A restart loses unfinished registrations.
-                self.service.underway.clear();
-                self.report.restarts += 1;
-            }
-            19 if !self.ends => {}
-            19 => {
-                self.service.end();
-                self.has_ended = true;
-                self.report.ended += 1;
-            }
-            _ => self.stranger_registers(),
+    fn finish(mut self) -> Result<Stats, String> {
+        self.safety.check_data_on_boards(&self.boards)?;
+        self.stats.clusters_founded = self.safety.cluster_count();
+
+        // After the token has expired, the cluster does not have to form.
+        if let Some(registrations) = self.service.registrations()
+            && self.stats.token_expiries == 0
+            && check_liveness(&self.boards, &registrations)? == Ending::NoFounder
+        {
+            self.stats.runs_without_founder += 1;
+        }
+        Ok(self.stats)
+    }
+
+    fn power_on_random_board(&mut self) {
+        let index = self.rng.usize(..self.boards.len());
+        if matches!(self.boards[index].state, State::Off | State::Failed) {
+            self.boards[index].power_on();
         }
     }
 
-    /// A registration by a client that knows the token but not the secret, or by a real etcd
-    /// member. Its answer does not matter.
-    fn stranger_registers(&mut self) {
-        let digits = if self.rng.bool() { 16 } else { 48 };
-        let id: String =
-            (0..digits).map(|_| char::from(b"0123456789abcdef"[self.rng.usize(..16)])).collect();
-        self.service.begin(&id, (0, NO_LIFE));
-        self.report.strangers += 1;
-    }
-
-    fn crash(&mut self, place: usize) {
-        self.report.crashes += u32::from(self.boards[place].is_on());
-        self.boards[place].switch_off();
-    }
-
-    fn switch_on_somebody(&mut self) {
-        let place = self.rng.usize(..self.boards.len());
-        if matches!(self.boards[place].life, Life::Off | Life::GivenUp) {
-            self.boards[place].switch_on();
-        }
-    }
-
-    /// Runs one event of a board, a message or the service. `is_stormy`: messages are lost,
-    /// duplicated and delayed.
-    fn go_on(&mut self, is_stormy: bool) -> Result<(), String> {
+    /// Lets the network, the service or one board take a step.
+    fn run_random_event(&mut self) -> Result<(), String> {
         match self.rng.u32(..3) {
-            0 if !self.wires.is_empty() => {
-                let at = self.rng.usize(..self.wires.len());
-                let message = match self.rng.u32(..10) {
-                    0 if is_stormy => {
-                        self.report.lost += 1;
-                        self.wires.swap_remove(at);
-                        return Ok(());
-                    }
-                    1 if is_stormy => {
-                        self.report.doubled += 1;
-                        self.wires[at].clone()
-                    }
-                    _ => self.wires.swap_remove(at),
-                };
-                self.deliver(message);
-                Ok(())
-            }
-            1 if !self.service.underway.is_empty() => {
-                let at = self.rng.usize(..self.service.underway.len());
-                let underway = self.service.underway.swap_remove(at);
-                self.serve(underway);
-                Ok(())
-            }
-            _ => {
-                let place = self.rng.usize(..self.boards.len());
-                self.step(place)
-            }
-        }
-    }
-
-    fn step(&mut self, place: usize) -> Result<(), String> {
-        let board = &mut self.boards[place];
-        let whose = (place, board.lives);
-        match board.life {
-            Life::Begins => {
-                // Each new card gets a new key.
-                self.keys += 1;
-                board.begin(self.keys.wrapping_mul(0x9E37_79B1));
-            }
-            Life::Looks => {
-                board.life = Life::Waits;
-                self.wires.push(Message::Look { from: whose });
-            }
-            // There was no answer for a while.
-            Life::Waits if self.rng.u32(..4) == 0 => board.life = Life::Looks,
-            Life::Founds(at) => {
-                if let Some(cluster) = board.found(at) {
-                    self.is_founded(cluster)?;
-                }
-            }
-            Life::IsLetIn(cluster, at) => {
-                board.come_in(cluster, at);
-                self.report.joined += u32::from(at == LetIn::MakesStore);
-            }
-            // The cluster's data now holds what the founder had to remember.
-            Life::Member => board.card.formation = false,
-            Life::Off | Life::Waits | Life::GivenUp => {}
+            0 if !self.in_flight.is_empty() => self.transmit_random_message(),
+            1 if !self.pending_registrations.is_empty() => self.commit_random_registration(),
+            _ => self.step_random_board()?,
         }
         Ok(())
     }
+}
 
-    /// Notes a new cluster. There must never be a second one.
-    fn is_founded(&mut self, cluster: u32) -> Result<(), String> {
-        if !self.founders.contains(&cluster) {
-            self.founders.push(cluster);
-            self.report.founded += 1;
+// Faults.
+impl Simulation {
+    fn inject_fault(&mut self) {
+        let index = self.rng.usize(..self.boards.len());
+        match self.rng.u32(..24) {
+            0..11 => self.crash(index),
+            11 => {
+                self.crash(index);
+                self.boards[index].disk = BoardDisk::default();
+                self.stats.disks_wiped += 1;
+            }
+            12 => {
+                self.crash(index);
+                self.boards[index].disk.cluster = None;
+                self.stats.data_losses += 1;
+            }
+            13..19 => {
+                self.pending_registrations.clear();
+                self.stats.service_restarts += 1;
+            }
+            19 if self.token_can_expire => {
+                self.service.expire_token();
+                self.stats.token_expiries += 1;
+            }
+            19 => {}
+            _ => self.register_foreign_client(),
         }
-        match self.founders[..] {
-            [_] => Ok(()),
-            ref founders => Err(format!("{founders:x?} have founded clusters of one token")),
+    }
+
+    fn crash(&mut self, index: usize) {
+        if self.boards[index].state != State::Off {
+            self.boards[index].state = State::Off;
+            self.stats.crashes += 1;
+        }
+    }
+
+    /// Registers a client that knows the token but not the secret. Its random ID has the length of
+    /// either an etcd member's ID or a board's ID.
+    fn register_foreign_client(&mut self) {
+        let digits = if self.rng.bool() { 16 } else { 48 };
+        let mut id = String::new();
+        for _ in 0..digits {
+            id += &format!("{:x}", self.rng.usize(..16));
+        }
+
+        if let Prepared::Write(txn) = self.service.prepare_registration(&id) {
+            self.pending_registrations.push(PendingRegistration { from: FOREIGN_CLIENT, id, txn });
+        }
+        self.stats.foreign_registrations += 1;
+    }
+}
+
+// The network and the discovery service.
+impl Simulation {
+    fn transmit_random_message(&mut self) {
+        let index = self.rng.usize(..self.in_flight.len());
+        match self.rng.u32(..10) {
+            0 if self.is_network_faulty => {
+                self.in_flight.swap_remove(index);
+                self.stats.messages_lost += 1;
+            }
+            1 if self.is_network_faulty => {
+                self.deliver(self.in_flight[index].clone());
+                self.stats.messages_duplicated += 1;
+            }
+            _ => {
+                let message = self.in_flight.swap_remove(index);
+                self.deliver(message);
+            }
         }
     }
 
     fn deliver(&mut self, message: Message) {
         match message {
-            Message::Look { from } => {
-                let told = self.service.registered();
-                self.wires.push(Message::Registered { to: from, told });
+            Message::ListRequest { from } => {
+                let registrations = self.service.registrations();
+                self.in_flight.push(Message::ListResponse { to: from, registrations });
             }
-            Message::Register { from, id } => {
-                if self.service.begin(&id, from).is_some() {
-                    self.wires.push(Message::Taken { to: from });
+            Message::ListResponse { to, registrations } => self.handle_list(to, registrations),
+            Message::RegisterRequest { from, id } => self.start_registration(from, id),
+            Message::RegisterResponse { to } => self.resume(to, State::Polling),
+            Message::JoinRequest { from, to_id } => {
+                let receiver = self.boards.iter().find(|board| board.has_id(&to_id));
+                if let Some(cluster) = receiver.and_then(SimBoard::admits_to) {
+                    self.in_flight.push(Message::JoinResponse { to: from, cluster });
                 }
             }
-            Message::LetMeIn { from, at } => {
-                let door = self.boards.iter().find(|board| board.id().as_ref() == Some(&at));
-                let cluster = door.and_then(Board::lets_in);
-                self.wires.extend(cluster.map(|cluster| Message::Welcome { to: from, cluster }));
-            }
-            Message::Registered { to, told } => self.hears(to, told),
-            Message::Taken { to } => {
-                if let Some(board) = self.waiting(to) {
-                    board.life = Life::Looks;
-                }
-            }
-            Message::Welcome { to, cluster } => {
-                if let Some(board) = self.waiting(to) {
-                    board.life = Life::IsLetIn(cluster, LetIn::KeepsCertificate);
-                }
+            Message::JoinResponse { to, cluster } => {
+                self.resume(to, State::Joining(cluster, JoiningStep::SaveCertificate));
             }
         }
     }
 
-    fn waiting(&mut self, (place, life): Whose) -> Option<&mut Board> {
-        let board = &mut self.boards[place];
-        (board.lives == life && board.life == Life::Waits).then_some(board)
+    fn start_registration(&mut self, from: Requester, id: String) {
+        match self.service.prepare_registration(&id) {
+            Prepared::Write(txn) => {
+                self.pending_registrations.push(PendingRegistration { from, id, txn });
+            }
+            Prepared::NothingToWrite => self.in_flight.push(Message::RegisterResponse { to: from }),
+            Prepared::TokenExpired => {}
+        }
     }
 
-    fn hears(&mut self, to: Whose, told: Option<Registrations>) {
-        let bend = self.bend;
-        let Some(board) = self.waiting(to) else { return };
-        let Some(mut told) = told else {
-            board.life = Life::GivenUp;
+    fn commit_random_registration(&mut self) {
+        let index = self.rng.usize(..self.pending_registrations.len());
+        let PendingRegistration { from, id, txn } = self.pending_registrations.swap_remove(index);
+        if self.service.commit_registration(txn) {
+            self.in_flight.push(Message::RegisterResponse { to: from });
+        } else {
+            self.stats.registration_conflicts += 1;
+            self.start_registration(from, id);
+        }
+    }
+}
+
+// The boards.
+impl Simulation {
+    fn step_random_board(&mut self) -> Result<(), String> {
+        let index = self.rng.usize(..self.boards.len());
+        let board = &mut self.boards[index];
+        match board.state {
+            State::Starting => {
+                // The odd factor makes keys unique, but unrelated to the order of the starts.
+                self.starts += 1;
+                board.start(self.starts.wrapping_mul(0x9E37_79B1));
+            }
+            State::Polling => {
+                board.state = State::Waiting;
+                let from = Requester { board: index, boot: board.boot };
+                self.in_flight.push(Message::ListRequest { from });
+            }
+            // The request times out.
+            State::Waiting if self.rng.u32(..4) == 0 => board.state = State::Polling,
+            State::Founding(step) => {
+                if let Some(cluster) = board.run_founding_step(step) {
+                    self.safety.record_founding(cluster)?;
+                }
+            }
+            State::Joining(cluster, step) => {
+                board.run_joining_step(cluster, step);
+                self.stats.boards_joined += u32::from(board.state == State::Member);
+            }
+            // The store exists, so the founder deletes the record of its decision.
+            State::Member => board.disk.is_founding = false,
+            State::Off | State::Waiting | State::Failed => {}
+        }
+        Ok(())
+    }
+
+    fn is_waiting(&self, requester: Requester) -> bool {
+        let board = &self.boards[requester.board];
+        board.boot == requester.boot && board.state == State::Waiting
+    }
+
+    /// Moves a board to its next state, unless it no longer waits for the response.
+    fn resume(&mut self, requester: Requester, next: State) {
+        if self.is_waiting(requester) {
+            self.boards[requester.board].state = next;
+        }
+    }
+
+    /// Lets a board act on the list of registrations. `None` means that the token has expired.
+    fn handle_list(&mut self, requester: Requester, registrations: Option<Registrations>) {
+        if !self.is_waiting(requester) {
+            return;
+        }
+        let board = &mut self.boards[requester.board];
+        let Some(mut registrations) = registrations else {
+            board.state = State::Failed;
             return;
         };
-        let (id, has_certificate) =
-            (board.id().expect("a board that looks has a key"), board.card.certificate);
-        if bend == Some(Bend::Credulous) {
-            told.boards.splice(0..0, told.foreign.drain(..));
-        }
-        if bend == Some(Bend::FirstById) {
-            told.boards.sort_by(|a, b| a.id.cmp(&b.id));
-        }
-        if bend == Some(Bend::Impatient) && board.in_vain > PATIENCE {
-            board.life = Life::Founds(Founds::KeepsFormation);
-            return;
-        }
-        match next_step(&told, &id, has_certificate) {
-            JoinStep::Register => self.wires.push(Message::Register { from: to, id }),
-            JoinStep::FoundCluster(_) => board.life = Life::Founds(Founds::KeepsFormation),
-            JoinStep::AlreadyFounded => board.life = Life::GivenUp,
-            // It asks again.
-            JoinStep::WaitForMore => {}
-            JoinStep::Join(others) => {
-                board.in_vain += 1;
-                let is_late = others.len() as u32 >= told.size;
-                let asks =
-                    others.iter().map(|other| Message::LetMeIn { from: to, at: other.id.clone() });
-                self.wires.extend(asks);
-                self.report.late += u32::from(is_late);
-            }
-        }
-    }
 
-    fn serve(&mut self, underway: Underway) {
-        match self.service.finish(&underway) {
-            Taken::Registered => self.wires.push(Message::Taken { to: underway.reply_to }),
-            Taken::Outrun => {
-                self.report.outrun += 1;
-                if self.service.begin(&underway.id, underway.reply_to).is_some() {
-                    self.wires.push(Message::Taken { to: underway.reply_to });
-                }
+        match self.bug {
+            Some(Bug::FoundAfterTimeout) if board.join_attempts >= 3 => {
+                board.state = State::Founding(FoundingStep::RecordDecision);
+                return;
             }
-        }
-    }
-
-    fn is_done(&self) -> bool {
-        self.boards.iter().all(|board| matches!(board.life, Life::Member | Life::GivenUp))
-    }
-
-    /// Checks the result, once there are no more faults and all boards have power.
-    fn judge(&mut self) -> Result<(), String> {
-        if let Some(stray) = self
-            .boards
-            .iter()
-            .filter_map(|board| board.card.data)
-            .find(|data| !self.founders.contains(data))
-        {
-            return Err(format!("a board holds data of {stray:x}, which no board has founded"));
-        }
-        let Some(told) = self.service.registered().filter(|_| !self.has_ended) else {
-            return Ok(());
-        };
-        let first = told.boards.first().ok_or("no board has registered")?;
-        let founder = self.boards.iter().find(|board| board.id().as_ref() == Some(&first.id));
-        let leads = founder.is_some_and(|founder| founder.card.data == founder.card.key);
-        // If there is one board and strangers, it is undecidable which of them is right.
-        let is_in_doubt = self.size == 1 && !told.foreign.is_empty();
-        match founder.filter(|founder| founder.life != Life::GivenUp) {
-            Some(founder) if !leads && !is_in_doubt => {
-                return Err(format!("{} is the first, and founds nothing: {founder:?}", first.id));
-            }
-            _ if !leads => {
-                self.report.blocked += 1;
-                return Ok(());
+            Some(Bug::OrderById) => registrations.boards.sort_by(|a, b| a.id.cmp(&b.id)),
+            Some(Bug::TrustForeignRegistrations) => {
+                registrations.boards.splice(0..0, registrations.foreign.drain(..));
             }
             _ => {}
         }
-        match self.boards.iter().position(|board| board.life != Life::Member) {
-            None => Ok(()),
-            Some(place) => Err(format!(
-                "board {place} of {} is not in the cluster of {}, of {}: {:?}",
-                self.boards.len(),
-                first.id,
-                self.size,
-                self.boards[place]
-            )),
+        self.take_next_step(requester, &registrations);
+    }
+
+    /// Carries out the decision of the real `next_step`.
+    fn take_next_step(&mut self, from: Requester, registrations: &Registrations) {
+        let board = &mut self.boards[from.board];
+        let id = board.disk.registration_id.clone().expect("a started board has an ID");
+        match next_step(registrations, &id, board.disk.has_certificate) {
+            JoinStep::Register => self.in_flight.push(Message::RegisterRequest { from, id }),
+            JoinStep::FoundCluster(_) => {
+                board.state = State::Founding(FoundingStep::RecordDecision)
+            }
+            JoinStep::AlreadyFounded => board.state = State::Failed,
+            JoinStep::WaitForMore => {}
+            JoinStep::Join(others) => {
+                board.join_attempts += 1;
+                self.stats.late_joins += u32::from(others.len() as u32 >= registrations.size);
+                for other in others.iter() {
+                    self.in_flight.push(Message::JoinRequest { from, to_id: other.id.clone() });
+                }
+            }
         }
     }
 }

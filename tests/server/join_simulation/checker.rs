@@ -1,0 +1,79 @@
+//! The properties that a simulated run must have.
+//!
+//! Safety: at most one cluster is ever founded. Liveness: when the faults have stopped, the first
+//! registered board founds the cluster and all others join, unless the faults made that impossible.
+
+use solder_node::join::Registrations;
+
+use super::board::{Key, SimBoard, State};
+
+/// Remembers each cluster that was founded, even if its founder later loses its disk.
+#[derive(Default)]
+pub(super) struct SafetyChecker {
+    clusters: Vec<Key>,
+}
+
+impl SafetyChecker {
+    /// Fails if this is a second cluster. A founder may repeat its last step after it loses data.
+    pub(super) fn record_founding(&mut self, cluster: Key) -> Result<(), String> {
+        if !self.clusters.contains(&cluster) {
+            self.clusters.push(cluster);
+        }
+        if self.clusters.len() > 1 {
+            return Err(format!("one token created the clusters {:x?}", self.clusters));
+        }
+        Ok(())
+    }
+
+    pub(super) fn cluster_count(&self) -> u32 {
+        self.clusters.len() as u32
+    }
+
+    pub(super) fn check_data_on_boards(&self, boards: &[SimBoard]) -> Result<(), String> {
+        for cluster in boards.iter().filter_map(|board| board.disk.cluster) {
+            if !self.clusters.contains(&cluster) {
+                return Err(format!(
+                    "a board has data of cluster {cluster:x}, which was never founded"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The acceptable ends of a run whose token has not expired.
+#[derive(PartialEq)]
+pub(super) enum Ending {
+    AllJoined,
+    /// The first registered board cannot found the cluster, and no other board may replace it.
+    NoFounder,
+}
+
+pub(super) fn check_liveness(
+    boards: &[SimBoard],
+    registrations: &Registrations,
+) -> Result<Ending, String> {
+    let first_id = &registrations.boards.first().ok_or("no board has registered")?.id;
+    let Some(first) = boards.iter().find(|board| board.has_id(first_id)) else {
+        // Its disk was wiped, and it has a new ID now.
+        return Ok(Ending::NoFounder);
+    };
+
+    if !first.is_founder() {
+        // With a size of 1, a board cannot tell whether it or a foreign client has the right
+        // secret.
+        let is_ambiguous = registrations.size == 1 && !registrations.foreign.is_empty();
+        if first.state == State::Failed || is_ambiguous {
+            return Ok(Ending::NoFounder);
+        }
+        return Err(format!("the first registered board has not founded the cluster: {first:?}"));
+    }
+
+    for (index, board) in boards.iter().enumerate() {
+        if board.state != State::Member {
+            let size = registrations.size;
+            return Err(format!("board {index} has not joined the cluster of {size}: {board:?}"));
+        }
+    }
+    Ok(Ending::AllJoined)
+}
