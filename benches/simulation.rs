@@ -2,30 +2,30 @@
 //!
 //! Run it with `cargo bench --bench simulation`.
 
+#[allow(dead_code, reason = "the benchmark only runs clusters without faults")]
 #[path = "../tests/simulation/simulator/mod.rs"]
 mod simulator;
 
 use std::time::Instant;
 
-use simulator::knobs::{Knobs, SECOND};
+use simulator::{Config, SECOND};
 use solder_base::types::Bugs;
 
-/// The number of replicas, and of operations per simulated second.
-const CASES: [(u64, u64); 5] = [(1, 20), (3, 20), (3, 200), (5, 20), (7, 20)];
-const SIMULATED_S: u64 = 600;
+const SEED: u64 = 1;
+const SIMULATED_SECONDS: u64 = 600;
 
 fn main() {
-    println!("replicas  operations/s  simulated s per s of one core  answered");
-    for (voters, operations) in CASES {
-        let knobs = Knobs::calm(voters, operations, SIMULATED_S * SECOND);
+    println!("replicas  operations/s  simulated s per s of one core  acknowledged");
+    for (voters, ops_per_second) in [(1, 20), (3, 20), (3, 200), (5, 20), (7, 20)] {
+        let config = Config::fault_free(voters, ops_per_second, SIMULATED_SECONDS * SECOND);
+
         let started = Instant::now();
-        let report =
-            simulator::run_with(1, knobs, Bugs::default()).expect("a run without faults succeeds");
-        let simulated_s = report.simulated as f64 / 1e6;
-        println!(
-            "{voters:8}  {operations:12}  {:29.0}  {:.1}/s",
-            simulated_s / started.elapsed().as_secs_f64(),
-            report.acknowledged as f64 / simulated_s
-        );
+        let stats = simulator::run(SEED, config, Bugs::default()).unwrap();
+        let real_seconds = started.elapsed().as_secs_f64();
+
+        let simulated_seconds = stats.simulated_time as f64 / SECOND as f64;
+        let speedup = simulated_seconds / real_seconds;
+        let throughput = stats.acknowledged_calls as f64 / simulated_seconds;
+        println!("{voters:8}  {ops_per_second:12}  {speedup:29.0}  {throughput:.1}/s");
     }
 }

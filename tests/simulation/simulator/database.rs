@@ -1,5 +1,4 @@
-//! The database of a board, with its faults. It is a simulated one in memory, or LMDB on a RAM
-//! disk.
+//! The database under a node's store. It survives crashes, and can be made to run out of space.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,93 +9,97 @@ use solder_core::store::{
 };
 use tempfile::TempDir;
 
-/// The part of a board's store that survives a power cut.
-pub(super) struct Database {
-    medium: Medium,
-    full: Arc<AtomicBool>,
+pub struct Database {
+    engine: Engine,
+    /// Shared with the open [`FaultyBackend`].
+    is_full: Arc<AtomicBool>,
 }
 
-enum Medium {
-    SimBackend(SimBackend),
+enum Engine {
+    InMemory(SimBackend),
     Lmdb(TempDir),
 }
 
 impl Database {
-    pub(super) fn new(lmdb: bool) -> Database {
-        let medium =
-            if lmdb { Medium::Lmdb(on_ram_disk()) } else { Medium::SimBackend(SimBackend::new()) };
-        Database { medium, full: Arc::default() }
+    pub fn in_memory() -> Database {
+        Database::new(Engine::InMemory(SimBackend::new()))
     }
 
-    /// A copy of the current content. `None` for LMDB, because its files may be written at the same
-    /// time.
-    pub(super) fn copy(&self) -> Option<Database> {
-        match &self.medium {
-            Medium::SimBackend(twin) => {
-                Some(Database { medium: Medium::SimBackend(twin.copy()), full: Arc::default() })
-            }
-            Medium::Lmdb(_) => None,
+    /// Uses the real LMDB, on a RAM disk if there is one.
+    pub fn lmdb() -> Database {
+        let ram_disk = Path::new("/dev/shm");
+        let dir = if ram_disk.is_dir() { TempDir::new_in(ram_disk) } else { TempDir::new() };
+        Database::new(Engine::Lmdb(dir.unwrap()))
+    }
+
+    fn new(engine: Engine) -> Database {
+        Database { engine, is_full: Arc::default() }
+    }
+
+    /// Copies the current contents. Returns `None` for LMDB, whose files may be in use.
+    pub fn try_clone(&self) -> Option<Database> {
+        match &self.engine {
+            Engine::InMemory(backend) => Some(Database::new(Engine::InMemory(backend.copy()))),
+            Engine::Lmdb(_) => None,
         }
     }
 
-    /// While `full` is set, every transaction fails for lack of space.
-    pub(super) fn set_full(&self, full: bool) {
-        self.full.store(full, Ordering::Relaxed);
+    /// While the database is full, every write fails with [`StoreError::Full`].
+    pub fn set_full(&self, is_full: bool) {
+        self.is_full.store(is_full, Ordering::Relaxed);
     }
 
-    /// Opens what is in the database after a restart. The LMDB environment of the previous start
-    /// must have been dropped.
-    pub(super) fn open(&self) -> Result<Arc<dyn Backend>, StoreError> {
-        let full = self.full.clone();
-        Ok(match &self.medium {
-            Medium::SimBackend(twin) => Arc::new(Faulty { inner: twin.clone(), full }),
-            Medium::Lmdb(directory) => {
-                // The kernel zeroes the headroom of every new database, and these stores are tiny.
+    /// Opens the database. The backend from the previous call must have been dropped.
+    pub fn open(&self) -> Result<Arc<dyn Backend>, StoreError> {
+        let is_full = self.is_full.clone();
+        match &self.engine {
+            Engine::InMemory(backend) => {
+                Ok(Arc::new(FaultyBackend { inner: backend.clone(), is_full }))
+            }
+            Engine::Lmdb(dir) => {
+                // The stores are tiny, and the kernel would zero the default headroom in each run.
                 let options = LmdbOptions {
                     map_bytes: 64 << 20,
                     headroom_bytes: 256 << 10,
                     ..LmdbOptions::default()
                 };
-                Arc::new(Faulty { inner: Lmdb::open(directory.path(), &options)?, full })
+                Ok(Arc::new(FaultyBackend { inner: Lmdb::open(dir.path(), &options)?, is_full }))
             }
-        })
+        }
     }
 }
 
-fn on_ram_disk() -> TempDir {
-    let ram = Path::new("/dev/shm");
-    let directory = if ram.is_dir() { TempDir::new_in(ram) } else { TempDir::new() };
-    directory.expect("a temporary directory can be made")
-}
-
-/// A backend that can run a transaction and then fail instead of committing it.
-struct Faulty<B> {
+/// Wraps a backend, and fails every operation that needs space while `is_full` is set.
+struct FaultyBackend<B> {
     inner: B,
-    full: Arc<AtomicBool>,
+    is_full: Arc<AtomicBool>,
 }
 
-fn full() -> StoreError {
-    StoreError::Full { what: "the simulated disk".into() }
+impl<B> FaultyBackend<B> {
+    fn check_space(&self) -> Result<(), StoreError> {
+        if self.is_full.load(Ordering::Relaxed) {
+            return Err(StoreError::Full { what: "the simulated disk".into() });
+        }
+        Ok(())
+    }
 }
 
-impl<B: Backend> Backend for Faulty<B> {
+impl<B: Backend> Backend for FaultyBackend<B> {
     fn read(&self) -> Result<Box<dyn Snapshot + '_>, StoreError> {
         self.inner.read()
     }
 
-    fn write(&self, work: &mut TxnBody<'_>) -> Result<(), StoreError> {
-        let full = self.full.load(Ordering::Relaxed);
-        self.inner.write(&mut |transaction| {
-            work(transaction)?;
-            if full { Err(self::full()) } else { Ok(()) }
+    /// Fails only after the body has run, so that the transaction has changes to abort.
+    fn write(&self, body: &mut TxnBody<'_>) -> Result<(), StoreError> {
+        self.inner.write(&mut |txn| {
+            body(txn)?;
+            self.check_space()
         })
     }
 
     fn reserve_space(&self) -> Result<(), StoreError> {
-        match self.full.load(Ordering::Relaxed) {
-            true => Err(full()),
-            false => self.inner.reserve_space(),
-        }
+        self.check_space()?;
+        self.inner.reserve_space()
     }
 
     fn usage(&self) -> Result<Usage, StoreError> {
@@ -104,10 +107,8 @@ impl<B: Backend> Backend for Faulty<B> {
     }
 
     fn make_copy(&self) -> Result<(), StoreError> {
-        match self.full.load(Ordering::Relaxed) {
-            true => Err(full()),
-            false => self.inner.make_copy(),
-        }
+        self.check_space()?;
+        self.inner.make_copy()
     }
 
     fn adopt_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {

@@ -1,126 +1,103 @@
-//! Simulates a whole cluster in one thread, in virtual time. A seed determines the run.
+//! A deterministic simulator that runs a whole cluster in one thread, in virtual time.
+//!
+//! Each node runs Solder's real Raft, replica, WAL and store code. Everything around that code is
+//! simulated: the network, disks, clocks, threads and clients. All of it is driven by one event
+//! queue and one seeded random number generator, so a seed always reproduces the same run.
 //!
 //! ```text
-//!   seed --> Knobs --> World: a queue of happenings in the order of virtual time
-//!                        |
-//!     clients, nemesis --+--> board: Replica + Wal on a twin disk + Store on a twin database or LMDB
-//!                        |        ^ effects take time: syncs, applying, flushes, messages
-//!                        v        |
-//!                      judges <---+ after every step
+//!   seed --> Config --> Simulation: takes the next event from the queue, and advances the clock
+//!                           |
+//!                           v
+//!   clients, faults --> SimNode: Replica + WAL + Store --> checkers, after every event
+//!                           |
+//!                           v
+//!                       new events: messages, syncs and flushes, each with a random delay
 //! ```
 //!
-//! The code of raft, wal, store and replica is the real one. Simulated are the things around it:
-//! networks, disks, power, clients, and the threads that run it. So every order of events can
-//! occur, and can be repeated.
+//! A run has two phases:
 //!
-//! Most seeds use swarm testing: a few kinds of fault at high rates, some aimed at elections and
-//! divergent logs (`ambush`).
+//! 1. In the **fault phase**, clients send requests while faults are injected. The checkers in
+//!    `test_support::checkers` verify safety after every event.
+//! 2. In the **recovery phase**, all faults are repaired. The cluster must accept writes again
+//!    within a time limit, all stores must be equal, and the clients' history must be linearizable.
 //!
-//! Situations that occur too rarely at random are played step by step (`stories`), in worlds that
-//! look for one particular bug.
+//! | Module | Job |
+//! |---|---|
+//! | [`config`] | Derives the cluster size, fault rates and limits from the seed |
+//! | [`simulation`], [`queue`] | The state of a run, and the event loop. Start reading here |
+//! | [`node`], [`network`], [`database`] | The simulated machines, and the links between them |
+//! | [`workload`] | Clients and watchers |
+//! | [`faults`] | Random faults |
+//! | [`scenarios`] | Scripted sequences of faults that are too rare to occur at random |
+//! | [`autopilot`] | Runs and checks the automatic choice of voters |
+//! | [`recovery`] | The recovery phase and the final checks |
 //!
-//! A run has two halves. In the first, faults occur at the rates that the seed determines. Then
-//! they stop, all boards that still have a disk come back, and within a time limit, all must serve
-//! again and agree.
+//! Adding, removing or reordering a random draw changes the run that every seed produces.
 
-#![allow(unreachable_pub, reason = "shared by a test and a benchmark, each a crate of its own")]
-#![allow(dead_code, reason = "neither of the two uses all of it")]
+#![allow(unreachable_pub, reason = "a test and a benchmark include this as a private module")]
 
-mod ambush;
-mod boards;
-mod clients;
+mod autopilot;
+mod config;
 mod database;
-pub mod knobs;
-mod nemesis;
+mod faults;
 mod network;
-mod pilot;
-mod stories;
+mod node;
+mod queue;
+mod recovery;
+mod rng;
+mod scenarios;
+mod simulation;
+mod stats;
 mod trace;
-mod world;
+mod workload;
 
 use std::cell::{Cell, RefCell};
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
-use solder_base::types::{Bug, Bugs};
-use test_support::checkers;
+use solder_base::types::Bugs;
 
-use self::knobs::Knobs;
-pub use self::world::Report;
-use self::world::World;
+pub use self::config::Config;
+use self::simulation::Simulation;
+pub use self::stats::Stats;
 
-/// `Err` holds the reason why the run is wrong.
-type Verdict = Result<(), String>;
-
-/// Virtual time in microseconds.
+/// A virtual time or duration, in microseconds.
 pub type Micros = u64;
 
-/// The reason why a run is wrong, with its seed.
-#[derive(Debug)]
-pub struct Failure {
-    pub seed: u64,
-    pub reason: String,
-}
+pub const MILLI: Micros = 1_000;
+pub const SECOND: Micros = 1_000_000;
 
-/// Runs the simulation with the settings that `seed` determines.
-pub fn run(seed: u64) -> Result<Report, Failure> {
-    run_ordinary(seed, Bugs::default())
-}
-
-/// Like [`run`], with deliberate bugs. The world is not chosen to suit them.
-pub fn run_ordinary(seed: u64, bugs: Bugs) -> Result<Report, Failure> {
-    run_with(seed, Knobs::of_seed(&mut fastrand::Rng::with_seed(seed)), bugs)
-}
-
-/// The same in a world with many learners, whose sources fail, lag and go back in time.
-pub fn run_with_sources(seed: u64) -> Result<Report, Failure> {
-    run_with(seed, Knobs::with_sources(&mut fastrand::Rng::with_seed(seed)), Bugs::default())
-}
-
-/// The same in a world with boards that cannot reach each other.
-pub fn run_with_nat(seed: u64) -> Result<Report, Failure> {
-    run_with(seed, Knobs::with_nat(&mut fastrand::Rng::with_seed(seed)), Bugs::default())
-}
-
-/// Runs a world that is hard on a bug, with this bug in the code.
-pub fn run_with_bug(seed: u64, bug: Bug) -> Result<Report, Failure> {
-    let knobs = Knobs::against(bug, &mut fastrand::Rng::with_seed(seed));
-    run_with(seed, knobs, Bugs::only(bug))
-}
-
-/// Runs the same world without the bug.
-pub fn run_without_bug(seed: u64, bug: Bug) -> Result<Report, Failure> {
-    let knobs = Knobs::against(bug, &mut fastrand::Rng::with_seed(seed));
-    run_with(seed, knobs, Bugs::default())
-}
-
-/// Runs one world. A failed assertion in the code under test is a failure of the run, too.
-pub fn run_with(seed: u64, knobs: Knobs, bugs: Bugs) -> Result<Report, Failure> {
-    let run = || World::new(seed, knobs, bugs)?.run();
-    static HOOK: Once = Once::new();
-    HOOK.call_once(capture_panics);
-    IS_SIMULATING.set(true);
-    let outcome = panic::catch_unwind(AssertUnwindSafe(run));
-    IS_SIMULATING.set(false);
-    let reason = match outcome {
-        Ok(Ok(report)) => return Ok(report),
-        Ok(Err(reason)) => reason,
-        Err(_) => LAST_PANIC.take(),
-    };
-    Err(Failure { seed, reason })
-}
+/// An error ends the run, and describes the guarantee that was broken.
+pub type SimResult<T = ()> = Result<T, String>;
 
 thread_local! {
-    static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
     static IS_SIMULATING: Cell<bool> = const { Cell::new(false) };
+    static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Stores the message of a panic inside a simulation for the report of its seed. Deliberate bugs
-/// would otherwise print thousands of panics. Other panics are printed as usual.
-fn capture_panics() {
-    let print = panic::take_hook();
-    panic::set_hook(Box::new(move |panic| match IS_SIMULATING.get() {
-        true => LAST_PANIC.set(panic.to_string()),
-        false => print(panic),
+/// Runs one simulation, with the given deliberate bugs enabled in Solder's code. A panic in the
+/// code under test is returned as an error.
+pub fn run(seed: u64, config: Config, bugs: Bugs) -> SimResult<Stats> {
+    static PANIC_HOOK: Once = Once::new();
+    PANIC_HOOK.call_once(install_panic_hook);
+
+    IS_SIMULATING.set(true);
+    let simulate = || Simulation::new(seed, config, bugs)?.run();
+    let result = panic::catch_unwind(AssertUnwindSafe(simulate));
+    IS_SIMULATING.set(false);
+
+    result.unwrap_or_else(|_| Err(LAST_PANIC.take()))
+}
+
+/// Records panics inside a simulation instead of printing them, because deliberate bugs cause many
+/// expected panics. Other panics are printed as usual.
+fn install_panic_hook() {
+    let print_panic = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        if IS_SIMULATING.get() {
+            LAST_PANIC.set(info.to_string());
+        } else {
+            print_panic(info);
+        }
     }));
 }

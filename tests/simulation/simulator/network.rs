@@ -1,106 +1,132 @@
-//! The network between the boards: which messages arrive, when, and how often.
+//! The network between the nodes. It can be partitioned, and it drops, duplicates and delays
+//! messages at the rates in [`NetworkConfig`]. Random delays also reorder messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use solder_base::types::NodeId;
-use solder_core::replica::PeerMessage;
+use fastrand::Rng;
+use solder_base::types::{Membership, NodeId};
+use solder_core::replica::{Event, PeerMessage};
 
-use super::{Micros, knobs};
+use super::config::NetworkConfig;
+use super::queue::SimEvent;
+use super::rng::RngExt;
+use super::simulation::Simulation;
+use super::{Micros, SECOND, SimResult};
 
-/// The connections that are cut, for each direction.
+/// Which nodes can reach each other. A link is one direction between two nodes: `(from, to)`.
 #[derive(Default)]
-pub struct Wires {
-    cut: BTreeSet<(NodeId, NodeId)>,
-    /// These boards reach all others, but not each other. `heal` does not change that.
+pub struct Network {
+    cut_links: BTreeSet<(NodeId, NodeId)>,
+    /// These nodes can reach all other nodes, but not each other. `heal` does not change that.
     pub behind_nat: Vec<NodeId>,
+    /// When two nodes were last both running and connected. Only recorded with autopilot.
+    pub last_connected_at: BTreeMap<(NodeId, NodeId), Micros>,
 }
 
-impl Wires {
-    pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
-        self.cut.contains(&(from, to))
-            || from != to && [from, to].iter().all(|id| self.behind_nat.contains(id))
+impl Network {
+    fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+        let both_behind_nat = self.behind_nat.contains(&from) && self.behind_nat.contains(&to);
+        self.cut_links.contains(&(from, to)) || (from != to && both_behind_nat)
     }
 
     /// A connection needs both directions.
-    pub fn are_connected(&self, one: NodeId, other: NodeId) -> bool {
-        !self.is_cut(one, other) && !self.is_cut(other, one)
+    pub fn are_connected(&self, a: NodeId, b: NodeId) -> bool {
+        !self.is_cut(a, b) && !self.is_cut(b, a)
+    }
+
+    pub fn are_all_connected(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        nodes.iter().all(|&from| nodes.iter().all(|&to| !self.is_cut(from, to)))
     }
 
     pub fn heal(&mut self) {
-        self.cut.clear();
+        self.cut_links.clear();
     }
 
-    /// Adds a random fault: the boards are cut into two groups, or one board is cut off in both
-    /// directions or only in one, or a single connection is cut.
-    pub fn cut_somewhere(&mut self, boards: &[NodeId], rng: &mut fastrand::Rng) {
-        if boards.len() < 2 {
+    /// Adds a partition of a random shape to the existing partitions.
+    pub fn partition_randomly(&mut self, nodes: &[NodeId], rng: &mut Rng) {
+        if nodes.len() < 2 {
             return;
         }
-        let one = boards[rng.usize(..boards.len())];
-        let other = boards[rng.usize(..boards.len())];
+        let victim = [rng.pick(nodes)];
+        let peer = [rng.pick(nodes)];
         match rng.u32(..5) {
-            0 => self.cut_halves(boards, rng),
-            1 => boards.iter().for_each(|&board| self.cut_both(one, board)),
-            // The board can send but not receive, or the other way round.
-            2 => boards.iter().for_each(|&board| self.cut_one_way(board, one)),
-            3 => boards.iter().for_each(|&board| self.cut_one_way(one, board)),
-            _ => self.cut_both(one, other),
+            0 => {
+                let (left, right): (Vec<NodeId>, Vec<NodeId>) =
+                    nodes.iter().partition(|_| rng.bool());
+                self.cut_both_ways(&left, &right);
+            }
+            1 => self.cut_both_ways(&victim, nodes),
+            // The victim can send, but not receive.
+            2 => self.cut_one_way(nodes, &victim),
+            // The victim can receive, but not send.
+            3 => self.cut_one_way(&victim, nodes),
+            _ => self.cut_both_ways(&victim, &peer),
         }
     }
 
-    /// These boards can reach each other, but no others.
-    pub fn isolate(&mut self, some: &[NodeId], boards: &[NodeId]) {
-        for &one in some {
-            boards
-                .iter()
-                .filter(|other| !some.contains(other))
-                .for_each(|&other| self.cut_both(one, other));
-        }
+    fn cut_both_ways(&mut self, left: &[NodeId], right: &[NodeId]) {
+        self.cut_one_way(left, right);
+        self.cut_one_way(right, left);
     }
 
-    fn cut_halves(&mut self, boards: &[NodeId], rng: &mut fastrand::Rng) {
-        let (left, right): (Vec<NodeId>, Vec<NodeId>) = boards.iter().partition(|_| rng.bool());
-        for &a in &left {
-            for &b in &right {
-                self.cut_both(a, b);
+    fn cut_one_way(&mut self, senders: &[NodeId], receivers: &[NodeId]) {
+        for &from in senders {
+            for &to in receivers {
+                if from != to {
+                    self.cut_links.insert((from, to));
+                }
             }
         }
     }
+}
 
-    fn cut_both(&mut self, a: NodeId, b: NodeId) {
-        self.cut_one_way(a, b);
-        self.cut_one_way(b, a);
+impl Simulation {
+    /// Schedules the arrival of zero, one or two copies of a message.
+    pub fn send_message(&mut self, message: &PeerMessage) {
+        let (from, to) = message.endpoints();
+        if self.network.is_cut(from, to) || self.rng.per_mille(self.config.network.loss_per_mille) {
+            return;
+        }
+
+        // Encoding drops the fields that a real connection does not carry.
+        let bytes = postcard::to_stdvec(message).unwrap();
+        let is_duplicated = self.rng.per_mille(self.config.network.duplicate_per_mille);
+        let copies = if is_duplicated { 2 } else { 1 };
+        for _ in 0..copies {
+            let delay = random_delay(&self.config.network, &mut self.rng);
+            let copy = postcard::from_bytes(&bytes).unwrap();
+            self.schedule(delay, SimEvent::Message(Box::new(copy)));
+        }
     }
 
-    fn cut_one_way(&mut self, from: NodeId, to: NodeId) {
-        if from != to {
-            self.cut.insert((from, to));
+    pub fn receive_message(&mut self, message: PeerMessage) -> SimResult {
+        // On a real connection, the handshake precedes all messages.
+        let (from, to) = message.endpoints();
+        self.exchange_handshakes(from, to)?;
+        self.step_replica(to, Event::Received(message))
+    }
+
+    /// Cuts all links between a group of nodes and the rest of the cluster.
+    pub fn isolate(&mut self, group: &[NodeId]) {
+        let mut rest = self.nodes_with_disk();
+        rest.retain(|id| !group.contains(id));
+        self.network.cut_both_ways(group, &rest);
+    }
+
+    pub fn put_nodes_behind_nat(&mut self, membership: &Membership) {
+        let count = self.config.nodes_behind_nat;
+        if count > 0 {
+            // The first voter stays reachable, so that the cluster can elect its first leader.
+            let candidates = membership.members().skip(1);
+            self.network.behind_nat = self.rng.choose_multiple(candidates, count);
         }
     }
 }
 
-/// The delays after which the copies of one message arrive. There may be none, one or two copies.
-pub fn arrivals(network: &knobs::Network, rng: &mut fastrand::Rng) -> Vec<Micros> {
-    if rng.u32(..1000) < network.lost {
-        return Vec::new();
+fn random_delay(config: &NetworkConfig, rng: &mut Rng) -> Micros {
+    if rng.per_mille(config.straggler_per_mille) {
+        rng.u64(config.delay_max..=config.delay_max + 3 * SECOND)
+    } else {
+        rng.u64(config.delay_min..=config.delay_max)
     }
-    let copies = 1 + usize::from(rng.u32(..1000) < network.doubled);
-    (0..copies).map(|_| delay(network, rng)).collect()
-}
-
-fn delay(network: &knobs::Network, rng: &mut fastrand::Rng) -> Micros {
-    match rng.u32(..1000) < network.straggling {
-        true => rng.u64(network.delay_max..=network.delay_max + 3 * knobs::SECOND),
-        false => rng.u64(network.delay_min..=network.delay_max),
-    }
-}
-
-/// Encodes and decodes a message, as on a real connection.
-pub fn over_the_wire(message: &PeerMessage) -> PeerMessage {
-    let bytes = postcard::to_stdvec(message).expect("a vector takes what memory takes");
-    postcard::from_bytes(&bytes).expect("what was written can be read")
-}
-
-pub fn ends(message: &PeerMessage) -> (NodeId, NodeId) {
-    message.endpoints()
 }

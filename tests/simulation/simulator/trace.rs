@@ -1,63 +1,82 @@
-//! Prints what happens in a run, if the environment has `TRACE`: for one seed at a time.
+//! Prints every event of a run if the environment variable `TRACE` is set. Use it with `SEED`,
+//! because the output of parallel runs is interleaved.
 
 use std::env;
 use std::sync::LazyLock;
 
 use solder_base::types::NodeId;
-use solder_core::raft::Node;
-use solder_core::replica::Effect;
+use solder_core::raft;
+use solder_core::replica::{Effect, Event};
 
-use super::Micros;
+use super::{Micros, SECOND};
 
-static IS_ON: LazyLock<bool> = LazyLock::new(|| env::var_os("TRACE").is_some());
+static IS_ENABLED: LazyLock<bool> = LazyLock::new(|| env::var_os("TRACE").is_some());
 
-/// The most characters of a line: entries may be long.
-const LINE: usize = 400;
+/// Lines are truncated, because entries can contain large values.
+const LINE_CHARS_MAX: usize = 400;
 
-pub(super) fn is_on() -> bool {
-    *IS_ON
-}
-
-pub(super) fn tell(now: Micros, what: impl FnOnce() -> String) {
-    if is_on() {
-        eprintln!("{:.6} {:.LINE$}", now as f64 / 1e6, what());
+/// Prints a line with a timestamp. `line` is only called if tracing is enabled.
+pub fn log(now: Micros, line: impl FnOnce() -> String) {
+    if *IS_ENABLED {
+        eprintln!("{:.6} {:.LINE_CHARS_MAX$}", now as f64 / SECOND as f64, line());
     }
 }
 
-/// What a board knows and holds, in short.
-pub(super) fn state(node: &Node) -> String {
-    let (role, term, vote) = (node.role(), node.term(), node.status().vote);
-    let vote = vote.map_or_else(
-        || "-".into(),
-        |id| if id.0 == u64::MAX { "old".into() } else { id.to_string() },
-    );
-    let leader = node.leader().map_or_else(|| "-".into(), |id| id.to_string());
-    let (last, durable, commit, applied) =
-        (node.last(), node.durable(), node.commit(), node.applied_index());
-    let trust = if node.is_leader_confirmed() { "" } else { ", follows none" };
-    let old = if node.is_rolled_back() { ", old" } else { "" };
+/// Summarizes a node's Raft state in one line.
+pub fn describe(raft: &raft::Node) -> String {
+    let vote = match raft.status().vote {
+        None => "-".to_string(),
+        // A placeholder for a vote that a rollback may have erased.
+        Some(NodeId(u64::MAX)) => "unknown".to_string(),
+        Some(id) => id.to_string(),
+    };
+    let leader = raft.leader().map_or_else(|| "-".to_string(), |id| id.to_string());
+    let rolled_back = if raft.is_rolled_back() { ", rolled back" } else { "" };
+    let unconfirmed = if raft.is_leader_confirmed() { "" } else { ", leader unconfirmed" };
     format!(
-        "{role:?} in term {term}, vote {vote}, leader {leader}, last {last}, durable {durable}, commit {commit}, \
-         applied {applied}{old}{trust}"
+        "{:?} in term {}, vote {vote}, leader {leader}, last {}, durable {}, commit {}, \
+         applied {}{rolled_back}{unconfirmed}",
+        raft.role(),
+        raft.term(),
+        raft.last(),
+        raft.durable(),
+        raft.commit(),
+        raft.applied_index(),
     )
 }
 
-/// A board has handled an event. Ticks that changed nothing are left out.
-pub(super) fn handled(
-    now: Micros,
-    id: NodeId,
-    event: &str,
-    before: &str,
-    node: &Node,
-    effects: &[Effect],
-) {
-    let after = state(node);
-    if event == "Tick" && effects.is_empty() && after == before {
-        return;
+/// Traces one replica event: the event, the state change that it caused, and its effects.
+pub struct EventTrace {
+    event: String,
+    is_tick: bool,
+    state_before: String,
+}
+
+impl EventTrace {
+    /// Call this before the replica handles the event. Returns `None` if tracing is disabled.
+    pub fn begin(event: &Event, raft: &raft::Node) -> Option<EventTrace> {
+        IS_ENABLED.then(|| EventTrace {
+            event: format!("{event:?}"),
+            is_tick: matches!(event, Event::Tick),
+            state_before: describe(raft),
+        })
     }
-    tell(now, || format!("{id} <- {event}"));
-    if after != before {
-        tell(now, || format!("    {id} {after}"));
+
+    /// Prints the event, unless it is a tick that changed nothing.
+    pub fn finish(self, now: Micros, raft: &raft::Node, effects: &[Effect]) {
+        let id = raft.id();
+        let state = describe(raft);
+        let has_changed = state != self.state_before;
+        if self.is_tick && effects.is_empty() && !has_changed {
+            return;
+        }
+
+        log(now, || format!("{id} <- {}", self.event));
+        if has_changed {
+            log(now, || format!("    {id} {state}"));
+        }
+        for effect in effects {
+            log(now, || format!("    {id} -> {effect:?}"));
+        }
     }
-    effects.iter().for_each(|effect| tell(now, || format!("    {id} -> {effect:?}")));
 }

@@ -1,0 +1,198 @@
+//! Configs that are tuned to expose one deliberate bug each.
+//!
+//! Some bugs only cause harm when several conditions coincide, which is too rare in random configs
+//! for a quick test. Each function here changes a random config to make those conditions likely.
+//! Its comment describes the situation that exposes the bug.
+
+use fastrand::Rng;
+use solder_base::types::Bug;
+
+use super::{AutopilotConfig, Config, DiskConfig, FaultIntervals, Limits, NetworkConfig};
+use crate::simulator::autopilot::VIEW_AGE_MAX;
+use crate::simulator::scenarios::Scenario;
+use crate::simulator::{MILLI, SECOND};
+
+impl Config {
+    pub fn tuned_for_bug(bug: Bug, seed: u64) -> Config {
+        let mut config = Config::mixed(&mut Rng::with_seed(seed));
+        config.faults.rollback = None;
+        config.autopilot = None;
+
+        match bug {
+            Bug::CommitOlderTerm => tune_for_figure_eight(&mut config),
+            Bug::PersistedByIndexAlone => tune_for_overwrite_during_sync(&mut config),
+            Bug::ReadByEarlierRound => tune_for_paused_leader(&mut config),
+            Bug::StaleReadAfterElection => tune_for_reads_at_new_leader(&mut config),
+            Bug::VoteNotSynced => tune_for_crash_after_vote(&mut config),
+            Bug::TornBatchAccepted | Bug::BatchesShareBlock => tune_for_torn_writes(&mut config),
+            Bug::TruncatedSuffixKept => tune_for_crash_after_truncation(&mut config),
+            Bug::CompactPastTransfer => tune_for_compaction_during_snapshot(&mut config),
+            Bug::DemoteReachableVoter => tune_for_voter_replacement(&mut config),
+            Bug::RollbackIgnored => tune_for_election_after_rollback(&mut config),
+            Bug::RelayUncommitted => tune_for_relay_in_minority(&mut config),
+            Bug::CommitUnmatched => tune_for_rollback_to_divergent_log(&mut config),
+            // Random configs find the other bugs quickly.
+            _ => {}
+        }
+        config
+    }
+}
+
+/// Resets the cluster to three voters with healthy clocks, disks and network, and no faults.
+fn reset_to_healthy(config: &mut Config) {
+    config.voters = 3;
+    config.clock_slowdown_percent_max = 0;
+    config.network = NetworkConfig::healthy();
+    config.disk = DiskConfig::healthy();
+    config.faults = FaultIntervals::default();
+}
+
+fn use_busy_clients(config: &mut Config, clients: usize) {
+    config.workload.clients = clients;
+    config.workload.think_time_max = 20 * MILLI;
+}
+
+/// A leader crashes after it has replicated an entry of an older term, but none of its own term.
+fn tune_for_figure_eight(config: &mut Config) {
+    reset_to_healthy(config);
+    use_busy_clients(config, 6);
+    config.scenario = Some(Scenario::FigureEight);
+    config.workload.client_timeout = 300 * MILLI;
+    config.network.notification_per_mille = 950;
+
+    // Entries are replicated slowly and one at a time, so a crash can fall between two entries.
+    config.limits.append_bytes = 1;
+    config.limits.window_bytes = 1;
+    config.network.delay_min = 30 * MILLI;
+    config.network.delay_max = 120 * MILLI;
+}
+
+/// A leader is isolated during a WAL sync, and the next leader overwrites the entries before the
+/// sync has finished.
+fn tune_for_overwrite_during_sync(config: &mut Config) {
+    reset_to_healthy(config);
+    use_busy_clients(config, 6);
+    config.limits = Limits::GENEROUS;
+    config.workload.value_bytes_max = 0;
+    config.network.duplicate_per_mille = 400;
+    config.disk.stall_max = 3 * SECOND;
+    config.faults.brownout = Some(2 * SECOND);
+}
+
+/// A leader is paused with pending reads, while a new leader commits writes to the same key.
+fn tune_for_paused_leader(config: &mut Config) {
+    reset_to_healthy(config);
+    use_busy_clients(config, 8);
+    config.scenario = Some(Scenario::PausedLeader);
+    config.limits = Limits::GENEROUS;
+    config.workload.client_timeout = 2 * SECOND;
+    config.workload.keys = 1;
+    config.network.delay_min = 5 * MILLI;
+    config.network.delay_max = 10 * MILLI;
+}
+
+/// The leader changes constantly, while clients write and read one key.
+fn tune_for_reads_at_new_leader(config: &mut Config) {
+    reset_to_healthy(config);
+    use_busy_clients(config, 8);
+    config.limits = Limits::GENEROUS;
+    config.workload.keys = 1;
+    config.network.delay_min = 5 * MILLI;
+    config.network.delay_max = 50 * MILLI;
+    config.faults.leader_transfer = Some(300 * MILLI);
+}
+
+/// A voter crashes between the vote requests of two candidates in the same term.
+fn tune_for_crash_after_vote(config: &mut Config) {
+    reset_to_healthy(config);
+    config.disk.sync_max = 500 * MILLI;
+    config.network.delay_max = 120 * MILLI;
+    config.faults.crash = Some(400 * MILLI);
+}
+
+/// Nodes crash while they write WAL batches that span many sectors.
+fn tune_for_torn_writes(config: &mut Config) {
+    reset_to_healthy(config);
+    use_busy_clients(config, 6);
+    config.limits = Limits::GENEROUS;
+    config.workload.value_bytes_max = 9_000;
+    config.disk.sync_min = 20 * MILLI;
+    config.disk.sync_max = 200 * MILLI;
+    config.faults.crash = Some(400 * MILLI);
+}
+
+/// An isolated leader appends entries, and crashes after the next leader has overwritten them.
+fn tune_for_crash_after_truncation(config: &mut Config) {
+    config.voters = 3;
+    config.network.handshakes = false;
+    config.faults = FaultIntervals {
+        partition: Some(SECOND),
+        crash: Some(400 * MILLI),
+        brownout: Some(4 * SECOND),
+        ..FaultIntervals::default()
+    };
+}
+
+/// Lagging nodes receive snapshots in many small chunks, while clients compact often.
+fn tune_for_compaction_during_snapshot(config: &mut Config) {
+    reset_to_healthy(config);
+    use_busy_clients(config, 6);
+    config.limits = Limits { tail_bytes: 500, snapshot_chunk_bytes: 200, ..Limits::GENEROUS };
+    config.workload.keys = 6;
+    config.workload.value_bytes_max = 2_000;
+    config.workload.compaction_per_mille = 60;
+    config.network.delay_max = 50 * MILLI;
+    config.disk.flush_interval = 50 * MILLI;
+    config.disk.flush_max = 5 * MILLI;
+    config.faults.partition = Some(SECOND);
+    config.faults.crash = Some(2 * SECOND);
+}
+
+/// A voter is lost permanently, and autopilot has a learner to replace it with.
+fn tune_for_voter_replacement(config: &mut Config) {
+    reset_to_healthy(config);
+    config.fault_phase = 40 * SECOND;
+    config.faults.lost_disk = Some(4 * SECOND);
+    config.enable_autopilot(AutopilotConfig {
+        voters_max: 3,
+        spare_learners: 1,
+        replace_after: VIEW_AGE_MAX + SECOND,
+    });
+}
+
+/// A lagging node campaigns while another voter has lost entries that it had acknowledged.
+fn tune_for_election_after_rollback(config: &mut Config) {
+    reset_to_healthy(config);
+    use_busy_clients(config, 6);
+    config.scenario = Some(Scenario::RolledBackVoter);
+    config.limits = Limits::GENEROUS;
+    config.store.use_lmdb = false;
+    config.network.delay_max = MILLI;
+}
+
+/// A leader and a follower that relays to learners are cut off from the quorum, with entries that
+/// the next leader overwrites.
+fn tune_for_relay_in_minority(config: &mut Config) {
+    reset_to_healthy(config);
+    use_busy_clients(config, 6);
+    config.voters = 5;
+    config.relay_learners = 4;
+    config.limits = Limits::GENEROUS;
+    config.workload.value_bytes_max = 0;
+    config.faults.partition = Some(4 * SECOND);
+}
+
+/// An isolated leader builds a long divergent log. Its storage is backed up when it rejoins, and
+/// rolled back while heartbeats are in flight.
+fn tune_for_rollback_to_divergent_log(config: &mut Config) {
+    reset_to_healthy(config);
+    use_busy_clients(config, 6);
+    config.limits = Limits { append_bytes: 300, window_bytes: 1_000, ..Limits::GENEROUS };
+    config.store.use_lmdb = false;
+    config.workload.client_timeout = 300 * MILLI;
+    config.workload.value_bytes_max = 0;
+    config.network.delay_max = 120 * MILLI;
+    config.targeted_fault_per_mille = 1000;
+    config.faults.partition = Some(3 * SECOND);
+    config.faults.rollback = Some(20 * SECOND);
+}

@@ -1,0 +1,218 @@
+//! The parameters of a run: the cluster's size, the fault rates, the workload and Solder's limits.
+//!
+//! This file defines the parameters. [`random`] draws them from a seed, [`presets`] has configs for
+//! specific features, and [`bugs`] has a config that is tuned for each deliberate bug.
+
+mod bugs;
+mod presets;
+mod random;
+
+use solder_base::types::{Membership, NodeId};
+
+use super::scenarios::Scenario;
+use super::{MILLI, Micros, SECOND};
+
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub voters: u64,
+    /// Initial learners that exist to test relaying, in which a learner gets its entries from a
+    /// member other than the leader.
+    pub relay_learners: u64,
+    /// This node behaves like an older version of Solder, which does not support relaying.
+    pub legacy_node: Option<NodeId>,
+    /// This many random nodes cannot reach each other.
+    pub nodes_behind_nat: usize,
+    /// If set, the cluster chooses its voters automatically.
+    pub autopilot: Option<AutopilotConfig>,
+    pub timeouts: Timeouts,
+    pub limits: Limits,
+    pub workload: WorkloadConfig,
+
+    pub network: NetworkConfig,
+    pub disk: DiskConfig,
+    pub store: StoreConfig,
+    /// Each node's clock is slow by a random percentage up to this value.
+    pub clock_slowdown_percent_max: u64,
+
+    /// The duration of the fault phase.
+    pub fault_phase: Micros,
+    pub faults: FaultIntervals,
+    /// How often a fault is aimed at a new leader, or at a node whose log conflicts with it.
+    pub targeted_fault_per_mille: u32,
+    pub scenario: Option<Scenario>,
+}
+
+impl Config {
+    /// Node IDs count up from 1, and the voters come first.
+    pub fn initial_membership(&self) -> Membership {
+        let spare_learners = self.autopilot.map_or(0, |autopilot| autopilot.spare_learners);
+        let last_id = self.voters + self.relay_learners + spare_learners;
+
+        let mut membership = Membership::from_voters((1..=self.voters).map(NodeId));
+        membership.learners.extend((self.voters + 1..=last_id).map(NodeId));
+        membership
+    }
+
+    fn enable_autopilot(&mut self, autopilot: AutopilotConfig) {
+        self.autopilot = Some(autopilot);
+        self.voters = self.voters.min(5);
+        // With a tiny window, a learner never catches up while clients write.
+        self.limits.window_bytes = 256_000;
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct AutopilotConfig {
+    pub voters_max: usize,
+    /// Initial learners that autopilot can promote.
+    pub spare_learners: u64,
+    /// How long a voter must be unreachable before autopilot replaces it.
+    pub replace_after: Micros,
+}
+
+/// Cluster-wide timeouts, which can change during a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Timeouts {
+    pub tick: Micros,
+    pub election_ticks: u32,
+    /// A running node responds to each request within this time, if only with "result unknown".
+    pub request_ticks: u64,
+}
+
+impl Timeouts {
+    /// etcd's defaults.
+    const DEFAULT: Timeouts = Timeouts { tick: 100 * MILLI, election_ticks: 10, request_ticks: 50 };
+}
+
+/// Size limits in Solder's code. Random configs make them tiny, so that a short run reaches them.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// The entries in one Append message.
+    pub append_bytes: u64,
+    /// The unacknowledged entries in flight to one follower.
+    pub window_bytes: u64,
+    pub uncommitted_bytes: u64,
+    /// The log that Raft keeps in memory. A follower that lags further needs a snapshot.
+    pub tail_bytes: u64,
+    pub unapplied_bytes: u64,
+    pub snapshot_chunk_bytes: u64,
+    /// The changes that the store holds in memory until it flushes them to the database.
+    pub unflushed_bytes: u64,
+    pub wal_segment_bytes: u32,
+}
+
+impl Limits {
+    /// Limits that the workload rarely reaches.
+    const GENEROUS: Limits = Limits {
+        append_bytes: 64_000,
+        window_bytes: 256_000,
+        uncommitted_bytes: 1 << 20,
+        tail_bytes: 256_000,
+        unapplied_bytes: 1 << 20,
+        snapshot_chunk_bytes: 64_000,
+        unflushed_bytes: 1 << 20,
+        wal_segment_bytes: 256 << 10,
+    };
+}
+
+#[derive(Clone, Debug)]
+pub struct WorkloadConfig {
+    pub clients: usize,
+    /// The longest pause between a response and the client's next request.
+    pub think_time_max: Micros,
+    pub client_timeout: Micros,
+    pub keys: u64,
+    /// Large values matter because a crash can only tear a WAL batch that spans several sectors.
+    pub value_bytes_max: usize,
+    pub watchers: usize,
+    pub compaction_per_mille: u32,
+}
+
+#[derive(Clone, Debug)]
+pub struct NetworkConfig {
+    pub loss_per_mille: u32,
+    pub duplicate_per_mille: u32,
+    pub delay_min: Micros,
+    pub delay_max: Micros,
+    /// Stragglers are delayed by up to three more seconds, which is longer than an election.
+    pub straggler_per_mille: u32,
+    /// How often a node is notified when a connection to a peer opens or closes.
+    pub notification_per_mille: u32,
+    /// Whether nodes exchange handshakes. Without them, a leader assumes that a restarted follower
+    /// still has the same log.
+    pub handshakes: bool,
+}
+
+impl NetworkConfig {
+    pub fn healthy() -> NetworkConfig {
+        NetworkConfig {
+            loss_per_mille: 0,
+            duplicate_per_mille: 0,
+            delay_min: 100,
+            delay_max: 5 * MILLI,
+            straggler_per_mille: 0,
+            notification_per_mille: 0,
+            handshakes: true,
+        }
+    }
+}
+
+/// How long storage operations take.
+#[derive(Clone, Debug)]
+pub struct DiskConfig {
+    pub sync_min: Micros,
+    pub sync_max: Micros,
+    /// The longest extra delay of a sync during `Fault::SlowDisk`.
+    pub stall_max: Micros,
+    pub apply_max: Micros,
+    pub flush_interval: Micros,
+    pub flush_max: Micros,
+    /// The longest delay until the replica learns that a sync or an apply has finished.
+    pub completion_delay_max: Micros,
+}
+
+impl DiskConfig {
+    /// The latencies of a working SD card.
+    pub fn healthy() -> DiskConfig {
+        DiskConfig {
+            sync_min: MILLI,
+            sync_max: 5 * MILLI,
+            stall_max: SECOND,
+            apply_max: 200,
+            flush_interval: SECOND,
+            flush_max: 50 * MILLI,
+            completion_delay_max: 100,
+        }
+    }
+}
+
+/// How each node's store writes to its database.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StoreConfig {
+    /// Uses the real LMDB instead of an in-memory database.
+    pub use_lmdb: bool,
+    /// Nodes whose ID is a multiple of this flush only one page per transaction. Their crashes
+    /// often fall between two transactions of a flush.
+    pub tiny_flush_modulus: Option<u64>,
+}
+
+/// The mean time between two faults of each kind. `None` disables the fault. The kinds are
+/// described in [`Fault`](super::faults::Fault).
+#[derive(Clone, Debug, Default)]
+pub struct FaultIntervals {
+    pub partition: Option<Micros>,
+    pub crash: Option<Micros>,
+    pub pause: Option<Micros>,
+    pub slow_disk: Option<Micros>,
+    pub full_wal: Option<Micros>,
+    pub failing_sync: Option<Micros>,
+    pub full_database: Option<Micros>,
+    pub lost_disk: Option<Micros>,
+    pub membership_change: Option<Micros>,
+    pub leader_transfer: Option<Micros>,
+    pub brownout: Option<Micros>,
+    pub connection_reset: Option<Micros>,
+    pub timeout_change: Option<Micros>,
+    pub rollback: Option<Micros>,
+    pub full_minority: Option<Micros>,
+}

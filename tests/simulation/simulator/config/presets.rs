@@ -1,0 +1,106 @@
+//! Configs that exercise one feature each.
+
+use fastrand::Rng;
+use solder_base::types::NodeId;
+
+use super::{
+    AutopilotConfig, Config, DiskConfig, FaultIntervals, Limits, NetworkConfig, StoreConfig,
+    Timeouts, WorkloadConfig,
+};
+use crate::simulator::rng::RngExt;
+use crate::simulator::{MILLI, Micros, SECOND};
+
+impl Config {
+    /// A healthy cluster, whose clients together send about `ops_per_second` requests.
+    pub fn fault_free(voters: u64, ops_per_second: u64, duration: Micros) -> Config {
+        let clients = 4;
+        let request_interval = SECOND * clients as u64 / ops_per_second;
+        // The request itself takes about 10 ms of the interval.
+        let think_time_mean = request_interval.saturating_sub(10 * MILLI);
+
+        Config {
+            voters,
+            relay_learners: 0,
+            legacy_node: None,
+            nodes_behind_nat: 0,
+            autopilot: None,
+            timeouts: Timeouts::DEFAULT,
+            limits: Limits::GENEROUS,
+            workload: WorkloadConfig {
+                clients,
+                think_time_max: 2 * think_time_mean,
+                client_timeout: 2 * SECOND,
+                keys: 16,
+                value_bytes_max: 0,
+                watchers: 1,
+                compaction_per_mille: 2,
+            },
+            network: NetworkConfig {
+                delay_min: 200,
+                delay_max: 2 * MILLI,
+                ..NetworkConfig::healthy()
+            },
+            disk: DiskConfig::healthy(),
+            store: StoreConfig::default(),
+            clock_slowdown_percent_max: 0,
+            fault_phase: duration,
+            faults: FaultIntervals::default(),
+            targeted_fault_per_mille: 0,
+            scenario: None,
+        }
+    }
+
+    /// Random faults in a cluster with so many learners that some get their entries from a relay:
+    /// a member other than the leader.
+    pub fn with_relays(seed: u64) -> Config {
+        let rng = &mut Rng::with_seed(seed);
+        let mut config = Config::mixed(rng);
+        let spare_learners = config.autopilot.map_or(0, |autopilot| autopilot.spare_learners);
+        config.voters = config.voters.min(3);
+        config.relay_learners = rng.u64(3..=5) - spare_learners;
+        config.legacy_node = rng.one_in(4).then(|| NodeId(rng.u64(1..=6)));
+        config.store.use_lmdb = false;
+        config.fault_phase = rng.u64(10..20) * SECOND;
+
+        // A learner only gets a relay if it keeps up with the leader.
+        config.clock_slowdown_percent_max = config.clock_slowdown_percent_max.min(100);
+        config.disk.sync_max = config.disk.sync_max.min(200 * MILLI);
+        config.limits.window_bytes = config.limits.window_bytes.max(8_000);
+
+        // Each election resets the relays, so elections must be less frequent.
+        config.network.loss_per_mille /= 3;
+        config.network.straggler_per_mille /= 3;
+        let FaultIntervals { partition, crash, leader_transfer, brownout, .. } = &mut config.faults;
+        for interval in [partition, crash, leader_transfer, brownout].into_iter().flatten() {
+            *interval *= 2;
+        }
+        config
+    }
+
+    /// A cluster with autopilot and a few faults, in which some nodes cannot reach each other.
+    pub fn with_nat(seed: u64) -> Config {
+        let rng = &mut Rng::with_seed(seed);
+        let voters = rng.pick(&[1, 3, 3, 5]);
+        let mut config = Config::fault_free(voters, 5, 40 * SECOND);
+
+        let spare_learners = rng.u64(2..=3);
+        config.nodes_behind_nat = rng.usize(2..=3);
+        config.enable_autopilot(AutopilotConfig { spare_learners, ..AutopilotConfig::random(rng) });
+
+        config.faults.partition = rng.bool().then_some(12 * SECOND);
+        config.faults.crash = rng.bool().then_some(12 * SECOND);
+        config.faults.leader_transfer = rng.bool().then_some(12 * SECOND);
+        config
+    }
+
+    /// The only fault is that a changing minority of the nodes has full disks.
+    pub fn with_full_minority(voters: u64) -> Config {
+        let mut config = Config::fault_free(voters, 50, 60 * SECOND);
+        config.faults.full_minority = Some(8 * SECOND);
+
+        // A node whose disk stays full for long falls so far behind that it needs a snapshot.
+        config.workload.value_bytes_max = 2_000;
+        config.limits.tail_bytes = 64_000;
+        config
+    }
+}

@@ -1,0 +1,117 @@
+//! Faults that change the set of members: lost disks, and the requests of a simulated operator.
+//!
+//! The cluster must never lose its quorum permanently. So a second disk is only lost after the
+//! first lost voter has been replaced. In a run with lost disks, the operator also never removes or
+//! demotes a healthy member, and adds new members only as learners.
+
+use solder_base::types::{Bytes, Membership, MembershipChange, NodeId};
+use solder_core::replica::Event;
+
+use crate::simulator::SimResult;
+use crate::simulator::rng::RngExt;
+use crate::simulator::simulation::Simulation;
+
+/// The most nodes in a run, including removed and lost nodes.
+const NODES_MAX: usize = 12;
+
+const MEMBERS_MAX: usize = 8;
+
+impl Simulation {
+    pub(super) fn lose_disk(&mut self, target: Option<NodeId>) {
+        if self.faults.lost_voter.is_some_and(|id| self.is_replaced(id)) {
+            self.faults.lost_voter = None;
+        }
+        let voters = self.faults.membership.voters.clone();
+        if self.faults.lost_voter.is_some() || voters.len() < 3 || self.nodes.len() >= NODES_MAX {
+            return;
+        }
+
+        let victim = self.choose_victim(target);
+        if voters.contains(&victim) && self.autopilot_tolerates_lost_voter() {
+            self.stats.disks_lost += 1;
+            self.crash_node(victim);
+            self.node_mut(victim).is_disk_lost = true;
+            self.faults.lost_voter = Some(victim);
+        }
+    }
+
+    /// The operator removes a lost voter. Autopilot only demotes it to a learner.
+    fn is_replaced(&self, id: NodeId) -> bool {
+        let membership = &self.faults.membership;
+        let is_demoted = self.config.autopilot.is_some() && !membership.voters.contains(&id);
+        membership.removed.contains(&id) || is_demoted
+    }
+
+    /// With autopilot, a voter may only be lost while autopilot has no reason to demote any voter.
+    /// Otherwise, a leader that has not noticed the loss could demote a healthy voter, and the
+    /// quorum would be lost permanently.
+    fn autopilot_tolerates_lost_voter(&self) -> bool {
+        let Some(autopilot) = self.config.autopilot else { return true };
+        let membership = &self.faults.membership;
+        let voters = &membership.voters;
+
+        let is_up_to_date = |id| self.raft(id).is_some_and(|raft| raft.membership() == membership);
+        let has_valid_count = voters.len() % 2 == 1 && voters.len() <= autopilot.voters_max;
+        has_valid_count
+            && voters.iter().all(|&id| is_up_to_date(id) && !self.is_paused(id))
+            && self.network.are_all_connected(voters)
+    }
+
+    /// Sends a random membership change to a node. The cluster may reject it.
+    pub(super) fn change_membership(&mut self, target: Option<NodeId>) -> SimResult {
+        let Some(change) = self.random_membership_change() else { return Ok(()) };
+        if let MembershipChange::AddLearner(id) | MembershipChange::AddVoter(id) = change {
+            self.add_node(id, Membership::default());
+            self.start_node(id)?;
+        }
+
+        let receiver = self.choose_victim(target);
+        if !self.is_running(receiver) {
+            return Ok(());
+        }
+        self.stats.membership_changes += 1;
+        let request = self.register_unchecked_request(receiver);
+        let info = Bytes::from(format!("{change:?}").as_str());
+        self.step_replica(receiver, Event::ChangeMembers { request, change, info })
+    }
+
+    fn random_membership_change(&mut self) -> Option<MembershipChange> {
+        let membership = &self.faults.membership;
+        let members: Vec<NodeId> = membership.members().collect();
+        let new_id = NodeId(self.nodes.len() as u64 + 1);
+        let can_grow = self.nodes.len() < NODES_MAX && members.len() < MEMBERS_MAX;
+
+        // Autopilot makes all promotions and demotions itself.
+        if self.config.autopilot.is_some() {
+            return can_grow.then_some(MembershipChange::AddLearner(new_id));
+        }
+        if let Some(lost) = self.faults.lost_voter.filter(|id| members.contains(id)) {
+            return Some(MembershipChange::Remove(lost));
+        }
+
+        let random_learner = membership.learners.iter().copied().find(|_| self.rng.bool());
+        let disks_can_be_lost = self.config.faults.lost_disk.is_some();
+        match self.rng.u32(..6) {
+            0 | 1 if can_grow => Some(MembershipChange::AddLearner(new_id)),
+            2 if can_grow && !disks_can_be_lost => Some(MembershipChange::AddVoter(new_id)),
+            3 if !disks_can_be_lost => {
+                let id = self.rng.pick(&members);
+                if self.rng.bool() {
+                    Some(MembershipChange::Remove(id))
+                } else {
+                    Some(MembershipChange::Demote(id))
+                }
+            }
+            _ => random_learner.map(MembershipChange::Promote),
+        }
+    }
+
+    /// Asks the leader to hand over to a random node, or to a node of its own choice.
+    pub(super) fn transfer_leadership(&mut self) -> SimResult {
+        let Some(leader) = self.leader() else { return Ok(()) };
+        self.stats.leader_transfers += 1;
+        let to = self.rng.bool().then(|| self.random_node());
+        let request = self.register_unchecked_request(leader);
+        self.step_replica(leader, Event::TransferLeader { request, to })
+    }
+}

@@ -1,0 +1,158 @@
+//! A rollback replaces a node's storage with an older backup, as when a user restores an image of
+//! an SD card. The node forgets votes and entries that it has acknowledged.
+//!
+//! Plain Raft does not tolerate that. Solder does, for one node at a time, provided that the other
+//! nodes are running and connected. So a backup is only restored into a healthy cluster, and most
+//! other faults are suppressed until the node has caught up again.
+
+use solder_base::types::{Index, NodeId};
+
+use super::Fault;
+use crate::simulator::node::Storage;
+use crate::simulator::queue::SimEvent;
+use crate::simulator::rng::RngExt;
+use crate::simulator::simulation::Simulation;
+use crate::simulator::{SECOND, SimResult, trace};
+
+#[derive(Default)]
+pub struct RollbackState {
+    /// The backup that will be restored next.
+    backup: Option<Backup>,
+    recovering: Option<RecoveringNode>,
+}
+
+struct Backup {
+    node: NodeId,
+    storage: Storage,
+}
+
+#[derive(Clone, Copy)]
+struct RecoveringNode {
+    id: NodeId,
+    /// The node has recovered when it has stored and applied the entries up to this index.
+    required_index: Index,
+}
+
+impl Simulation {
+    /// Handles `Fault::Rollback`.
+    pub(super) fn advance_rollback(&mut self, target: Option<NodeId>) {
+        match target {
+            Some(target) => self.back_up_and_restore_soon(target),
+            None if self.faults.rollback.backup.is_some() => self.try_roll_back(),
+            None => self.back_up_random_node(),
+        }
+    }
+
+    fn back_up_random_node(&mut self) {
+        // A leader acknowledges its own entries without sending a message that a peer could
+        // remember. That makes its rollback the hardest to detect, so prefer it.
+        let victim = match self.leader() {
+            Some(id) if self.faults.membership.voters.contains(&id) && self.rng.bool() => id,
+            _ => {
+                let candidates = self.rollback_candidates();
+                self.rng.pick(&candidates)
+            }
+        };
+        self.back_up(victim);
+    }
+
+    /// Makes a backup, and restores it after the node has acknowledged a few more entries.
+    fn back_up_and_restore_soon(&mut self, victim: NodeId) {
+        self.back_up(victim);
+
+        // An attempt does nothing if the cluster is unhealthy at that moment, so try three times.
+        let round_trip = 2 * self.config.network.delay_max + self.config.disk.sync_max;
+        for _ in 0..3 {
+            let delay = self.rng.u64(round_trip..6 * round_trip);
+            self.schedule(delay, SimEvent::Fault(Fault::RestoreBackup));
+        }
+    }
+
+    /// Replaces the stored backup. Only a running node is backed up.
+    fn back_up(&mut self, id: NodeId) {
+        self.faults.rollback.backup = None;
+        if self.is_running(id)
+            && let Some(storage) = self.nodes[&id].storage.try_clone()
+        {
+            trace::log(self.now, || format!("{id} is backed up"));
+            self.faults.rollback.backup = Some(Backup { node: id, storage });
+        }
+    }
+
+    /// Returns the voters, and also the learners in a run in which they act as relays.
+    fn rollback_candidates(&self) -> Vec<NodeId> {
+        let membership = &self.faults.membership;
+        let mut candidates: Vec<NodeId> = membership.voters.iter().copied().collect();
+        if self.config.relay_learners > 0 {
+            candidates.extend(&membership.learners);
+        }
+        candidates
+    }
+
+    /// Restores the stored backup, if there is one and the cluster is healthy.
+    pub(super) fn try_roll_back(&mut self) {
+        let Some(backup) = self.faults.rollback.backup.take() else { return };
+        if !self.tolerates_rollback_of(backup.node) {
+            self.faults.rollback.backup = Some(backup);
+            return;
+        }
+        self.stats.rollbacks += 1;
+        for node in self.nodes.values_mut() {
+            node.clear_faults(self.now);
+        }
+
+        // After restarts, no running node may know the commit index, so ask the checker. The leader
+        // can also still commit its last entries with acknowledgements that are about to be lost.
+        let leader = self.leader().and_then(|id| self.raft(id));
+        let leader_last_index = leader.map_or(Index(0), |raft| raft.last().index);
+        let required_index = self.checkers.raft_safety.commit_index().max(leader_last_index);
+        self.faults.rollback.recovering = Some(RecoveringNode { id: backup.node, required_index });
+
+        self.restore_backup(backup.node, backup.storage);
+        self.schedule_restart(backup.node, SECOND);
+    }
+
+    fn tolerates_rollback_of(&self, victim: NodeId) -> bool {
+        let candidates = self.rollback_candidates();
+        let follows_leader = |id| self.raft(id).is_some_and(|raft| raft.is_leader_confirmed());
+        self.faults.membership.voters.len() >= 3
+            && candidates.contains(&victim)
+            && candidates.iter().all(|&id| follows_leader(id) && !self.is_paused(id))
+            && self.network.are_all_connected(&candidates.into_iter().collect())
+    }
+
+    /// Returns the node that was last rolled back, until it has caught up.
+    pub(super) fn node_recovering_from_rollback(&mut self) -> Option<NodeId> {
+        let RecoveringNode { id, required_index } = self.faults.rollback.recovering?;
+        let has_recovered = self.raft(id).is_some_and(|raft| {
+            !raft.is_rolled_back()
+                && raft.is_leader_confirmed()
+                && raft.applied_index().min(raft.durable()) >= required_index
+        });
+        if has_recovered {
+            self.faults.rollback.recovering = None;
+            return None;
+        }
+        Some(id)
+    }
+
+    /// Injects only the faults that leave all other nodes running and connected.
+    pub(super) fn inject_during_rollback(
+        &mut self,
+        fault: Fault,
+        target: Option<NodeId>,
+        recovering: NodeId,
+    ) -> SimResult {
+        match fault {
+            Fault::Crash => {
+                self.crash_node(recovering);
+                self.schedule_restart(recovering, SECOND);
+            }
+            Fault::SlowDisk => self.slow_down_disk(target),
+            Fault::LeaderTransfer => self.transfer_leadership()?,
+            Fault::ConnectionReset => self.reset_connections(target),
+            _ => trace::log(self.now, || format!("    skipped while {recovering} recovers")),
+        }
+        Ok(())
+    }
+}

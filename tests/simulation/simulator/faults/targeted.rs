@@ -1,0 +1,109 @@
+//! Aims faults at the moments when Raft is most fragile: right after an election, and while a
+//! node's log conflicts with the new leader's log. These moments last milliseconds, so faults at
+//! random times almost always miss them.
+//!
+//! A targeted fault is always of a kind that the run's config has enabled.
+
+use solder_base::types::NodeId;
+use solder_core::raft;
+
+use super::Fault;
+use crate::simulator::queue::SimEvent;
+use crate::simulator::rng::RngExt;
+use crate::simulator::simulation::{Phase, Simulation};
+use crate::simulator::{MILLI, Micros, SECOND, SimResult};
+
+const TARGETABLE_FAULTS: [Fault; 9] = [
+    Fault::Partition,
+    Fault::Crash,
+    Fault::Pause,
+    Fault::SlowDisk,
+    Fault::FullWal,
+    Fault::FullDatabase,
+    Fault::ConnectionReset,
+    Fault::LeaderTransfer,
+    Fault::MembershipChange,
+];
+
+impl Simulation {
+    /// Called when node `id` learns of a new leader, which may be itself. May aim a fault at `id`.
+    pub fn on_leader_learned(&mut self, id: NodeId, leader: NodeId) {
+        let rate = self.config.targeted_fault_per_mille;
+        if rate == 0 || self.phase != Phase::Faults {
+            return;
+        }
+
+        let is_leader = id == leader;
+        let is_divergent = match (self.raft(id), self.raft(leader)) {
+            (Some(follower), Some(leader)) => has_divergent_log(follower, leader),
+            _ => false,
+        };
+        self.stats.divergent_logs += u64::from(is_divergent);
+        let is_fragile = is_leader || is_divergent;
+        if !is_fragile || !self.rng.per_mille(rate) {
+            return;
+        }
+
+        if is_divergent && self.config.faults.rollback.is_some() {
+            self.target_divergent_log(id);
+        } else if is_leader && self.config.faults.partition.is_some() && !self.rng.one_in(4) {
+            self.target_new_leader(id);
+        } else {
+            self.target_with_random_fault(id);
+        }
+    }
+
+    /// Tries to make a backup between the node's next two syncs. It then contains the new term
+    /// together with the conflicting entries.
+    fn target_divergent_log(&mut self, id: NodeId) {
+        let sync_time = self.config.disk.sync_max.min(200 * MILLI);
+        let delay = self.rng.u64(..=2 * sync_time);
+        self.schedule_targeted(delay, Fault::Rollback, id);
+    }
+
+    /// Reconnects the previous leader while its uncommitted log is still longer than the new
+    /// leader's log, and isolates the new leader soon after.
+    fn target_new_leader(&mut self, id: NodeId) {
+        let heal_delay = self.rng.u64(..self.config.network.delay_max);
+        self.schedule(heal_delay, SimEvent::Fault(Fault::HealNetwork));
+
+        let partition_delay = self.rng.u64(300 * MILLI..SECOND);
+        self.schedule_targeted(partition_delay, Fault::Partition, id);
+    }
+
+    fn target_with_random_fault(&mut self, id: NodeId) {
+        let mut enabled = TARGETABLE_FAULTS.to_vec();
+        enabled.retain(|fault| fault.mean_interval(&self.config.faults).is_some());
+        let Some(fault) = self.rng.choice(enabled) else { return };
+
+        // Before the first message arrives, during the first round trips, or after the first commit.
+        let delay_max = self.rng.pick(&[MILLI, 3 * self.config.network.delay_max, SECOND]);
+        let delay = self.rng.u64(..delay_max);
+        self.schedule_targeted(delay, fault, id);
+    }
+
+    fn schedule_targeted(&mut self, delay: Micros, fault: Fault, target: NodeId) {
+        self.schedule(delay, SimEvent::TargetedFault { fault, target });
+    }
+
+    pub fn on_targeted_fault_due(&mut self, fault: Fault, target: NodeId) -> SimResult {
+        if self.phase != Phase::Faults || self.nodes[&target].is_disk_lost {
+            return Ok(());
+        }
+        self.stats.targeted_faults += 1;
+        self.inject(fault, Some(target))
+    }
+}
+
+/// Returns whether the follower's log ends with an entry that the leader will overwrite.
+fn has_divergent_log(follower: &raft::Node, leader: &raft::Node) -> bool {
+    let last = follower.last();
+    if last.index <= follower.commit() {
+        return false;
+    }
+    match leader.term_at(last.index) {
+        Some(term) => term != last.term,
+        // Either the leader's log is shorter, or the leader has dropped that index from memory.
+        None => last.index >= leader.applied_index(),
+    }
+}

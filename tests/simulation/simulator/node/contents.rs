@@ -1,0 +1,67 @@
+//! Reads everything in a store that clients can observe, so that two stores can be compared.
+
+use std::error::Error;
+
+use solder_base::types::{KeyRange, Membership, RangeRequest, Revision};
+use solder_core::store::{RangeCursor, RevRecord, SliceLimits, Store};
+
+type ReadResult<T> = Result<T, Box<dyn Error>>;
+
+const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 1 << 20 };
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct StoreContents {
+    revision: Revision,
+    compacted: Revision,
+    membership: Membership,
+    keys: Vec<RevRecord>,
+    /// One line for each lease.
+    leases: Vec<String>,
+    /// The hash of all revisions that are not compacted.
+    history_hash: u32,
+    state_hash: u32,
+}
+
+impl StoreContents {
+    /// `include_lease_keys` selects whether the keys that are attached to each lease are read.
+    pub fn read(store: &Store, include_lease_keys: bool) -> ReadResult<StoreContents> {
+        let lease_keys_max = if include_lease_keys { 1000 } else { 0 };
+        let mut leases = Vec::new();
+        for (id, lease) in store.leases()? {
+            let keys = store.lease_keys(id, None, lease_keys_max)?;
+            leases.push(format!("{id} {lease:?} {keys:?}"));
+        }
+
+        Ok(StoreContents {
+            revision: store.revision(),
+            compacted: store.compacted(),
+            membership: store.membership().clone(),
+            keys: read_all_keys(store)?,
+            leases,
+            history_hash: hash_history(store)?,
+            state_hash: store.state_hash(),
+        })
+    }
+}
+
+fn read_all_keys(store: &Store) -> ReadResult<Vec<RevRecord>> {
+    let request = RangeRequest { range: KeyRange::all(), ..RangeRequest::default() };
+    let mut cursor = RangeCursor::new(store.range_at(&request)?);
+    let mut keys = Vec::new();
+    loop {
+        let slice = store.range(&mut cursor, SLICE_LIMITS)?;
+        keys.extend(slice.rows.iter().map(RevRecord::from));
+        if slice.end.is_some() {
+            return Ok(keys);
+        }
+    }
+}
+
+fn hash_history(store: &Store) -> ReadResult<u32> {
+    let mut cursor = store.hash_at(store.revision())?;
+    loop {
+        if let Some(result) = store.hash(&mut cursor, SLICE_LIMITS)? {
+            return Ok(result.hash);
+        }
+    }
+}

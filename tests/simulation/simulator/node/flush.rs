@@ -1,0 +1,114 @@
+//! Simulates a node's flush thread, which periodically writes the store's in-memory changes to the
+//! database.
+//!
+//! A flush has three steps, with random delays between them: the store creates a job, the thread
+//! writes the job to the database, and the store receives the result. The store keeps applying
+//! entries in the meantime.
+
+use std::sync::Arc;
+
+use fastrand::Rng;
+use solder_base::types::NodeId;
+use solder_core::replica::Event;
+use solder_core::store::{Backend, FlushJob, FlushReport, StoreError};
+
+use super::Task;
+use crate::simulator::SimResult;
+use crate::simulator::database::Database;
+use crate::simulator::simulation::Simulation;
+
+pub struct FlushThread {
+    backend: Arc<dyn Backend>,
+    flush: Option<FlushState>,
+    /// Whether the database has free space. This is the last value reported to the replica.
+    has_space: bool,
+}
+
+enum FlushState {
+    Started(FlushJob),
+    Written(Result<FlushReport, StoreError>),
+}
+
+impl FlushThread {
+    pub fn new(backend: Arc<dyn Backend>) -> FlushThread {
+        FlushThread { backend, flush: None, has_space: true }
+    }
+
+    pub fn is_flushing(&self) -> bool {
+        self.flush.is_some()
+    }
+
+    /// Simulates a crash in the middle of a flush: only its first few transactions are committed.
+    pub fn write_partially(&self, database: &Database, rng: &mut Rng) {
+        let Some(FlushState::Started(job)) = &self.flush else { return };
+
+        // A full database aborts the transaction, as a crash would.
+        let mut transactions_left = rng.u32(..8);
+        let mut before_transaction = || {
+            database.set_full(transactions_left == 0);
+            transactions_left = transactions_left.saturating_sub(1);
+        };
+        before_transaction();
+        let _ = job.run_with_pauses(&*self.backend, &mut before_transaction);
+        database.set_full(false);
+    }
+}
+
+impl Simulation {
+    pub(super) fn start_flush(&mut self, id: NodeId) -> SimResult {
+        self.schedule_task(id, self.config.disk.flush_interval, Task::StartFlush);
+        self.report_database_space(id)?;
+
+        let process = self.process_mut(id);
+        if process.flush_thread.is_flushing() || process.is_receiving_snapshot() {
+            return Ok(());
+        }
+        let durable = process.raft().durable();
+        if let Some(job) = process.store.start_flush(durable) {
+            process.flush_thread.flush = Some(FlushState::Started(job));
+            self.schedule_flush_step(id, Task::WriteFlush);
+        }
+        Ok(())
+    }
+
+    pub(super) fn write_flush(&mut self, id: NodeId) {
+        let thread = &mut self.process_mut(id).flush_thread;
+        let Some(FlushState::Started(job)) = thread.flush.take() else {
+            unreachable!("no flush has been started")
+        };
+        thread.flush = Some(FlushState::Written(job.run(&*thread.backend)));
+        self.schedule_flush_step(id, Task::FinishFlush);
+    }
+
+    pub(super) fn finish_flush(&mut self, id: NodeId) -> SimResult {
+        let process = self.process_mut(id);
+        let Some(FlushState::Written(result)) = process.flush_thread.flush.take() else {
+            unreachable!("no flush has been written")
+        };
+        match process.store.finish_flush(result) {
+            // The WAL no longer needs the entries that are in the database.
+            Ok(()) => process.wal_thread.wal.release(process.store.flushed().index),
+            // The store keeps the changes for the next flush.
+            Err(StoreError::Full { .. }) => {}
+            Err(StoreError::Io { .. }) => self.restart_after_io_error(id),
+            Err(error) => return Err(format!("{id} cannot flush: {error}")),
+        }
+        Ok(())
+    }
+
+    fn schedule_flush_step(&mut self, id: NodeId, step: Task) {
+        let delay = self.rng.u64(..=self.config.disk.flush_max);
+        self.schedule_task(id, delay, step);
+    }
+
+    /// Notifies the replica if the database has run out of space, or has space again.
+    fn report_database_space(&mut self, id: NodeId) -> SimResult {
+        let process = self.process_mut(id);
+        let has_space = process.store.reserve_space().is_ok();
+        if process.flush_thread.has_space == has_space {
+            return Ok(());
+        }
+        process.flush_thread.has_space = has_space;
+        self.step_replica(id, Event::DiskSpace(has_space))
+    }
+}

@@ -1,0 +1,190 @@
+//! Passes events to a node's replica, executes the effects that it returns, and runs the safety
+//! checks after each event.
+
+use solder_base::types::{EntryId, HardState, NodeId};
+use solder_core::raft::{Envelope, Message, Notice, RelayMessage};
+use solder_core::replica::{Effect, Event, PeerMessage, TransferJob};
+use test_support::checkers::CheckResult;
+
+use super::NodeProcess;
+use super::store::StoreJob;
+use crate::simulator::simulation::Simulation;
+use crate::simulator::trace::EventTrace;
+use crate::simulator::{Micros, SimResult};
+
+/// The replica must limit how many appends it queues, however long the disk stalls.
+const QUEUED_APPENDS_MAX: usize = 1024;
+
+impl Simulation {
+    /// Lets a node's replica handle an event. Does nothing if the node is not running.
+    pub fn step_replica(&mut self, id: NodeId, event: Event) -> SimResult {
+        if !self.is_running(id) {
+            return Ok(());
+        }
+        let was_leader = self.process(id).is_leader();
+        let old_leader = self.process(id).raft().leader();
+
+        let effects = self.handle_event(id, event)?;
+
+        let leader = self.process(id).raft().leader();
+        if let Some(new_leader) = leader.filter(|_| leader != old_leader) {
+            self.on_leader_learned(id, new_leader);
+        }
+        if self.process(id).is_leader() && !was_leader {
+            self.stats.elections += 1;
+            self.faults.last_election_at = self.now;
+        }
+
+        for effect in effects {
+            self.execute_effect(id, effect)?;
+        }
+        self.wake_wal_thread(id)?;
+        self.wake_store_thread(id);
+        self.check_replica(id)
+    }
+
+    fn handle_event(&mut self, id: NodeId, event: Event) -> SimResult<Vec<Effect>> {
+        let now = self.now;
+        let process = self.process_mut(id);
+        if let Event::Received(message) = &event {
+            process.observe_message(message, now);
+        }
+        let idle_ticks =
+            if matches!(event, Event::Tick) { process.replica.idle_ticks() } else { 0 };
+        let old_leader = process.raft().leader();
+
+        let trace = EventTrace::begin(&event, process.raft());
+        let effects = process.replica.handle(event);
+        if let Some(trace) = trace {
+            trace.finish(now, process.raft(), &effects);
+        }
+
+        // A real server sleeps through the ticks that the replica declares idle, and delivers them
+        // late. That is only safe if such a tick does nothing, and the following ticks stay idle.
+        if idle_ticks > 0 {
+            let remaining = process.replica.idle_ticks();
+            let leader = process.raft().leader();
+            if !effects.is_empty() || leader != old_leader || remaining < idle_ticks - 1 {
+                return Err(format!(
+                    "{id} had {idle_ticks} idle ticks, but one tick left {remaining}, \
+                     with leader {leader:?} and effects {effects:?}"
+                ));
+            }
+            self.stats.idle_ticks += 1;
+        }
+        Ok(effects)
+    }
+
+    fn execute_effect(&mut self, id: NodeId, effect: Effect) -> SimResult {
+        match effect {
+            Effect::Send(message) => {
+                if let PeerMessage::Raft(envelope) = &message {
+                    self.inspect_outgoing(id, envelope)?;
+                }
+                self.send_message(&message);
+            }
+            Effect::Append(append) => {
+                self.count_append_to_full_disk(id, &append);
+                self.process_mut(id).wal_thread.queue.push(append);
+            }
+            Effect::Apply(entries) => {
+                let term = self.process(id).raft().term();
+                for entry in &entries {
+                    self.checkers.raft_safety.on_commit(id, term, entry)?;
+                }
+                self.process_mut(id).store_thread.queue.push_back(StoreJob::Apply(entries.into()));
+            }
+            Effect::Transfer(job) => {
+                self.stats.snapshots_started += u64::from(matches!(job, TransferJob::Begin { .. }));
+                self.process_mut(id).store_thread.queue.push_back(StoreJob::Snapshot(job));
+            }
+            Effect::Respond { request, answer } => self.complete_request(id, request, answer)?,
+            Effect::Notify(notice) => self.handle_notice(id, notice)?,
+        }
+        Ok(())
+    }
+
+    fn handle_notice(&mut self, id: NodeId, notice: Notice) -> SimResult {
+        match notice {
+            // Relays send only committed entries, which can never differ.
+            Notice::SourceDiffers { .. } => return Err(format!("{id}: {notice:?}")),
+            Notice::StorageIsOld { .. } => self.stats.rollbacks_detected += 1,
+            // The node has recovered from a rollback.
+            Notice::StorageIsWhole { .. } => self.node_mut(id).storage.starts.reset(),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Checks and counts a Raft message that a node is about to send.
+    fn inspect_outgoing(&mut self, id: NodeId, envelope: &Envelope) -> SimResult {
+        let process = self.process(id);
+        process.check_is_durable(envelope).map_err(|violation| format!("{id} {violation}"))?;
+
+        match &envelope.message {
+            Message::TimeoutNow => {
+                let has_space = process.wal_thread.has_space && process.store_thread.has_space;
+                self.stats.handovers_by_full_leaders += u64::from(!has_space);
+            }
+            Message::Relay(message) if self.config.legacy_node == Some(envelope.to) => {
+                return Err(format!("{id} sends {message:?} to a node without relay support"));
+            }
+            Message::Relay(RelayMessage::Entries { entries, .. }) => {
+                if process.raft().membership().learners.contains(&id) {
+                    self.stats.entries_relayed_by_learners += entries.len() as u64;
+                }
+                self.stats.entries_relayed += entries.len() as u64;
+            }
+            Message::Relay(RelayMessage::Position { is_fed: false, .. }) => {
+                self.stats.returns_to_leader += 1;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn check_replica(&mut self, id: NodeId) -> SimResult {
+        // A failed WAL write may have crashed the node.
+        let Some(process) = &self.nodes[&id].process else { return Ok(()) };
+
+        let queued = process.wal_thread.queue.len();
+        if queued > QUEUED_APPENDS_MAX {
+            return Err(format!("{id} has queued {queued} appends for its WAL"));
+        }
+
+        let has_entry = |entry: EntryId| process.raft().term_at(entry.index) == Some(entry.term);
+        self.checkers.raft_safety.on_step(&process.raft_state(), has_entry)?;
+        Ok(())
+    }
+}
+
+impl NodeProcess {
+    /// Records what a real server's transport records about each incoming message.
+    fn observe_message(&mut self, message: &PeerMessage, now: Micros) {
+        let (from, _to) = message.endpoints();
+        self.autopilot.record_contact(from, now);
+
+        if let PeerMessage::Raft(envelope) = message {
+            let term_start = self.raft().term_start();
+            self.peer_memories.entry(envelope.from).or_default().observe(envelope, term_start);
+        }
+    }
+
+    /// Checks that the vote or the entries that a message confirms are already on disk.
+    fn check_is_durable(&self, envelope: &Envelope) -> CheckResult {
+        let durability = &self.wal_thread.durability;
+        match envelope.message {
+            Message::VoteResponse { pre: false, granted: true } => {
+                durability.check_vote(HardState { term: envelope.term, vote: Some(envelope.to) })
+            }
+            // A newer leader may have overwritten the entry in memory, so its term is unknown.
+            Message::AppendAccepted { .. } if envelope.term < self.raft().term() => Ok(()),
+            Message::AppendAccepted { matched } => match self.raft().term_at(matched) {
+                Some(term) => durability.check_ack(EntryId { term, index: matched }, envelope.term),
+                // Only durable entries are dropped from memory.
+                None => Ok(()),
+            },
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Simulates a node's WAL thread.
+//!
+//! The thread writes all queued appends as one batch, and syncs the batch after a random delay. A
+//! crash during that delay can lose or tear the batch. After the sync, the thread tells the
+//! durability checker which records are on disk, and sends a completion to the replica.
+
+use std::mem;
+
+use solder_base::types::NodeId;
+use solder_core::raft::WriteTicket;
+use solder_core::replica::{Append, Event};
+use solder_core::wal::{Record, Wal, WalError};
+use test_support::checkers::CheckResult;
+use test_support::checkers::durability::DurabilityChecker;
+use test_support::sim_disk::SimDisk;
+
+use super::Task;
+use crate::simulator::simulation::Simulation;
+use crate::simulator::{MILLI, Micros, SimResult};
+
+/// How often the thread checks whether a full disk has space again.
+const RETRY_INTERVAL: Micros = 300 * MILLI;
+
+pub struct WalThread {
+    pub wal: Wal<SimDisk>,
+    pub queue: Vec<Append>,
+    /// The batch that has been written, but not synced yet.
+    unsynced: Option<Batch>,
+    /// The last value that was reported to the replica.
+    pub has_space: bool,
+    pub durability: DurabilityChecker,
+}
+
+struct Batch {
+    records: Vec<Record>,
+    /// The ticket of the last append. Completing it completes all earlier appends.
+    ticket: WriteTicket,
+}
+
+impl WalThread {
+    pub fn new(wal: Wal<SimDisk>, durability: DurabilityChecker) -> WalThread {
+        WalThread { wal, queue: Vec::new(), unsynced: None, has_space: true, durability }
+    }
+
+    pub fn is_syncing(&self) -> bool {
+        self.unsynced.is_some()
+    }
+}
+
+impl Simulation {
+    /// Writes the queued appends, unless a sync is in progress.
+    pub(super) fn wake_wal_thread(&mut self, id: NodeId) -> SimResult {
+        let process = self.process_mut(id);
+        let thread = &mut process.wal_thread;
+        if thread.is_syncing() || thread.queue.is_empty() {
+            return Ok(());
+        }
+
+        let appends = mem::take(&mut thread.queue);
+        let batch = build_batch(&appends);
+        if batch.records.is_empty() {
+            self.send_completion(id, Event::Persisted(batch.ticket));
+            return Ok(());
+        }
+
+        match thread.wal.write(&batch.records, process.replica.node().membership()) {
+            Ok(()) => {
+                thread.unsynced = Some(batch);
+                let latency = self.random_sync_latency(id);
+                self.schedule_task(id, latency, Task::FinishWalSync);
+            }
+            Err(WalError::Full { .. }) => {
+                thread.queue = appends;
+                self.report_wal_space(id, false)?;
+            }
+            Err(WalError::Io { .. }) => self.restart_after_io_error(id),
+            Err(error) => return Err(format!("{id} cannot write its WAL: {error}")),
+        }
+        Ok(())
+    }
+
+    fn random_sync_latency(&mut self, id: NodeId) -> Micros {
+        let disk = &self.config.disk;
+        let latency = self.rng.u64(disk.sync_min..=disk.sync_max);
+        let is_slow = self.nodes[&id].slow_disk_until > self.now;
+        if is_slow { latency * 10 + self.rng.u64(..disk.stall_max) } else { latency }
+    }
+
+    pub(super) fn finish_wal_sync(&mut self, id: NodeId) -> SimResult {
+        let thread = &mut self.process_mut(id).wal_thread;
+        let batch = thread.unsynced.take().expect("a sync is in progress");
+        if thread.wal.sync().is_err() {
+            self.restart_after_io_error(id);
+            return Ok(());
+        }
+        let has_space = thread.wal.ensure_spare().is_ok();
+
+        self.record_synced(id, batch.records).map_err(|violation| format!("{id} {violation}"))?;
+        self.send_completion(id, Event::Persisted(batch.ticket));
+        self.wake_wal_thread(id)?;
+        self.report_wal_space(id, has_space)
+    }
+
+    /// Tells the node's checkers that these records are durable.
+    fn record_synced(&mut self, id: NodeId, records: Vec<Record>) -> CheckResult {
+        let node = self.node_mut(id);
+        let durability = &mut node.process.as_mut().unwrap().wal_thread.durability;
+        let markers = &mut node.storage.commit_markers;
+        for record in records {
+            match record {
+                Record::HardState(hard_state) => durability.on_hard_state_synced(hard_state),
+                Record::LogStart(start) => durability.on_log_start_synced(start),
+                Record::Entry(entry) => durability.on_entry_synced(entry.id),
+                Record::Committed(marker) => {
+                    markers.on_marker_synced(marker, |entry| durability.is_durable(entry))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs periodically while the disk is full.
+    pub(super) fn retry_wal_write(&mut self, id: NodeId) -> SimResult {
+        self.wake_wal_thread(id)?;
+        let Some(process) = &mut self.node_mut(id).process else { return Ok(()) };
+
+        let thread = &mut process.wal_thread;
+        let is_idle = !thread.is_syncing() && thread.queue.is_empty();
+        let has_space = thread.has_space || (is_idle && thread.wal.ensure_spare().is_ok());
+        if !has_space {
+            self.schedule_task(id, RETRY_INTERVAL, Task::RetryWalWrite);
+        }
+        self.report_wal_space(id, has_space)
+    }
+
+    /// Notifies the replica if the WAL has run out of space, or has space again.
+    fn report_wal_space(&mut self, id: NodeId, has_space: bool) -> SimResult {
+        let Some(process) = &mut self.node_mut(id).process else { return Ok(()) };
+        if process.wal_thread.has_space == has_space {
+            return Ok(());
+        }
+
+        process.wal_thread.has_space = has_space;
+        if !has_space {
+            self.schedule_task(id, RETRY_INTERVAL, Task::RetryWalWrite);
+        }
+        self.step_replica(id, Event::WalSpace(has_space))
+    }
+}
+
+fn build_batch(appends: &[Append]) -> Batch {
+    let mut records = Vec::new();
+    for append in appends {
+        records.extend(append.hard_state.map(Record::HardState));
+        records.extend(append.log_start.map(Record::LogStart));
+        records.extend(append.entries.iter().cloned().map(Record::Entry));
+    }
+
+    let newest_commit_marker = appends.iter().rev().find_map(|append| append.committed);
+    records.extend(newest_commit_marker.map(Record::Committed));
+    Batch { records, ticket: appends.last().expect("the batch is not empty").ticket }
+}

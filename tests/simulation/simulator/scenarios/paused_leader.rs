@@ -1,0 +1,81 @@
+//! Tests that a leader confirms each linearizable read with heartbeats that it sent after the read
+//! arrived. Responses to earlier heartbeats do not prove that it is still the leader.
+//!
+//! 1. The leadership moves to a node with a very slow clock, whose ticks are far apart.
+//! 2. That node sends heartbeats while a read is pending, and is then paused for almost one tick.
+//! 3. The followers respond to the heartbeats, elect a new leader, and commit writes.
+//! 4. The old leader resumes, and finds both the heartbeat responses and new reads waiting. It must
+//!    not serve those reads from its stale store.
+
+use solder_base::types::NodeId;
+use solder_core::replica::Event;
+
+use crate::simulator::queue::SimEvent;
+use crate::simulator::simulation::Simulation;
+use crate::simulator::{MILLI, Micros, SECOND, SimResult};
+
+const SLOW_NODE: NodeId = NodeId(1);
+
+#[derive(Clone, Copy)]
+pub enum Stage {
+    Start,
+    TransferRequested,
+    /// The slow node is the leader. `ticks` is its tick count when this stage began.
+    Leading {
+        ticks: u64,
+    },
+    Paused,
+}
+
+pub fn set_up(sim: &mut Simulation) {
+    for node in sim.nodes.values_mut() {
+        node.clock_slowdown_percent = if node.id == SLOW_NODE { 300 } else { 0 };
+    }
+}
+
+impl Stage {
+    /// Returns the next stage, or `None` to keep waiting.
+    pub fn advance(self, sim: &mut Simulation, elapsed: Micros) -> SimResult<Option<Stage>> {
+        let is_leader = sim.leader() == Some(SLOW_NODE);
+        let ticks = sim.nodes[&SLOW_NODE].ticks;
+
+        let next = match self {
+            Stage::Start | Stage::TransferRequested if is_leader => Stage::Leading { ticks },
+            Stage::Start => return request_transfer(sim),
+            Stage::Leading { .. } if !is_leader => Stage::Start,
+            // The leader has just ticked, and so it has just sent heartbeats.
+            Stage::Leading { ticks: ticks_before } if ticks > ticks_before => {
+                if sim.workload.has_pending_read(SLOW_NODE) {
+                    pause_leader(sim);
+                    Stage::Paused
+                } else {
+                    Stage::Leading { ticks }
+                }
+            }
+            Stage::Paused if elapsed > SECOND => Stage::Start,
+            _ => return Ok(None),
+        };
+        Ok(Some(next))
+    }
+}
+
+fn request_transfer(sim: &mut Simulation) -> SimResult<Option<Stage>> {
+    let Some(leader) = sim.leader() else { return Ok(None) };
+    let request = sim.register_unchecked_request(leader);
+    sim.step_replica(leader, Event::TransferLeader { request, to: Some(SLOW_NODE) })?;
+    Ok(Some(Stage::TransferRequested))
+}
+
+fn pause_leader(sim: &mut Simulation) {
+    // The pause ends just before the next tick, which would send new heartbeats.
+    let duration = sim.nodes[&SLOW_NODE].tick_interval() - 3 * MILLI;
+    sim.pause_node(SLOW_NODE, duration);
+
+    // A closed connection makes the followers start an election without waiting for a timeout.
+    let after_heartbeats = sim.config.network.delay_max + MILLI;
+    for node in sim.nodes_with_disk() {
+        if node != SLOW_NODE {
+            sim.schedule(after_heartbeats, SimEvent::PeerLost { node, peer: SLOW_NODE });
+        }
+    }
+}

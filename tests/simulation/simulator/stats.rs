@@ -1,0 +1,91 @@
+//! Counts what happened in a run, so that tests can check that the runs cover enough.
+
+use super::Micros;
+
+/// Defines [`Stats`] with the given counters, and a method that adds them up.
+macro_rules! define_stats {
+    ($($(#[$doc:meta])* $counter:ident,)*) => {
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+        pub struct Stats {
+            $($(#[$doc])* pub $counter: u64,)*
+            /// The longest time between two acknowledged puts in the fault phase.
+            pub longest_write_gap: Micros,
+        }
+
+        impl Stats {
+            pub fn add(&mut self, other: &Stats) {
+                $(self.$counter += other.$counter;)*
+                self.longest_write_gap = self.longest_write_gap.max(other.longest_write_gap);
+            }
+        }
+    };
+}
+
+define_stats! {
+    /// The length of the run, in microseconds.
+    simulated_time,
+    /// Events taken from the queue.
+    events,
+    /// Requests that clients sent.
+    calls,
+    /// Requests for which a client received a response.
+    acknowledged_calls,
+
+    // Raft and the store.
+    committed_entries,
+    elections,
+    /// Ticks that a real server may sleep through.
+    idle_ticks,
+    snapshots_started,
+    snapshots_finished,
+    /// Times that the store stopped between two parts of a large command.
+    partial_applies,
+    /// Nodes whose log conflicted with a new leader's log. Counted only with targeted faults.
+    divergent_logs,
+    /// Entries that a learner received from a member other than the leader.
+    entries_relayed,
+    entries_relayed_by_learners,
+    /// Requests by a learner to get its entries from the leader again.
+    returns_to_leader,
+
+    // Crashes.
+    crashes,
+    crashes_during_wal_write,
+    crashes_during_snapshot,
+    crashes_during_partial_apply,
+    /// Restarts that found a partly written batch at the end of the WAL.
+    torn_wal_batches,
+    brownouts,
+
+    // Network and timing faults.
+    partitions,
+    pauses,
+    connection_resets,
+    /// New connections that were reported to a node that had no leader.
+    connections_without_leader,
+    /// Times that a running node got new timeouts.
+    timeout_updates,
+    /// Faults aimed at a new leader or at a node with a divergent log.
+    targeted_faults,
+
+    // Storage faults.
+    disks_lost,
+    wal_disks_filled,
+    /// Disks filled by `Fault::FullMinority`.
+    minority_disks_filled,
+    /// Appends that a node with a full disk had to write although a quorum had free space.
+    appends_to_full_disks,
+    /// Leadership transfers by a leader that was out of space.
+    handovers_by_full_leaders,
+    /// Times that a node's storage was replaced with an older backup.
+    rollbacks,
+    rollbacks_detected,
+
+    // Changes that the operator or autopilot requested.
+    leader_transfers,
+    membership_changes,
+    autopilot_changes,
+    autopilot_demotions,
+    /// Demotions of a voter that had no connection to another voter.
+    disconnected_voters_demoted,
+}
