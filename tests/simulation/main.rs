@@ -21,12 +21,13 @@ use std::{env, thread};
 
 use simulator::{Config, SECOND, Stats};
 use solder_base::types::{Bug, Bugs};
+use test_support::checkers::Anomaly;
 use test_support::{bugs, random};
 
 const DEFAULT_SEEDS: Range<u64> = 0..400;
 
 /// Each deliberate bug must be found within this many seeds. The hardest bug to find is
-/// `PersistedByIndexAlone`, which fails about 4 seeds in 100.
+/// `PersistedByIndexAlone`, which needs about 40.
 const SEEDS_PER_BUG: u64 = 100;
 
 #[test]
@@ -155,6 +156,10 @@ fn search_for_bug(bug: Bug) -> Result<(), String> {
     for seed in 0..SEEDS_PER_BUG {
         let config = Config::tuned_for_bug(bug, seed);
         let Err(reason) = simulator::run(seed, config.clone(), Bugs::only(bug)) else { continue };
+        // All deliberate bugs break safety. A slow recovery is a coincidence, and proves nothing.
+        if is_recovery_timeout(&reason) {
+            continue;
+        }
         let first_line = reason.lines().next().unwrap_or_default();
         eprintln!("{bug:?}: seed {seed}: {first_line:.160}");
 
@@ -164,6 +169,11 @@ fn search_for_bug(bug: Bug) -> Result<(), String> {
         };
     }
     Err(format!("not found in {SEEDS_PER_BUG} seeds"))
+}
+
+fn is_recovery_timeout(reason: &str) -> bool {
+    let timeouts = [Anomaly::NoLeader, Anomaly::WriteNotAcknowledged, Anomaly::MemberLagging];
+    timeouts.iter().any(|anomaly| reason.contains(&format!("{anomaly:?}:")))
 }
 
 /// Checks that the runs reached each important situation often.

@@ -167,15 +167,15 @@ impl Simulation {
         view: &[Observation],
         config: AutopilotConfig,
     ) -> SimResult {
+        let membership = self.process(leader).raft().membership();
         let followers = view.iter().filter(|member| member.is_reachable && member.id != leader);
-        let topology = Topology {
-            voters: followers.clone().filter(|m| m.is_voter).map(|m| m.id).collect(),
-            learners: followers.filter(|m| !m.is_voter).map(|m| m.id).collect(),
-            are_connected: &|a, b| self.network.are_connected(a, b),
-        };
+        let (voters, learners) =
+            followers.map(|member| member.id).partition(|id| membership.voters.contains(id));
+        let are_connected = |a, b| self.network.are_connected(a, b);
+        let topology = Topology { voters, learners, are_connected: &are_connected };
 
         // If the number of voters is even or too high, autopilot may demote a healthy voter.
-        let voter_count = view.iter().filter(|member| member.is_voter).count();
+        let voter_count = membership.voters.len();
         let has_valid_count = voter_count % 2 == 1 && voter_count <= config.voters_max;
         let time_as_leader = self.now - self.process(leader).autopilot.leader_since;
 

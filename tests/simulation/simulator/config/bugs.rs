@@ -52,7 +52,7 @@ fn use_busy_clients(config: &mut Config, clients: usize) {
     config.workload.think_time_max = 20 * MILLI;
 }
 
-/// A leader crashes after it has replicated an entry of an older term, but none of its own term.
+/// A leader crashes after it has replicated an entry of an older term, but none of the current term.
 fn tune_for_figure_eight(config: &mut Config) {
     reset_to_healthy(config);
     use_busy_clients(config, 6);

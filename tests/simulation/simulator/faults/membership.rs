@@ -106,7 +106,7 @@ impl Simulation {
         }
     }
 
-    /// Asks the leader to hand over to a random node, or to a node of its own choice.
+    /// Asks the leader to hand over to a random node, or lets the leader choose the node.
     pub(super) fn transfer_leadership(&mut self) -> SimResult {
         let Some(leader) = self.leader() else { return Ok(()) };
         self.stats.leader_transfers += 1;

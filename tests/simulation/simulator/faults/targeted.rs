@@ -76,7 +76,7 @@ impl Simulation {
         enabled.retain(|fault| fault.mean_interval(&self.config.faults).is_some());
         let Some(fault) = self.rng.choice(enabled) else { return };
 
-        // Before the first message arrives, during the first round trips, or after the first commit.
+        // Strike before the first message, in the first round trips, or after the first commit.
         let delay_max = self.rng.pick(&[MILLI, 3 * self.config.network.delay_max, SECOND]);
         let delay = self.rng.u64(..delay_max);
         self.schedule_targeted(delay, fault, id);

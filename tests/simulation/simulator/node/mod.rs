@@ -74,7 +74,7 @@ pub struct SimNode {
 pub struct Storage {
     pub wal_disk: SimDisk,
     pub database: Database,
-    /// Solder's record of its own starts, from which peers can detect a rollback.
+    /// The node's past starts. Solder compares them with its peers' memory to detect a rollback.
     starts: StartHistory,
     /// Tracks the commit markers in the WAL.
     commit_markers: CommitMarkerChecker,

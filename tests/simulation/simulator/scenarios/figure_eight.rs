@@ -3,7 +3,8 @@
 //! because a majority has it.
 //!
 //! 1. Leader A is isolated, appends an entry that no other node has, and crashes.
-//! 2. B is elected with C's vote, appends another entry at that index, and crashes before C gets it.
+//! 2. B is elected with C's vote, appends a different entry at that index, and crashes before C
+//!    receives that entry.
 //! 3. A is elected again, and replicates its old entry to C. Both crash before C gets an entry
 //!    from A's new term.
 //! 4. B and C restart. B wins the election, because its last entry has a higher term, and

@@ -1,5 +1,5 @@
 //! Converts between the checkers' operations and responses, and Solder's commands and results. This
-//! stands in for the API server, which the simulator does not run.
+//! replaces the API server, which the simulator does not run.
 
 use solder_base::types::{
     Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange,
