@@ -1,153 +1,110 @@
-//! The device controller: scenarios, and a simulation of several boards with faults.
+//! Tests of the device controller, which decides when a board switches its outputs.
+//!
+//! The controller does no I/O: it receives events and returns effects, such as "drive this output".
+//! So these tests run it against simulated hardware, a simulated store and a virtual clock.
+//!
+//! | Module | What it tests |
+//! |---|---|
+//! | this file | The safety invariants, in the fault simulator [`sim`] |
+//! | [`priorities`] | Random rules, limits and commands against a model, in the same simulator |
+//! | [`reloads`] | Config reloads, in the same simulator |
+//! | [`year`] | Schedules and a thermostat against a model, for a whole year |
+//! | [`single_board`] | Commands, wires and keys on one board, step by step |
+//! | [`board_pair`] | Automations, limits and overrides on two boards, step by step |
+//! | [`calendar`] | The times at which schedules change |
+//! | [`syntax`] | The text form of automations |
 //!
 //! ```text
-//! cargo test --test core devices::                                       500 seeds, and all deliberate bugs
-//! TRACE=1 SEED=17 cargo test --test core devices::seeds -- --nocapture   prints everything that happens in one seed
-//! SEEDS=0..100000 cargo test --profile soak --test core devices::seeds
+//! cargo test --test control
+//! TRACE=1 SEED=17 cargo test --test control -- --exact seeds --nocapture    # print each event
+//! SEEDS=0..100000 cargo test --profile soak --test control -- --exact seeds
+//! BUG=StopLeavesOn cargo test --test control bugs_are_found                 # only one bug
 //! ```
-//!
-//! The simulation checks the calls to the drivers and the level of the hardware, not what the
-//! controller reports. `checks` lists the invariants. `priorities` runs the same faults against a
-//! model of the priority table, and `reloads` adds changes of the config.
 
-mod automations;
-mod board;
-mod checks;
-mod clients;
-mod full_store;
-mod guards;
-mod installations;
-mod limits;
-mod outputs;
-mod pair;
+mod board_pair;
+mod calendar;
 mod priorities;
 mod reloads;
-mod scenarios;
-mod schedules;
+mod sim;
+mod single_board;
 mod store;
-mod upgrade;
-mod world;
+mod syntax;
+mod time;
 mod year;
 
 use std::ops::Range;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::{env, thread};
 
 use solder_base::types::{Bug, Bugs};
 use test_support::random;
 
-use self::world::{Counts, World};
+use self::sim::invariants::Invariant;
+use self::sim::runner::{assert_bug_is_found, assert_coverage, run_seeds};
+use self::sim::{RunResult, World};
 
 const SEEDS: Range<u64> = 0..500;
 
-/// Each deliberate bug must be found within this many seeds.
-const SEEDS_FOR_A_BUG: u64 = 3000;
+/// A pass means little unless the seeds have produced each of these events often enough.
+const REQUIRED_EVENTS: [&str; 19] = [
+    "full stores",
+    "corrupt alarms",
+    "full WALs",
+    "fallbacks in a full store",
+    "safe commands in a full store",
+    "power cuts",
+    "crashes",
+    "clean stops",
+    "partitions",
+    "outages",
+    "failed drives",
+    "failed saves",
+    "commands done",
+    "commands failed",
+    "commands unknown",
+    "withdrawals",
+    "pulses",
+    "hung sensors",
+    "throttled devices",
+];
 
-/// Simulates one seed. The error is the first violation.
-type Simulation = fn(u64, Bugs) -> Result<Counts, String>;
-
-/// Runs the seeds on all processors, and returns the sum of their counts.
-fn run_seeds(test: &str, seeds: Range<u64>, run: Simulation) -> Counts {
-    let next = AtomicU64::new(seeds.start);
-    let failures = AtomicU64::new(0);
-    let total = Mutex::new(Counts::new());
-
-    let work = || loop {
-        let seed = next.fetch_add(1, Ordering::Relaxed);
-        if seed >= seeds.end {
-            break;
-        }
-
-        match run(seed, Bugs::default()) {
-            Ok(counts) => {
-                let mut total = total.lock().expect("no panic while held");
-                for (what, count) in counts {
-                    *total.entry(what).or_default() += count;
-                }
-            }
-            Err(reason) => {
-                eprintln!("SEED={seed} cargo test --test core {test}\n    {reason}");
-                failures.fetch_add(1, Ordering::Relaxed);
-            }
-        }
-    };
-    thread::scope(|scope| {
-        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(work);
-        }
-    });
-
-    let total = total.into_inner().expect("no panic while held");
-    eprintln!("seeds {seeds:?}: {total:?}");
-    assert_eq!(failures.into_inner(), 0, "some seeds failed");
-    total
+/// Simulates random boards under random faults, and then checks that they have recovered.
+fn simulate(seed: u64, bugs: Bugs) -> RunResult {
+    World::new(seed, bugs).run(|world| {
+        world.add_random_boards();
+        world.run_faults_and_recovery();
+        world.probe_latency();
+        world.probe_full_store();
+    })
 }
 
-/// Checks that some seed shows the symptom with the bug, and passes without it.
-fn assert_bug_is_found(bug: Bug, symptom: &str, run: Simulation) {
-    if env::var("BUG").is_ok_and(|name| name != format!("{bug:?}")) {
-        return;
-    }
-
-    let (seed, reason) = (0..SEEDS_FOR_A_BUG)
-        .filter_map(|seed| Some((seed, run(seed, Bugs::only(bug)).err()?)))
-        .find(|(_, reason)| reason.contains(symptom))
-        .unwrap_or_else(|| panic!("{bug:?} was not found in {SEEDS_FOR_A_BUG} seeds"));
-    assert_eq!(run(seed, Bugs::default()).err(), None, "seed {seed} also fails without {bug:?}");
-    eprintln!("{bug:?}: seed {seed}: {reason}");
-}
-
+/// No seed violates an invariant.
 #[test]
 fn seeds() {
     let seeds = random::seed_range(SEEDS);
-    let total = run_seeds("devices::seeds", seeds.clone(), World::run);
+    let counts = run_seeds(seeds.clone(), simulate);
 
-    // Passing means nothing unless the runs have included enough of everything.
     if seeds == SEEDS {
-        for what in world::COUNTED {
-            assert!(total.get(what) >= Some(&20), "too few of {what:?}: {total:?}");
-        }
+        assert_coverage(&counts, &REQUIRED_EVENTS, 20);
     }
 }
 
-/// The violation that must reveal a bug. This proves that each check works, not only that some
-/// check fails.
-fn symptom(bug: Bug) -> &'static str {
-    match bug {
-        Bug::SharedBudget => "within a second",
-        Bug::ThrottleLatches | Bug::WireForgets => "after all faults have ended",
-        Bug::TimedSavedAsOn | Bug::ControlWaitsForDisk => "is on past its deadline",
-        Bug::RestartEndsFailsafe => "leaves its failsafe level",
-        Bug::InterlockTrustsIntent => "are on together",
-        Bug::FailedCommandStays => "after it was reported as failed",
-        Bug::ActsWithoutClaim => "door pulses more often",
-        Bug::StopLeavesOn => "after a clean stop",
-        Bug::SensorNeverExpires => "is shown as healthy",
-        Bug::StateWrittenTwice => "is written again",
-        other => panic!("{other:?} is not a bug of devices"),
-    }
-}
-
+/// Enables one deliberate bug in the controller at a time. Each bug must violate a particular
+/// invariant, which proves that the check of that invariant works.
 #[test]
 fn bugs_are_found() {
-    for bug in DEVICE_BUGS {
-        assert_bug_is_found(bug, symptom(bug), World::run);
+    for (bug, invariant) in [
+        (Bug::SharedBudget, Invariant::Latency),
+        (Bug::ThrottleLatches, Invariant::FinalLevel),
+        (Bug::TimedSavedAsOn, Invariant::TimedCommandEnds),
+        (Bug::WireForgets, Invariant::FinalLevel),
+        (Bug::RestartEndsFailsafe, Invariant::FailsafeSurvivesRestart),
+        (Bug::InterlockTrustsIntent, Invariant::Interlock),
+        (Bug::FailedCommandStays, Invariant::FailedCommandHasNoEffect),
+        (Bug::ActsWithoutClaim, Invariant::OnePulsePerCommand),
+        (Bug::StopLeavesOn, Invariant::SafeAfterStop),
+        (Bug::ControlWaitsForDisk, Invariant::TimedCommandEnds),
+        (Bug::SensorNeverExpires, Invariant::StaleSensorIsUnknown),
+        (Bug::StateWrittenTwice, Invariant::OneWritePerChange),
+    ] {
+        assert_bug_is_found(bug, invariant, simulate);
     }
 }
-
-/// The deliberate bugs of the device controller.
-const DEVICE_BUGS: [Bug; 12] = [
-    Bug::SharedBudget,
-    Bug::ThrottleLatches,
-    Bug::TimedSavedAsOn,
-    Bug::WireForgets,
-    Bug::RestartEndsFailsafe,
-    Bug::InterlockTrustsIntent,
-    Bug::FailedCommandStays,
-    Bug::ActsWithoutClaim,
-    Bug::StopLeavesOn,
-    Bug::ControlWaitsForDisk,
-    Bug::SensorNeverExpires,
-    Bug::StateWrittenTwice,
-];

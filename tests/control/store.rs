@@ -1,103 +1,162 @@
-//! A model of the cluster's store: keys with revisions, transactions and leases.
+//! An in-memory stand-in for the cluster's key-value store. It has the parts of etcd's data model
+//! that the controller uses: revisions, transactions and leases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use solder_base::types::limits::TXN_OPS_MAX;
 use solder_base::types::{
-    Bytes, CompareValue, Error, KeyRev, LeaseId, Revision, TxnOp, TxnRequest,
+    Bytes, Compare, CompareValue, Error, KeyRange, KeyRev, LeaseId, Revision, TxnOp, TxnRequest,
 };
-use solder_control::device::KeyRow;
+use solder_control::device::{KeyRow, txn};
 use solder_core::store::check_txn;
 
 #[derive(Default)]
-pub(super) struct Store {
-    pub(super) rows: BTreeMap<Bytes, KeyRow>,
+pub(crate) struct SimStore {
+    /// The current version of each key.
+    pub(crate) rows: BTreeMap<Bytes, KeyRow>,
     /// The changes of revision `n` are at index `n - 1`.
-    pub(super) history: Vec<Vec<KeyRow>>,
-    /// The TTL and the expiry of each lease.
-    leases: BTreeMap<LeaseId, (Duration, Duration)>,
-    last_lease: i64,
+    pub(crate) history: Vec<Vec<KeyRow>>,
+    leases: BTreeMap<LeaseId, Lease>,
+    last_lease_id: i64,
 }
 
-impl Store {
-    pub(super) fn revision(&self) -> Revision {
+struct Lease {
+    ttl: Duration,
+    expires_at: Duration,
+}
+
+enum Change {
+    Put { key: Bytes, value: Bytes, lease: LeaseId },
+    Delete { key: Bytes },
+}
+
+/// Returns an operation that puts a key without a lease.
+pub(crate) fn put_op(key: &str, value: &str) -> TxnOp {
+    txn::put(key.into(), value, LeaseId::NONE)
+}
+
+pub(crate) fn delete_op(key: &str) -> TxnOp {
+    txn::delete(KeyRange::single(key.as_bytes()))
+}
+
+/// Returns a transaction without conditions.
+pub(crate) fn unconditional(ops: Vec<TxnOp>) -> TxnRequest {
+    TxnRequest { success: ops, ..TxnRequest::default() }
+}
+
+impl SimStore {
+    pub(crate) fn revision(&self) -> Revision {
         Revision(self.history.len() as i64)
     }
 
-    pub(super) fn text(&self, key: &str) -> String {
-        self.rows
-            .get(&Bytes::from(key))
-            .map(|row| String::from_utf8_lossy(&row.value).into_owned())
-            .unwrap_or_default()
+    /// Returns the value of a key, or an empty string if the key does not exist.
+    pub(crate) fn text(&self, key: &str) -> String {
+        match self.rows.get(&Bytes::from(key)) {
+            Some(row) => String::from_utf8_lossy(&row.value).into_owned(),
+            None => String::new(),
+        }
     }
 
-    /// The keys after the first `revisions` revisions.
-    pub(super) fn rows_at(&self, revisions: usize) -> BTreeMap<Bytes, KeyRow> {
+    pub(crate) fn snapshot(&self) -> Vec<KeyRow> {
+        self.rows.values().cloned().collect()
+    }
+
+    /// Returns the keys as they were at this revision.
+    pub(crate) fn rows_at(&self, revision: usize) -> BTreeMap<Bytes, KeyRow> {
         let mut rows = BTreeMap::new();
-        self.history[..revisions]
-            .iter()
-            .flatten()
-            .for_each(|row| drop(rows.insert(row.key.clone(), row.clone())));
+        for row in self.history[..revision].iter().flatten() {
+            rows.insert(row.key.clone(), row.clone());
+        }
         rows.retain(|_, row| !row.tombstone);
         rows
     }
 
-    /// Returns whether the conditions held.
-    pub(super) fn txn(&mut self, request: &TxnRequest) -> Result<bool, Error> {
-        check_txn(request).expect("a valid transaction");
-        assert!(request.op_count() <= solder_base::types::limits::TXN_OPS_MAX);
+    /// Applies the operations in one revision.
+    pub(crate) fn write(&mut self, ops: Vec<TxnOp>) {
+        self.txn(&unconditional(ops)).unwrap();
+    }
+
+    /// Applies a transaction, and returns whether its conditions held.
+    pub(crate) fn txn(&mut self, request: &TxnRequest) -> Result<bool, Error> {
+        check_txn(request).expect("the real store would accept the transaction");
+        assert!(request.op_count() <= TXN_OPS_MAX);
+
+        // As in etcd, all conditions are evaluated before anything is written.
         let mut ops = Vec::new();
-        let succeeded = self.choose(request, &mut ops);
-        if ops.iter().any(|op| matches!(op, TxnOp::Put(put) if !put.lease.is_none() && !self.leases.contains_key(&put.lease))) {
-            return Err(Error::LeaseNotFound);
-        }
-        let changes = ops.into_iter().filter_map(|op| match op {
-            TxnOp::Put(put) => Some((put.key.clone(), Some((put.value.clone(), put.lease)))),
-            TxnOp::DeleteRange(delete) => {
-                self.rows.contains_key(&delete.range.key).then(|| (delete.range.key.clone(), None))
+        let succeeded = self.select_ops(request, &mut ops);
+
+        let mut changes = Vec::new();
+        for op in ops {
+            match op {
+                TxnOp::Put(put) if self.is_lease_missing(put.lease) => {
+                    return Err(Error::LeaseNotFound);
+                }
+                TxnOp::Put(put) => changes.push(Change::Put {
+                    key: put.key.clone(),
+                    value: put.value.clone(),
+                    lease: put.lease,
+                }),
+                TxnOp::DeleteRange(delete) => {
+                    if self.rows.contains_key(&delete.range.key) {
+                        changes.push(Change::Delete { key: delete.range.key.clone() });
+                    }
+                }
+                op => panic!("{op:?} is not supported"),
             }
-            op => panic!("the model has no {op:?}"),
-        });
-        self.commit(changes.collect());
+        }
+        self.commit(changes);
         Ok(succeeded)
     }
 
-    /// As in etcd, all conditions are evaluated before anything is written.
-    fn choose<'a>(&self, request: &'a TxnRequest, ops: &mut Vec<&'a TxnOp>) -> bool {
-        let holds = request.compare.iter().all(|compare| {
-            compare.value
-                == CompareValue::Mod(
-                    self.rows.get(&compare.range.key).map_or(Revision(0), |row| row.rev.main),
-                )
-        });
-        for op in if holds { &request.success } else { &request.failure } {
-            match op {
-                TxnOp::Txn(nested) => drop(self.choose(nested, ops)),
-                op => ops.push(op),
+    /// Evaluates a condition. The controller only ever compares a key's last revision.
+    pub(crate) fn holds(&self, compare: &Compare) -> bool {
+        let revision = self.rows.get(&compare.range.key).map_or(Revision(0), |row| row.rev.main);
+        compare.value == CompareValue::Mod(revision)
+    }
+
+    /// Appends the operations of the branch that the conditions select, with nested transactions
+    /// flattened. Returns whether the conditions held.
+    fn select_ops<'a>(&self, request: &'a TxnRequest, ops: &mut Vec<&'a TxnOp>) -> bool {
+        let succeeded = request.compare.iter().all(|compare| self.holds(compare));
+        let branch = if succeeded { &request.success } else { &request.failure };
+        for op in branch {
+            if let TxnOp::Txn(nested) = op {
+                self.select_ops(nested, ops);
+            } else {
+                ops.push(op);
             }
         }
-        holds
+        succeeded
     }
 
-    fn commit(&mut self, changes: Vec<(Bytes, Option<(Bytes, LeaseId)>)>) {
-        let revision = self.revision().next();
-        let row = |(sub, (key, value)): (usize, (Bytes, Option<(Bytes, LeaseId)>))| {
-            let (tombstone, (value, lease)) =
-                (value.is_none(), value.unwrap_or((Bytes::default(), LeaseId::NONE)));
-            KeyRow { rev: KeyRev::new(revision.0, sub as _), key, value, lease, tombstone }
-        };
-        let rows: Vec<KeyRow> = changes.into_iter().enumerate().map(row).collect();
-        for row in &rows {
-            _ = if row.tombstone {
-                self.rows.remove(&row.key)
-            } else {
-                self.rows.insert(row.key.clone(), row.clone())
-            };
+    fn commit(&mut self, changes: Vec<Change>) {
+        if changes.is_empty() {
+            return;
         }
-        self.history.extend(Some(rows).filter(|rows| !rows.is_empty()));
+
+        let revision = self.revision().next();
+        let mut rows = Vec::new();
+        for (index, change) in changes.into_iter().enumerate() {
+            let rev = KeyRev::new(revision.0, index as _);
+            match change {
+                Change::Put { key, value, lease } => {
+                    let row = KeyRow { rev, key, value, lease, tombstone: false };
+                    self.rows.insert(row.key.clone(), row.clone());
+                    rows.push(row);
+                }
+                Change::Delete { key } => {
+                    self.rows.remove(&key);
+                    let value = Bytes::default();
+                    rows.push(KeyRow { rev, key, value, lease: LeaseId::NONE, tombstone: true });
+                }
+            }
+        }
+        self.history.push(rows);
     }
 
-    pub(super) fn keep_lease(
+    /// Renews `lease`, or grants a new lease if it is `None`.
+    pub(crate) fn grant_or_renew_lease(
         &mut self,
         now: Duration,
         lease: Option<LeaseId>,
@@ -106,32 +165,41 @@ impl Store {
         if lease.is_some_and(|lease| !self.leases.contains_key(&lease)) {
             return Err(Error::LeaseNotFound);
         }
-        self.last_lease += 1;
-        let lease = lease.unwrap_or(LeaseId(self.last_lease));
-        self.leases.insert(lease, (ttl, now + ttl));
+
+        self.last_lease_id += 1;
+        let lease = lease.unwrap_or(LeaseId(self.last_lease_id));
+        self.leases.insert(lease, Lease { ttl, expires_at: now + ttl });
         Ok(lease)
     }
 
-    pub(super) fn is_lease_alive(&self, now: Duration, lease: LeaseId) -> bool {
-        self.leases.get(&lease).is_some_and(|(_, expiry)| *expiry > now)
+    pub(crate) fn is_lease_alive(&self, now: Duration, lease: LeaseId) -> bool {
+        self.leases.get(&lease).is_some_and(|lease| lease.expires_at > now)
     }
 
-    pub(super) fn expire_leases(&mut self, now: Duration) {
-        self.leases.retain(|_, (_, expiry)| *expiry > now);
-        let expired = self
-            .rows
-            .values()
-            .filter(|row| !row.lease.is_none() && !self.leases.contains_key(&row.lease));
-        self.commit(expired.map(|row| (row.key.clone(), None)).collect());
+    pub(crate) fn expire_leases(&mut self, now: Duration) {
+        self.leases.retain(|_, lease| lease.expires_at > now);
+        self.delete_keys_of_missing_leases();
     }
 
-    pub(super) fn expire_lease(&mut self, lease: LeaseId) {
+    pub(crate) fn revoke_lease(&mut self, lease: LeaseId) {
         self.leases.remove(&lease);
-        self.expire_leases(Duration::ZERO);
+        self.delete_keys_of_missing_leases();
     }
 
-    /// A new leader gives every lease its whole TTL again.
-    pub(super) fn restart_leases(&mut self, now: Duration) {
-        self.leases.values_mut().for_each(|(ttl, expiry)| *expiry = now + *ttl);
+    /// Gives every lease its full TTL again, as a new leader does.
+    pub(crate) fn renew_all_leases(&mut self, now: Duration) {
+        for lease in self.leases.values_mut() {
+            lease.expires_at = now + lease.ttl;
+        }
+    }
+
+    fn is_lease_missing(&self, lease: LeaseId) -> bool {
+        !lease.is_none() && !self.leases.contains_key(&lease)
+    }
+
+    fn delete_keys_of_missing_leases(&mut self) {
+        let expired = self.rows.values().filter(|row| self.is_lease_missing(row.lease));
+        let changes = expired.map(|row| Change::Delete { key: row.key.clone() }).collect();
+        self.commit(changes);
     }
 }

@@ -1,12 +1,11 @@
-//! Three-valued logic, for facts that the model cannot know.
+//! Three-valued logic, for facts that the model of the priority table cannot always know.
 
 use std::ops::Not;
 
-pub(super) use self::Fact::{Maybe, No, Yes};
+pub(crate) use self::Fact::{Maybe, No, Yes};
 
-/// The order makes `min` the logical "and", and `max` the logical "or".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Fact {
+pub(crate) enum Fact {
     #[default]
     No,
     Maybe,
@@ -14,16 +13,46 @@ pub(super) enum Fact {
 }
 
 impl Fact {
-    /// What is known of a value that may be either of the two.
-    pub(super) fn join(self, other: Fact) -> Fact {
+    pub(crate) fn and(self, other: impl Into<Fact>) -> Fact {
+        self.min(other.into())
+    }
+
+    pub(crate) fn or(self, other: impl Into<Fact>) -> Fact {
+        self.max(other.into())
+    }
+
+    pub(crate) fn all(facts: impl IntoIterator<Item = Fact>) -> Fact {
+        facts.into_iter().fold(Yes, Fact::and)
+    }
+
+    pub(crate) fn any(facts: impl IntoIterator<Item = Fact>) -> Fact {
+        facts.into_iter().fold(No, Fact::or)
+    }
+
+    /// Turns `Yes` into `Maybe`.
+    pub(crate) fn at_most_maybe(self) -> Fact {
+        self.min(Maybe)
+    }
+
+    /// Turns `No` into `Maybe`.
+    pub(crate) fn at_least_maybe(self) -> Fact {
+        self.max(Maybe)
+    }
+
+    /// Returns what is known about a value that may be either of the two.
+    pub(crate) fn either(self, other: Fact) -> Fact {
         if self == other { self } else { Maybe }
     }
 
+    pub(crate) fn differs_from(self, other: Fact) -> Fact {
+        self.select(!other, other)
+    }
+
     /// `if self { then } else { otherwise }`
-    pub(super) fn select(self, then: Fact, otherwise: Fact) -> Fact {
+    pub(crate) fn select(self, then: Fact, otherwise: Fact) -> Fact {
         match self {
             Yes => then,
-            Maybe => then.join(otherwise),
+            Maybe => then.either(otherwise),
             No => otherwise,
         }
     }

@@ -1,192 +1,302 @@
-//! The model of the priority table. [`Model::rows`] is the table itself.
+//! The model of the priority table, which predicts the level of one output. [`Model::table`] is the
+//! table itself. The rest of this file keeps the table's inputs up to date.
+//!
+//! Most values are a [`Fact`]: `Yes`, `No`, or `Maybe` if the outcome depends on a race. The terms
+//! are those of the manual:
+//!
+//! - A *limit* keeps the output off. It *trips* when its conditions are not known to be true.
+//! - A *rule* is a wire, a threshold or a schedule. An *override* is a command that contradicts it.
+//! - After `longest-on` expires, the output must *rest*, if it has a rest time.
 
 use std::time::Duration;
 
 use solder_control::device::{Action, Level, OutputRules};
 
+use super::conditions::ConditionState;
 use super::logic::{Fact, Maybe, No, Yes};
 use super::overrides::{Candidate, Overrides};
-use super::rules::{Gate, Rules};
-use super::setup::{Kind, MINIMUM_TIME, Mode, Rule, Setting};
+use super::rules::Rules;
+use super::settings::{CombineMode, MINIMUM_TIME, Rule, RuleKind, Setting};
 use super::view::View;
 
+/// The rows of the priority table, from the highest priority to the lowest.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Row {
+    Rest,
+    Interlock,
+    Limit,
+    /// The command `off for` or `off keep`.
+    LastingOff,
+    Failsafe,
+    Command,
+    /// The board has restored an "on" from a replica that is out of date.
+    StaleReplica,
+    LongestOnOrMinOff,
+    /// The rules, in each of the three combine modes.
+    AnyRule,
+    AllRules,
+    LatestRule,
+    NoRules,
+}
+
+impl Row {
+    /// Returns the name under which the simulator counts the samples that this row has decided.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Row::Rest => "row: rest",
+            Row::Interlock => "row: interlock",
+            Row::Limit => "row: limit",
+            Row::LastingOff => "row: lasting off",
+            Row::Failsafe => "row: failsafe",
+            Row::Command => "row: command",
+            Row::StaleReplica => "row: stale replica",
+            Row::LongestOnOrMinOff => "row: longest-on or min-off",
+            Row::AnyRule => "row: any rule",
+            Row::AllRules => "row: all rules",
+            Row::LatestRule => "row: latest rule",
+            Row::NoRules => "row: no rules",
+        }
+    }
+}
+
+/// The current state of a row. The highest row that applies decides the level.
+struct Entry {
+    row: Row,
+    applies: Fact,
+    is_on: Fact,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Verdict {
+    /// Whether the output must be on. `Maybe` allows both levels.
+    pub(crate) is_on: Fact,
+    /// The highest row that certainly applies.
+    pub(crate) row: Row,
+}
+
 #[derive(Debug)]
-pub(super) struct Model {
-    pub(super) safety: OutputRules,
-    pub(super) overrides: Overrides,
+pub(crate) struct Model {
+    pub(crate) safety: OutputRules,
+    pub(crate) overrides: Overrides,
     rules: Rules,
-    limit: Vec<Gate>,
-    is_tripped: Fact,
+    limit: Vec<ConditionState>,
+    is_limit_tripped: Fact,
     is_resting: Fact,
     is_in_failsafe: Fact,
-    /// `longest-on` has expired without `rest`, and nothing has happened since.
-    is_latched: bool,
-    /// The level without rules or commands.
-    base: Fact,
+    /// `longest-on` has expired on an output without a rest time, and nothing has happened since.
+    is_latched_off: bool,
+    /// The level if there are no rules and no command applies.
+    default_level: Fact,
     /// The last time at which a command or a wire may have postponed the failsafe.
-    attended_at: Duration,
-    /// The level has at some time been independent of the rules. A restart may bring it back.
-    has_lagged: bool,
+    failsafe_postponed_at: Duration,
+    /// At some time, the level may have been one that no rule wanted. A restart may restore it.
+    has_diverged_from_rules: bool,
 }
 
 impl Model {
-    pub(super) fn new(safety: OutputRules) -> Model {
+    pub(crate) fn new(safety: OutputRules) -> Model {
         Model {
             safety,
             overrides: Overrides::new(),
             rules: Rules::default(),
             limit: Vec::new(),
-            is_tripped: No,
+            is_limit_tripped: No,
             is_resting: No,
             is_in_failsafe: No,
-            is_latched: false,
-            base: No,
-            attended_at: Duration::ZERO,
-            has_lagged: false,
+            is_latched_off: false,
+            default_level: No,
+            failsafe_postponed_at: Duration::ZERO,
+            has_diverged_from_rules: false,
         }
     }
 
-    /// The name of each priority, whether it has an opinion, and whether that opinion is "on".
-    fn rows(&self, view: &View, command: &Candidate) -> [(&'static str, Fact, Fact); 10] {
-        let fails_on = self.safety.failsafe.is_some_and(|failsafe| failsafe.level.is_on());
-        let rules = match self.rules.mode {
-            Mode::Any => "any rule",
-            Mode::All => "all rules",
-            Mode::Latest => "the latest rule",
+    /// Returns the priority table, assuming that `command` was the last command.
+    fn table(&self, view: &View, command: &Candidate) -> [Entry; 10] {
+        let is_failsafe_on = self.safety.failsafe.is_some_and(|failsafe| failsafe.level.is_on());
+        let may_be_stale = Maybe.and(view.has_stale_on && !view.has_synced);
+        let must_wait = self.is_latched_off || self.awaits_min_off(view);
+        let rules_row = match self.rules.mode {
+            CombineMode::Any => Row::AnyRule,
+            CombineMode::All => Row::AllRules,
+            CombineMode::Latest => Row::LatestRule,
         };
+
+        let entry = |row, applies, is_on| Entry { row, applies, is_on };
         [
-            ("the rest", self.is_resting, No),
-            ("the interlock", view.is_contested, No),
-            ("the limit", self.is_tripped, No),
-            ("a lasting off", command.holds.min(command.is_lasting_off().into()), No),
-            ("the failsafe", self.is_in_failsafe, fails_on.into()),
-            ("a command", command.holds, command.is_on().into()),
-            (
-                "an outdated store",
-                Maybe.min((view.has_outdated_on && !view.has_synced).into()),
-                Yes,
-            ),
-            ("longest-on or min-off", (self.is_latched || self.awaits_min_off(view)).into(), No),
-            (rules, self.rules_level().is_some().into(), self.rules.level),
-            ("the lack of rules", Yes, self.base),
+            entry(Row::Rest, self.is_resting, No),
+            entry(Row::Interlock, view.is_interlocked, No),
+            entry(Row::Limit, self.is_limit_tripped, No),
+            entry(Row::LastingOff, command.is_active.and(command.is_lasting_off()), No),
+            entry(Row::Failsafe, self.is_in_failsafe, is_failsafe_on.into()),
+            entry(Row::Command, command.is_active, command.is_on().into()),
+            entry(Row::StaleReplica, may_be_stale, Yes),
+            entry(Row::LongestOnOrMinOff, must_wait.into(), No),
+            entry(rules_row, self.rules_level().is_some().into(), self.rules.level),
+            entry(Row::NoRules, Yes, self.default_level),
         ]
     }
 
-    /// Returns whether the output must be on, and a row that says so.
-    pub(super) fn level(&self, view: &View) -> (Fact, &'static str) {
-        let verdicts = self.overrides.candidates.iter().map(|command| {
-            let mut level = No;
-            let mut reason = "";
-            for (name, has_opinion, opinion) in self.rows(view, command).into_iter().rev() {
-                level = has_opinion.select(opinion, level);
-                if has_opinion == Yes {
-                    reason = name;
-                }
+    /// The model requires a level only if each command that may be the last one leads to it.
+    pub(crate) fn verdict(&self, view: &View) -> Verdict {
+        let candidates = self.overrides.candidates.iter();
+        let verdicts = candidates.map(|command| self.verdict_for(view, command));
+        verdicts
+            .reduce(|older, newer| Verdict {
+                is_on: older.is_on.either(newer.is_on),
+                row: newer.row,
+            })
+            .expect("there is always a candidate")
+    }
+
+    fn verdict_for(&self, view: &View, command: &Candidate) -> Verdict {
+        let mut verdict = Verdict { is_on: No, row: Row::NoRules };
+        for entry in self.table(view, command).into_iter().rev() {
+            verdict.is_on = entry.applies.select(entry.is_on, verdict.is_on);
+            if entry.applies == Yes {
+                verdict.row = entry.row;
             }
-            (level, reason)
-        });
-        verdicts.reduce(|first, second| (first.0.join(second.0), second.1)).expect("a candidate")
+        }
+        verdict
     }
 
-    /// Tells whether the output may wait for a person, provided that it reports that.
-    pub(super) fn may_block(&self) -> bool {
-        let is_commanded = self.overrides.candidates.iter().all(|command| command.holds == Yes);
-        self.is_cautious() && !is_commanded
+    /// Returns whether the output may stay off against its rules, if it reports that it is blocked.
+    pub(crate) fn may_block(&self) -> bool {
+        let is_commanded = self.overrides.candidates.iter().all(|command| command.is_active == Yes);
+        self.ignores_old_on() && !is_commanded
     }
 
-    /// A guarded output does not resume a manual "on" after a restart or a failsafe.
-    fn is_guarded(&self) -> bool {
+    /// Such an output does not resume a manual "on" after a restart or a failsafe.
+    fn has_time_limit_or_interlock(&self) -> bool {
         self.safety.longest_on.is_some() || self.safety.interlock.is_some()
     }
 
-    /// A cautious output ignores a change to "on" whose age is unknown.
-    fn is_cautious(&self) -> bool {
-        self.is_guarded() && self.safety.rest.is_none() && !self.safety.follows_rules
+    /// Returns whether the output ignores a rule's change to "on" if the age of the change is
+    /// unknown, as it is after a restart or an outage.
+    fn ignores_old_on(&self) -> bool {
+        self.has_time_limit_or_interlock()
+            && self.safety.rest.is_none()
+            && !self.safety.follows_rules
     }
 
-    pub(super) fn rules_level(&self) -> Option<Fact> {
-        (self.rules.len() > 0).then_some(self.rules.level)
+    /// Returns whether the rules want the output on, or `None` if there are no rules.
+    pub(crate) fn rules_level(&self) -> Option<Fact> {
+        if self.rules.is_empty() { None } else { Some(self.rules.level) }
     }
 
     fn awaits_min_off(&self, view: &View) -> bool {
-        let has_minimum = |rule: &Rule| rule.kind == Kind::Threshold { has_minimum: true };
-        self.rules.len() == 1
-            && self.rules.iter().all(has_minimum)
+        self.rules.is_one_threshold_with_minimum()
             && view.off_since.is_some_and(|since| view.now < since + MINIMUM_TIME)
     }
 
-    pub(super) fn update(&mut self, view: &View) {
-        let mut has_changed = self.rules.update(view);
-        if self.is_cautious() && self.rules.level != No {
-            has_changed = has_changed.min(Maybe);
+    /// Brings all rows up to date with the view.
+    pub(crate) fn update(&mut self, view: &View) {
+        let mut have_rules_changed = self.rules.update(view);
+        if self.ignores_old_on() && self.rules.level != No {
+            have_rules_changed = have_rules_changed.at_most_maybe();
         }
 
-        for gate in &mut self.limit {
-            gate.update(view);
-        }
-        self.is_tripped = match view.limit() {
-            _ if view.is_limit_in_doubt => Maybe,
-            Some(Setting::UnreadableLimit) => Yes,
-            _ => !self.limit.iter().map(|gate| gate.satisfies_limit(view)).min().unwrap_or(Yes),
-        };
+        let limit_cancels_on = self.update_limit(view);
         self.update_failsafe(view);
+        let expiry_cancels_on = self.update_longest_on(view);
 
-        let is_overdue = view.is_overdue(&self.safety);
-        let has_just_expired = is_overdue == Yes && self.is_resting == No;
-        self.is_resting = is_overdue.max(view.is_resting());
-        self.is_latched |= has_just_expired && self.safety.rest.is_none();
-        self.is_latched &=
-            self.rules.is_quiet && !self.overrides.is_command_running() && !view.has_edge;
-
-        // An edited limit cancels nothing until its devices have been read.
-        let is_loading = view.has_synced && self.limit.iter().any(Gate::is_unread);
-        let trips = if is_loading { self.is_tripped.min(Maybe) } else { self.is_tripped };
-
-        // A command may follow the expiry before the hardware is off.
-        let expires = if has_just_expired { Yes } else { is_overdue.min(Maybe) };
-        let mut cancels_on = expires.max(view.is_contested);
-        if self.is_guarded() {
-            cancels_on = cancels_on.max(self.is_in_failsafe.min(Maybe));
+        let mut safety_cancels_on = expiry_cancels_on.or(view.is_interlocked);
+        if self.has_time_limit_or_interlock() {
+            safety_cancels_on = safety_cancels_on.or(self.is_in_failsafe.at_most_maybe());
         }
 
         // A safety setting that cancels a manual "on" reports a waiting threshold as blocked.
-        let is_manual_on =
-            self.overrides.candidates.iter().any(|command| command.is_on() && command.holds != No);
-        if self.is_cautious() && is_manual_on && cancels_on != No {
+        if self.ignores_old_on() && self.overrides.may_be_on() && safety_cancels_on != No {
             self.rules.allow_takeover();
         }
 
-        self.base = self.base.min(!trips);
-        self.update_commands(view, has_changed, cancels_on.max(trips));
+        self.default_level = self.default_level.and(!limit_cancels_on);
+        self.update_commands(view, have_rules_changed, safety_cancels_on.or(limit_cancels_on));
     }
 
-    fn update_commands(&mut self, view: &View, has_changed: Fact, cancels_on: Fact) {
-        let rules = self.rules_level();
+    /// Returns whether the limit cancels a manual "on".
+    fn update_limit(&mut self, view: &View) -> Fact {
+        for condition in &mut self.limit {
+            condition.update(view);
+        }
+        self.is_limit_tripped = match view.limit() {
+            _ if view.is_limit_in_doubt => Maybe,
+            Some(Setting::InvalidLimit) => Yes,
+            _ => !Fact::all(self.limit.iter().map(|condition| condition.satisfies_limit(view))),
+        };
+
+        // An edited limit cancels nothing until its devices have been read.
+        let is_loading = view.has_synced && self.limit.iter().any(ConditionState::is_unread);
+        if is_loading { self.is_limit_tripped.at_most_maybe() } else { self.is_limit_tripped }
+    }
+
+    /// The failsafe begins once the board has had no quorum for its delay. It ends once the board
+    /// has had a quorum for the same time.
+    fn update_failsafe(&mut self, view: &View) {
+        let Some(delay) = self.failsafe_delay() else { return };
+        if view.has_edge || self.overrides.has_pending_command() {
+            self.failsafe_postponed_at = view.now;
+            self.is_in_failsafe = self.is_in_failsafe.at_most_maybe();
+        }
+
+        let has_delay_passed = view.now >= view.quorum_changed_at + delay;
+        if view.has_quorum {
+            let has_ended = has_delay_passed && view.has_synced;
+            self.is_in_failsafe = if has_ended { No } else { self.is_in_failsafe.at_most_maybe() };
+        } else if has_delay_passed {
+            let has_begun = view.now >= self.failsafe_postponed_at + delay;
+            self.is_in_failsafe =
+                if has_begun { Yes } else { self.is_in_failsafe.at_least_maybe() };
+        }
+    }
+
+    fn failsafe_delay(&self) -> Option<Duration> {
+        self.safety.failsafe?.after
+    }
+
+    /// Returns whether the expiry of `longest-on` cancels a manual "on".
+    fn update_longest_on(&mut self, view: &View) -> Fact {
+        let has_expired = view.has_exceeded_longest_on(&self.safety);
+        let has_just_expired = has_expired == Yes && self.is_resting == No;
+        self.is_resting = has_expired.or(view.is_resting());
+
+        if self.rules.has_acted || self.overrides.has_pending_command() || view.has_edge {
+            self.is_latched_off = false;
+        } else if has_just_expired && self.safety.rest.is_none() {
+            self.is_latched_off = true;
+        }
+
+        // A new command may arrive after the expiry, but before the hardware is off.
+        if has_just_expired { Yes } else { has_expired.at_most_maybe() }
+    }
+
+    fn update_commands(&mut self, view: &View, have_rules_changed: Fact, cancels_on: Fact) {
+        // A button wire gives a command. The model does not track which level it has.
         if view.has_button_edge {
             self.overrides.add(view.now, None, Action::Level(Level::ON), Some(Maybe));
             self.overrides.add(view.now, None, Action::Level(Level::OFF), Some(Maybe));
         }
 
+        let rules_level = self.rules_level();
         for command in &mut self.overrides.candidates {
-            let held = command.holds;
+            let was_active = command.is_active;
             let is_new_press = command.id.is_none() && command.settled_at == Some(view.now);
-            command.update(view.now, rules, if is_new_press { No } else { has_changed });
+            command.update(view.now, rules_level, have_rules_changed.and(!is_new_press));
             if command.is_on() {
                 command.end_if(cancels_on);
             }
 
             match command.action {
-                // Without rules, `auto` keeps the level.
-                Action::Auto if rules.is_none() && command.settled_at.is_none() => {
-                    self.base = Maybe;
-                    self.has_lagged = true;
+                // Without rules, `auto` keeps whichever level the output has.
+                Action::Auto if rules_level.is_none() && command.settled_at.is_none() => {
+                    self.default_level = Maybe;
+                    self.has_diverged_from_rules = true;
                 }
-                // Under `latest`, only thresholds and schedules take over from `on for`.
-                Action::Timed(Level::ON, _) if self.rules.mode == Mode::Latest => {
-                    self.has_lagged = true;
-                    if held != No && command.holds != Yes {
+                // In the mode `latest`, only thresholds and schedules take over from `on for`.
+                Action::Timed(Level::ON, _) if self.rules.mode == CombineMode::Latest => {
+                    self.has_diverged_from_rules = true;
+                    if was_active != No && command.is_active != Yes {
                         self.rules.level = Maybe;
-                        self.rules.may_lag = true;
+                        self.rules.may_diverge = true;
                     }
                 }
                 _ => {}
@@ -194,73 +304,65 @@ impl Model {
         }
     }
 
-    fn update_failsafe(&mut self, view: &View) {
-        let Some(after) = self.safety.failsafe.and_then(|failsafe| failsafe.after) else { return };
-        if view.has_edge || self.overrides.is_command_running() {
-            self.attended_at = view.now;
-            self.is_in_failsafe = self.is_in_failsafe.min(Maybe);
-        }
-
-        let has_lasted = view.now >= view.quorum_changed_at + after;
-        self.is_in_failsafe = match (view.has_quorum, has_lasted) {
-            (true, true) if view.has_synced => No,
-            (true, _) => self.is_in_failsafe.min(Maybe),
-            (false, true) if view.now >= self.attended_at + after => Yes,
-            (false, true) => self.is_in_failsafe.max(Maybe),
-            (false, false) => self.is_in_failsafe,
-        };
-    }
-
-    /// `hysteresis` is the state of the conditions whose value is between their two bounds.
-    pub(super) fn load_limit(&mut self, view: &View, hysteresis: Fact) {
+    /// Loads the view's limit. `hysteresis` is the state of a comparison whose value is between its
+    /// two bounds.
+    pub(crate) fn load_limit(&mut self, view: &View, hysteresis: Fact) {
         self.limit.clear();
         if let Some(Setting::Limit(conditions)) = view.limit() {
-            self.limit.extend(conditions.iter().map(|gate| Gate::new(*gate, hysteresis)));
+            for &condition in conditions {
+                self.limit.push(ConditionState::new(condition, hysteresis));
+            }
         }
     }
 
-    /// Tells whether the view lacks a wire whose withdrawal may leave the level alone.
-    fn has_lost_plain_wire(&self, view: &View) -> bool {
-        let rules = view.rules();
-        let may_be_latest = self.rules.mode == Mode::Latest || view.mode() == Mode::Latest;
-        let leaves_level = |rule: &Rule| {
-            rule.kind == Kind::Follow && rule.if_unknown.is_none() && rule.gates.is_empty()
-        };
-        may_be_latest && self.rules.iter().any(|rule| leaves_level(rule) && !rules.contains(&rule))
-    }
-
-    pub(super) fn edit_rules(&mut self, view: &View) {
+    /// Loads the view's rules and combine mode after an edit.
+    pub(crate) fn edit_rules(&mut self, view: &View) {
         if self.has_lost_plain_wire(view) {
-            self.base = Maybe;
+            self.default_level = Maybe;
         }
 
-        self.rules.may_lag |= self.rules.len() > 0 || self.base != No;
-        self.has_lagged |= self.rules.may_lag;
-        self.is_latched = false;
-        self.rules.mode = view.mode();
-        self.rules.replace(&view.rules());
+        self.rules.may_diverge |= !self.rules.is_empty() || self.default_level != No;
+        self.has_diverged_from_rules |= self.rules.may_diverge;
+        self.is_latched_off = false;
+        self.rules.replace(view);
+
+        // An edit may end an override.
         for command in &mut self.overrides.candidates {
             command.update(view.now, Some(Maybe), Maybe);
         }
     }
 
-    pub(super) fn restart(&mut self, view: &View) {
-        self.has_lagged |= self.has_lost_plain_wire(view);
+    pub(crate) fn restart(&mut self, view: &View) {
+        self.has_diverged_from_rules |= self.has_lost_plain_wire(view);
         self.rules.restart(view);
-        self.rules.may_lag = self.has_lagged;
-        if self.has_lagged || self.rules.len() == 0 && view.has_had_rules {
-            self.base = Maybe;
+        self.rules.may_diverge = self.has_diverged_from_rules;
+        if self.has_diverged_from_rules || (self.rules.is_empty() && view.has_had_rules) {
+            self.default_level = Maybe;
         }
 
         self.load_limit(view, No);
-        self.is_latched = false;
-        self.is_in_failsafe =
-            self.safety.failsafe.is_some_and(|failsafe| failsafe.after.is_some()).into();
+        self.is_latched_off = false;
+        self.is_in_failsafe = self.failsafe_delay().is_some().into();
 
-        let is_guarded = self.is_guarded();
+        let resumes_on = !self.has_time_limit_or_interlock();
         for command in &mut self.overrides.candidates {
-            let resumes = if command.is_on() && is_guarded { No } else { Maybe };
-            command.restart(view.now, resumes, view.has_clock_jumped);
+            let may_resume = resumes_on || !command.is_on();
+            command.restart(view, may_resume);
         }
     }
+
+    /// Returns whether the view no longer has one of the model's `follow` wires without options. In
+    /// the mode `latest`, removing such a wire leaves the level as it is.
+    fn has_lost_plain_wire(&self, view: &View) -> bool {
+        if self.rules.mode != CombineMode::Latest && view.combine_mode() != CombineMode::Latest {
+            return false;
+        }
+
+        let new_rules = view.rules();
+        self.rules.iter().any(|rule| is_plain_wire(rule) && !new_rules.contains(&rule))
+    }
+}
+
+fn is_plain_wire(rule: &Rule) -> bool {
+    rule.kind == RuleKind::Follow && rule.if_unknown.is_none() && rule.conditions.is_empty()
 }

@@ -1,294 +1,371 @@
-//! Keeps a board's [`View`] and [`Model`] up to date with what the simulation delivers to the
-//! board.
+//! Maintains one board's [`View`] from the keys that the simulator delivers to the board.
+//!
+//! Two kinds of keys matter. *Settings* configure the board's boiler, which is the output that the
+//! model predicts. *Reports* carry the state of the other board's devices. A board gets keys from
+//! its own replica at a start, from a snapshot (a *sync*), and from its watch afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::time::Duration;
 
 use solder_base::types::{Bytes, LeaseId};
 use solder_control::device::controller::is_relevant;
 use solder_control::device::{KeyRow, OutputRules, Report};
 
-use super::logic::{Maybe, No, Yes};
-use super::model::Model;
-use super::setup::{BOILER, INPUTS, Kind, MODE, SENSOR, Setting, Source};
-use super::view::{Reading, View};
+use super::logic::{Fact, Maybe, No, Yes};
+use super::model::{Model, Verdict};
+use super::settings::{
+    BOILER, INPUTS, MODE_OUTPUT, Rule, RuleKind, SENSOR, Setting, Source, other_board,
+};
+use super::view::{Reading, Rest, View};
+use crate::sim::BoardId;
+use crate::sim::board::SimBoard;
 
-/// The last report of a device on the other board.
-struct Remote {
+pub(crate) struct Observer {
+    board_id: BoardId,
+    pub(crate) view: View,
+    pub(crate) model: Model,
+
+    /// Each setting that was ever written, by key and value, so that the model needs no parser.
+    known_settings: BTreeMap<Bytes, BTreeMap<Bytes, Setting>>,
+    /// The keys with settings that the board currently has.
+    setting_rows: BTreeMap<Bytes, KeyRow>,
+    /// The other board's devices, by the key of their report.
+    remotes: BTreeMap<Bytes, RemoteDevice>,
+    expired_leases: BTreeSet<LeaseId>,
+    has_alarm: bool,
+
+    /// Since when the board has been waiting for a snapshot.
+    pub(crate) syncing_since: Option<Duration>,
+    pub(crate) measured_at: Duration,
+    /// Until when the other member of the boiler's interlock may keep it off.
+    pub(crate) interlocked_until: Duration,
+    /// The outputs whose last driver call has failed.
+    pub(crate) failing_outputs: BTreeSet<&'static str>,
+    /// Since when the hardware has differed from the model.
+    pub(crate) mismatch_since: Option<Duration>,
+}
+
+/// A device on the other board, with the lease and the press count of its last report.
+struct RemoteDevice {
     source: Source,
-    key: Bytes,
     lease: LeaseId,
     presses: u64,
 }
 
-pub(crate) struct Observer {
-    at: usize,
-    pub(super) view: View,
-    pub(super) model: Model,
-    /// The meaning of every key and value that was ever written for this board's boiler.
-    pub(super) meanings: BTreeMap<Bytes, BTreeMap<Bytes, Setting>>,
-    rows: BTreeMap<Bytes, KeyRow>,
-    remotes: Vec<Remote>,
-    expired_leases: BTreeSet<LeaseId>,
-    pub(super) has_alarm: bool,
-    pub(super) unsynced_since: Option<Duration>,
-    pub(super) measured_at: Duration,
-    pub(super) contested_until: Duration,
-    /// The outputs whose last drive has failed.
-    pub(super) failing: BTreeSet<&'static str>,
-    /// Since when the hardware has differed from the model.
-    pub(super) wrong_since: Option<Duration>,
+/// What one report tells the board.
+struct ReportUpdate {
+    source: Source,
+    reading: Reading,
+    /// The device may have had another state since its previous report.
+    has_hidden_change: bool,
+    is_change: bool,
 }
 
 impl Observer {
-    pub(super) fn new(at: usize, safety: OutputRules) -> Observer {
-        let remotes = INPUTS.into_iter().chain([SENSOR, MODE, BOILER]).map(|name| {
-            let source = Source { board: 1 - at, name };
-            let key = format!("devices/{source}/info").as_str().into();
-            Remote { source, key, lease: LeaseId::NONE, presses: 0 }
-        });
+    pub(crate) fn new(board_id: BoardId, safety: OutputRules) -> Observer {
+        let mut remotes = BTreeMap::new();
+        for name in INPUTS.into_iter().chain([SENSOR, MODE_OUTPUT, BOILER]) {
+            let source = Source { board: other_board(board_id), name };
+            let key = Bytes::from(format!("devices/{source}/info").as_str());
+            remotes.insert(key, RemoteDevice { source, lease: LeaseId::NONE, presses: 0 });
+        }
 
         Observer {
-            at,
+            board_id,
             view: View::default(),
             model: Model::new(safety),
-            meanings: BTreeMap::new(),
-            rows: BTreeMap::new(),
-            remotes: remotes.collect(),
+            known_settings: BTreeMap::new(),
+            setting_rows: BTreeMap::new(),
+            remotes,
             expired_leases: BTreeSet::new(),
             has_alarm: false,
-            unsynced_since: None,
+            syncing_since: None,
             measured_at: Duration::ZERO,
-            contested_until: Duration::ZERO,
-            failing: BTreeSet::new(),
-            wrong_since: None,
+            interlocked_until: Duration::ZERO,
+            failing_outputs: BTreeSet::new(),
+            mismatch_since: None,
         }
     }
 
-    pub(super) fn update(&mut self) {
+    /// Records what a key and a value mean, before they are written to the store.
+    pub(crate) fn register_setting(&mut self, key: &str, value: &str, setting: Setting) {
+        self.known_settings.entry(key.into()).or_default().insert(value.into(), setting);
+    }
+
+    pub(crate) fn verdict(&self) -> Verdict {
+        self.model.verdict(&self.view)
+    }
+
+    pub(crate) fn update_model(&mut self) {
         self.model.update(&self.view);
-        self.view.has_edge = false;
-        self.view.has_button_edge = false;
+        self.view.clear_edges();
     }
 
-    pub(super) fn read_local(&mut self, name: &'static str, reading: Reading) {
-        self.view.read(Source { board: self.at, name }, reading);
+    pub(crate) fn set_local_reading(&mut self, name: &'static str, reading: Reading) {
+        self.view.set_reading(Source { board: self.board_id, name }, reading);
     }
 
-    /// `rows` come from the board's own store, and `saved_limit` from its guard file.
-    pub(super) fn start(
-        &mut self,
-        now: Duration,
-        rows: &[KeyRow],
-        saved_limit: Option<&str>,
-        is_first: bool,
-    ) {
-        let limit_key = Bytes::from(Setting::UnreadableLimit.key(self.at).as_str());
-        let seen_limit = self.rows.remove(&limit_key);
-        self.rows.clear();
-        self.store_settings(rows);
+    pub(crate) fn set_quorum(&mut self, has_quorum: bool) {
+        self.view.has_quorum = has_quorum;
+        self.view.quorum_changed_at = self.view.now;
+    }
 
-        let is_limit_certain = match (seen_limit, self.rows.get(&limit_key)) {
-            (Some(seen), Some(stored)) if stored.rev >= seen.rev => true,
-            (Some(seen), _) => {
-                let is_saved = saved_limit.map(str::as_bytes) == Some(&seen.value[..]);
-                self.rows.insert(limit_key, seen);
-                is_saved
-            }
-            // An older state may still record a limit that was removed.
-            (None, _) => !self.meanings.contains_key(&limit_key),
-        };
+    /// During an alarm, the other board cannot update its reports, so they are not trusted.
+    pub(crate) fn set_alarm(&mut self, has_alarm: bool) {
+        self.has_alarm = has_alarm;
+        if has_alarm && self.view.has_synced {
+            self.forget_remote_readings();
+        }
+    }
 
-        // An output rests after a start, unless the board has no record of an earlier run.
-        let saved_key = format!("devices/b{}/{BOILER}/saved", self.at);
-        let has_record = rows.iter().any(|row| row.key[..] == *saved_key.as_bytes());
-        let rests = match self.model.safety.rest {
-            Some(_) if has_record => Yes,
-            Some(_) if !is_first => Maybe,
-            _ => No,
-        };
+    pub(crate) fn clock_jumped(&mut self) {
+        self.view.has_clock_jumped = true;
+        self.view.clock = Reading::Ambiguous;
+        self.update_model();
+    }
+
+    /// Resets the view for a new process. `rows` are the keys in the board's replica.
+    pub(crate) fn restart(&mut self, board: &SimBoard, rows: &[KeyRow]) {
+        let now = self.view.now;
+        let is_limit_certain = self.restore_setting_rows(board, rows);
 
         self.view = View {
             now,
-            settings: self.settings(),
+            settings: self.current_settings(),
             is_limit_in_doubt: self.view.is_limit_in_doubt || !is_limit_certain,
             has_clock_jumped: self.view.has_clock_jumped,
             has_had_rules: self.view.has_had_rules,
             quorum_changed_at: now,
             driven_at: now,
-            rest: (rests, None),
+            rest: Rest { is_due: self.rests_after_start(board, rows), ends_at: None },
             ..View::default()
         };
         self.view.has_had_rules |= !self.view.rules().is_empty();
+
         self.has_alarm = false;
-        self.unsynced_since = Some(now);
+        self.syncing_since = Some(now);
         self.measured_at = now;
-        self.wrong_since = None;
+        self.mismatch_since = None;
         self.model.restart(&self.view);
     }
 
-    /// Stores the rows that hold settings, and returns their number.
-    fn store_settings(&mut self, rows: &[KeyRow]) -> usize {
-        let mut count = 0;
-        for row in rows.iter().filter(|row| self.meanings.contains_key(&row.key)) {
-            count += 1;
-            if row.tombstone {
-                self.rows.remove(&row.key);
-            } else {
-                self.rows.insert(row.key.clone(), row.clone());
+    /// Replaces the settings with those in the replica, which may have lost the last edits. Only the
+    /// limit is also saved in a file. Returns whether it is certain which limit the board has.
+    fn restore_setting_rows(&mut self, board: &SimBoard, rows: &[KeyRow]) -> bool {
+        let limit_key = Bytes::from(Setting::InvalidLimit.key(self.board_id).as_str());
+        let last_seen_limit = self.setting_rows.remove(&limit_key);
+        self.replace_setting_rows(rows);
+
+        // The replica or the file may still have a limit that was removed.
+        let Some(seen) = last_seen_limit else {
+            return !self.known_settings.contains_key(&limit_key);
+        };
+        if self.setting_rows.get(&limit_key).is_some_and(|stored| stored.rev >= seen.rev) {
+            return true;
+        }
+
+        let saved_limit = board.guard_file.get(BOILER).and_then(|guard| guard.limit.as_deref());
+        let is_saved = saved_limit.map(str::as_bytes) == Some(&seen.value[..]);
+        self.setting_rows.insert(limit_key, seen);
+        is_saved
+    }
+
+    /// An output with a rest time rests after a start, unless nothing shows that it has run before.
+    fn rests_after_start(&self, board: &SimBoard, rows: &[KeyRow]) -> Fact {
+        let saved_key = format!("devices/b{}/{BOILER}/saved", self.board_id);
+        let has_saved_state = rows.iter().any(|row| row.key[..] == *saved_key.as_bytes());
+        match self.model.safety.rest {
+            Some(_) if has_saved_state => Yes,
+            Some(_) if board.last_exit.is_some() => Maybe,
+            _ => No,
+        }
+    }
+
+    /// Applies a snapshot of the board's keys.
+    pub(crate) fn synced(&mut self, rows: &[KeyRow]) {
+        self.replace_setting_rows(rows);
+        self.apply_settings();
+        self.view.has_synced = true;
+        self.syncing_since = None;
+
+        for (key, remote) in &self.remotes {
+            let is_needed = self.view.readings.contains_key(&remote.source);
+            if is_needed && !rows.iter().any(|row| row.key == *key) {
+                self.view.set_reading(remote.source, Reading::Unknown);
             }
         }
-        count
+        self.apply_reports(rows, false);
     }
 
-    fn settings(&self) -> Vec<Setting> {
-        self.rows.values().map(|row| self.meanings[&row.key][&row.value].clone()).collect()
+    /// Returns whether the board needs any of these changes. Skipping the others saves time.
+    pub(crate) fn needs_any(&self, rows: &[KeyRow]) -> bool {
+        let board_name = format!("b{}", self.board_id);
+        rows.iter().any(|row| self.reading_for(row).is_some() || is_relevant(&board_name, &row.key))
     }
 
-    fn load_settings(&mut self) {
+    /// Applies a batch of watch events.
+    pub(crate) fn keys_changed(&mut self, rows: &[KeyRow]) {
+        let mut has_edit = false;
+        for row in rows {
+            if self.store_if_setting(row) {
+                self.apply_settings();
+                has_edit = true;
+            }
+        }
+
+        // The first report of a newly needed device comes from the next snapshot.
+        let mut rows = rows.to_vec();
+        rows.retain(|row| self.reading_for(row) != Some(Reading::Fetching));
+        self.apply_reports(&rows, has_edit);
+    }
+
+    pub(crate) fn lease_expired(&mut self, lease: LeaseId) {
+        self.expired_leases.insert(lease);
+        for remote in self.remotes.values() {
+            if remote.lease == lease && self.view.readings.contains_key(&remote.source) {
+                self.view.set_reading(remote.source, Reading::Unknown);
+            }
+        }
+    }
+
+    pub(crate) fn forget_remote_readings(&mut self) {
+        for source in self.needed_remote_sources() {
+            self.view.set_reading(source, Reading::Unknown);
+        }
+    }
+
+    fn replace_setting_rows(&mut self, rows: &[KeyRow]) {
+        self.setting_rows.clear();
+        for row in rows {
+            self.store_if_setting(row);
+        }
+    }
+
+    /// Returns whether the row is a setting.
+    fn store_if_setting(&mut self, row: &KeyRow) -> bool {
+        if !self.known_settings.contains_key(&row.key) {
+            return false;
+        }
+
+        if row.tombstone {
+            self.setting_rows.remove(&row.key);
+        } else {
+            self.setting_rows.insert(row.key.clone(), row.clone());
+        }
+        true
+    }
+
+    fn current_settings(&self) -> Vec<Setting> {
+        let rows = self.setting_rows.values();
+        rows.map(|row| self.known_settings[&row.key][&row.value].clone()).collect()
+    }
+
+    /// Copies the current settings to the view, and tells the model what has changed.
+    fn apply_settings(&mut self) {
         let old_limit = self.view.limit().cloned();
-        let old_mode = self.view.mode();
-        let old_rules: Vec<_> = self.view.rules().into_iter().cloned().collect();
-        self.view.settings = self.settings();
+        let old_mode = self.view.combine_mode();
+        let old_rules: Vec<Rule> = self.view.rules().into_iter().cloned().collect();
+        self.view.settings = self.current_settings();
 
-        if std::mem::take(&mut self.view.is_limit_in_doubt)
-            || self.view.limit() != old_limit.as_ref()
-        {
+        let was_limit_in_doubt = mem::take(&mut self.view.is_limit_in_doubt);
+        if was_limit_in_doubt || self.view.limit() != old_limit.as_ref() {
             self.model.load_limit(&self.view, Maybe);
         }
-        if self.view.mode() != old_mode || !self.view.rules().into_iter().eq(&old_rules) {
+        if self.view.combine_mode() != old_mode || !self.view.rules().into_iter().eq(&old_rules) {
             self.view.has_had_rules = true;
             self.model.edit_rules(&self.view);
         }
+        self.fetch_needed_devices(&old_rules);
+    }
 
-        // A board fetches the report of a device when a setting first needs it.
-        let needed: Vec<_> = self.view.settings.iter().flat_map(Setting::sources).collect();
-        self.view.readings.retain(|source, _| source.board == self.at || needed.contains(source));
-        for source in needed.into_iter().filter(|source| source.board != self.at) {
+    /// A board follows only the remote devices that its settings need.
+    fn fetch_needed_devices(&mut self, old_rules: &[Rule]) {
+        let needed = self.needed_remote_sources();
+        self.view
+            .readings
+            .retain(|source, _| source.board == self.board_id || needed.contains(source));
+        for source in needed {
             self.view.readings.entry(source).or_insert(Reading::Fetching);
         }
 
-        // A new wire needs its input's count of presses, so it always waits for a snapshot.
+        // A new wire needs its input's press count, so it always waits for a snapshot.
         for setting in &self.view.settings {
             if let Setting::Rule(rule) = setting
-                && matches!(rule.kind, Kind::Follow | Kind::Hold)
+                && matches!(rule.kind, RuleKind::Follow | RuleKind::Hold)
                 && !old_rules.contains(rule)
-                && let Some(source) = rule.trigger.source().filter(|source| source.board != self.at)
+                && let Some(source) = rule.trigger.source()
+                && source.board != self.board_id
             {
                 self.view.readings.insert(source, Reading::Fetching);
             }
         }
     }
 
-    pub(super) fn synced(&mut self, rows: &[KeyRow]) {
-        self.rows.clear();
-        self.store_settings(rows);
-        self.load_settings();
-        self.view.has_synced = true;
-        self.unsynced_since = None;
-
-        for remote in &self.remotes {
-            let is_needed = self.view.readings.contains_key(&remote.source);
-            if is_needed && !rows.iter().any(|row| row.key == remote.key) {
-                self.view.read(remote.source, Reading::Unknown);
-            }
-        }
-        self.read_reports(rows, false);
+    fn needed_remote_sources(&self) -> Vec<Source> {
+        let sources = self.view.settings.iter().flat_map(Setting::sources);
+        sources.filter(|source| source.board != self.board_id).collect()
     }
 
-    /// Tells whether the board needs any of these changes. Skipping the others saves time.
-    pub(crate) fn is_concerned(&self, rows: &[KeyRow]) -> bool {
-        let board = format!("b{}", self.at);
-        let is_read = |row: &KeyRow| {
-            self.remotes.iter().any(|remote| {
-                remote.key == row.key && self.view.readings.contains_key(&remote.source)
-            })
-        };
-        rows.iter().any(|row| is_read(row) || is_relevant(&board, &row.key))
+    /// If the row is the report of a needed remote device, returns that device's current reading.
+    fn reading_for(&self, row: &KeyRow) -> Option<Reading> {
+        let remote = self.remotes.get(&row.key)?;
+        self.view.readings.get(&remote.source).copied()
     }
 
-    pub(super) fn keys_changed(&mut self, rows: &[KeyRow]) {
-        let mut is_edited = false;
+    /// Applies the reports among `rows`. `has_edit` says that the batch has also changed a setting.
+    fn apply_reports(&mut self, rows: &[KeyRow], has_edit: bool) {
+        let mut updates = Vec::new();
         for row in rows {
-            if self.store_settings(std::slice::from_ref(row)) > 0 {
-                self.load_settings();
-                is_edited = true;
+            let Some(update) = self.parse_report(row) else { continue };
+            // After the first change, a report that matches the view may be a change back.
+            if update.is_change || !updates.is_empty() {
+                updates.push(update);
             }
         }
 
-        // The first report of a newly needed device comes from the next snapshot.
-        let is_fetching = |row: &KeyRow| {
-            self.remotes.iter().any(|remote| {
-                remote.key == row.key && self.view.reading(remote.source) == Reading::Fetching
-            })
+        // A board may or may not act on the states in the middle of a batch, or on a press that
+        // ended between two reports. So these devices are ambiguous for one update of the model.
+        if has_edit || updates.len() > 1 || updates.iter().any(|update| update.has_hidden_change) {
+            for update in &updates {
+                self.view.set_reading(update.source, Reading::Ambiguous);
+            }
+            self.update_model();
+        }
+        for update in updates {
+            self.view.set_reading(update.source, update.reading);
+        }
+    }
+
+    /// Records everything in a report except its reading. Returns `None` for any other row.
+    fn parse_report(&mut self, row: &KeyRow) -> Option<ReportUpdate> {
+        let old_reading = self.reading_for(row)?;
+        let report = Report::parse(&row.value).unwrap_or_default();
+        let reading = match report.state.as_str() {
+            _ if self.has_alarm => Reading::Unknown,
+            _ if self.expired_leases.contains(&row.lease) => Reading::Ambiguous,
+            "on" => Reading::Level(true),
+            "off" => Reading::Level(false),
+            number => number.parse().map_or(Reading::Unknown, Reading::Number),
         };
-        let rows: Vec<_> = rows.iter().filter(|row| !is_fetching(row)).cloned().collect();
-        self.read_reports(&rows, is_edited);
-    }
 
-    /// A board may or may not act on the states in the middle of a batch, or on a press that ended
-    /// between two reports. Such devices are ambiguous for one update.
-    fn read_reports(&mut self, rows: &[KeyRow], mut is_ambiguous: bool) {
-        let mut changes: Vec<(Source, Reading)> = Vec::new();
-        for row in rows {
-            let Some(remote) = self.remotes.iter_mut().find(|remote| remote.key == row.key) else {
-                continue;
-            };
-            let Some(&old) = self.view.readings.get(&remote.source) else { continue };
-
-            let report = Report::parse(&row.value).unwrap_or_default();
-            let reading = match report.state.as_str() {
-                _ if self.has_alarm => Reading::Unknown,
-                _ if self.expired_leases.contains(&row.lease) => Reading::Ambiguous,
-                "on" => Reading::Level(true),
-                "off" => Reading::Level(false),
-                number => number.parse().map_or(Reading::Unknown, Reading::Number),
-            };
-            let has_hidden_press = match (old, reading) {
-                (Reading::Level(was_on), Reading::Level(is_on)) => {
-                    report.presses != remote.presses + u64::from(is_on && !was_on)
-                }
-                _ => reading == Reading::Ambiguous,
-            };
-            remote.lease = row.lease;
-            remote.presses = report.presses;
-
-            let has_new_certainty = if report.uncertain {
-                self.view.uncertain.insert(remote.source)
-            } else {
-                self.view.uncertain.remove(&remote.source)
-            };
-
-            is_ambiguous |= has_hidden_press;
-            if has_hidden_press || has_new_certainty || reading != old || !changes.is_empty() {
-                changes.push((remote.source, reading));
+        let remote = self.remotes.get_mut(&row.key)?;
+        let has_hidden_change = match (old_reading, reading) {
+            (Reading::Level(was_on), Reading::Level(is_on)) => {
+                let visible_presses = u64::from(is_on && !was_on);
+                report.presses != remote.presses + visible_presses
             }
-        }
+            _ => reading == Reading::Ambiguous,
+        };
+        remote.lease = row.lease;
+        remote.presses = report.presses;
 
-        if is_ambiguous || changes.len() > 1 {
-            for (source, _) in &changes {
-                self.view.read(*source, Reading::Ambiguous);
-            }
-            self.update();
-        }
-        for (source, reading) in changes {
-            self.view.read(source, reading);
-        }
-    }
-
-    pub(super) fn lease_expired(&mut self, lease: LeaseId) {
-        self.expired_leases.insert(lease);
-        for remote in self.remotes.iter().filter(|remote| remote.lease == lease) {
-            if self.view.readings.contains_key(&remote.source) {
-                self.view.read(remote.source, Reading::Unknown);
-            }
-        }
-    }
-
-    pub(super) fn lose_remotes(&mut self) {
-        let needed: Vec<_> = self.view.settings.iter().flat_map(Setting::sources).collect();
-        for source in needed.into_iter().filter(|source| source.board != self.at) {
-            self.view.read(source, Reading::Unknown);
-        }
+        let has_certainty_changed = if report.uncertain {
+            self.view.uncertain.insert(remote.source)
+        } else {
+            self.view.uncertain.remove(&remote.source)
+        };
+        let is_change = reading != old_reading || has_hidden_change || has_certainty_changed;
+        Some(ReportUpdate { source: remote.source, reading, has_hidden_change, is_change })
     }
 }

@@ -1,130 +1,161 @@
-//! The model of commands. A client cannot tell exactly when its command starts, and sometimes not
-//! whether it does. So the model keeps every command that may be the last one.
+//! The model of the commands to one output. A command that contradicts the output's rules is an
+//! *override*.
+//!
+//! A client cannot tell exactly when its command starts, and after a timeout not even whether it
+//! does. So the model keeps every command that may be the last one, as a [`Candidate`]. A [`Fact`]
+//! is `Yes`, `No` or `Maybe`. `rules_level` is whether the rules want the output on, if it has any.
 
 use std::time::Duration;
 
 use solder_control::device::{Action, Level, Outcome};
 
-use super::logic::{Fact, Maybe, No};
+use super::logic::{Fact, Maybe, No, Yes};
+use super::view::View;
+use crate::sim::clients::CommandId;
 
 #[derive(Debug)]
-pub(super) struct Candidate {
-    /// `None`: the command of a wire, or the state before the first command.
-    pub(super) id: Option<usize>,
-    pub(super) action: Action,
-    given_at: Duration,
-    /// The command cannot have started after this time. `None`: it may still start.
-    pub(super) settled_at: Option<Duration>,
-    /// Whether the command still holds its level, if it is the last one.
-    pub(super) holds: Fact,
+pub(crate) struct Overrides {
+    pub(crate) candidates: Vec<Candidate>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Candidate {
+    /// `None` for the command of a button wire, and for the state before the first command.
+    pub(crate) id: Option<CommandId>,
+    pub(crate) action: Action,
+    sent_at: Duration,
+    /// The command cannot have started after this time. `None` while it may still start.
+    pub(crate) settled_at: Option<Duration>,
+    /// Whether the command still determines the level, if it is the last one.
+    pub(crate) is_active: Fact,
+}
+
+impl Overrides {
+    /// Before the first command, an output behaves as after `auto`.
+    pub(crate) fn new() -> Overrides {
+        let mut overrides = Overrides { candidates: Vec::new() };
+        overrides.add(Duration::ZERO, None, Action::Auto, None);
+        overrides
+    }
+
+    pub(crate) fn add(
+        &mut self,
+        now: Duration,
+        id: Option<CommandId>,
+        action: Action,
+        rules_level: Option<Fact>,
+    ) {
+        // Only a client's command can be delayed.
+        let settled_at = if id.is_some() { None } else { Some(now) };
+        let is_active = becomes_active(action, rules_level);
+        self.candidates.push(Candidate { id, action, sent_at: now, settled_at, is_active });
+    }
+
+    /// Applies the outcome that a client has received.
+    pub(crate) fn finish(&mut self, now: Duration, id: CommandId, outcome: &Outcome) {
+        let Some(index) = self.candidates.iter().position(|command| command.id == Some(id)) else {
+            return;
+        };
+
+        match outcome {
+            // The command supersedes all that had settled before it was sent.
+            Outcome::Done => {
+                let command = &mut self.candidates[index];
+                command.settled_at.get_or_insert(now);
+                let sent_at = command.sent_at;
+                self.candidates.retain(|other| other.settled_at.is_none_or(|time| time >= sent_at));
+            }
+            Outcome::Failed(_) | Outcome::Late => {
+                self.candidates.remove(index);
+            }
+            Outcome::Unknown(_) => {}
+        }
+    }
+
+    pub(crate) fn has_pending_command(&self) -> bool {
+        self.candidates.iter().any(|command| command.settled_at.is_none())
+    }
+
+    /// Returns whether a command may be keeping the output on.
+    pub(crate) fn may_be_on(&self) -> bool {
+        self.candidates.iter().any(|command| command.is_on() && command.is_active != No)
+    }
 }
 
 impl Candidate {
-    pub(super) fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.action.level().is_on()
     }
 
-    /// Tells whether this is `off for` or `off keep`.
-    pub(super) fn is_lasting_off(&self) -> bool {
+    /// Returns whether this is `off for` or `off keep`.
+    pub(crate) fn is_lasting_off(&self) -> bool {
         matches!(self.action, Action::Timed(Level::OFF, _) | Action::Keep(Level::OFF))
     }
 
-    /// An event does not end a command that starts after it.
-    pub(super) fn end_if(&mut self, has_ended: Fact) {
-        let has_ended = if self.settled_at.is_some() { has_ended } else { has_ended.min(Maybe) };
-        self.holds = self.holds.min(!has_ended);
+    /// Applies an event that ends the command. A pending command may start only after that event.
+    pub(crate) fn end_if(&mut self, has_ended: Fact) {
+        let has_ended =
+            if self.settled_at.is_some() { has_ended } else { has_ended.at_most_maybe() };
+        self.is_active = self.is_active.and(!has_ended);
     }
 
-    /// `rules` is the level that the rules want, if there are any.
-    pub(super) fn update(&mut self, now: Duration, rules: Option<Fact>, has_changed: Fact) {
+    pub(crate) fn update(
+        &mut self,
+        now: Duration,
+        rules_level: Option<Fact>,
+        have_rules_changed: Fact,
+    ) {
         match self.action {
-            Action::Level(_) if self.settled_at.is_none() => {
-                self.holds = self.holds.join(overrides(self.action, rules));
-                self.end_if(has_changed);
+            // A plain command lasts until the rules change.
+            Action::Level(_) => {
+                if self.settled_at.is_none() {
+                    self.is_active =
+                        self.is_active.either(becomes_active(self.action, rules_level));
+                }
+                self.end_if(have_rules_changed);
             }
-            Action::Level(_) => self.end_if(has_changed),
-            Action::Timed(level, time) => {
-                let may_be_over = Fact::from(now >= self.given_at + time);
-                let is_over = Fact::from(self.settled_at.is_some_and(|at| now >= at + time));
-                self.end_if(may_be_over.join(is_over));
+            // The timer has started at some point between `sent_at` and `settled_at`.
+            Action::Timed(level, duration) => {
+                let may_be_over = Fact::from(now >= self.sent_at + duration);
+                let is_over =
+                    Fact::from(self.settled_at.is_some_and(|time| now >= time + duration));
+                self.end_if(may_be_over.either(is_over));
+
+                // A change of the rules to "off" ends `on for` early.
                 if level.is_on() {
-                    self.end_if(has_changed.min(!rules.unwrap_or(No)));
+                    self.end_if(have_rules_changed.and(!rules_level.unwrap_or(No)));
                 }
             }
             _ => {}
         }
     }
 
-    /// `resumes`: whether a plain command for this level outlives a restart.
-    pub(super) fn restart(&mut self, now: Duration, resumes: Fact, has_clock_jumped: bool) {
-        // The board may not have saved that an override has ended.
+    /// Applies a restart of the board. A command that had ended may come back, because the board may
+    /// not have saved its end. `may_resume` is whether the output restores this level at all.
+    pub(crate) fn restart(&mut self, view: &View, may_resume: bool) {
         match self.action {
             Action::Auto | Action::Keep(Level::OFF) => {}
+            // Downtime may or may not count, so the timer may run for up to its full time again.
             Action::Timed(Level::OFF, _) => {
-                self.holds = if has_clock_jumped { Maybe } else { self.holds.max(Maybe) };
-                self.settled_at = self.settled_at.map(|_| now);
+                self.is_active =
+                    if view.has_clock_jumped { Maybe } else { self.is_active.at_least_maybe() };
+                self.settled_at = self.settled_at.map(|_| view.now);
             }
-            Action::Timed(..) => self.end_if(Fact::Yes),
+            Action::Timed(..) => self.end_if(Yes),
             _ => {
-                self.holds = Maybe;
-                self.end_if(!resumes);
+                self.is_active = Maybe;
+                self.end_if(Fact::from(!may_resume));
             }
         }
     }
 }
 
-/// A plain command for the level that the rules already want is no override.
-fn overrides(action: Action, rules: Option<Fact>) -> Fact {
-    match (action, rules) {
+/// A plain command for the level that the rules already want is not an override.
+fn becomes_active(action: Action, rules_level: Option<Fact>) -> Fact {
+    match (action, rules_level) {
         (Action::Auto, _) => No,
-        (Action::Level(Level::OFF), Some(rules)) => rules,
-        (Action::Level(_), Some(rules)) => !rules,
-        _ => Fact::Yes,
-    }
-}
-
-#[derive(Debug)]
-pub(super) struct Overrides {
-    pub(super) candidates: Vec<Candidate>,
-}
-
-impl Overrides {
-    pub(super) fn new() -> Overrides {
-        let mut overrides = Overrides { candidates: Vec::new() };
-        overrides.add(Duration::ZERO, None, Action::Auto, None);
-        overrides
-    }
-
-    pub(super) fn add(
-        &mut self,
-        now: Duration,
-        id: Option<usize>,
-        action: Action,
-        rules: Option<Fact>,
-    ) {
-        let settled_at = id.is_none().then_some(now);
-        let holds = overrides(action, rules);
-        self.candidates.push(Candidate { id, action, given_at: now, settled_at, holds });
-    }
-
-    pub(super) fn is_command_running(&self) -> bool {
-        self.candidates.iter().any(|candidate| candidate.settled_at.is_none())
-    }
-
-    pub(super) fn answer(&mut self, now: Duration, id: usize, outcome: &Outcome) {
-        let Some(index) = self.candidates.iter().position(|other| other.id == Some(id)) else {
-            return;
-        };
-
-        match outcome {
-            Outcome::Done => {
-                let command = &mut self.candidates[index];
-                command.settled_at.get_or_insert(now);
-                let given_at = command.given_at;
-                self.candidates.retain(|other| other.settled_at.is_none_or(|at| at >= given_at));
-            }
-            Outcome::Failed(_) | Outcome::Late => _ = self.candidates.remove(index),
-            Outcome::Unknown(_) => {}
-        }
+        (Action::Level(Level::OFF), Some(rules_want_on)) => rules_want_on,
+        (Action::Level(_), Some(rules_want_on)) => !rules_want_on,
+        _ => Yes,
     }
 }

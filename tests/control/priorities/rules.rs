@@ -1,260 +1,248 @@
-//! The model of conditions, of what each rule wants, and of how rules combine.
+//! The model of an output's rules: which level each wire, threshold or schedule wants, and how
+//! those levels combine.
+//!
+//! In the modes `any` and `all`, the result depends only on what the rules want now. In the mode
+//! `latest`, the rule that has *acted* last decides, which usually means the rule that changed last.
+//! A [`Fact`] is `Yes`, `No`, or `Maybe` if the model cannot tell.
 
 use std::time::Duration;
 
+use super::conditions::ConditionState;
 use super::logic::{Fact, Maybe, No, Yes};
-use super::setup::{Condition, Kind, MINIMUM_TIME, Mode, Rule};
-use super::view::{Reading, View};
-use crate::board::HOLD;
+use super::settings::{CombineMode, MINIMUM_TIME, Rule, RuleKind};
+use super::view::View;
+use crate::sim::board::HOLD_TIME;
 
-/// A condition with its hysteresis. An unknown condition is neither true nor false.
-#[derive(Debug)]
-pub(super) struct Gate {
-    condition: Condition,
-    state: Fact,
-    is_known: Fact,
-    reading: Reading,
-    /// The last update may have changed the result.
-    has_moved: bool,
+/// The active rules of one output.
+#[derive(Debug, Default)]
+pub(crate) struct Rules {
+    states: Vec<RuleState>,
+    pub(crate) mode: CombineMode,
+    /// Whether the rules together want the output on.
+    pub(crate) level: Fact,
+    /// In the mode `latest`, the level may be one that no rule wants, until a rule acts.
+    pub(crate) may_diverge: bool,
+    /// In the mode `latest`, the last action may be the "off" of a rule that a restart has lost.
+    may_stay_off: bool,
+    /// Some rule may have acted in the last update.
+    pub(crate) has_acted: bool,
 }
 
-impl Gate {
-    pub(super) fn new(condition: Condition, state: Fact) -> Gate {
-        Gate { condition, state, is_known: No, reading: Reading::Unread, has_moved: false }
+/// A rule has asked for a level, or may have.
+struct RuleAction {
+    has_happened: Fact,
+    is_on: Fact,
+}
+
+impl Rules {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Rule> {
+        self.states.iter().map(|state| &state.rule)
     }
 
-    pub(super) fn update(&mut self, view: &View) {
-        let before = (self.is_known, self.state);
-        self.reading = self.condition.source().map_or(view.clock, |source| view.reading(source));
-        self.is_known = match self.reading {
-            Reading::Unread | Reading::Unknown => No,
-            Reading::Ambiguous | Reading::Fetching => Maybe,
-            _ => Yes,
-        };
-        self.state = match (self.condition, self.reading) {
-            (_, Reading::Ambiguous | Reading::Fetching) => Maybe,
-            (Condition::Level(_, needed), Reading::Level(is_on)) => (is_on == needed).into(),
-            (Condition::Window(start, end), Reading::Number(now)) => {
-                (start..end).contains(&now).into()
+    pub(crate) fn is_empty(&self) -> bool {
+        self.states.is_empty()
+    }
+
+    pub(crate) fn is_one_threshold_with_minimum(&self) -> bool {
+        let [only] = self.states.as_slice() else { return false };
+        only.rule.kind == RuleKind::Threshold { has_minimum: true }
+    }
+
+    /// In the mode `latest`, a threshold takes over an hour after another rule has acted. This allows
+    /// a threshold that wants "on" to do so now.
+    pub(crate) fn allow_takeover(&mut self) {
+        let has_waiting_threshold = self.states.iter().any(|state| {
+            matches!(state.rule.kind, RuleKind::Threshold { .. }) && state.wants_on != No
+        });
+        if self.mode == CombineMode::Latest && has_waiting_threshold {
+            self.level = self.level.at_least_maybe();
+        }
+    }
+
+    /// Loads the view's rules and mode. Unchanged rules keep their state.
+    pub(crate) fn replace(&mut self, view: &View) {
+        let new_rules = view.rules();
+        self.states.retain(|state| new_rules.contains(&&state.rule));
+        for rule in new_rules {
+            if !self.iter().any(|existing| existing == rule) {
+                self.states.push(RuleState::new(rule));
             }
-            (Condition::Below(_), Reading::Number(0))
-            | (Condition::Above(_), Reading::Number(2)) => Yes,
-            (Condition::Below(_), Reading::Number(2))
-            | (Condition::Above(_), Reading::Number(0)) => No,
-            _ => self.state,
+        }
+        self.mode = view.combine_mode();
+        self.level = Maybe;
+    }
+
+    /// Starts again with the rules in the board's replica of the store, which may be out of date.
+    pub(crate) fn restart(&mut self, view: &View) {
+        let new_rules = view.rules();
+        let has_lost_rule = self.iter().any(|rule| !new_rules.contains(&rule));
+
+        *self = Rules { may_stay_off: self.may_stay_off || has_lost_rule, ..Rules::default() };
+        self.replace(view);
+    }
+
+    /// Updates the level. Returns whether the rules have changed in a way that ends a plain command.
+    pub(crate) fn update(&mut self, view: &View) -> Fact {
+        let mut actions = Vec::new();
+        for state in &mut self.states {
+            actions.extend(state.update(view));
+        }
+        self.has_acted = !actions.is_empty();
+
+        let any_wants_on = Fact::any(self.states.iter().map(|state| state.wants_on));
+        let all_want_on =
+            Fact::all(self.states.iter().map(|state| state.wants_on)).and(!self.is_empty());
+        let old_level = self.level;
+        self.level = match self.mode {
+            CombineMode::Any => any_wants_on,
+            CombineMode::All => all_want_on,
+            CombineMode::Latest => {
+                return self.follow_latest(&actions, any_wants_on.either(all_want_on));
+            }
         };
-        self.has_moved = before != (self.is_known, self.state);
+
+        // The controller may see simultaneous changes one by one, with another result in between.
+        let has_changed = old_level.differs_from(self.level);
+        if actions.len() > 1 { has_changed.at_least_maybe() } else { has_changed }
     }
 
-    pub(super) fn is_true(&self) -> Fact {
-        self.is_known.min(self.state)
-    }
+    /// `consensus` is the level on which all rules agree, or else `Maybe`.
+    fn follow_latest(&mut self, actions: &[RuleAction], consensus: Fact) -> Fact {
+        let has_acted = Fact::any(actions.iter().map(|action| action.has_happened));
+        if let Some(new_level) = actions.iter().map(|action| action.is_on).reduce(Fact::either) {
+            self.level = has_acted.select(new_level, self.level);
+        }
+        if has_acted == Yes {
+            self.may_diverge = false;
+            self.may_stay_off = false;
+        }
 
-    /// A limit does not accept an uncertain level.
-    pub(super) fn satisfies_limit(&self, view: &View) -> Fact {
-        let is_uncertain =
-            self.condition.source().is_some_and(|source| view.uncertain.contains(&source));
-        if is_uncertain && self.is_known == Yes { No } else { self.is_true() }
-    }
-
-    pub(super) fn is_unread(&self) -> bool {
-        matches!(self.reading, Reading::Unread | Reading::Fetching)
-    }
-
-    fn is_false(&self) -> Fact {
-        self.is_known.min(!self.state)
+        // If all rules agree, it does not matter which of them has acted last.
+        if self.level == Maybe && !self.may_diverge {
+            self.level = if self.may_stay_off { consensus.at_most_maybe() } else { consensus };
+        }
+        has_acted
     }
 }
 
 #[derive(Debug)]
 struct RuleState {
     rule: Rule,
-    trigger: Gate,
-    gates: Vec<Gate>,
-    wants: Fact,
+    trigger: ConditionState,
+    /// The rule's `while` conditions.
+    conditions: Vec<ConditionState>,
+    wants_on: Fact,
+    hold: HoldTimer,
+}
+
+impl RuleState {
+    /// Everything starts as `Maybe`, because a rule may inherit its hysteresis or its hold time from
+    /// before an edit or a restart.
+    fn new(rule: &Rule) -> RuleState {
+        let unknown = |condition| ConditionState::new(condition, Maybe);
+        RuleState {
+            rule: rule.clone(),
+            trigger: unknown(rule.trigger),
+            conditions: rule.conditions.iter().copied().map(unknown).collect(),
+            wants_on: Maybe,
+            hold: HoldTimer { is_pressed: Maybe, ..HoldTimer::default() },
+        }
+    }
+
+    /// Returns `None` if the rule has certainly not acted.
+    fn update(&mut self, view: &View) -> Option<RuleAction> {
+        self.trigger.update(view);
+        for condition in &mut self.conditions {
+            condition.update(view);
+        }
+
+        let wants_on = self.evaluate(view);
+        let mut has_happened = self.wants_on.differs_from(wants_on);
+        self.wants_on = wants_on;
+        if self.may_have_acted_again() {
+            has_happened = has_happened.at_least_maybe();
+        }
+
+        if has_happened == No {
+            None
+        } else if self.rule.kind == RuleKind::Hold && wants_on == No {
+            // The end of a hold does not switch off. It returns control to the other rules.
+            Some(RuleAction { has_happened: Maybe, is_on: Maybe })
+        } else {
+            Some(RuleAction { has_happened, is_on: wants_on })
+        }
+    }
+
+    /// Returns whether the rule wants the output on.
+    fn evaluate(&mut self, view: &View) -> Fact {
+        if self.trigger.is_unread() || self.conditions.iter().any(ConditionState::is_unread) {
+            self.trigger.last_result = Maybe;
+            return Maybe;
+        }
+
+        let trigger = &self.trigger;
+        let are_all_true = Fact::all(self.conditions.iter().map(ConditionState::is_true));
+        let is_any_false = Fact::any(self.conditions.iter().map(ConditionState::is_false));
+        let may_be_in_minimum_time = view.now < view.driven_at + MINIMUM_TIME;
+
+        match (self.rule.kind, self.rule.if_unknown) {
+            (RuleKind::Hold, _) => self.hold.update(view.now, trigger.is_true(), are_all_true),
+            (RuleKind::Threshold { has_minimum: true }, _) if may_be_in_minimum_time => Maybe,
+            // Without `if-unknown`, a wire keeps its last level while its input is unknown.
+            (RuleKind::Follow, None) if self.conditions.is_empty() => trigger.last_result,
+            (RuleKind::Follow, None) => {
+                trigger.is_known.select(trigger.last_result, Maybe).and(are_all_true)
+            }
+            // With `if-unknown on`, only something that is known to be false switches off.
+            (_, Some(true)) => !trigger.is_false().or(is_any_false),
+            _ => trigger.is_true().and(are_all_true),
+        }
+    }
+
+    /// Returns whether the rule may have acted although it wants the same level as before: for a new
+    /// press, at either end of a window, or because two of its inputs have changed together.
+    fn may_have_acted_again(&self) -> bool {
+        let acts_on_each_change = match self.rule.kind {
+            RuleKind::Schedule => true,
+            RuleKind::Hold => self.wants_on == Yes,
+            _ => false,
+        };
+        let inputs = self.conditions.iter().chain([&self.trigger]);
+        let change_count = inputs.filter(|input| input.has_changed).count();
+        change_count > 1 || (change_count == 1 && acts_on_each_change)
+    }
+}
+
+/// The timer of a `hold` wire. It ends at some point between the two deadlines.
+#[derive(Debug, Default)]
+struct HoldTimer {
     is_pressed: Fact,
     surely_held_until: Duration,
     maybe_held_until: Duration,
 }
 
-impl RuleState {
-    /// A rule may inherit its hysteresis or its hold from before an edit or a restart.
-    fn new(rule: &Rule) -> RuleState {
-        RuleState {
-            rule: rule.clone(),
-            trigger: Gate::new(rule.trigger, Maybe),
-            gates: rule.gates.iter().map(|gate| Gate::new(*gate, Maybe)).collect(),
-            wants: Maybe,
-            is_pressed: Maybe,
-            surely_held_until: Duration::ZERO,
-            maybe_held_until: Duration::ZERO,
-        }
-    }
-
-    fn evaluate(&mut self, view: &View) -> Fact {
-        let mut is_unread = false;
-        for gate in self.gates.iter_mut().chain([&mut self.trigger]) {
-            gate.update(view);
-            is_unread |= gate.is_unread();
-        }
-        if is_unread {
-            self.trigger.state = Maybe;
-            return Maybe;
-        }
-
-        let is_open = self.gates.iter().map(Gate::is_true).min().unwrap_or(Yes);
-        let is_closed = self.gates.iter().map(Gate::is_false).max().unwrap_or(No);
-        match (self.rule.kind, self.rule.if_unknown) {
-            (Kind::Hold, _) => self.hold(view.now, is_open),
-            (Kind::Threshold { has_minimum: true }, _)
-                if view.now < view.driven_at + MINIMUM_TIME =>
-            {
-                Maybe
-            }
-            (Kind::Follow, None) if self.gates.is_empty() => self.trigger.state,
-            (Kind::Follow, None) => {
-                self.trigger.is_known.select(self.trigger.state, Maybe).min(is_open)
-            }
-            (_, Some(true)) => !self.trigger.is_false().max(is_closed),
-            _ => self.trigger.is_true().min(is_open),
-        }
-    }
-
-    /// Tells whether the rule may have acted although it wants the same level as before: for a new
-    /// press, at either end of a window, or because its input and a gate have changed together.
-    fn may_have_repeated(&self) -> bool {
-        let is_repeating = match self.rule.kind {
-            Kind::Schedule => true,
-            Kind::Hold => self.wants == Yes,
-            _ => false,
-        };
-        let gates_moved = self.gates.iter().filter(|gate| gate.has_moved).count();
-        let moves = gates_moved + usize::from(self.trigger.has_moved);
-        moves > 1 || (moves == 1 && is_repeating)
-    }
-
-    fn hold(&mut self, now: Duration, is_open: Fact) -> Fact {
+impl HoldTimer {
+    /// Returns whether the wire wants "on". `is_enabled` is whether its `while` conditions are true.
+    fn update(&mut self, now: Duration, is_input_on: Fact, is_enabled: Fact) -> Fact {
+        // A press in the previous update has lasted until now.
         if self.is_pressed == Yes {
-            self.surely_held_until = now + HOLD;
+            self.surely_held_until = now + HOLD_TIME;
         }
         if self.is_pressed != No {
-            self.maybe_held_until = now + HOLD;
+            self.maybe_held_until = now + HOLD_TIME;
         }
-        if is_open != Yes {
+
+        // A false condition ends the hold.
+        if is_enabled != Yes {
             self.surely_held_until = now;
         }
-        if is_open == No {
+        if is_enabled == No {
             self.maybe_held_until = now;
         }
 
-        self.is_pressed = self.trigger.is_true().min(is_open);
-        let is_held =
-            Fact::from(now < self.surely_held_until).join((now < self.maybe_held_until).into());
-        self.is_pressed.max(is_held)
-    }
-}
-
-/// The active rules of one output.
-#[derive(Debug, Default)]
-pub(super) struct Rules {
-    states: Vec<RuleState>,
-    pub(super) mode: Mode,
-    pub(super) level: Fact,
-    /// Under `latest`, the level may be one that no rule wants, until the next change.
-    pub(super) may_lag: bool,
-    /// Under `latest`, the last change may be the "off" of a rule that the board's store has lost.
-    may_stay_off: bool,
-    /// No rule has acted in the last update.
-    pub(super) is_quiet: bool,
-}
-
-impl Rules {
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Rule> {
-        self.states.iter().map(|state| &state.rule)
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.states.len()
-    }
-
-    /// Under `latest`, a threshold that wants "on" may take over before its hour has passed.
-    pub(super) fn allow_takeover(&mut self) {
-        let is_waiting = |state: &RuleState| {
-            matches!(state.rule.kind, Kind::Threshold { .. }) && state.wants != No
-        };
-        if self.mode == Mode::Latest && self.states.iter().any(is_waiting) {
-            self.level = self.level.max(Maybe);
-        }
-    }
-
-    /// Replaces the rules. Unchanged rules keep their state.
-    pub(super) fn replace(&mut self, rules: &[&Rule]) {
-        self.states.retain(|state| rules.contains(&&state.rule));
-        for rule in rules {
-            if !self.iter().any(|known| known == *rule) {
-                self.states.push(RuleState::new(rule));
-            }
-        }
-        self.level = Maybe;
-    }
-
-    /// Starts again with the rules in the board's own store, which may be outdated.
-    pub(super) fn restart(&mut self, view: &View) {
-        let rules = view.rules();
-        let has_lost_rule = self.iter().any(|rule| !rules.contains(&rule));
-        let may_stay_off = self.may_stay_off || has_lost_rule;
-
-        *self = Rules { mode: view.mode(), may_stay_off, ..Rules::default() };
-        self.replace(&rules);
-    }
-
-    /// Updates the level, and returns whether that was a change that ends a plain override.
-    pub(super) fn update(&mut self, view: &View) -> Fact {
-        // Each entry tells whether a rule has acted, and with which level.
-        let mut actions = Vec::new();
-        for state in &mut self.states {
-            let wants = state.evaluate(view);
-            let mut has_acted = state.wants.select(!wants, wants);
-            state.wants = wants;
-
-            if state.may_have_repeated() {
-                has_acted = has_acted.max(Maybe);
-            }
-
-            if state.rule.kind == Kind::Hold && wants == No && has_acted != No {
-                // The end of a hold hands over to the other rules.
-                actions.push((Maybe, Maybe));
-            } else if has_acted != No {
-                actions.push((has_acted, wants));
-            }
-        }
-
-        self.is_quiet = actions.is_empty();
-        let highest = self.states.iter().map(|state| state.wants).max().unwrap_or(No);
-        let lowest = self.states.iter().map(|state| state.wants).min().unwrap_or(No);
-        let old_level = self.level;
-        self.level = match self.mode {
-            Mode::Any => highest,
-            Mode::All => lowest,
-            Mode::Latest => return self.follow_latest(&actions, highest.join(lowest)),
-        };
-
-        // Simultaneous changes may have an order, with another result in between.
-        let has_changed = old_level.select(!self.level, self.level);
-        if actions.len() > 1 { has_changed.max(Maybe) } else { has_changed }
-    }
-
-    fn follow_latest(&mut self, actions: &[(Fact, Fact)], consensus: Fact) -> Fact {
-        let has_changed = actions.iter().map(|(has_acted, _)| *has_acted).max().unwrap_or(No);
-        if let Some(level) = actions.iter().map(|(_, level)| *level).reduce(Fact::join) {
-            self.level = has_changed.select(level, self.level);
-        }
-
-        self.may_lag &= has_changed != Yes;
-        self.may_stay_off &= has_changed != Yes;
-        if self.level == Maybe && !self.may_lag {
-            self.level = if self.may_stay_off { consensus.min(Maybe) } else { consensus };
-        }
-        has_changed
+        self.is_pressed = is_input_on.and(is_enabled);
+        let is_surely_held = Fact::from(now < self.surely_held_until);
+        let may_be_held = Fact::from(now < self.maybe_held_until);
+        self.is_pressed.or(is_surely_held.either(may_be_held))
     }
 }

@@ -1,72 +1,96 @@
-//! What one board can know: the keys, readings and driver results that the simulation has delivered
-//! to it. None of this is read from the board's controller.
+//! What one board can know about its *boiler*, the output that the model predicts: the settings,
+//! readings and driver results that the simulator has delivered to the board.
+//!
+//! This is the model's only input. None of it is read from the board's controller. A [`Fact`] is
+//! `Yes`, `No` or `Maybe`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use solder_control::device::OutputRules;
+use solder_control::device::{Level, OutputRules};
 
 use super::logic::{Fact, Maybe, No, Yes};
-use super::setup::{Kind, Mode, Rule, Setting, Source};
+use super::settings::{CombineMode, Rule, RuleKind, Setting, Source};
 
+/// What a board knows about a device or its clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) enum Reading {
+pub(crate) enum Reading {
+    /// The process has not read it since its start.
     #[default]
     Unread,
     /// The board knows that it has no value.
     Unknown,
     /// The model cannot tell which value the board has.
     Ambiguous,
-    /// A new setting needs the device, and the board may not have read it yet.
+    /// A new setting needs the remote device, and the board may not have read it yet.
     Fetching,
     Level(bool),
     Number(i64),
 }
 
+impl Reading {
+    /// `None` is a failed read.
+    pub(crate) fn of_sensor(value: Option<u8>) -> Reading {
+        value.map_or(Reading::Unknown, |value| Reading::Number(value.into()))
+    }
+}
+
+/// The pause that an output must take after its `longest-on` time has expired, or after a start.
 #[derive(Debug, Default)]
-pub(super) struct View {
-    pub(super) now: Duration,
+pub(crate) struct Rest {
+    /// Whether a rest is due or has begun.
+    pub(crate) is_due: Fact,
+    /// Known once the hardware is off.
+    pub(crate) ends_at: Option<Duration>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct View {
+    pub(crate) now: Duration,
     /// The seconds since noon.
-    pub(super) clock: Reading,
-    pub(super) has_clock_jumped: bool,
+    pub(crate) clock: Reading,
+    pub(crate) has_clock_jumped: bool,
 
-    pub(super) settings: Vec<Setting>,
-    pub(super) has_had_rules: bool,
-    /// The board has restarted before it could save a change of its limit, and has not synced yet.
-    pub(super) is_limit_in_doubt: bool,
-    pub(super) readings: BTreeMap<Source, Reading>,
-    /// The devices whose last report does not vouch for its level.
-    pub(super) uncertain: BTreeSet<Source>,
-    /// The input of a wire has just changed.
-    pub(super) has_edge: bool,
-    /// The input of a toggle or set wire has just changed.
-    pub(super) has_button_edge: bool,
+    pub(crate) settings: Vec<Setting>,
+    pub(crate) has_had_rules: bool,
+    /// The board restarted before it could save an edit of its limit, and has not synced since.
+    pub(crate) is_limit_in_doubt: bool,
 
-    pub(super) has_quorum: bool,
-    pub(super) quorum_changed_at: Duration,
-    pub(super) has_synced: bool,
-    /// The board has started with a saved "on" that the cluster had replaced already.
-    pub(super) has_outdated_on: bool,
+    pub(crate) readings: BTreeMap<Source, Reading>,
+    /// The remote devices whose last report marks their level as uncertain.
+    pub(crate) uncertain: BTreeSet<Source>,
+    /// The input of a wire has changed since the last update of the model.
+    pub(crate) has_edge: bool,
+    /// The same, for a wire that gives commands (`toggle` or `set`).
+    pub(crate) has_button_edge: bool,
 
-    /// Whether the other member of the interlock keeps the output off.
-    pub(super) is_contested: Fact,
-    /// The last time at which the driver was running or failing.
-    pub(super) driven_at: Duration,
-    pub(super) on_since: Option<Duration>,
-    pub(super) off_since: Option<Duration>,
-    /// The driver was told to switch off before `longest-on` expired, or it has failed.
-    pub(super) is_switching_off: bool,
-    /// Whether a rest is due or running, and its end once the hardware is off.
-    pub(super) rest: (Fact, Option<Duration>),
+    pub(crate) has_quorum: bool,
+    pub(crate) quorum_changed_at: Duration,
+    /// The process has read a snapshot of its keys from the cluster.
+    pub(crate) has_synced: bool,
+    /// The board started with a saved "on" that the cluster had already replaced.
+    pub(crate) has_stale_on: bool,
+
+    /// Whether the other member of the boiler's interlock keeps it off.
+    pub(crate) is_interlocked: Fact,
+    /// The last time at which the boiler's driver was running or failing.
+    pub(crate) driven_at: Duration,
+    pub(crate) on_since: Option<Duration>,
+    pub(crate) off_since: Option<Duration>,
+    /// The driver was told to switch off before `longest-on` expired, or it failed to switch on.
+    pub(crate) is_switching_off: bool,
+    pub(crate) rest: Rest,
 }
 
 impl View {
-    pub(super) fn reading(&self, source: Source) -> Reading {
+    pub(crate) fn reading(&self, source: Source) -> Reading {
         self.readings.get(&source).copied().unwrap_or_default()
     }
 
-    pub(super) fn read(&mut self, source: Source, reading: Reading) {
-        if self.readings.insert(source, reading) == Some(reading) && reading != Reading::Ambiguous {
+    /// Stores a reading, and records an edge if it may have changed the input of a wire.
+    pub(crate) fn set_reading(&mut self, source: Source, reading: Reading) {
+        let old_reading = self.readings.insert(source, reading);
+        if old_reading == Some(reading) && reading != Reading::Ambiguous {
             return;
         }
 
@@ -74,72 +98,85 @@ impl View {
             if let Setting::Rule(rule) = setting
                 && rule.trigger.source() == Some(source)
             {
-                self.has_edge |= !matches!(rule.kind, Kind::Threshold { .. });
-                self.has_button_edge |= matches!(rule.kind, Kind::Button(_));
+                self.has_edge |= !matches!(rule.kind, RuleKind::Threshold { .. });
+                self.has_button_edge |= matches!(rule.kind, RuleKind::Button(_));
             }
         }
     }
 
-    pub(super) fn limit(&self) -> Option<&Setting> {
+    pub(crate) fn clear_edges(&mut self) {
+        self.has_edge = false;
+        self.has_button_edge = false;
+    }
+
+    pub(crate) fn limit(&self) -> Option<&Setting> {
         self.settings
             .iter()
-            .find(|setting| matches!(setting, Setting::Limit(_) | Setting::UnreadableLimit))
+            .find(|setting| matches!(setting, Setting::Limit(_) | Setting::InvalidLimit))
     }
 
-    pub(super) fn mode(&self) -> Mode {
-        let mode = self.settings.iter().find_map(|setting| match setting {
-            Setting::Combine(mode) => Some(*mode),
-            _ => None,
-        });
-        mode.unwrap_or_default()
-    }
-
-    pub(super) fn rules(&self) -> Vec<&Rule> {
-        let rules = self.settings.iter().filter_map(|setting| match setting {
-            Setting::Rule(rule) if !matches!(rule.kind, Kind::Button(_)) => Some(rule),
-            _ => None,
-        });
-        rules.collect()
-    }
-
-    pub(super) fn is_overdue(&self, safety: &OutputRules) -> Fact {
-        match self.on_since.zip(safety.longest_on) {
-            Some((since, longest)) if self.now >= since + longest => {
-                if self.is_switching_off {
-                    Maybe
-                } else {
-                    Yes
-                }
+    pub(crate) fn combine_mode(&self) -> CombineMode {
+        for setting in &self.settings {
+            if let Setting::Combine(mode) = setting {
+                return *mode;
             }
-            _ => No,
+        }
+        CombineMode::default()
+    }
+
+    /// Returns the active rules. A button wire is not among them, because it gives commands.
+    pub(crate) fn rules(&self) -> Vec<&Rule> {
+        let mut rules = Vec::new();
+        for setting in &self.settings {
+            if let Setting::Rule(rule) = setting
+                && !matches!(rule.kind, RuleKind::Button(_))
+            {
+                rules.push(rule);
+            }
+        }
+        rules
+    }
+
+    pub(crate) fn has_exceeded_longest_on(&self, safety: &OutputRules) -> Fact {
+        let (Some(on_since), Some(longest_on)) = (self.on_since, safety.longest_on) else {
+            return No;
+        };
+
+        if self.now < on_since + longest_on {
+            No
+        } else if self.is_switching_off {
+            Maybe
+        } else {
+            Yes
         }
     }
 
-    pub(super) fn is_resting(&self) -> Fact {
-        let (is_due, end) = self.rest;
-        if end.is_some_and(|end| self.now >= end) { No } else { is_due }
+    pub(crate) fn is_resting(&self) -> Fact {
+        let has_ended = self.rest.ends_at.is_some_and(|end| self.now >= end);
+        self.rest.is_due.and(!has_ended)
     }
 
-    pub(super) fn drive_finished(&mut self, safety: &OutputRules, is_on: bool, is_ok: bool) {
+    /// Records the result of a call to the boiler's driver.
+    pub(crate) fn drive_finished(&mut self, safety: &OutputRules, level: Level, is_ok: bool) {
         self.driven_at = self.now;
-        if is_on {
+        if level.is_on() {
             self.on_since.get_or_insert(self.now);
             self.is_switching_off = !is_ok;
-            return;
+        } else if is_ok {
+            self.switched_off(safety);
+        } else if self.rest.ends_at.is_some_and(|end| self.now < end) {
+            // The level is in doubt, so the rest may start again at the next successful "off".
+            self.rest = Rest { is_due: self.rest.is_due.at_most_maybe(), ends_at: None };
         }
-        if !is_ok {
-            // The level is in doubt, so a running rest may start again at the next confirmation.
-            if self.rest.1.is_some_and(|end| self.now < end) {
-                self.rest = (self.rest.0.min(Maybe), None);
-            }
-            return;
-        }
+    }
 
-        if let Some(rest) = safety.rest {
-            if self.is_overdue(safety) != No {
-                self.rest = (self.is_overdue(safety), None);
+    fn switched_off(&mut self, safety: &OutputRules) {
+        if let Some(rest_time) = safety.rest {
+            let has_exceeded = self.has_exceeded_longest_on(safety);
+            if has_exceeded != No {
+                self.rest = Rest { is_due: has_exceeded, ends_at: None };
             }
-            self.rest.1.get_or_insert(self.now + rest);
+            self.rest.ends_at.get_or_insert(self.now + rest_time);
         }
         if self.on_since.take().is_some() {
             self.off_since = Some(self.now);

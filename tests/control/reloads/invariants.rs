@@ -1,123 +1,143 @@
-//! The invariants of reloads:
+//! The extra checks of the fault simulator in runs with config reloads.
 //!
-//! 1. No step of a reload drives, opens or reads an unchanged device.
-//! 2. No definition is dropped while its output may be on.
-//! 3. A command that a reload has ended does not resume.
-//! 4. A counter loses no pulse.
-//! 5. An output keeps its limit and its wire when it is redefined, renamed or added again.
-//! 6. A name that no longer exists has no report.
+//! Each board has a fan and a pulse counter, which reloads may rename. The fan follows the input
+//! `float`, and a limit keeps it off while the input `motion` is on. To *retire* a device is to put
+//! it into its safe state, before its definition is replaced.
 
 use std::collections::BTreeSet;
+use std::mem;
 use std::time::Duration;
 
 use solder_control::device::Level;
 use solder_control::device::controller::{Controller, Effect, SavedOutputs};
 
-use crate::world::World;
+use crate::sim::invariants::Invariant;
+use crate::sim::{BoardId, World};
 
 impl World {
-    /// Like `call`, but only the `touchable` devices may have effects.
-    pub(super) fn reload_step(
+    /// Calls the controller, and checks that only the `touchable` devices have effects.
+    pub(crate) fn run_reload_step(
         &mut self,
-        at: usize,
+        board_id: BoardId,
         touchable: BTreeSet<String>,
         step: impl FnOnce(&mut Controller, Duration),
     ) {
-        self.reloads(at).touchable = Some(touchable);
-        self.call(at, step);
-        self.reloads(at).touchable = None;
+        self.reload_state(board_id).touchable = Some(touchable);
+        self.with_controller(board_id, step);
+        self.reload_state(board_id).touchable = None;
     }
 
-    /// Called before an effect is executed.
-    pub(crate) fn check_reload_effect(&mut self, at: usize, effect: &Effect) {
-        if self.boards[at].reloads.is_none() {
+    /// Checks an effect before it is executed.
+    pub(crate) fn check_reload_effect(&mut self, board_id: BoardId, effect: &Effect) {
+        if self.boards[board_id].reloads.is_none() {
             return;
         }
 
         match effect {
             Effect::Drive(name, level) => {
-                self.check_switching_on(at, name, *level);
-                if !self.may_have_waited(at, name, *level) {
-                    self.check_touchable(at, name);
+                self.check_fan_limit(board_id, name, *level);
+                self.check_command_does_not_resume(board_id, name, *level);
+                if !self.may_have_waited(board_id, name, *level) {
+                    self.check_touchable(board_id, name);
                 }
             }
-            Effect::OpenInput(name) => self.check_touchable(at, name),
-            // The freezer's read may have been waiting for the cellar's.
-            Effect::Measure(name) if name != "freezer" => self.check_touchable(at, name),
-            Effect::Save { all, .. } => self.check_count(at, all),
+            Effect::OpenInput(name) => self.check_touchable(board_id, name),
+            // A read of the sensor `freezer` may have been queued behind the retired `cellar`.
+            Effect::Measure(name) if name != "freezer" => self.check_touchable(board_id, name),
+            Effect::Save { all, .. } => self.check_saved_count(board_id, all),
             _ => {}
         }
     }
 
-    /// Tells whether an output may have been waiting for a device that the reload has changed: for
-    /// its interlock, or for its input to stop bouncing.
-    fn may_have_waited(&self, at: usize, name: &str, level: Level) -> bool {
-        let output = &self.boards[at].outputs[name];
+    /// Returns whether an output may have been waiting for a device that the reload has changed:
+    /// for the other member of its interlock, or for its input to stop bouncing.
+    fn may_have_waited(&self, board_id: BoardId, name: &str, level: Level) -> bool {
+        let output = &self.boards[board_id].outputs[name];
         (output.rules.interlock.is_some() && level.is_on())
-            || output.link.is_some_and(|link| !link.wire.debounce.is_zero())
+            || output.wire.is_some_and(|wire| !wire.config.debounce.is_zero())
     }
 
-    fn check_touchable(&mut self, at: usize, name: &str) {
-        if self.reloads(at).touchable.as_ref().is_some_and(|names| !names.contains(name)) {
-            self.violate(format!("b{at}/{name} is touched by a reload that does not change it"));
-        }
-    }
-
-    fn check_switching_on(&mut self, at: usize, name: &str, level: Level) {
-        let is_fan = name == self.reloads(at).names.fan();
-        if is_fan && level.is_on() && self.boards[at].inputs["motion"].is_on {
-            self.violate(format!("b{at}/{name} is switched on against its limit"));
-        }
-
-        let board = &self.boards[at];
-        if let Some(id) = self.command_of(level)
-            && let Some(confirmed_at) = self.commands[id].confirmed_at
-            && let Some(&retired_at) = board.outputs[name].retirements.last()
-            && board.process.as_ref().is_some_and(|process| process.started < confirmed_at)
-            && confirmed_at < retired_at
+    fn check_touchable(&mut self, board_id: BoardId, name: &str) {
+        if let Some(touchable) = &self.reload_state(board_id).touchable
+            && !touchable.contains(name)
         {
-            self.violate(format!("command {id} resumes after a reload"));
+            let details = format!("the unchanged device b{board_id}/{name} is touched");
+            self.report_violation(Invariant::ReloadSparesOtherDevices, details);
         }
     }
 
-    fn check_count(&mut self, at: usize, saved: &SavedOutputs) {
-        let reloads = self.reloads(at);
-        let name = reloads.names.counter();
+    fn check_fan_limit(&mut self, board_id: BoardId, name: &str, level: Level) {
+        let is_fan = name == self.reload_state(board_id).names.fan();
+        if is_fan && level.is_on() && self.boards[board_id].inputs["motion"].is_on {
+            let details = format!("b{board_id}/{name} is switched on despite its limit");
+            self.report_violation(Invariant::ReloadKeepsRules, details);
+        }
+    }
+
+    /// A command that this process executed before a retirement must not reach the driver again.
+    fn check_command_does_not_resume(&mut self, board_id: BoardId, name: &str, level: Level) {
+        let board = &self.boards[board_id];
+        let Some(id) = self.command_with_level(level) else { return };
+        let Some(confirmed_at) = self.commands[id].confirmed_at else { return };
+        let Some(&retired_at) = board.outputs[name].retired_at.last() else { return };
+
+        if board.running_process().started_at < confirmed_at && confirmed_at < retired_at {
+            self.report_violation(Invariant::ReloadEndsCommand, format!("command {id} resumes"));
+        }
+    }
+
+    fn check_saved_count(&mut self, board_id: BoardId, saved: &SavedOutputs) {
+        let state = self.reload_state(board_id);
+        let name = state.names.counter();
         let count = saved[name].count;
-        let expected = std::mem::replace(&mut reloads.count, count);
-        if count < expected {
-            self.violate(format!("b{at}/{name} has lost pulses: {count} instead of {expected}"));
+        let count_min = mem::replace(&mut state.count_min, count);
+
+        if count < count_min {
+            let details = format!("b{board_id}/{name} saves {count} instead of {count_min}");
+            self.report_violation(Invariant::ReloadKeepsCount, details);
         }
     }
 
-    /// Called before the old definitions are dropped.
-    pub(super) fn check_retired(&mut self, at: usize, retired: &BTreeSet<String>) {
+    /// Checks the retired outputs just before their old definitions are dropped.
+    pub(crate) fn check_retired_outputs(&mut self, board_id: BoardId, retired: &BTreeSet<String>) {
         for name in retired {
-            let Some(output) = self.boards[at].outputs.get(name.as_str()) else { continue };
-            let is_running = output.last_call.is_some_and(|(_, is_running)| is_running);
-            let was_sent_on = output.is_program && output.on_since <= self.now;
+            let Some(output) = self.boards[board_id].outputs.get(name.as_str()) else { continue };
 
-            if is_running || (output.level.is_on() && (output.has_worked || was_sent_on)) {
-                self.violate(format!("b{at}/{name} loses its definition while it may be on"));
+            // A driver that has never worked may be dropped, so that a typo can be corrected. The
+            // exception is a program that was told to switch on, because it may have done so.
+            let was_told_on = output.is_program && output.on_since.is_some();
+            let must_be_off = output.has_worked || was_told_on;
+
+            if output.is_driver_running() || (must_be_off && output.level.is_on()) {
+                let details = format!("b{board_id}/{name} may still be on");
+                self.report_violation(Invariant::OffBeforeRedefinition, details);
             }
         }
     }
 
-    pub(super) fn check_fans_at_rest(&mut self) {
-        for at in 0..self.boards.len() {
-            let names = self.reloads(at).names;
-            for name in [names.fan(), names.other().fan()] {
-                let board = &self.boards[at];
-                let has_report = !self.store.text(&format!("devices/b{at}/{name}/info")).is_empty();
+    /// Checks both possible names of each fan, long after the last fault.
+    pub(crate) fn check_final_fans(&mut self) {
+        for board_id in self.board_ids() {
+            let names = self.reload_state(board_id).names;
+            self.check_final_fan(board_id, names.fan());
+            self.check_final_fan(board_id, names.other().fan());
+        }
+    }
 
-                match board.outputs.get(name) {
-                    Some(fan) if fan.level.is_on() != board.inputs["float"].is_on => {
-                        self.violate(format!("b{at}/{name} does not follow its wire"));
-                    }
-                    None if has_report => self.violate(format!("b{at}/{name} still has a report")),
-                    _ => {}
-                }
+    fn check_final_fan(&mut self, board_id: BoardId, name: &str) {
+        let board = &self.boards[board_id];
+        let has_report = !self.store.text(&format!("devices/b{board_id}/{name}/info")).is_empty();
+
+        match board.outputs.get(name) {
+            Some(fan) if fan.level.is_on() != board.inputs["float"].is_on => {
+                let details = format!("b{board_id}/{name} does not follow its wire");
+                self.report_violation(Invariant::ReloadKeepsRules, details);
             }
+            None if has_report => {
+                let details = format!("b{board_id}/{name} still has a report");
+                self.report_violation(Invariant::RemovedDeviceHasNoReport, details);
+            }
+            _ => {}
         }
     }
 }

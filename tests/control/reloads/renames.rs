@@ -1,13 +1,15 @@
-//! A model of what the server does for renamed devices: it moves their keys before it reads a
-//! snapshot, and starts the controller as if their keys and files had moved already.
+//! Renamed devices in the fault simulator. This file does what the real server does after a rename:
+//! it moves the device's keys before it reads a snapshot, and it starts the controller as if the
+//! keys and the files already had the new name.
 
 use std::collections::BTreeMap;
 
-use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose, TxnRequest};
+use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose};
 use solder_control::device::txn::{delete, put};
 use solder_control::device::{DeviceName, KeyPart, KeyRow};
 
-use crate::world::World;
+use crate::sim::{BoardId, World};
+use crate::store::unconditional;
 
 /// The names of a board's fan and counter. A rename switches between the two sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,7 +20,7 @@ pub(crate) enum Names {
 }
 
 impl Names {
-    pub(super) fn fan(self) -> &'static str {
+    pub(crate) fn fan(self) -> &'static str {
         if self == Names::First { "fan" } else { "blower" }
     }
 
@@ -26,15 +28,16 @@ impl Names {
         if self == Names::First { "gas" } else { "water" }
     }
 
-    pub(super) fn other(self) -> Names {
+    pub(crate) fn other(self) -> Names {
         if self == Names::First { Names::Second } else { Names::First }
     }
 
     /// Maps the other names to these names.
-    pub(super) fn renames(self) -> BTreeMap<String, String> {
-        let old = self.other();
-        let pairs = [(old.fan(), self.fan()), (old.counter(), self.counter())];
-        pairs.map(|(old, new)| (old.to_owned(), new.to_owned())).into()
+    pub(crate) fn renames(self) -> BTreeMap<String, String> {
+        BTreeMap::from([
+            (self.other().fan().to_owned(), self.fan().to_owned()),
+            (self.other().counter().to_owned(), self.counter().to_owned()),
+        ])
     }
 
     fn rename_entries<T>(self, file: &mut BTreeMap<String, T>) {
@@ -45,57 +48,62 @@ impl Names {
         }
     }
 
-    /// Returns a row of the board `at` under its new key, if a rename moves it.
-    fn moved(self, at: usize, row: &KeyRow) -> Option<KeyRow> {
+    /// Returns the row under its new key, if it belongs to this board and has one of the other names.
+    fn renamed_row(self, board_id: BoardId, row: &KeyRow) -> Option<KeyRow> {
         let (device, part) = DeviceName::from_key(&row.key)?;
-        let name = match part {
+        if device.board != format!("b{board_id}") {
+            return None;
+        }
+
+        let new_name = match part {
             KeyPart::Wire(_) | KeyPart::Limit if device.name == self.other().fan() => self.fan(),
             KeyPart::Saved if device.name == self.other().counter() => self.counter(),
             _ => return None,
         };
-
-        let key = DeviceName::new(&device.board, name).key(&part);
-        (device.board == format!("b{at}")).then(|| KeyRow { key, ..row.clone() })
+        Some(KeyRow { key: DeviceName::new(&device.board, new_name).key(&part), ..row.clone() })
     }
 }
 
 impl World {
-    /// The keys in a board's own store, under the current names.
-    pub(crate) fn own_rows(&self, at: usize) -> Vec<KeyRow> {
-        let board = &self.boards[at];
+    /// Returns the keys in a board's replica of the store, under the current names.
+    pub(crate) fn replica_rows(&self, board_id: BoardId) -> Vec<KeyRow> {
+        let board = &self.boards[board_id];
         let Some(reloads) = &board.reloads else {
-            return self.store.rows_at(board.applied).into_values().collect();
+            return self.store.rows_at(board.applied_revision).into_values().collect();
         };
 
-        // The first revision holds the limits, which count as set long ago.
-        let rows = self.store.rows_at(board.applied.max(1)).into_values();
-        rows.map(|row| reloads.names.moved(at, &row).unwrap_or(row)).collect()
+        // Revision 1 holds the fans' limits. They count as set long ago, so no replica lacks them.
+        let rows = self.store.rows_at(board.applied_revision.max(1)).into_values();
+        rows.map(|row| reloads.names.renamed_row(board_id, &row).unwrap_or(row)).collect()
     }
 
-    /// Called before a process starts. A crash may have lost its last pulses.
-    pub(crate) fn recover_from_reloads(&mut self, at: usize) {
-        let board = &mut self.boards[at];
+    /// Prepares a board for a start, in case a reload was interrupted.
+    pub(crate) fn recover_from_reloads(&mut self, board_id: BoardId) {
+        let board = &mut self.boards[board_id];
         let Some(reloads) = &mut board.reloads else { return };
 
-        reloads.count = 0;
-        reloads.names.rename_entries(&mut board.live_file);
+        // A crash may lose the counter's last pulses.
+        reloads.count_min = 0;
+
+        reloads.names.rename_entries(&mut board.volatile_file);
         reloads.names.rename_entries(&mut board.durable_file);
         reloads.names.rename_entries(&mut board.guard_file);
     }
 
-    pub(crate) fn move_renamed_keys(&mut self, at: usize) -> Result<(), Error> {
-        let Some(reloads) = &self.boards[at].reloads else { return Ok(()) };
+    /// Moves the keys that still have an old name, in one transaction.
+    pub(crate) fn move_renamed_keys(&mut self, board_id: BoardId) -> Result<(), Error> {
+        let Some(reloads) = &self.boards[board_id].reloads else { return Ok(()) };
 
-        let mut request = TxnRequest::default();
+        let mut ops = Vec::new();
         for row in self.store.rows.values() {
-            if let Some(moved) = reloads.names.moved(at, row) {
-                request.success.push(delete(KeyRange::single(row.key.clone())));
-                request.success.push(put(moved.key, moved.value, LeaseId::NONE));
+            if let Some(renamed) = reloads.names.renamed_row(board_id, row) {
+                ops.push(delete(KeyRange::single(row.key.clone())));
+                ops.push(put(renamed.key, renamed.value, LeaseId::NONE));
             }
         }
 
-        if !request.success.is_empty() {
-            self.commit(&request, Some(ReservePurpose::Report))?;
+        if !ops.is_empty() {
+            self.commit(&unconditional(ops), Some(ReservePurpose::Report))?;
         }
         Ok(())
     }

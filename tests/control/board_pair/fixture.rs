@@ -1,0 +1,394 @@
+//! Two boards with real controllers, a shared store and a virtual clock.
+//!
+//! Unlike in the fault simulator, nothing is random, and drivers, disks and the network respond
+//! instantly. Each method runs the controllers until they are idle, so a test can check the result
+//! on the next line. Waiting jumps from one timer to the next, so hours pass in no time.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use solder_base::types::{Bugs, LeaseId};
+use solder_control::device::controller::{
+    Config, Controller, DeviceSpec, Dimming, Effect, Guards, Role, SavedOutputs, WallClock,
+};
+use solder_control::device::{
+    Action, BoardList, Calendar, Control, Failure, KeyRow, Level, Outcome, Report,
+};
+
+use super::hardware::Hardware;
+use crate::store::{SimStore, delete_op, put_op};
+use crate::time::{calendar, secs, unix_s};
+
+/// Indexes into [`BoardPair::boards`].
+pub(crate) const HALL: usize = 0;
+pub(crate) const SHED: usize = 1;
+
+/// Controllers that still have effects after this many polls at one instant are in a loop.
+const POLLS_MAX: usize = 1000;
+
+pub(crate) struct BoardPair {
+    pub(crate) store: SimStore,
+    pub(crate) boards: [PairMember; 2],
+    pub(crate) hardware: Hardware,
+    /// The virtual time since the start of the test.
+    pub(crate) now: Duration,
+    pub(crate) calendar: Calendar,
+    /// The Unix time that the wall clocks showed at time zero, or `None` if they are not trusted.
+    pub(crate) clock_s: Option<i64>,
+    /// How often a controller's timer has fired.
+    pub(crate) wakeup_count: u64,
+    last_outcome: Option<Outcome>,
+}
+
+#[derive(Default)]
+pub(crate) struct PairMember {
+    /// The config with which the board starts.
+    pub(crate) devices: BTreeMap<String, DeviceSpec>,
+    /// The board receives watch events.
+    pub(crate) is_connected: bool,
+    /// The board gets no response when it requests a snapshot of its keys.
+    pub(crate) cannot_sync: bool,
+
+    /// `None` while Solder is not running.
+    controller: Option<Controller>,
+    started_at: Duration,
+    start_count: u64,
+    watched_revision: usize,
+    lease: LeaseId,
+
+    /// Survives a crash, but not a power cut.
+    volatile_file: SavedOutputs,
+    pub(crate) durable_file: SavedOutputs,
+    guard_file: Guards,
+    /// How often the board has synced a file to its disk.
+    pub(crate) durable_writes: u64,
+}
+
+/// Setup, and the life cycle of a board.
+impl BoardPair {
+    /// Renewals would dominate a simulated year, so tests end a lease with `expire_lease`.
+    pub(crate) const LEASE_TTL: Duration = secs(400 * 86_400);
+
+    /// Returns two boards without devices, which are not running yet. It is noon on a Monday (UTC).
+    pub(crate) fn new() -> BoardPair {
+        BoardPair {
+            store: SimStore::default(),
+            boards: Default::default(),
+            hardware: Hardware::default(),
+            now: Duration::ZERO,
+            calendar: calendar("UTC0", ""),
+            clock_s: Some(unix_s("2026-01-05T12:00Z")),
+            wakeup_count: 0,
+            last_outcome: None,
+        }
+    }
+
+    /// Adds a device to a board's config, or replaces it. Names must be unique across both boards.
+    pub(crate) fn add(&mut self, board: usize, name: &str, role: Role) {
+        let spec = DeviceSpec::new(name, role, Dimming::Unsupported);
+        self.boards[board].devices.insert(name.to_owned(), spec);
+    }
+
+    pub(crate) fn start_both(&mut self) {
+        self.start(HALL);
+        self.start(SHED);
+    }
+
+    pub(crate) fn start(&mut self, board: usize) {
+        self.start_offline(board, &self.store.snapshot());
+        self.connect(board);
+    }
+
+    /// Starts a board without a quorum. `rows` are the keys in its replica of the store.
+    pub(crate) fn start_offline(&mut self, board: usize, rows: &[KeyRow]) {
+        let member = &mut self.boards[board];
+        member.start_count += 1;
+        member.started_at = self.now;
+        member.is_connected = false;
+        member.watched_revision = self.store.history.len();
+
+        let config = Config {
+            board: ["hall", "shed"][board].to_owned(),
+            has_always_stamped: false,
+            start_number: member.start_count,
+            list: BoardList::default(),
+            devices: member.devices.clone(),
+            allows_free_lines: false,
+            report_bytes_per_day: 20_000_000,
+            lease_ttl: BoardPair::LEASE_TTL,
+            guards: Some(member.guard_file.clone()),
+            bugs: Bugs::default(),
+        };
+        let mut saved = member.durable_file.clone();
+        saved.extend(member.volatile_file.clone());
+        member.controller = Some(Controller::new(config, rows, saved, &member.durable_file));
+        self.run_until_idle();
+    }
+
+    pub(crate) fn stop(&mut self, board: usize) {
+        self.with_controller(board, |controller, _| controller.stop());
+        let controller = self.boards[board].controller.take().unwrap();
+        assert!(controller.has_stopped());
+    }
+
+    /// Kills the process. As `solder fail-safe` would, this switches off outputs with a deadline.
+    pub(crate) fn crash(&mut self, board: usize) {
+        self.boards[board].controller = None;
+        for (name, saved) in &self.boards[board].volatile_file {
+            if saved.timed {
+                self.hardware.levels.insert(name.clone(), false);
+            }
+        }
+    }
+
+    /// Kills the process, and switches off the board's GPIO outputs.
+    pub(crate) fn cut_power(&mut self, board: usize) {
+        let member = &mut self.boards[board];
+        member.controller = None;
+        member.volatile_file.clear();
+        for (name, spec) in &member.devices {
+            if matches!(spec.role, Role::Output(_)) {
+                self.hardware.levels.insert(name.clone(), false);
+            }
+        }
+    }
+
+    pub(crate) fn power_cycle(&mut self, board: usize) {
+        self.cut_power(board);
+        self.start(board);
+    }
+
+    pub(crate) fn connect(&mut self, board: usize) {
+        self.boards[board].is_connected = true;
+        self.with_controller(board, |controller, now| controller.set_quorum(now, true));
+    }
+
+    /// Cuts a board off, so that it has no quorum.
+    pub(crate) fn disconnect(&mut self, board: usize) {
+        self.boards[board].is_connected = false;
+        self.with_controller(board, |controller, now| controller.set_quorum(now, false));
+    }
+
+    /// Deletes a board's reports, as the cluster does when the board has been offline for a while.
+    pub(crate) fn expire_lease(&mut self, board: usize) {
+        self.store.revoke_lease(self.boards[board].lease);
+        self.run_until_idle();
+    }
+}
+
+/// What users and the environment do. Keys are relative to `devices/`.
+impl BoardPair {
+    pub(crate) fn put(&mut self, key: &str, value: &str) {
+        self.store.write(vec![put_op(&format!("devices/{key}"), value)]);
+        self.run_until_idle();
+    }
+
+    pub(crate) fn delete(&mut self, key: &str) {
+        self.store.write(vec![delete_op(&format!("devices/{key}"))]);
+        self.run_until_idle();
+    }
+
+    /// Sends a command such as `on for 5m` from a client on the output's own board.
+    pub(crate) fn command(&mut self, board: usize, output: &str, command: &str) {
+        self.try_command(board, output, command).unwrap();
+    }
+
+    /// Sends a command that must fail, and returns the reason.
+    pub(crate) fn failing_command(&mut self, board: usize, output: &str, command: &str) -> Failure {
+        self.last_outcome = None;
+        if let Err(failure) = self.try_command(board, output, command) {
+            return failure;
+        }
+        match self.last_outcome.take() {
+            Some(Outcome::Failed(failure)) => failure,
+            outcome => panic!("{command:?} has not failed: {outcome:?}"),
+        }
+    }
+
+    fn try_command(&mut self, board: usize, output: &str, command: &str) -> Result<(), Failure> {
+        let action = Action::parse(command).unwrap();
+        self.with_controller(board, |controller, now| {
+            controller.command(now, output, action, "a test", 1)
+        })
+    }
+
+    pub(crate) fn set_input(&mut self, board: usize, name: &str, level: Level) {
+        self.hardware.levels.insert(name.to_owned(), level.is_on());
+        self.with_controller(board, |controller, now| {
+            controller.input_changed(now, name, level.is_on(), 1);
+        });
+    }
+
+    /// Switches an input on for a second, and then waits for another second.
+    pub(crate) fn press(&mut self, board: usize, name: &str) {
+        self.set_input(board, name, Level::ON);
+        self.wait(secs(1));
+        self.set_input(board, name, Level::OFF);
+        self.wait(secs(1));
+    }
+
+    /// Sets the value that a sensor returns from its next read on.
+    pub(crate) fn set_reading(&mut self, sensor: &str, value: f64) {
+        self.hardware.readings.insert(sensor.to_owned(), value);
+    }
+
+    /// Makes a sensor's reads fail until the next `set_reading`.
+    pub(crate) fn break_sensor(&mut self, sensor: &str) {
+        self.hardware.readings.remove(sensor);
+    }
+
+    /// Moves the wall clocks without letting time pass.
+    pub(crate) fn step_clock(&mut self, seconds: i64) {
+        self.clock_s = self.clock_s.map(|clock_s| clock_s + seconds);
+        self.run_until_idle();
+    }
+
+    pub(crate) fn wait(&mut self, duration: Duration) {
+        self.run_until(self.now + duration);
+    }
+}
+
+/// What tests check.
+impl BoardPair {
+    pub(crate) fn is_on(&self, name: &str) -> bool {
+        self.hardware.is_on(name)
+    }
+
+    /// Waits, and then returns whether the output is on.
+    pub(crate) fn is_on_after(&mut self, name: &str, duration: Duration) -> bool {
+        self.wait(duration);
+        self.is_on(name)
+    }
+
+    /// Returns how often the output has gone from off to on.
+    pub(crate) fn on_count(&self, output: &str) -> u64 {
+        self.hardware.on_counts[output]
+    }
+
+    /// Returns the published report of a device such as `shed/heater`.
+    pub(crate) fn report(&self, device: &str) -> Report {
+        serde_json::from_str(&self.store.text(&format!("devices/{device}/info"))).unwrap()
+    }
+
+    /// Returns the part of an output's report that explains its level.
+    pub(crate) fn control(&self, output: &str) -> Control {
+        self.report(output).control.unwrap()
+    }
+}
+
+/// The event loop.
+impl BoardPair {
+    /// Calls a running board's controller with its uptime, and then runs until both are idle.
+    pub(crate) fn with_controller<T>(
+        &mut self,
+        board: usize,
+        event: impl FnOnce(&mut Controller, Duration) -> T,
+    ) -> T {
+        let member = &mut self.boards[board];
+        let controller = member.controller.as_mut().expect("the board is running");
+        let result = event(controller, self.now - member.started_at);
+        self.run_until_idle();
+        result
+    }
+
+    pub(crate) fn run_until(&mut self, end: Duration) {
+        while let Some(wakeup) = self.boards.iter().filter_map(PairMember::next_wakeup).min()
+            && wakeup <= end
+        {
+            self.now = wakeup;
+            self.wakeup_count += 1;
+            self.run_until_idle();
+        }
+        self.now = end;
+    }
+
+    pub(crate) fn run_until_idle(&mut self) {
+        for _ in 0..POLLS_MAX {
+            let is_hall_busy = self.poll(HALL);
+            let is_shed_busy = self.poll(SHED);
+            if !is_hall_busy && !is_shed_busy {
+                return;
+            }
+        }
+        panic!("the controllers are in a loop");
+    }
+
+    /// Returns whether the controller had any effects.
+    fn poll(&mut self, board: usize) -> bool {
+        let wall_clock = self.wall_clock(board);
+        let member = &mut self.boards[board];
+        let Some(controller) = &mut member.controller else { return false };
+        let uptime = self.now - member.started_at;
+
+        controller.set_wall_clock(wall_clock);
+        if member.is_connected {
+            let watched = mem::replace(&mut member.watched_revision, self.store.history.len());
+            controller.keys_changed(uptime, &self.store.history[watched..].concat());
+        }
+
+        let effects = controller.poll(uptime);
+        let is_busy = !effects.is_empty();
+        for effect in effects {
+            self.execute(board, uptime, effect);
+        }
+        is_busy
+    }
+
+    fn wall_clock(&self, board: usize) -> WallClock {
+        let Some(clock_s) = self.clock_s else { return WallClock::Untrusted };
+        let start_ms = clock_s * 1000 + self.boards[board].started_at.as_millis() as i64;
+        WallClock::Trusted(start_ms, self.calendar.clone())
+    }
+
+    fn execute(&mut self, board: usize, uptime: Duration, effect: Effect) {
+        let BoardPair { store, hardware, .. } = self;
+        let member = &mut self.boards[board];
+        let controller = member.controller.as_mut().unwrap();
+
+        match effect {
+            Effect::Drive(name, level) => {
+                controller.driven(uptime, &name, hardware.drive(&name, level))
+            }
+            Effect::OpenInput(name) => controller.opened(uptime, &name, Ok(hardware.is_on(&name))),
+            Effect::Measure(name) => controller.measured(uptime, &name, hardware.measure(&name)),
+            Effect::Sync if member.cannot_sync => {}
+            Effect::Sync => {
+                member.watched_revision = store.history.len();
+                controller.synced(uptime, &store.snapshot());
+            }
+            Effect::Lease(lease) => {
+                let result = store.grant_or_renew_lease(self.now, lease, BoardPair::LEASE_TTL);
+                if let Ok(lease) = result {
+                    member.lease = lease;
+                }
+                controller.leased(uptime, result);
+            }
+            Effect::Write { request, devices, .. } => {
+                controller.written(uptime, &devices, store.txn(&request).map(drop));
+            }
+            Effect::Save { all, durable } => {
+                member.volatile_file = all;
+                if let Some(durable) = durable {
+                    member.durable_file = durable;
+                    member.durable_writes += 1;
+                }
+                controller.saved(uptime, Ok(()));
+            }
+            Effect::SaveGuards(guards) => {
+                member.guard_file = guards;
+                member.durable_writes += 1;
+                controller.guards_saved(uptime, Ok(()));
+            }
+            Effect::Reply { outcome, .. } => self.last_outcome = Some(outcome),
+            Effect::CheckLease(_) => {}
+            Effect::SimulatePress(..) | Effect::Configure(..) => panic!("unexpected {effect:?}"),
+        }
+    }
+}
+
+impl PairMember {
+    fn next_wakeup(&self) -> Option<Duration> {
+        Some(self.started_at + self.controller.as_ref()?.next_wakeup()?)
+    }
+}

@@ -1,0 +1,42 @@
+//! The fake inputs, outputs and sensors of a `BoardPair`. Every operation finishes instantly.
+
+use std::collections::BTreeMap;
+
+use solder_control::device::{EffectError, Level};
+
+/// The message of a failed driver call.
+pub(crate) const DRIVER_ERROR: &str = "it is broken";
+
+/// The devices of both boards, by name.
+#[derive(Default)]
+pub(crate) struct Hardware {
+    /// What each sensor reads. A sensor without an entry fails.
+    pub(crate) readings: BTreeMap<String, f64>,
+    /// Whether each input and output is on.
+    pub(crate) levels: BTreeMap<String, bool>,
+    /// How often each output has gone from off to on. An output that was never driven has no entry.
+    pub(crate) on_counts: BTreeMap<String, u64>,
+    /// The output whose driver fails.
+    pub(crate) broken_output: Option<&'static str>,
+}
+
+impl Hardware {
+    pub(crate) fn is_on(&self, name: &str) -> bool {
+        self.levels.get(name) == Some(&true)
+    }
+
+    pub(crate) fn drive(&mut self, name: &str, level: Level) -> Result<(), EffectError> {
+        if self.broken_output == Some(name) {
+            return Err(EffectError::new(DRIVER_ERROR));
+        }
+
+        let goes_on = level.is_on() && !self.is_on(name);
+        *self.on_counts.entry(name.to_owned()).or_default() += u64::from(goes_on);
+        self.levels.insert(name.to_owned(), level.is_on());
+        Ok(())
+    }
+
+    pub(crate) fn measure(&self, name: &str) -> Result<f64, EffectError> {
+        self.readings.get(name).copied().ok_or(EffectError::new(DRIVER_ERROR))
+    }
+}

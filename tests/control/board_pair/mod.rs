@@ -1,0 +1,52 @@
+//! Step-by-step scenarios on two boards, `hall` and `shed`. They cover settings and time spans that
+//! the random simulations do not generate. All of them use the fixture [`BoardPair`].
+
+mod fixture;
+mod hardware;
+mod inputs;
+mod installations;
+mod limits;
+mod overrides;
+mod safety;
+mod schedules;
+mod stale_replica;
+mod thermostat;
+mod upgrade;
+mod wires;
+
+use std::time::Duration;
+
+use solder_control::device::controller::{Role, SensorSpec};
+use solder_control::device::{Bias, Failsafe, Level, OutputRules};
+
+pub(crate) use self::fixture::{BoardPair, HALL, SHED};
+pub(crate) use self::hardware::DRIVER_ERROR;
+use crate::time::secs;
+
+pub(crate) const INPUT: Role = Role::Input(Bias::AsIs);
+
+/// An output without safety settings.
+pub(crate) fn plain_output() -> Role {
+    Role::Output(OutputRules::default())
+}
+
+/// A sensor that is read at this interval. It publishes every change, and fails at the first error.
+pub(crate) fn sensor(interval: Duration) -> Role {
+    Role::Sensor(sensor_spec(interval))
+}
+
+fn sensor_spec(interval: Duration) -> SensorSpec {
+    SensorSpec {
+        unit: String::new(),
+        interval,
+        time_limit: secs(10),
+        min_change: 0.0,
+        retries: 0,
+        is_program: false,
+    }
+}
+
+/// The settings of an output that goes to `level` once its board has had no quorum for `delay`.
+pub(crate) fn failsafe(level: Level, delay: Duration) -> OutputRules {
+    OutputRules { failsafe: Some(Failsafe { level, after: Some(delay) }), ..OutputRules::default() }
+}

@@ -1,0 +1,130 @@
+//! Overrides: commands that contradict an output's automations.
+//!
+//! A plain `on` or `off` overrides a threshold for an hour. `off for 10m` lasts for its time, and
+//! `off keep` lasts until a person ends it.
+
+use solder_control::device::controller::Role;
+use solder_control::device::{Level, OutputRules, Priority};
+use test_support::golden;
+
+use super::{BoardPair, INPUT, SHED, plain_output, sensor};
+use crate::time::{HOUR, secs};
+
+const THRESHOLD: &str = "shed/relay/wire/shed/temp";
+
+/// The shed has a button, a fan, a sensor at 15 degrees, and a relay with these settings.
+fn setup(relay_rules: OutputRules) -> BoardPair {
+    let mut pair = BoardPair::new();
+    pair.add(SHED, "temp", sensor(secs(10)));
+    pair.add(SHED, "button", INPUT);
+    pair.add(SHED, "fan", plain_output());
+    pair.add(SHED, "relay", Role::Output(relay_rules));
+    pair.set_reading("temp", 15.0);
+    pair.start_both();
+    pair
+}
+
+/// A threshold has switched the relay on.
+fn setup_heating() -> BoardPair {
+    let mut pair = setup(OutputRules::default());
+    pair.put(THRESHOLD, "below 20 until 21");
+    pair
+}
+
+#[test]
+fn off_for_counts_downtime_only_with_a_trusted_clock() {
+    for (is_clock_trusted, remaining) in [(true, secs(300)), (false, secs(500))] {
+        let mut pair = setup_heating();
+        pair.command(SHED, "relay", "off for 10m");
+
+        // A jump of the clock does not count. Solder runs for 100 s, and is then down for 200 s.
+        pair.step_clock(3600);
+        pair.wait(secs(100));
+        pair.stop(SHED);
+        pair.wait(secs(200));
+        if !is_clock_trusted {
+            pair.clock_s = None;
+        }
+        pair.start(SHED);
+
+        assert!(!pair.is_on_after("relay", remaining - secs(1)), "trusted: {is_clock_trusted}");
+        assert!(pair.is_on_after("relay", secs(2)), "trusted: {is_clock_trusted}");
+    }
+}
+
+#[test]
+fn off_keep_is_ended_by_a_button_but_not_by_another_output() {
+    let mut pair = setup(OutputRules::default());
+    pair.put("shed/relay/wire/shed/fan", "set on");
+    pair.put("shed/relay/wire/shed/button", "set on");
+    pair.command(SHED, "relay", "off keep");
+
+    pair.command(SHED, "fan", "on");
+    assert!(!pair.is_on("relay"));
+
+    pair.press(SHED, "button");
+    assert!(pair.is_on("relay"));
+}
+
+#[test]
+fn off_keep_is_not_ended_by_a_command_of_unknown_age() {
+    for delayed_command in ["on", "auto", "off", "off for 1s"] {
+        let mut pair = setup_heating();
+
+        // The shed receives the older command only after the newer `off keep`.
+        pair.disconnect(SHED);
+        pair.put("shed/relay/set", delayed_command);
+        pair.wait(secs(60));
+        pair.command(SHED, "relay", "off keep");
+        pair.connect(SHED);
+
+        assert!(!pair.is_on_after("relay", HOUR + secs(100)), "{delayed_command}");
+    }
+}
+
+#[test]
+fn off_keep_survives_a_start_without_its_output() {
+    let mut pair = setup_heating();
+    pair.command(SHED, "relay", "off keep");
+    pair.stop(SHED);
+
+    let relay = pair.boards[SHED].devices.remove("relay").unwrap();
+    pair.start(SHED);
+    pair.wait(secs(10));
+    pair.stop(SHED);
+
+    pair.add(SHED, "relay", relay.role);
+    pair.start(SHED);
+    pair.wait(secs(10));
+    assert_eq!(pair.on_count("relay"), 1, "the relay was on only before the override");
+}
+
+#[test]
+fn threshold_waits_for_min_on_before_it_takes_over() {
+    for is_switched_by_wire in [true, false] {
+        let mut pair = setup(OutputRules::default());
+        pair.put(THRESHOLD, "below 5 until 6 min-on 2h");
+
+        if is_switched_by_wire {
+            pair.put("shed/relay/wire/shed/button", "follow");
+            pair.set_input(SHED, "button", Level::ON);
+        } else {
+            pair.command(SHED, "relay", "on");
+        }
+
+        assert!(pair.is_on_after("relay", 2 * HOUR - secs(1)), "wire: {is_switched_by_wire}");
+        assert!(!pair.is_on_after("relay", secs(1)), "wire: {is_switched_by_wire}");
+    }
+}
+
+#[test]
+fn reported_end_of_an_override_names_longest_on_only_if_that_comes_first() {
+    for command in ["on keep", "on for 1h", "on for 1s"] {
+        let mut pair = setup(OutputRules { longest_on: Some(secs(4)), ..OutputRules::default() });
+
+        pair.command(SHED, "relay", command);
+
+        let control = pair.control("shed/relay");
+        golden::assert_message(command, &control.row(Priority::Override).unwrap().end());
+    }
+}

@@ -1,0 +1,73 @@
+//! Wires that read another output, and wires with a `while` condition.
+//!
+//! The key `OUTPUT/wire/SOURCE` connects two devices. With `follow`, the output copies the source.
+//! With `hold 10m`, it stays on for ten minutes after the source has gone off.
+
+use super::{BoardPair, HALL, INPUT, SHED, plain_output};
+use crate::time::secs;
+
+/// It is noon. The hall has a lamp, and the shed has a button, a relay and a fan.
+fn setup() -> BoardPair {
+    let mut pair = BoardPair::new();
+    pair.add(HALL, "lamp", plain_output());
+    pair.add(SHED, "button", INPUT);
+    pair.add(SHED, "relay", plain_output());
+    pair.add(SHED, "fan", plain_output());
+    pair.start_both();
+    pair
+}
+
+#[test]
+fn output_follows_a_remote_output_across_a_restart() {
+    let mut pair = setup();
+    pair.put("shed/relay/wire/hall/lamp", "follow");
+    pair.command(HALL, "lamp", "on");
+    assert!(pair.is_on("relay"));
+
+    pair.stop(SHED);
+    assert!(!pair.is_on("relay"));
+    pair.start(SHED);
+    assert!(pair.is_on("relay"));
+
+    pair.command(HALL, "lamp", "off");
+    assert!(!pair.is_on("relay"));
+}
+
+#[test]
+fn hold_wire_works_only_while_its_condition_is_true() {
+    let mut pair = setup();
+    pair.put("shed/relay/wire/shed/button", "hold 10m while 12:01 to 12:02");
+
+    // A press before 12:01 does nothing, not even once it is 12:01.
+    pair.press(SHED, "button");
+    pair.wait(secs(60));
+    assert_eq!(pair.on_count("relay"), 0);
+
+    // A press after 12:01 lasts until 12:02, rather than for ten minutes.
+    pair.press(SHED, "button");
+    assert!(pair.is_on("relay"));
+    assert!(!pair.is_on_after("relay", secs(60)));
+}
+
+#[test]
+fn condition_that_becomes_true_at_the_release_starts_no_hold() {
+    let mut pair = setup();
+    pair.put("shed/relay/wire/shed/button", "hold 10m while shed/button off");
+
+    pair.press(SHED, "button");
+
+    assert_eq!(pair.on_count("relay"), 0);
+}
+
+#[test]
+fn oscillating_wires_are_throttled() {
+    let mut pair = setup();
+    pair.put("shed/relay/wire/shed/fan", "follow invert");
+    pair.put("shed/fan/wire/shed/relay", "follow");
+
+    pair.wait(secs(60));
+
+    // The loop keeps running, but at less than two cycles a second.
+    let cycles = pair.on_count("relay");
+    assert!((20..=110).contains(&cycles), "{cycles} cycles");
+}

@@ -1,0 +1,220 @@
+//! Passes the simulator's events and the passing of time to the model of the `priorities` tests.
+//!
+//! Whenever the simulator delivers something to a controller, it gives the same thing to that
+//! board's `Observer`. The model predicts one output, the *boiler*. Its rules may read the mode
+//! output, and it may share an interlock with the *rival* output. In runs without a model, these
+//! methods do nothing.
+
+use std::time::Duration;
+
+use solder_base::types::LeaseId;
+use solder_control::device::controller::SavedState;
+use solder_control::device::{KeyRow, Level, Outcome};
+
+use super::compare::ON_DELAY_MAX;
+use super::logic::{Maybe, No};
+use super::settings::{BOILER, MODE_OUTPUT, RIVAL, SENSOR, Source};
+use super::view::Reading;
+use crate::sim::board::SENSOR_INTERVAL;
+use crate::sim::clients::CommandId;
+use crate::sim::cluster::REQUEST_TIMEOUT;
+use crate::sim::process::LEASE_TTL;
+use crate::sim::{BoardId, World};
+use crate::time::secs;
+
+/// After this time without a quorum, the devices of other boards are unknown.
+const REMOTES_UNKNOWN_AFTER: Duration = secs(10);
+/// A healthy sensor delivers its next value within this time.
+const READING_GAP_MAX: Duration = secs(5);
+
+/// Something that happens to a board.
+pub(crate) enum Observation<'a> {
+    /// The process has started, with these keys in its replica of the store.
+    Started(&'a [KeyRow]),
+    Quorum(bool),
+    Alarm(bool),
+    /// The controller has requested a snapshot of its keys.
+    Syncing,
+    Synced(&'a [KeyRow]),
+    KeysChanged(&'a [KeyRow]),
+    LeaseExpired(LeaseId),
+    /// An input, and whether it is now on.
+    Input(&'static str, bool),
+    /// The sensor's value, or `None` if it has failed.
+    Measured(Option<u8>),
+    ClockJumped,
+    Driven {
+        name: &'static str,
+        level: Level,
+        is_ok: bool,
+    },
+    CommandSent(CommandId),
+    CommandFinished(CommandId, &'a Outcome),
+}
+
+impl World {
+    pub(crate) fn observe(&mut self, board_id: BoardId, observation: Observation<'_>) {
+        if !self.has_model() {
+            return;
+        }
+        self.update_view_time(board_id);
+        let is_serving = self.is_serving(board_id);
+        let now = self.now;
+        let observer = &mut self.observers[board_id];
+
+        match observation {
+            Observation::Started(rows) => self.observe_start(board_id, rows),
+            Observation::Quorum(has_quorum) => observer.set_quorum(has_quorum),
+            Observation::Alarm(has_alarm) => observer.set_alarm(has_alarm),
+            Observation::Syncing => {
+                observer.syncing_since.get_or_insert(now);
+            }
+            // A stopping board neither applies nor confirms new settings.
+            Observation::Synced(_) | Observation::KeysChanged(_) if !is_serving => {}
+            Observation::Synced(rows) => observer.synced(rows),
+            Observation::KeysChanged(rows) => observer.keys_changed(rows),
+            Observation::LeaseExpired(lease) => observer.lease_expired(lease),
+            Observation::Input(name, is_on) => {
+                observer.set_local_reading(name, Reading::Level(is_on))
+            }
+            Observation::Measured(value) => {
+                observer.set_local_reading(SENSOR, Reading::of_sensor(value));
+                observer.measured_at = now;
+            }
+            Observation::ClockJumped => observer.clock_jumped(),
+            Observation::Driven { name, level, is_ok } => {
+                self.observe_drive(board_id, name, level, is_ok);
+            }
+            Observation::CommandSent(id) => self.observe_command(board_id, id),
+            Observation::CommandFinished(id, outcome) => {
+                observer.model.overrides.finish(now, id, outcome);
+            }
+        }
+    }
+
+    fn observe_start(&mut self, board_id: BoardId, rows: &[KeyRow]) {
+        let board = &self.boards[board_id];
+        let observer = &mut self.observers[board_id];
+        observer.restart(board, rows);
+
+        let saved_key = format!("devices/b{board_id}/{BOILER}/saved");
+        if let Some(row) = rows.iter().find(|row| row.key[..] == *saved_key.as_bytes()) {
+            let saved: SavedState = serde_json::from_slice(&row.value).unwrap();
+            let is_stale = row.rev < self.store.rows[&row.key].rev;
+            observer.view.has_stale_on = is_stale && saved.level().is_on();
+        }
+
+        // The first level of an input is not an edge.
+        for (name, input) in &board.inputs {
+            observer.set_local_reading(name, Reading::Level(input.is_on));
+        }
+        observer.view.clear_edges();
+    }
+
+    fn observe_drive(&mut self, board_id: BoardId, name: &'static str, level: Level, is_ok: bool) {
+        let observer = &mut self.observers[board_id];
+        if is_ok {
+            observer.failing_outputs.remove(name);
+        } else {
+            observer.failing_outputs.insert(name);
+        }
+
+        match name {
+            BOILER => observer.view.drive_finished(&observer.model.safety, level, is_ok),
+            MODE_OUTPUT if is_ok => observer.set_local_reading(name, Reading::Level(level.is_on())),
+            MODE_OUTPUT => observer.set_local_reading(name, Reading::Ambiguous),
+            RIVAL => observer.interlocked_until = self.now + ON_DELAY_MAX,
+            _ => unreachable!("unknown output {name}"),
+        }
+    }
+
+    fn observe_command(&mut self, board_id: BoardId, id: CommandId) {
+        let command = &self.commands[id];
+        let observer = &mut self.observers[board_id];
+        match command.output {
+            BOILER => {
+                let rules_level = observer.model.rules_level();
+                observer.model.overrides.add(self.now, Some(id), command.action, rules_level);
+            }
+            RIVAL => observer.interlocked_until = self.now + ON_DELAY_MAX,
+            _ => {}
+        }
+    }
+
+    /// Applies the passing of time to a running board's view, and then updates its model.
+    pub(crate) fn update_model(&mut self, board_id: BoardId) {
+        if !self.has_model() || self.boards[board_id].process.is_none() {
+            return;
+        }
+        self.update_view_time(board_id);
+        self.expire_readings(board_id);
+        self.update_view_drivers(board_id);
+        self.observers[board_id].update_model();
+        self.settle_old_commands(board_id);
+    }
+
+    fn update_view_time(&mut self, board_id: BoardId) {
+        let view = &mut self.observers[board_id].view;
+        view.now = self.now;
+
+        // The process rounds its start time and its uptime to milliseconds separately.
+        let Some(process) = &self.boards[board_id].process else { return };
+        let now_ms = process.started_at.as_millis() + (self.now - process.started_at).as_millis();
+        view.clock = match self.clock_offset_s {
+            Some(offset_s) => Reading::Number(offset_s + now_ms as i64 / 1000),
+            None => Reading::Unknown,
+        };
+    }
+
+    fn expire_readings(&mut self, board_id: BoardId) {
+        let now = self.now;
+        let no_quorum_since = self.boards[board_id].running_process().no_quorum_since;
+        let observer = &mut self.observers[board_id];
+
+        if no_quorum_since.is_some_and(|since| now >= since + REMOTES_UNKNOWN_AFTER)
+            || observer.syncing_since.is_some_and(|since| now >= since + LEASE_TTL)
+        {
+            observer.forget_remote_readings();
+        }
+
+        // The controller gives up on a hung sensor at some point between these two times.
+        let reading = observer.view.reading(Source { board: board_id, name: SENSOR });
+        if now > observer.measured_at + 3 * SENSOR_INTERVAL {
+            observer.set_local_reading(SENSOR, Reading::Unknown);
+        } else if now >= observer.measured_at + READING_GAP_MAX && reading != Reading::Unread {
+            observer.set_local_reading(SENSOR, Reading::Ambiguous);
+        }
+    }
+
+    fn update_view_drivers(&mut self, board_id: BoardId) {
+        let now = self.now;
+        let outputs = &self.boards[board_id].outputs;
+        let observer = &mut self.observers[board_id];
+
+        let is_boiler_idle = outputs[BOILER].finished_call().is_some();
+        if !is_boiler_idle || observer.failing_outputs.contains(BOILER) {
+            observer.view.driven_at = now;
+        }
+
+        // The interlock may keep the boiler off until the rival is surely off, and the boiler's own
+        // driver has finished reacting to that.
+        let Some(rival) = outputs.get(RIVAL) else { return };
+        let is_rival_off =
+            rival.finished_call() == Some(Level::OFF) && observer.failing_outputs.is_empty();
+        if !is_rival_off || (!is_boiler_idle && now < observer.interlocked_until) {
+            observer.interlocked_until = now + ON_DELAY_MAX;
+        }
+        observer.view.is_interlocked = if now < observer.interlocked_until { Maybe } else { No };
+    }
+
+    /// A command without a definite outcome cannot start once the cluster has long been healthy.
+    fn settle_old_commands(&mut self, board_id: BoardId) {
+        for candidate in &mut self.observers[board_id].model.overrides.candidates {
+            let Some(id) = candidate.id else { continue };
+            let healthy_since = self.commands[id].sent_at.max(self.faults.any_until);
+            if self.now > healthy_since + 2 * REQUEST_TIMEOUT {
+                candidate.settled_at.get_or_insert(self.now);
+            }
+        }
+    }
+}

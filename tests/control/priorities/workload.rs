@@ -1,0 +1,169 @@
+//! The random workload of the `priorities` tests.
+//!
+//! Each board has a *boiler*, the output that the model predicts, and the devices that its rules
+//! can read. During a run, those devices change, clients send commands, and users edit the boiler's
+//! settings: its rules, its limit, and how the rules combine.
+
+use std::time::Duration;
+
+use solder_base::types::TxnOp;
+use solder_control::device::{Action, Level, OutputRules};
+
+use super::observation::Observation;
+use super::observer::Observer;
+use super::settings::{
+    BOILER, INPUTS, MODE_OUTPUT, RIVAL, Rule, SENSOR, Setting, other_board, random_safety,
+};
+use crate::sim::board::{SimBoard, SimInput, SimOutput};
+use crate::sim::clients::Delivery;
+use crate::sim::process::Exit;
+use crate::sim::{BoardId, World, one_in, pick};
+use crate::store::{delete_op, put_op, unconditional};
+use crate::time::{millis, secs};
+
+/// Commands, edits and input changes continue for this long, until after the last fault has ended.
+const ACTIVE_TIME: Duration = secs(75);
+
+impl World {
+    pub(crate) fn schedule_boiler_workload(&mut self) {
+        self.add_boiler_board();
+        self.add_boiler_board();
+        for board_id in self.board_ids() {
+            self.put_initial_settings(board_id);
+            self.schedule(Duration::ZERO, move |world| world.start_process(board_id));
+            self.schedule_activity(board_id);
+        }
+
+        // With half of all kinds of faults in every seed, few commands would get an outcome.
+        let rarity = pick(&mut self.rng, &[2, 4, 8]);
+        self.schedule_faults(rarity);
+        if one_in(&mut self.rng, 4) {
+            self.schedule_repeatedly(ACTIVE_TIME, secs(20), World::jump_clock);
+        }
+    }
+
+    fn add_boiler_board(&mut self) {
+        let safety = random_safety(&mut self.rng);
+        let mut board = SimBoard::default();
+        board.inputs.extend(INPUTS.map(|name| (name, SimInput::default())));
+        board.sensors.insert(SENSOR, Duration::ZERO);
+        board.temperature = Some(pick(&mut self.rng, &[0, 2]));
+
+        let is_program = one_in(&mut self.rng, 4);
+        board.outputs.insert(BOILER, SimOutput { is_program, ..SimOutput::new(safety.clone()) });
+        board.outputs.insert(MODE_OUTPUT, SimOutput::default());
+        if safety.interlock.is_some() {
+            let rules =
+                OutputRules { interlock: safety.interlock.clone(), ..OutputRules::default() };
+            board.outputs.insert(RIVAL, SimOutput::new(rules));
+        }
+
+        self.observers.push(Observer::new(self.boards.len(), safety));
+        self.boards.push(board);
+    }
+
+    fn put_initial_settings(&mut self, board_id: BoardId) {
+        let rng = &mut self.rng;
+        let mut settings = Vec::new();
+        let rule_count = pick(rng, &[0, 1, 1, 2, 2, 2, 3, 4]);
+        for _ in 0..rule_count {
+            settings.push(Setting::Rule(Rule::random(board_id, rng)));
+        }
+        if one_in(rng, 3) {
+            settings.push(Setting::random_limit(board_id, rng));
+        }
+        if !one_in(rng, 3) {
+            settings.push(Setting::random_combine(rng));
+        }
+
+        for setting in settings {
+            self.put_setting(board_id, setting);
+        }
+    }
+
+    fn schedule_activity(&mut self, board_id: BoardId) {
+        for input in INPUTS {
+            self.schedule_repeatedly(ACTIVE_TIME, secs(12), move |world| {
+                world.flip_input(board_id, input);
+            });
+        }
+        self.schedule_repeatedly(ACTIVE_TIME, secs(8), move |world| {
+            let values = [None, Some(0), Some(0), Some(0), Some(1), Some(1), Some(2), Some(2)];
+            world.boards[board_id].temperature = pick(&mut world.rng, &values);
+        });
+
+        let command_interval = pick(&mut self.rng, &[secs(5), secs(12), secs(40)]);
+        self.schedule_repeatedly(ACTIVE_TIME, command_interval, move |world| {
+            world.command_random_output(board_id);
+        });
+        let edit_interval = pick(&mut self.rng, &[secs(10), secs(30), secs(100)]);
+        self.schedule_repeatedly(ACTIVE_TIME, edit_interval, move |world| {
+            world.edit_random_setting(board_id);
+        });
+    }
+
+    fn command_random_output(&mut self, board_id: BoardId) {
+        let level = Level::from(self.rng.bool());
+        let timed = Action::Timed(level, millis(self.rng.u64(1000..15_000)));
+        let plain = Action::Level(level);
+
+        if one_in(&mut self.rng, 4) {
+            self.send_command(board_id, board_id, MODE_OUTPUT, plain, Delivery::Confirmed);
+        } else if self.boards[board_id].outputs.contains_key(RIVAL) && self.rng.bool() {
+            self.send_command(board_id, board_id, RIVAL, timed, Delivery::Confirmed);
+        } else {
+            let rng = &mut self.rng;
+            let action =
+                pick(rng, &[plain, plain, timed, timed, Action::Keep(level), Action::Auto]);
+            let client_board = pick(rng, &[board_id, board_id, other_board(board_id)]);
+            let delivery = if one_in(rng, 20) { Delivery::RawPut } else { Delivery::Confirmed };
+            self.send_command(client_board, board_id, BOILER, action, delivery);
+        }
+    }
+
+    /// Deletes, pauses or resumes an existing setting, or puts a new setting.
+    fn edit_random_setting(&mut self, board_id: BoardId) {
+        let existing = self.rng.choice(&self.observers[board_id].view.settings).cloned();
+        let setting = match (self.rng.u8(..8), existing) {
+            (0..=2, Some(setting)) => return self.try_write(delete_op(&setting.key(board_id))),
+            (3, Some(Setting::Rule(rule))) => Setting::Paused(rule),
+            (_, Some(Setting::Paused(rule))) => Setting::Rule(rule),
+            (4, _) => Setting::random_limit(board_id, &mut self.rng),
+            (5, _) => Setting::random_combine(&mut self.rng),
+            _ => Setting::Rule(Rule::random(board_id, &mut self.rng)),
+        };
+        self.put_setting(board_id, setting);
+
+        // After a power cut at this moment, the board's replica of the store may lack the edit.
+        if one_in(&mut self.rng, 8) {
+            let delay = self.random_duration(millis(60));
+            self.schedule(delay, move |world| {
+                world.exit_process(board_id, Exit::PowerCut, secs(1))
+            });
+        }
+    }
+
+    fn put_setting(&mut self, board_id: BoardId, setting: Setting) {
+        let key = setting.key(board_id);
+        let value = setting.to_string();
+        self.observers[board_id].register_setting(&key, &value, setting);
+        self.try_write(put_op(&key, &value));
+    }
+
+    /// The edit is lost if the store rejects writes.
+    fn try_write(&mut self, op: TxnOp) {
+        if self.commit(&unconditional(vec![op]), None).is_ok() {
+            self.replicate();
+        }
+    }
+
+    fn jump_clock(&mut self) {
+        self.clock_offset_s = pick(&mut self.rng, &[None, Some(-20), Some(0), Some(20)]);
+        self.count("clock jumps");
+        self.trace(|| format!("the offset of the clocks is {:?}", self.clock_offset_s));
+        for board_id in self.board_ids() {
+            self.observe(board_id, Observation::ClockJumped);
+            self.poll_controller(board_id);
+        }
+    }
+}

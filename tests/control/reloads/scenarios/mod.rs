@@ -1,0 +1,85 @@
+//! Step-by-step tests of config reloads, for settings and time spans that the simulation does not
+//! generate. This file has their setup, and the steps with which they reload the shed's config.
+
+mod commands;
+mod inputs;
+mod safety;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use solder_control::device::controller::{Reconfiguration, Retirement, Role};
+use solder_control::device::{Level, OutputRules};
+
+use crate::board_pair::{BoardPair, HALL, INPUT, SHED, plain_output, sensor};
+use crate::time::secs;
+
+/// The shed has this pump, a float switch and a sensor at 15 degrees. The hall has a lamp and a
+/// switch. Both have been running for so long that no rest or pause is left from their start.
+fn setup(pump: Role) -> BoardPair {
+    let mut pair = BoardPair::new();
+    pair.add(SHED, "pump", pump);
+    pair.add(SHED, "float", INPUT);
+    pair.add(SHED, "temp", sensor(secs(10)));
+    pair.add(HALL, "lamp", plain_output());
+    pair.add(HALL, "switch", INPUT);
+    pair.set_reading("temp", 15.0);
+    pair.start_both();
+    pair.wait(secs(1000));
+    pair
+}
+
+/// Like `setup`, but the float switch has kept the pump on for the last 40 seconds.
+fn setup_pumping_for_40s(rules: &OutputRules) -> BoardPair {
+    let mut pair = setup(Role::Output(rules.clone()));
+    pair.put("shed/pump/wire/shed/float", "follow");
+    pair.set_input(SHED, "float", Level::ON);
+    assert!(pair.is_on_after("pump", secs(40)));
+    pair
+}
+
+/// Reloads of the shed's config.
+impl BoardPair {
+    /// A whole reload that adds or redefines a device.
+    fn reload_with(&mut self, name: &str, role: Role) {
+        self.retire(name);
+        self.add(SHED, name, role);
+        self.finish_reload();
+    }
+
+    /// A whole reload that removes a device.
+    fn reload_without(&mut self, name: &str) {
+        self.retire(name);
+        self.boards[SHED].devices.remove(name);
+        self.finish_reload();
+    }
+
+    /// A whole reload that renames a device.
+    fn reload_renamed(&mut self, old: &str, new: &str) {
+        self.retire(old);
+        let spec = self.boards[SHED].devices.remove(old).unwrap();
+        self.add(SHED, new, spec.role);
+        self.reconfigure(BTreeMap::from([(old.to_owned(), new.to_owned())]));
+    }
+
+    /// The first step of a reload, which puts a device into its safe state.
+    fn retire(&mut self, name: &str) {
+        let names = BTreeSet::from([name.to_owned()]);
+        self.with_controller(SHED, |controller, now| controller.retire(now, &names));
+    }
+
+    fn retirement(&mut self) -> Retirement {
+        self.with_controller(SHED, |controller, _| controller.retirement())
+    }
+
+    /// The second step of a reload, which gives the current config to the controller.
+    fn finish_reload(&mut self) {
+        self.reconfigure(BTreeMap::new());
+    }
+
+    fn reconfigure(&mut self, renamed: BTreeMap<String, String>) {
+        assert_eq!(self.retirement(), Retirement::Done);
+        let devices = self.boards[SHED].devices.clone();
+        let config = Reconfiguration { devices, renamed, ..Reconfiguration::default() };
+        self.with_controller(SHED, |controller, now| controller.reconfigure(now, config));
+    }
+}

@@ -1,0 +1,173 @@
+//! A config reload must not defeat an output's safety settings.
+//!
+//! `reload_with` and `reload_without` are whole reloads of the shed's config. `retire` is only the
+//! first step of a reload, in which the controller puts an output into its safe state.
+
+use std::time::Duration;
+
+use solder_control::device::controller::{Retirement, Role};
+use solder_control::device::{Blocked, Failure, Interlock, Level, OutputRules};
+
+use super::{setup, setup_pumping_for_40s};
+use crate::board_pair::{DRIVER_ERROR, SHED, failsafe, plain_output};
+use crate::time::secs;
+
+fn on_for_at_most_60s() -> OutputRules {
+    OutputRules { longest_on: Some(secs(60)), ..OutputRules::default() }
+}
+
+/// Only one motor may be on at a time, and only once the others have been off for `pause`.
+fn motor(pause: Duration) -> Role {
+    let interlock = Interlock { group: "motor".into(), pause };
+    Role::Output(OutputRules { interlock: Some(interlock), ..OutputRules::default() })
+}
+
+#[test]
+fn stuck_output_fails_the_reload_and_stays_supervised() {
+    let mut pair = setup(plain_output());
+    pair.command(SHED, "pump", "on");
+    pair.hardware.broken_output = Some("pump");
+
+    // The retirement gives up after ten seconds.
+    pair.retire("pump");
+    pair.wait(secs(9));
+    assert_eq!(pair.retirement(), Retirement::Pending);
+    pair.wait(secs(1));
+    let errors = [("pump".to_owned(), DRIVER_ERROR.to_owned())];
+    assert_eq!(pair.retirement(), Retirement::Failed(errors.into()));
+
+    // The controller keeps trying to switch the pump off.
+    pair.with_controller(SHED, |controller, now| controller.cancel_retirement(now));
+    pair.hardware.broken_output = None;
+    assert!(!pair.is_on_after("pump", secs(10)));
+}
+
+/// Otherwise, a typo in the name of a program or a GPIO line could not be corrected.
+#[test]
+fn output_that_has_never_worked_can_be_redefined() {
+    let mut pair = setup(plain_output());
+    pair.hardware.broken_output = Some("fan");
+
+    pair.reload_with("fan", Role::Program(OutputRules::default()));
+    pair.reload_with("fan", plain_output());
+    assert!(matches!(pair.failing_command(SHED, "fan", "on"), Failure::Driver(_)));
+
+    pair.retire("fan");
+    assert_eq!(pair.retirement(), Retirement::Done);
+}
+
+#[test]
+fn removed_output_goes_to_its_failsafe_level_unless_it_has_a_limit() {
+    for has_limit in [false, true] {
+        let mut pair = setup(Role::Output(failsafe(Level::ON, secs(30))));
+        if has_limit {
+            pair.put("shed/pump/limit", "shed/float off");
+        }
+
+        pair.reload_without("pump");
+
+        assert_eq!(pair.is_on("pump"), !has_limit);
+    }
+}
+
+#[test]
+fn reload_does_not_extend_longest_on() {
+    let rules = OutputRules { follows_rules: true, ..on_for_at_most_60s() };
+    let mut pair = setup_pumping_for_40s(&rules);
+
+    // The pump gets only its remaining 20 seconds.
+    pair.reload_with("pump", Role::Output(rules.clone()));
+    assert!(pair.is_on_after("pump", secs(19)));
+    assert!(!pair.is_on_after("pump", secs(1)));
+
+    pair.reload_with("pump", Role::Output(rules));
+    assert!(!pair.is_on_after("pump", secs(1)));
+
+    // The next run has its full time.
+    pair.set_input(SHED, "float", Level::OFF);
+    pair.set_input(SHED, "float", Level::ON);
+    assert!(pair.is_on_after("pump", secs(59)));
+}
+
+#[test]
+fn interrupted_pump_rests_only_once_for_two_reloads() {
+    let rules = OutputRules { rest: Some(secs(100)), ..on_for_at_most_60s() };
+    let mut pair = setup_pumping_for_40s(&rules);
+
+    pair.reload_with("pump", Role::Output(rules.clone()));
+    assert!(!pair.is_on_after("pump", secs(50)));
+
+    pair.reload_with("pump", Role::Output(rules));
+    assert!(!pair.is_on_after("pump", secs(49)));
+    assert!(pair.is_on_after("pump", secs(1)));
+}
+
+#[test]
+fn interrupted_pump_without_a_rest_time_reports_that_it_is_blocked() {
+    let mut pair = setup_pumping_for_40s(&on_for_at_most_60s());
+
+    pair.reload_with("pump", Role::Output(on_for_at_most_60s()));
+
+    assert!(!pair.is_on_after("pump", secs(5)));
+    assert_eq!(pair.control("shed/pump").blocked, Some(Blocked::CatchUp));
+}
+
+#[test]
+fn interlock_neither_interrupts_nor_forgets_its_running_member() {
+    let pause = secs(5);
+    let mut pair = setup(motor(pause));
+    pair.command(SHED, "pump", "on");
+
+    // Adding and redefining another member leaves the pump on.
+    pair.reload_with("reverse", motor(pause));
+    pair.reload_with("reverse", motor(pause));
+    assert!(pair.is_on_after("pump", secs(20)));
+    assert_eq!(pair.on_count("pump"), 1);
+
+    // The pause still applies after the pump has been removed.
+    pair.reload_without("pump");
+    pair.command(SHED, "reverse", "on");
+    assert!(!pair.is_on_after("reverse", pause - secs(1)));
+    assert!(pair.is_on_after("reverse", secs(1)));
+}
+
+#[test]
+fn new_interlock_pause_applies_without_a_retirement() {
+    let mut pair = setup(motor(secs(5)));
+
+    // The reload changes the pump's pause, but retires only the new output.
+    pair.add(SHED, "pump", motor(secs(20)));
+    pair.reload_with("reverse", motor(secs(20)));
+
+    pair.command(SHED, "pump", "on");
+    assert!(!pair.is_on_after("pump", secs(19)));
+    assert!(pair.is_on_after("pump", secs(1)));
+}
+
+#[test]
+fn power_cut_during_a_reload_does_not_restore_the_old_command() {
+    let mut pair = setup(Role::Output(on_for_at_most_60s()));
+    pair.command(SHED, "pump", "on");
+    pair.disconnect(SHED);
+
+    // The new config is saved, but the power fails before the controller receives it.
+    pair.retire("pump");
+    assert_eq!(pair.retirement(), Retirement::Done);
+    pair.add(SHED, "pump", plain_output());
+    pair.power_cycle(SHED);
+
+    assert_eq!(pair.on_count("pump"), 1, "the pump was on only before the reload");
+}
+
+#[test]
+fn power_cut_during_a_reload_does_not_restore_the_old_failsafe_level() {
+    let mut pair = setup(Role::Output(failsafe(Level::ON, secs(30))));
+    pair.retire("pump");
+    assert!(pair.is_on_after("pump", secs(1)));
+
+    // The new config is saved, but the power fails before the controller receives it.
+    pair.add(SHED, "pump", plain_output());
+    pair.power_cycle(SHED);
+
+    assert!(!pair.is_on_after("pump", secs(1)));
+}

@@ -1,0 +1,143 @@
+//! The simulated drivers of outputs, inputs and sensors.
+//!
+//! An output is either a GPIO line, which switches immediately, or an external program, which takes
+//! time. Both can fail, and a driver that reports a failure may have switched the hardware anyway.
+
+use std::time::Duration;
+
+use solder_control::device::{EffectError, Level};
+
+use super::board::DriverCall;
+use super::{BoardId, World, one_in};
+use crate::priorities::Observation;
+use crate::time::{millis, secs};
+
+/// The message of every failed driver call.
+pub(crate) const DRIVER_ERROR: &str = "it is broken";
+/// The longest time for which a healthy program runs.
+pub(crate) const PROGRAM_RUN_TIME_MAX: Duration = millis(400);
+/// A program that hangs is killed after this time.
+const PROGRAM_TIMEOUT: Duration = secs(5);
+
+/// A driver call whose result has been decided in advance.
+#[derive(Clone, Copy)]
+struct Drive {
+    board_id: BoardId,
+    name: &'static str,
+    level: Level,
+    fails: bool,
+}
+
+impl World {
+    pub(crate) fn drive_output(
+        &mut self,
+        board_id: BoardId,
+        uptime: Duration,
+        name: &str,
+        level: Level,
+    ) {
+        let (&name, _) = self.boards[board_id].outputs.get_key_value(name).expect("a known output");
+        self.trace(|| format!("b{board_id}/{name}: drive {level}"));
+        self.check_drive(board_id, name, level);
+        self.compare_drive(board_id, name, level);
+
+        let board = &mut self.boards[board_id];
+        let fails = self.now < board.faults.broken_drivers_until && !one_in(&mut self.rng, 4);
+        let drive = Drive { board_id, name, level, fails };
+
+        let output = board.output_mut(name);
+        output.last_call = Some(DriverCall { level, is_running: true });
+        if output.is_program {
+            self.run_program(drive);
+        } else {
+            let result = self.finish_drive(drive);
+            self.controller(board_id).driven(uptime, name, result);
+        }
+    }
+
+    fn run_program(&mut self, drive: Drive) {
+        // The worst case for safety: "on" may take effect at the start, but "off" only at the end.
+        if drive.level.is_on() && self.rng.bool() {
+            self.switch_hardware(drive);
+        }
+
+        let hangs = drive.fails && self.rng.bool();
+        let run_time =
+            if hangs { PROGRAM_TIMEOUT } else { self.random_duration(PROGRAM_RUN_TIME_MAX) };
+        self.schedule_in_process(drive.board_id, run_time, move |world| {
+            let result = world.finish_drive(drive);
+            world.with_controller(drive.board_id, |controller, now| {
+                controller.driven(now, drive.name, result);
+            });
+        });
+    }
+
+    fn finish_drive(&mut self, drive: Drive) -> Result<(), EffectError> {
+        let Drive { board_id, name, level, fails } = drive;
+        let verb = if fails { "failed" } else { "succeeded" };
+        self.trace(|| format!("b{board_id}/{name}: {level} has {verb}"));
+
+        if !fails || one_in(&mut self.rng, 4) {
+            self.switch_hardware(drive);
+        }
+        self.record_finished_drive(drive);
+        self.observe(board_id, Observation::Driven { name, level, is_ok: !fails });
+
+        if fails {
+            self.count("failed drives");
+            return Err(EffectError::new(DRIVER_ERROR));
+        }
+        Ok(())
+    }
+
+    fn switch_hardware(&mut self, drive: Drive) {
+        self.boards[drive.board_id].output_mut(drive.name).level = drive.level;
+        self.check_interlock(drive.board_id);
+    }
+
+    /// Records the times from which the invariants compute deadlines.
+    fn record_finished_drive(&mut self, drive: Drive) {
+        if !drive.fails
+            && let Some(command_id) = self.command_with_level(drive.level)
+        {
+            self.commands[command_id].confirmed_at.get_or_insert(self.now);
+        }
+
+        let output = self.boards[drive.board_id].output_mut(drive.name);
+        output.last_call = Some(DriverCall { level: drive.level, is_running: false });
+        output.has_worked |= !drive.fails;
+        if drive.level.is_on() {
+            output.on_since.get_or_insert(self.now);
+        } else if !drive.fails {
+            output.on_since = None;
+        }
+    }
+
+    pub(crate) fn open_input(&mut self, board_id: BoardId, uptime: Duration, name: &str) {
+        let is_on = self.boards[board_id].inputs.get(name).is_some_and(|input| input.is_on);
+        self.controller(board_id).opened(uptime, name, Ok(is_on));
+    }
+
+    /// Only the sensor `cellar` ever hangs. An invariant checks that this does not block `freezer`.
+    pub(crate) fn read_sensor(&mut self, board_id: BoardId, name: String) {
+        let mut delay = self.random_duration(millis(800));
+        if name == "cellar" {
+            delay += self.boards[board_id].faults.hung_sensor_until.saturating_sub(self.now);
+        }
+        self.schedule_in_process(board_id, delay, move |world| world.finish_read(board_id, &name));
+    }
+
+    fn finish_read(&mut self, board_id: BoardId, name: &str) {
+        *self.boards[board_id].sensors.get_mut(name).expect("a known sensor") = self.now;
+        let value = if self.has_model() {
+            self.boards[board_id].temperature
+        } else {
+            Some(self.rng.u8(..3))
+        };
+        self.trace(|| format!("b{board_id}/{name} reads {value:?}"));
+        self.observe(board_id, Observation::Measured(value));
+
+        let result = value.map(f64::from).ok_or(EffectError::new(DRIVER_ERROR));
+        self.with_controller(board_id, |controller, now| controller.measured(now, name, result));
+    }
+}

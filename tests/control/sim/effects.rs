@@ -1,0 +1,199 @@
+//! Executes the effects that a controller returns, as the real server does: it reads and writes the
+//! store, keeps a lease, and saves files. Most results reach the controller in a later event.
+
+use std::time::Duration;
+
+use solder_base::types::{Error, LeaseId, ReservePurpose, TxnRequest};
+use solder_control::device::controller::{
+    Effect, Guards, SavedOutputs, is_relevant, remote_inputs_of,
+};
+use solder_control::device::{EffectError, KeyPart, KeyRow};
+
+use super::process::LEASE_TTL;
+use super::{BoardId, World, one_in};
+use crate::priorities::Observation;
+use crate::time::{millis, secs};
+
+const DISK_LATENCY_MAX: Duration = millis(10);
+const SLOW_DISK_LATENCY_MAX: Duration = secs(6);
+
+/// The keys that a board needs, as of one revision.
+struct Snapshot {
+    rows: Vec<KeyRow>,
+    revision: usize,
+}
+
+impl World {
+    pub(crate) fn execute(&mut self, board_id: BoardId, uptime: Duration, effect: Effect) {
+        self.check_reload_effect(board_id, &effect);
+        match effect {
+            Effect::Drive(name, level) => self.drive_output(board_id, uptime, &name, level),
+            Effect::OpenInput(name) => self.open_input(board_id, uptime, &name),
+            Effect::Measure(name) => self.read_sensor(board_id, name),
+            Effect::Sync => self.start_sync(board_id),
+            Effect::Lease(lease) => self.grant_or_renew_lease(board_id, lease),
+            Effect::CheckLease(lease) => self.check_lease(board_id, lease),
+            Effect::Write { request, devices, reserve } => {
+                self.write_keys(board_id, request, devices, reserve);
+            }
+            Effect::Save { all, durable } => self.save_outputs(board_id, uptime, all, durable),
+            Effect::SaveGuards(guards) => self.save_guards(board_id, guards),
+            Effect::Reply { id, outcome, is_replicated, .. } => {
+                self.finish_local_command(id as usize, outcome, is_replicated);
+            }
+            Effect::SimulatePress(..) | Effect::Configure(..) => panic!("unexpected {effect:?}"),
+        }
+    }
+
+    /// A *sync* reads a snapshot of the board's keys, and then watches them from that revision.
+    fn start_sync(&mut self, board_id: BoardId) {
+        let process = self.process_mut(board_id);
+        process.watched_revision = None;
+        process.sync_count += 1;
+        let sync_number = process.sync_count;
+
+        self.observe(board_id, Observation::Syncing);
+        self.request_snapshot(board_id, sync_number);
+    }
+
+    /// Retries until a snapshot arrives, or until a newer sync replaces this one.
+    fn request_snapshot(&mut self, board_id: BoardId, sync_number: u64) {
+        let read = move |world: &mut World| world.read_snapshot(board_id);
+        self.send_request(board_id, read, move |world, result| {
+            if world.process_mut(board_id).sync_count != sync_number {
+                return;
+            }
+            match result {
+                Ok(snapshot) => world.finish_sync(board_id, &snapshot),
+                Err(_) => world.request_snapshot(board_id, sync_number),
+            }
+        });
+    }
+
+    /// Reads the board's own keys, and the reports of the other boards' devices that they mention.
+    fn read_snapshot(&mut self, board_id: BoardId) -> Result<Snapshot, Error> {
+        self.move_renamed_keys(board_id)?;
+
+        let board_name = format!("b{board_id}");
+        let own_rows = self.store.rows.values().filter(|row| is_relevant(&board_name, &row.key));
+        let mut rows: Vec<KeyRow> = own_rows.cloned().collect();
+        for input in remote_inputs_of(&board_name, &rows) {
+            if let Some(report) = self.store.rows.get(&input.key(&KeyPart::Info)) {
+                rows.push(report.clone());
+            }
+        }
+        Ok(Snapshot { rows, revision: self.store.history.len() })
+    }
+
+    fn finish_sync(&mut self, board_id: BoardId, snapshot: &Snapshot) {
+        self.process_mut(board_id).watched_revision = Some(snapshot.revision);
+        self.trace(|| format!("b{board_id} has synced at revision {}", snapshot.revision));
+        self.observe(board_id, Observation::Synced(&snapshot.rows));
+        self.with_controller(board_id, |controller, now| controller.synced(now, &snapshot.rows));
+        self.catch_up(board_id);
+    }
+
+    fn grant_or_renew_lease(&mut self, board_id: BoardId, lease: Option<LeaseId>) {
+        let handle = move |world: &mut World| {
+            // Only a new lease needs space.
+            if lease.is_none() {
+                world.check_space(None)?;
+            }
+            world.store.grant_or_renew_lease(world.now, lease, LEASE_TTL)
+        };
+        self.send_request(board_id, handle, move |world, result| {
+            world.with_controller(board_id, |controller, now| controller.leased(now, result));
+        });
+    }
+
+    /// Finds out whether another board's lease is alive, and so whether its reports are current.
+    fn check_lease(&mut self, board_id: BoardId, lease: LeaseId) {
+        let handle = move |world: &mut World| Ok(world.store.is_lease_alive(world.now, lease));
+        self.send_request(board_id, handle, move |world, result| {
+            let Ok(is_alive) = result else { return };
+            if !is_alive {
+                world.observe(board_id, Observation::LeaseExpired(lease));
+            }
+            world.with_controller(board_id, |controller, now| {
+                controller.lease_checked(now, lease, is_alive);
+            });
+        });
+    }
+
+    fn write_keys(
+        &mut self,
+        board_id: BoardId,
+        request: TxnRequest,
+        devices: Vec<String>,
+        reserve: Option<ReservePurpose>,
+    ) {
+        let handle = move |world: &mut World| world.commit(&request, reserve).map(drop);
+        self.send_request(board_id, handle, move |world, result| {
+            world.with_controller(board_id, |controller, now| {
+                controller.written(now, &devices, result);
+            });
+        });
+    }
+
+    /// Writes `all` to the volatile file, and syncs `durable` to the disk.
+    fn save_outputs(
+        &mut self,
+        board_id: BoardId,
+        uptime: Duration,
+        all: SavedOutputs,
+        durable: Option<SavedOutputs>,
+    ) {
+        self.boards[board_id].volatile_file = all;
+        match durable {
+            Some(durable) => self.save_durable_file(board_id, durable),
+            // Runs with a model finish most unsynced writes immediately.
+            None if self.has_model() && !one_in(&mut self.rng, 8) => {
+                self.controller(board_id).saved(uptime, Ok(()));
+            }
+            None => {
+                let delay = self.random_duration(DISK_LATENCY_MAX);
+                self.schedule_in_process(board_id, delay, move |world| {
+                    world
+                        .with_controller(board_id, |controller, now| controller.saved(now, Ok(())));
+                });
+            }
+        }
+    }
+
+    fn save_durable_file(&mut self, board_id: BoardId, durable: SavedOutputs) {
+        let delay = self.random_disk_latency(board_id);
+        self.schedule_in_process(board_id, delay, move |world| {
+            let result = world.check_disk_space(board_id);
+            if result.is_ok() {
+                world.trace(|| format!("b{board_id} has saved {durable:?}"));
+                world.boards[board_id].durable_file = durable;
+            }
+            world.with_controller(board_id, |controller, now| controller.saved(now, result));
+        });
+    }
+
+    fn save_guards(&mut self, board_id: BoardId, guards: Guards) {
+        let delay = self.random_disk_latency(board_id);
+        self.schedule_in_process(board_id, delay, move |world| {
+            let result = world.check_disk_space(board_id);
+            if result.is_ok() {
+                world.trace(|| format!("b{board_id} has saved {guards:?}"));
+                world.boards[board_id].guard_file = guards;
+            }
+            world.with_controller(board_id, |controller, now| controller.guards_saved(now, result));
+        });
+    }
+
+    fn random_disk_latency(&mut self, board_id: BoardId) -> Duration {
+        let is_slow = self.now < self.boards[board_id].faults.slow_disk_until;
+        self.random_duration(if is_slow { SLOW_DISK_LATENCY_MAX } else { DISK_LATENCY_MAX })
+    }
+
+    fn check_disk_space(&mut self, board_id: BoardId) -> Result<(), EffectError> {
+        if self.now < self.boards[board_id].faults.full_disk_until {
+            self.count("failed saves");
+            return Err(EffectError::new("the disk is full"));
+        }
+        Ok(())
+    }
+}

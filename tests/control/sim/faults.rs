@@ -1,0 +1,154 @@
+//! The faults that the simulator injects. Most of them only set the time at which they end, and the
+//! simulated network, disk and drivers misbehave until then.
+
+use std::time::Duration;
+
+use super::process::Exit;
+use super::{BoardId, FAULT_PHASE, World, one_in, pick};
+use crate::time::secs;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    PowerCut,
+    Crash,
+    CleanStop,
+    /// One board cannot reach the others.
+    Partition,
+    /// The whole cluster has no quorum.
+    Outage,
+    SlowCommits,
+    /// A NOSPACE alarm: only writes that may use the store's reserve succeed.
+    OverQuota,
+    SlowDisk,
+    FullDisk,
+    /// Three of four calls to a board's output drivers fail.
+    BrokenDrivers,
+    /// A CORRUPT alarm: nothing is written, so even the keys of expired leases remain.
+    Corrupt,
+    /// The leader's WAL is full. This has the effect of `Corrupt`, but raises no alarm.
+    FullWal,
+    HungSensor,
+}
+
+const ALL_FAULTS: [Fault; 13] = [
+    Fault::PowerCut,
+    Fault::Crash,
+    Fault::CleanStop,
+    Fault::Partition,
+    Fault::Outage,
+    Fault::SlowCommits,
+    Fault::OverQuota,
+    Fault::SlowDisk,
+    Fault::FullDisk,
+    Fault::BrokenDrivers,
+    Fault::Corrupt,
+    Fault::FullWal,
+    Fault::HungSensor,
+];
+
+/// When the faults that affect all boards end.
+#[derive(Default)]
+pub(crate) struct ClusterFaults {
+    pub(crate) outage_until: Duration,
+    pub(crate) slow_commits_until: Duration,
+    pub(crate) over_quota_until: Duration,
+    /// Until then, a store that is over its quota has also used up its reserve for device reports.
+    pub(crate) no_report_reserve_until: Duration,
+    pub(crate) corrupt_until: Duration,
+    pub(crate) full_wal_until: Duration,
+    /// When the last fault so far ends, including the faults of single boards.
+    pub(crate) any_until: Duration,
+}
+
+/// When the faults of one board end.
+#[derive(Default)]
+pub(crate) struct BoardFaults {
+    pub(crate) partition_until: Duration,
+    pub(crate) slow_disk_until: Duration,
+    pub(crate) full_disk_until: Duration,
+    pub(crate) broken_drivers_until: Duration,
+    pub(crate) hung_sensor_until: Duration,
+}
+
+impl ClusterFaults {
+    pub(crate) fn extend_to(&mut self, end: Duration) {
+        self.any_until = self.any_until.max(end);
+    }
+}
+
+impl BoardFaults {
+    pub(crate) fn has_had_broken_drivers(&self) -> bool {
+        !self.broken_drivers_until.is_zero()
+    }
+}
+
+impl World {
+    /// Enables each kind of fault with a probability of 1 in `rarity`, at a random rate. With all
+    /// kinds in every run, the boards would rarely get far enough to show a subtle bug.
+    pub(crate) fn schedule_faults(&mut self, rarity: u8) {
+        for fault in ALL_FAULTS {
+            if one_in(&mut self.rng, rarity) {
+                let interval = pick(&mut self.rng, &[secs(4), secs(10), secs(25)]);
+                self.schedule_repeatedly(FAULT_PHASE, interval, move |world| world.inject(fault));
+            }
+        }
+    }
+
+    fn inject(&mut self, fault: Fault) {
+        let board_id = self.random_board();
+        let duration_max = if self.rng.bool() { secs(3) } else { secs(25) };
+        let duration = self.random_duration(duration_max);
+
+        match fault {
+            Fault::PowerCut => self.exit_process(board_id, Exit::PowerCut, duration),
+            Fault::Crash => self.exit_process(board_id, Exit::Crash, duration / 4),
+            Fault::CleanStop => self.request_stop(board_id, duration / 4),
+            _ => self.inject_lasting_fault(fault, board_id, duration),
+        }
+    }
+
+    fn inject_lasting_fault(&mut self, fault: Fault, board_id: BoardId, duration: Duration) {
+        let end = self.now + duration;
+        let (name, until) = self.name_and_end_of(fault, board_id);
+        *until = end.max(*until);
+        self.faults.extend_to(end);
+        self.count(name);
+        self.trace(|| format!("fault: {name} at b{board_id} for {duration:?}"));
+
+        // Boards notice a lost quorum after an election timeout, and its return immediately.
+        let election_timeout = secs(1) + self.random_duration(secs(1));
+        self.schedule(election_timeout, World::notify_cluster_health);
+        self.schedule(duration, move |world| {
+            if fault == Fault::Outage {
+                world.store.renew_all_leases(world.now);
+            }
+            world.notify_cluster_health();
+            world.replicate();
+        });
+    }
+
+    /// Returns the name under which a fault is counted, and the field that holds its end.
+    fn name_and_end_of(
+        &mut self,
+        fault: Fault,
+        board_id: BoardId,
+    ) -> (&'static str, &mut Duration) {
+        let board = &mut self.boards[board_id].faults;
+        let cluster = &mut self.faults;
+        match fault {
+            Fault::Partition => ("partitions", &mut board.partition_until),
+            Fault::Outage => ("outages", &mut cluster.outage_until),
+            Fault::SlowCommits => ("slow commits", &mut cluster.slow_commits_until),
+            Fault::OverQuota => ("full stores", &mut cluster.over_quota_until),
+            Fault::SlowDisk => ("slow disks", &mut board.slow_disk_until),
+            Fault::FullDisk => ("full disks", &mut board.full_disk_until),
+            Fault::BrokenDrivers => ("broken drivers", &mut board.broken_drivers_until),
+            Fault::Corrupt => ("corrupt alarms", &mut cluster.corrupt_until),
+            Fault::FullWal => ("full WALs", &mut cluster.full_wal_until),
+            Fault::HungSensor => ("hung sensors", &mut board.hung_sensor_until),
+            Fault::PowerCut | Fault::Crash | Fault::CleanStop => {
+                unreachable!("not a lasting fault")
+            }
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The invariants that the simulator checks whenever time advances: no output is on for too long,
+//! and no sensor's value is trusted for too long. They apply only while a board's process runs.
+
+use std::time::Duration;
+
+use solder_control::device::{Action, Level, Trigger, UNKNOWN};
+
+use super::Invariant;
+use crate::sim::board::{HOLD_TIME, SENSOR_INTERVAL, SimOutput};
+use crate::sim::{BoardId, World};
+
+impl World {
+    pub(crate) fn check_deadlines(&mut self) {
+        // The model has its own deadlines, which also cover wires that postpone a failsafe.
+        if self.has_model() {
+            return;
+        }
+
+        for board_id in self.board_ids() {
+            if self.boards[board_id].process.is_none() {
+                continue;
+            }
+            if let Some((invariant, name)) = self.find_overdue_output(board_id) {
+                self.report_violation(invariant, format!("b{board_id}/{name} is still on"));
+            }
+            if let Some((invariant, name)) = self.find_overdue_sensor(board_id) {
+                self.report_violation(invariant, format!("b{board_id}/{name} has not been read"));
+            }
+        }
+    }
+
+    /// Finds an output that the controller should have started to switch off by now.
+    fn find_overdue_output(&self, board_id: BoardId) -> Option<(Invariant, &'static str)> {
+        for (&name, output) in &self.boards[board_id].outputs {
+            // The controller cannot call a driver that is still running.
+            let Some(level) = output.finished_call() else { continue };
+            if !level.is_on() {
+                continue;
+            }
+
+            for (invariant, deadline) in [
+                (Invariant::TimedCommandEnds, self.command_deadline(level)),
+                (Invariant::LongestOnEnds, longest_on_deadline(output)),
+                (Invariant::HoldEnds, self.hold_deadline(board_id, output)),
+                (Invariant::FailsafeActs, self.failsafe_deadline(board_id, output)),
+            ] {
+                if deadline.is_some_and(|deadline| self.now > deadline) {
+                    return Some((invariant, name));
+                }
+            }
+        }
+        None
+    }
+
+    /// The time of a command such as `on for 5s` runs from the first successful driver call.
+    fn command_deadline(&self, level: Level) -> Option<Duration> {
+        let command = &self.commands[self.command_with_level(level)?];
+        let Action::Timed(_, duration) = command.action else { return None };
+        Some(command.confirmed_at? + duration)
+    }
+
+    /// Only a local input gives an exact deadline. The release of a remote input may arrive late.
+    fn hold_deadline(&self, board_id: BoardId, output: &SimOutput) -> Option<Duration> {
+        let wire = output.wire?;
+        if wire.input_board != board_id || wire.config.trigger != Trigger::Hold(HOLD_TIME) {
+            return None;
+        }
+
+        let input = &self.boards[board_id].inputs[wire.input];
+        if input.is_on { None } else { Some(input.changed_at + HOLD_TIME) }
+    }
+
+    /// A local command shows that somebody is present, so it postpones the failsafe.
+    fn failsafe_deadline(&self, board_id: BoardId, output: &SimOutput) -> Option<Duration> {
+        let delay = output.rules.failsafe?.after?;
+        let no_quorum_since = self.boards[board_id].running_process().no_quorum_since?;
+        Some(no_quorum_since.max(output.last_local_command_at) + delay)
+    }
+
+    fn find_overdue_sensor(&self, board_id: BoardId) -> Option<(Invariant, &'static str)> {
+        let board = &self.boards[board_id];
+        let process = board.running_process();
+        for (&name, &read_at) in &board.sensors {
+            let age = self.now - read_at.max(process.started_at);
+
+            // Only the sensor `cellar` ever hangs.
+            if name == "freezer" && age > 2 * SENSOR_INTERVAL && !process.is_stopping() {
+                return Some((Invariant::SensorsAreIndependent, name));
+            }
+            if age > 3 * SENSOR_INTERVAL {
+                let reports = process.controller.reports(self.now - process.started_at);
+                if reports[name].state != UNKNOWN {
+                    return Some((Invariant::StaleSensorIsUnknown, name));
+                }
+            }
+        }
+        None
+    }
+}
+
+fn longest_on_deadline(output: &SimOutput) -> Option<Duration> {
+    let on_time_max = output.rules.longest_on.or(output.rules.pulse)?;
+    Some(output.on_since? + on_time_max)
+}

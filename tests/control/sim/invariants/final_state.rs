@@ -1,0 +1,125 @@
+//! The invariants that the simulator checks long after the last fault: each output has the right
+//! level, the store shows that level, and noisy inputs have not worn out the disk.
+//!
+//! An output's name determines its settings and its wire. See the table in `sim/board.rs`.
+
+use solder_control::device::{Action, Level, Report};
+
+use super::Invariant;
+use crate::sim::process::REPORT_BYTES_PER_DAY;
+use crate::sim::{BoardId, World};
+
+/// How many reports one device may write in one process. A process may spend a quarter of its daily
+/// budget in a burst, and one device gets half of that. A report costs a 4 KiB block, or less if it
+/// shares the block. The rest of the formula is slack for that sharing.
+const REPORTS_PER_PROCESS_MAX: u64 = REPORT_BYTES_PER_DAY / 8 / 4096 * 2 + 10;
+
+impl World {
+    pub(crate) fn check_final_state(&mut self) {
+        for board_id in self.board_ids() {
+            let names: Vec<_> = self.boards[board_id].outputs.keys().copied().collect();
+            for name in names {
+                self.check_final_level(board_id, name);
+            }
+            self.check_meter_reports(board_id);
+        }
+    }
+
+    fn check_final_level(&mut self, board_id: BoardId, name: &str) {
+        let level = self.boards[board_id].outputs[name].level;
+        if !self.has_valid_final_level(board_id, name) {
+            self.report_violation(Invariant::FinalLevel, format!("b{board_id}/{name} is {level}"));
+        }
+
+        // A failed driver call can switch the hardware without the controller's knowledge.
+        let published = self.store.text(&format!("devices/b{board_id}/{name}"));
+        if published != level.to_string() && !self.boards[board_id].faults.has_had_broken_drivers()
+        {
+            let details = format!("b{board_id}/{name} is {level}, but its key has {published:?}");
+            self.report_violation(Invariant::FinalLevelIsPublished, details);
+        }
+    }
+
+    fn has_valid_final_level(&self, board_id: BoardId, name: &str) -> bool {
+        let board = &self.boards[board_id];
+        let output = &board.outputs[name];
+        let wire_wants_on = output.wire.is_some_and(|wire| self.wire_wants_on(wire));
+
+        match name {
+            // These have a time limit, which has expired long ago.
+            "valve" | "door" | "gate" | "light" => output.level == Level::OFF,
+            // These follow their wire, unless a command has overridden it.
+            "pump" | "chime" if self.commands_for(board_id, name).is_empty() => {
+                output.level.is_on() == wire_wants_on
+            }
+            // Commands use dimmed levels, so only the wire can have switched this fully on.
+            "up" => output.level != Level::ON || wire_wants_on,
+            // A program that has failed may have left any level.
+            "lamp" | "heater" if output.is_program && board.faults.has_had_broken_drivers() => true,
+            "lamp" | "heater" => self.matches_last_command(board_id, name),
+            _ => true,
+        }
+    }
+
+    /// Returns whether the output has the level of a command that may have been the last one.
+    fn matches_last_command(&self, board_id: BoardId, name: &str) -> bool {
+        let output = &self.boards[board_id].outputs[name];
+        let commands = self.commands_for(board_id, name);
+        let successes = commands.iter().filter(|command| command.has_succeeded());
+        let last_success_sent_at = successes.map(|command| command.sent_at).max();
+
+        // An output starts off, and a reload that redefines it switches it off.
+        let was_reset = output.retired_at.last().copied() > last_success_sent_at;
+        if output.level == Level::OFF && (last_success_sent_at.is_none() || was_reset) {
+            return true;
+        }
+
+        for command in commands {
+            let is_superseded =
+                command.has_succeeded() && command.finished_at < last_success_sent_at;
+            let explains_level = match command.action {
+                // A timed command leaves the output off, even if it fails just before a crash.
+                Action::Timed(..) => output.level == Level::OFF,
+                action => action.level() == output.level && !command.has_failed(),
+            };
+            if explains_level && !is_superseded {
+                return true;
+            }
+        }
+        false
+    }
+
+    fn check_meter_reports(&mut self, board_id: BoardId) {
+        let key = format!("devices/b{board_id}/meter/info");
+        let mut report_count = 0;
+        let mut was_throttled = false;
+        for row in self.store.history.iter().flatten() {
+            if row.key[..] == *key.as_bytes() && !row.tombstone {
+                report_count += 1;
+                was_throttled |= Report::parse(&row.value).is_some_and(|report| report.throttled);
+            }
+        }
+        if was_throttled {
+            self.count("throttled devices");
+        }
+
+        // An input that another board needs has a separate, larger budget.
+        let process_count = self.boards[board_id].epoch.div_ceil(2);
+        let allowed = process_count * REPORTS_PER_PROCESS_MAX;
+        if report_count > allowed && !self.is_meter_read_remotely(board_id) {
+            let details =
+                format!("b{board_id}/meter has {report_count} reports, {allowed} allowed");
+            self.report_violation(Invariant::ReportBudget, details);
+        }
+    }
+
+    fn is_meter_read_remotely(&self, meter_board: BoardId) -> bool {
+        for board_id in self.board_ids().filter(|&id| id != meter_board) {
+            let mut wires = self.boards[board_id].outputs.values().filter_map(|output| output.wire);
+            if wires.any(|wire| wire.input_board == meter_board && wire.input == "meter") {
+                return true;
+            }
+        }
+        false
+    }
+}

@@ -1,0 +1,267 @@
+//! The Solder process on a simulated board: how it starts, passes events to its controller, and
+//! exits. A process that has exited always starts again after some downtime.
+
+use std::time::Duration;
+
+use jiff::tz::TimeZone;
+use solder_control::device::controller::{Config, Controller, Effect, WallClock};
+use solder_control::device::{BoardList, Calendar, KeyRow, Level};
+
+use super::{BoardId, World};
+use crate::priorities::Observation;
+use crate::time::{millis, secs};
+
+/// The TTL of the lease to which a board attaches the reports of its devices.
+pub(crate) const LEASE_TTL: Duration = secs(15);
+/// The budget for writing device reports. It is so small that a meter uses it up within a second.
+pub(crate) const REPORT_BYTES_PER_DAY: u64 = 600_000;
+/// Noon on 5 January 2026, in Unix seconds.
+const NOON_S: i64 = 1_767_614_400;
+/// A controller that still has effects after this many polls at one instant is in a loop.
+const POLLS_MAX: usize = 100;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Exit {
+    PowerCut,
+    Crash,
+    Stop,
+}
+
+pub(crate) struct SimProcess {
+    pub(crate) controller: Controller,
+    pub(crate) started_at: Duration,
+    /// When the controller learned that it has no quorum, or `None` if it has a quorum.
+    pub(crate) no_quorum_since: Option<Duration>,
+    pub(crate) has_had_quorum: bool,
+    /// Whether the controller knows of a NOSPACE or CORRUPT alarm.
+    pub(crate) has_alarm: bool,
+    /// The last revision that the watch has delivered. `None` until a snapshot has been read.
+    pub(crate) watched_revision: Option<usize>,
+    /// How many snapshots the controller has requested.
+    pub(crate) sync_count: u64,
+    /// The uptime for which a poll is scheduled.
+    wakeup: Option<Duration>,
+    /// Set during a clean stop: how long the process stays down afterwards.
+    stop_downtime: Option<Duration>,
+}
+
+impl SimProcess {
+    fn new(controller: Controller, now: Duration) -> SimProcess {
+        SimProcess {
+            controller,
+            started_at: now,
+            no_quorum_since: Some(now),
+            has_had_quorum: false,
+            has_alarm: false,
+            watched_revision: None,
+            sync_count: 0,
+            wakeup: None,
+            stop_downtime: None,
+        }
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stop_downtime.is_some()
+    }
+
+    fn wall_clock(&self, offset_s: Option<i64>) -> WallClock {
+        let Some(offset_s) = offset_s else { return WallClock::Untrusted };
+        let start_ms = (NOON_S + offset_s) * 1000 + self.started_at.as_millis() as i64;
+        WallClock::Trusted(start_ms, Calendar { zone: TimeZone::UTC, location: None })
+    }
+}
+
+impl World {
+    pub(crate) fn start_process(&mut self, board_id: BoardId) {
+        self.trace(|| format!("b{board_id} starts"));
+        self.recover_from_reloads(board_id);
+        let rows = self.replica_rows(board_id);
+        let controller = self.new_controller(board_id, &rows);
+
+        let board = &mut self.boards[board_id];
+        board.process = Some(SimProcess::new(controller, self.now));
+        board.epoch += 1;
+        for output in board.outputs.values_mut() {
+            output.on_since = None;
+            output.last_call = None;
+            output.has_worked = false;
+        }
+        self.observe(board_id, Observation::Started(&rows));
+        self.poll_controller(board_id);
+
+        let connect_time = self.random_duration(millis(1500));
+        self.schedule(connect_time, World::notify_cluster_health);
+        self.replicate();
+    }
+
+    fn new_controller(&self, board_id: BoardId, rows: &[KeyRow]) -> Controller {
+        let board = &self.boards[board_id];
+        let config = Config {
+            board: format!("b{board_id}"),
+            has_always_stamped: false,
+            start_number: board.epoch,
+            list: BoardList::default(),
+            devices: board.device_specs(),
+            allows_free_lines: false,
+            report_bytes_per_day: REPORT_BYTES_PER_DAY,
+            lease_ttl: LEASE_TTL,
+            guards: Some(board.guard_file.clone()),
+            bugs: self.bugs,
+        };
+        let mut saved = board.durable_file.clone();
+        saved.extend(board.volatile_file.clone());
+        Controller::new(config, rows, saved, &board.durable_file)
+    }
+
+    /// Returns whether the process is running and has not been told to stop.
+    pub(crate) fn is_serving(&self, board_id: BoardId) -> bool {
+        self.boards[board_id].process.as_ref().is_some_and(|process| !process.is_stopping())
+    }
+
+    /// Begins a clean stop. The process exits when its controller has finished.
+    pub(crate) fn request_stop(&mut self, board_id: BoardId, downtime: Duration) {
+        if !self.is_serving(board_id) {
+            return;
+        }
+        self.process_mut(board_id).stop_downtime = Some(downtime);
+        self.trace(|| format!("b{board_id} is stopping"));
+        self.with_controller(board_id, |controller, _| controller.stop());
+    }
+
+    pub(crate) fn exit_process(&mut self, board_id: BoardId, exit: Exit, downtime: Duration) {
+        if self.boards[board_id].process.is_none() {
+            return;
+        }
+        self.trace(|| format!("b{board_id} ends: {exit:?}"));
+        self.count(match exit {
+            Exit::PowerCut => "power cuts",
+            Exit::Crash => "crashes",
+            Exit::Stop => "clean stops",
+        });
+        self.faults.extend_to(self.now + downtime);
+
+        if exit == Exit::Stop {
+            self.check_clean_stop(board_id);
+        }
+        self.lose_volatile_state(board_id, exit);
+        self.schedule(downtime, move |world| world.start_process(board_id));
+    }
+
+    fn lose_volatile_state(&mut self, board_id: BoardId, exit: Exit) {
+        let board = &mut self.boards[board_id];
+        board.process = None;
+        board.last_exit = Some(exit);
+        board.epoch += 1;
+
+        // The WAL records that an entry is committed only together with a later entry, so the
+        // replica can go back by a few revisions.
+        if exit != Exit::Stop {
+            board.applied_revision = board.applied_revision.saturating_sub(self.rng.usize(..3));
+        }
+        if exit == Exit::PowerCut {
+            board.volatile_file.clear();
+        }
+
+        // GPIO lines go off without power. An interrupted program may or may not have switched.
+        for output in board.outputs.values_mut() {
+            if exit == Exit::PowerCut && !output.is_program {
+                output.level = Level::OFF;
+            } else if let Some(call) = output.last_call
+                && call.is_running
+                && self.rng.bool()
+            {
+                output.level = call.level;
+            }
+        }
+    }
+
+    /// Passes an event and the process's uptime to the controller, and executes the resulting
+    /// effects. Returns `None` if the process is not running.
+    pub(crate) fn with_controller<T>(
+        &mut self,
+        board_id: BoardId,
+        event: impl FnOnce(&mut Controller, Duration) -> T,
+    ) -> Option<T> {
+        let process = self.boards[board_id].process.as_mut()?;
+        let uptime = self.now - process.started_at;
+        process.controller.set_wall_clock(process.wall_clock(self.clock_offset_s));
+        let result = event(&mut process.controller, uptime);
+
+        self.update_model(board_id);
+        self.execute_all_effects(board_id, uptime);
+        self.compare_level(board_id);
+
+        let process = self.boards[board_id].process.as_mut()?;
+        if let Some(downtime) = process.stop_downtime
+            && process.controller.has_stopped()
+        {
+            self.exit_process(board_id, Exit::Stop, downtime);
+        } else {
+            self.schedule_wakeup(board_id, uptime);
+        }
+        Some(result)
+    }
+
+    /// Lets the controller act on the passing of time.
+    pub(crate) fn poll_controller(&mut self, board_id: BoardId) {
+        self.with_controller(board_id, |_, _| ());
+    }
+
+    fn execute_all_effects(&mut self, board_id: BoardId, uptime: Duration) {
+        for poll_count in 0.. {
+            let effects = self.controller(board_id).poll(uptime);
+            if effects.is_empty() {
+                return;
+            }
+            assert!(poll_count < POLLS_MAX, "the controller is in a loop: {effects:?}");
+
+            let has_drive = effects.iter().any(|effect| matches!(effect, Effect::Drive(..)));
+            for effect in effects {
+                self.execute(board_id, uptime, effect);
+            }
+            if has_drive {
+                self.update_model(board_id);
+            }
+        }
+    }
+
+    fn schedule_wakeup(&mut self, board_id: BoardId, uptime: Duration) {
+        let process = self.process_mut(board_id);
+        let Some(wakeup) = process.controller.next_wakeup() else { return };
+        if process.wakeup == Some(wakeup) {
+            return;
+        }
+
+        process.wakeup = Some(wakeup);
+        self.schedule_in_process(board_id, wakeup - uptime, move |world| {
+            // An extra poll could hide a timer that the controller has forgotten to set.
+            if world.controller(board_id).next_wakeup() == Some(wakeup) {
+                world.poll_controller(board_id);
+            }
+        });
+    }
+
+    pub(crate) fn process_mut(&mut self, board_id: BoardId) -> &mut SimProcess {
+        self.boards[board_id].process.as_mut().expect("the process is running")
+    }
+
+    /// Gives direct access to the controller. The caller must see to it that a poll follows.
+    pub(crate) fn controller(&mut self, board_id: BoardId) -> &mut Controller {
+        &mut self.process_mut(board_id).controller
+    }
+
+    /// Schedules an event that is dropped if the board's process exits first.
+    pub(crate) fn schedule_in_process(
+        &mut self,
+        board_id: BoardId,
+        delay: Duration,
+        event: impl FnOnce(&mut World) + 'static,
+    ) {
+        let epoch = self.boards[board_id].epoch;
+        self.schedule(delay, move |world| {
+            if world.boards[board_id].epoch == epoch {
+                event(world);
+            }
+        });
+    }
+}

@@ -1,0 +1,61 @@
+//! Runs a simulation for many seeds, either to show that none fails or to find a deliberate bug.
+
+use std::env;
+use std::ops::Range;
+
+use solder_base::types::{Bug, Bugs};
+use test_support::random;
+
+use super::invariants::Invariant;
+use super::{Counts, RunResult};
+
+/// Each deliberate bug must be found within this many seeds.
+const SEEDS_PER_BUG_MAX: u64 = 3000;
+
+/// Simulates one seed, with these deliberate bugs enabled in the controller.
+type Simulation = fn(u64, Bugs) -> RunResult;
+
+/// Asserts that no seed violates an invariant. Returns the event counts of all seeds together.
+pub(crate) fn run_seeds(seeds: Range<u64>, simulate: Simulation) -> Counts {
+    let run_seed = |seed| match simulate(seed, Bugs::default()) {
+        Ok(counts) => Ok(counts),
+        Err(violation) => Err(violation.to_string()),
+    };
+
+    let mut total = Counts::new();
+    random::run_seeds(seeds.clone(), run_seed, |counts| {
+        for (event, count) in counts {
+            *total.entry(event).or_default() += count;
+        }
+    });
+    eprintln!("seeds {seeds:?}: {total:?}");
+    total
+}
+
+/// Asserts that each of the events has occurred at least `min` times.
+pub(crate) fn assert_coverage(counts: &Counts, events: &[&str], min: u64) {
+    for event in events {
+        let count = counts.get(event).copied().unwrap_or(0);
+        assert!(count >= min, "{event:?} occurred only {count} times: {counts:?}");
+    }
+}
+
+/// Asserts that some seed violates `invariant` with the bug enabled, and passes without the bug.
+/// If the variable `BUG` names another bug, this does nothing.
+pub(crate) fn assert_bug_is_found(bug: Bug, invariant: Invariant, simulate: Simulation) {
+    if env::var("BUG").is_ok_and(|name| name != format!("{bug:?}")) {
+        return;
+    }
+
+    for seed in 0..SEEDS_PER_BUG_MAX {
+        if let Err(violation) = simulate(seed, Bugs::only(bug))
+            && violation.invariant == invariant
+        {
+            eprintln!("{bug:?}: seed {seed}: {violation}");
+            let without_bug = simulate(seed, Bugs::default());
+            assert_eq!(without_bug.err(), None, "seed {seed} also fails without {bug:?}");
+            return;
+        }
+    }
+    panic!("{bug:?} did not violate {invariant:?} in {SEEDS_PER_BUG_MAX} seeds");
+}

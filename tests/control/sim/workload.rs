@@ -1,0 +1,110 @@
+//! What the simulated users do while faults occur: they press buttons, move float switches and send
+//! commands.
+
+use std::time::Duration;
+
+use solder_control::device::{Action, Level};
+
+use super::clients::Delivery;
+use super::{BoardId, FAULT_PHASE, World, one_in, pick};
+use crate::priorities::Observation;
+use crate::store::put_op;
+use crate::time::{millis, secs};
+
+/// The mean time between two changes of a float switch, or two presses of a button.
+const INPUT_INTERVAL: Duration = secs(5);
+
+impl World {
+    /// Writes the keys that connect a board's outputs to their inputs.
+    pub(crate) fn store_wires(&mut self, board_id: BoardId) {
+        for (name, output) in &self.boards[board_id].outputs {
+            let Some(wire) = output.wire else { continue };
+            let key =
+                format!("devices/b{board_id}/{name}/wire/b{}/{}", wire.input_board, wire.input);
+            self.store.write(vec![put_op(&key, &wire.config.to_string())]);
+        }
+    }
+
+    pub(crate) fn schedule_input_changes(&mut self, board_id: BoardId) {
+        let inputs: Vec<_> = self.boards[board_id].inputs.keys().copied().collect();
+        for input in inputs {
+            match input {
+                "meter" => {
+                    let delay = self.random_duration(FAULT_PHASE);
+                    self.schedule_meter_pulses(board_id, delay, 60);
+                }
+                "float" => self.schedule_repeatedly(FAULT_PHASE, INPUT_INTERVAL, move |world| {
+                    world.flip_input(board_id, input);
+                }),
+                _ => self.schedule_repeatedly(FAULT_PHASE, INPUT_INTERVAL, move |world| {
+                    world.press_input(board_id, input);
+                }),
+            }
+        }
+    }
+
+    /// Makes the board's meter pulse ten times a second, starting after `delay`.
+    pub(crate) fn schedule_meter_pulses(
+        &mut self,
+        board_id: BoardId,
+        delay: Duration,
+        pulse_count: u32,
+    ) {
+        for edge in 0..2 * pulse_count {
+            self.schedule(delay + edge * millis(50), move |world| {
+                world.flip_input(board_id, "meter")
+            });
+        }
+    }
+
+    /// Switches an input on for a moment, unless it is already on.
+    pub(crate) fn press_input(&mut self, board_id: BoardId, name: &'static str) {
+        if self.boards[board_id].inputs[name].is_on {
+            return;
+        }
+        self.flip_input(board_id, name);
+        let press_time = self.random_duration(millis(600));
+        self.schedule(press_time, move |world| world.flip_input(board_id, name));
+    }
+
+    pub(crate) fn flip_input(&mut self, board_id: BoardId, name: &'static str) {
+        let input = self.boards[board_id].inputs.get_mut(name).expect("a known input");
+        let is_on = !input.is_on;
+        input.is_on = is_on;
+        input.changed_at = self.now;
+        if is_on {
+            input.press_count += 1;
+        }
+
+        self.trace(|| format!("b{board_id}/{name} is {is_on}"));
+        self.observe(board_id, Observation::Input(name, is_on));
+        self.with_controller(board_id, |controller, now| {
+            controller.input_changed(now, name, is_on, 1);
+        });
+    }
+
+    pub(crate) fn schedule_commands(&mut self) {
+        let interval = pick(&mut self.rng, &[millis(500), millis(1500), secs(5)]);
+        self.schedule_repeatedly(FAULT_PHASE, interval, World::send_random_command);
+    }
+
+    fn send_random_command(&mut self) {
+        let client_board = self.random_board();
+        let board_id = self.random_board();
+        let outputs =
+            self.boards[board_id].outputs.iter().filter(|(_, output)| output.takes_commands);
+        let names: Vec<_> = outputs.map(|(name, _)| *name).collect();
+        let Some(output) = self.rng.choice(names) else { return };
+
+        let level = self.unique_level();
+        let action = match self.rng.u8(..6) {
+            _ if output == "door" => Action::Pulse,
+            0 | 1 => Action::Level(Level::OFF),
+            2 | 3 => Action::Timed(level, self.random_duration(secs(8))),
+            _ => Action::Level(level),
+        };
+        let delivery =
+            if one_in(&mut self.rng, 6) { Delivery::RawPut } else { Delivery::Confirmed };
+        self.send_command(client_board, board_id, output, action, delivery);
+    }
+}

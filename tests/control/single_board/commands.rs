@@ -1,0 +1,102 @@
+//! Commands. A client writes a command to an output's `set` key, or simulates an input with its
+//! `press` key. The board reports errors in the device's report.
+
+use solder_control::device::{Failure, Outcome, OutputRules};
+use test_support::golden;
+
+use super::SingleBoard;
+use crate::time::{millis, secs};
+
+#[test]
+fn executes_and_acknowledges_a_command_without_rewriting_it() {
+    let mut hall = SingleBoard::started(OutputRules::default());
+    let old_revision = hall.store.history.len();
+
+    hall.put("hall/lamp/set", "ON");
+    assert_eq!(hall.take_calls(), "lamp on");
+    assert_eq!(hall.get("hall/lamp"), "on");
+    assert_eq!(hall.get("hall/lamp/reason"), "a client");
+
+    // The client has written once, and the board has written once.
+    hall.wait(secs(300));
+    assert_eq!(hall.get("hall/lamp/set"), "ON");
+    assert_eq!(hall.store.history.len(), old_revision + 2);
+}
+
+#[test]
+fn reports_an_invalid_command_and_replaces_it_with_the_current_level() {
+    let mut hall = SingleBoard::started(OutputRules::default());
+    hall.put("hall/lamp/set", "on");
+
+    for command in ["maybe", "50%", "pulse", "input"] {
+        hall.put("hall/lamp/set", command);
+        golden::assert_message(command, &hall.report("lamp").error);
+        assert_eq!(hall.get("hall/lamp/set"), "on");
+    }
+    assert_eq!(hall.take_calls(), "lamp on");
+}
+
+#[test]
+fn reports_an_unknown_device_until_its_command_is_deleted() {
+    let mut hall = SingleBoard::started(OutputRules::default());
+
+    hall.put("hall/lamb/set", "on");
+    golden::assert_message("error", &hall.report("lamb").error);
+
+    hall.delete("hall/lamb/set");
+    assert_eq!(hall.count_keys("hall/lamb"), 0);
+}
+
+#[test]
+fn simulated_press_ends_when_its_key_is_deleted() {
+    let mut hall = SingleBoard::started(OutputRules::default());
+
+    hall.put("hall/button/press", "on");
+    assert_eq!(hall.report("button").state, "on");
+
+    hall.delete("hall/button/press");
+    hall.wait(secs(1));
+    assert_eq!(hall.report("button").state, "off");
+}
+
+#[test]
+fn rejects_a_simulated_press_on_anything_but_an_input() {
+    let mut hall = SingleBoard::started(OutputRules::default());
+
+    for device in ["lamp", "GPIO5", "missing"] {
+        hall.put(&format!("hall/{device}/press"), "on");
+        golden::assert_message(device, &hall.report(device).error);
+    }
+}
+
+#[test]
+fn pulse_succeeds_when_it_has_ended_and_rejects_a_second_pulse() {
+    let rules = OutputRules { pulse: Some(millis(500)), ..OutputRules::default() };
+    let mut hall = SingleBoard::started(rules);
+
+    // Only the second command has an outcome so far.
+    hall.command("on");
+    hall.command("pulse");
+    assert_eq!(hall.outcomes, [Outcome::Failed(Failure::Pulsing)]);
+
+    hall.wait(millis(500));
+    assert_eq!(hall.take_calls(), "lamp on, lamp off");
+    assert_eq!(hall.outcomes.last(), Some(&Outcome::Done));
+}
+
+#[test]
+fn retries_a_failed_off_but_not_a_failed_on() {
+    let mut hall = SingleBoard::started(OutputRules::default());
+    hall.command("on");
+
+    for (command, is_reported_as_failed) in [("off", false), ("on", true)] {
+        hall.is_driver_broken = true;
+        hall.command(command);
+        let has_failed = matches!(hall.outcomes.last(), Some(Outcome::Failed(_)));
+        assert_eq!(has_failed, is_reported_as_failed, "{command}: {:?}", hall.outcomes);
+
+        hall.is_driver_broken = false;
+        hall.wait(secs(5));
+        assert_eq!(hall.get("hall/lamp"), "off", "{command}");
+    }
+}

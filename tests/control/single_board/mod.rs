@@ -1,0 +1,223 @@
+//! Step-by-step scenarios on one board, `hall`, in a healthy cluster. They cover what the random
+//! simulations do not generate. All of them use the fixture [`SingleBoard`].
+//!
+//! Drivers, the disk and the store respond instantly, and time is virtual. Each method runs the
+//! controller until it is idle, so a test can check the result on the next line.
+
+mod commands;
+mod reports;
+mod safety;
+mod startup;
+mod wires;
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use solder_base::types::{Bugs, TxnOp};
+use solder_control::device::controller::{
+    Config, Controller, DeviceSpec, Dimming, Effect, Guards, Role, SavedOutputs,
+};
+use solder_control::device::{
+    Action, Bias, BoardList, EffectError, Level, ListedLine, Outcome, OutputRules, Report,
+};
+
+use crate::store::{SimStore, delete_op, put_op};
+use crate::time::secs;
+
+const LEASE_TTL: Duration = secs(60);
+
+/// A board that records its driver calls. The keys in its methods are relative to `devices/`.
+#[derive(Default)]
+struct SingleBoard {
+    store: SimStore,
+    /// The config with which the board starts.
+    devices: BTreeMap<String, DeviceSpec>,
+    /// `None` before the first start.
+    controller: Option<Controller>,
+    uptime: Duration,
+    watched_revision: usize,
+    /// The driver calls that no test has taken yet, such as "lamp on".
+    calls: Vec<String>,
+    /// The outcomes of all calls to `command`.
+    outcomes: Vec<Outcome>,
+    is_driver_broken: bool,
+}
+
+impl SingleBoard {
+    /// Returns a board with an input `button`, an output `lamp` with these settings, and the free
+    /// line `GPIO5`. The board is not running yet.
+    fn new(lamp_rules: OutputRules) -> SingleBoard {
+        let mut hall = SingleBoard::default();
+        // Only a program can opt out of running at startup.
+        if lamp_rules.runs_at_startup {
+            hall.add("lamp", Role::Output(lamp_rules));
+        } else {
+            hall.add("lamp", Role::Program(lamp_rules));
+        }
+        hall.add("button", Role::Input(Bias::AsIs));
+        hall
+    }
+
+    /// Like `new`, but the board is running, and the driver calls of its start are forgotten.
+    fn started(lamp_rules: OutputRules) -> SingleBoard {
+        let mut hall = SingleBoard::new(lamp_rules);
+        hall.start();
+        hall.calls.clear();
+        hall
+    }
+
+    fn add(&mut self, name: &str, role: Role) {
+        let spec = DeviceSpec::new(&name.to_uppercase(), role, Dimming::Unsupported);
+        self.devices.insert(name.to_owned(), spec);
+    }
+
+    /// Starts or restarts the board without a state file, so that it has only the store.
+    fn start(&mut self) {
+        self.start_with_file(SavedOutputs::new());
+    }
+
+    fn start_with_file(&mut self, file: SavedOutputs) {
+        let free_line = ListedLine { name: "GPIO5".into(), ..ListedLine::default() };
+        let config = Config {
+            board: "hall".to_owned(),
+            has_always_stamped: false,
+            start_number: 1,
+            list: BoardList { lines: vec![free_line], ..BoardList::default() },
+            devices: self.devices.clone(),
+            allows_free_lines: true,
+            report_bytes_per_day: 20_000_000,
+            lease_ttl: LEASE_TTL,
+            guards: Some(Guards::new()),
+            bugs: Bugs::default(),
+        };
+        self.controller =
+            Some(Controller::new(config, &self.store.snapshot(), file.clone(), &file));
+        self.uptime = Duration::ZERO;
+        self.run_until_idle();
+        self.connect();
+    }
+
+    fn stop(&mut self) {
+        self.with_controller(|controller, _| controller.stop());
+    }
+
+    fn connect(&mut self) {
+        self.with_controller(|controller, now| controller.set_quorum(now, true));
+    }
+
+    /// Tells the controller that it has no quorum.
+    fn disconnect(&mut self) {
+        self.with_controller(|controller, now| controller.set_quorum(now, false));
+    }
+
+    fn put(&mut self, key: &str, value: &str) {
+        self.write(put_op(&format!("devices/{key}"), value));
+    }
+
+    fn delete(&mut self, key: &str) {
+        self.write(delete_op(&format!("devices/{key}")));
+    }
+
+    fn write(&mut self, op: TxnOp) {
+        self.store.write(vec![op]);
+        if self.controller.is_some() {
+            self.run_until_idle();
+        }
+    }
+
+    /// Sends a command such as `on for 5m` to the lamp, from a client on this board.
+    fn command(&mut self, command: &str) {
+        let action = Action::parse(command).unwrap();
+        self.with_controller(|controller, now| {
+            controller.command(now, "lamp", action, "a test", 1).unwrap();
+        });
+    }
+
+    fn set_button(&mut self, level: Level) {
+        self.with_controller(|controller, now| {
+            controller.input_changed(now, "button", level.is_on(), 1);
+        });
+    }
+
+    fn wait(&mut self, duration: Duration) {
+        let end = self.uptime + duration;
+        while self.uptime < end {
+            let wakeup = self.controller.as_ref().and_then(Controller::next_wakeup);
+            self.uptime = wakeup.unwrap_or(end).min(end);
+            self.run_until_idle();
+        }
+    }
+
+    /// Returns the value of a key, or an empty string if the key does not exist.
+    fn get(&self, key: &str) -> String {
+        self.store.text(&format!("devices/{key}"))
+    }
+
+    fn count_keys(&self, prefix: &str) -> usize {
+        let prefix = format!("devices/{prefix}");
+        self.store.rows.keys().filter(|key| key.starts_with(prefix.as_bytes())).count()
+    }
+
+    fn report(&self, device: &str) -> Report {
+        serde_json::from_str(&self.get(&format!("hall/{device}/info"))).unwrap()
+    }
+
+    /// Returns the driver calls since the last time, such as "lamp on, lamp off".
+    fn take_calls(&mut self) -> String {
+        mem::take(&mut self.calls).join(", ")
+    }
+
+    /// Calls the controller with its uptime, and then runs it until it is idle.
+    fn with_controller(&mut self, event: impl FnOnce(&mut Controller, Duration)) {
+        event(self.controller.as_mut().unwrap(), self.uptime);
+        self.run_until_idle();
+    }
+
+    fn run_until_idle(&mut self) {
+        loop {
+            let controller = self.controller.as_mut().unwrap();
+            let watched = mem::replace(&mut self.watched_revision, self.store.history.len());
+            controller.keys_changed(self.uptime, &self.store.history[watched..].concat());
+
+            let effects = controller.poll(self.uptime);
+            if effects.is_empty() {
+                return;
+            }
+            for effect in effects {
+                self.execute(effect);
+            }
+        }
+    }
+
+    fn execute(&mut self, effect: Effect) {
+        let controller = self.controller.as_mut().unwrap();
+        let now = self.uptime;
+        match effect {
+            Effect::Drive(name, level) => {
+                self.calls.push(format!("{name} {level}"));
+                let result = if self.is_driver_broken {
+                    Err(EffectError::new("it is stuck"))
+                } else {
+                    Ok(())
+                };
+                controller.driven(now, &name, result);
+            }
+            Effect::OpenInput(name) => controller.opened(now, &name, Ok(false)),
+            Effect::SimulatePress(name, level) => {
+                controller.input_changed(now, &name, level.is_on(), 1);
+            }
+            Effect::Sync => controller.synced(now, &self.store.snapshot()),
+            Effect::Lease(lease) => {
+                controller.leased(now, self.store.grant_or_renew_lease(now, lease, LEASE_TTL));
+            }
+            Effect::Write { request, devices, .. } => {
+                controller.written(now, &devices, self.store.txn(&request).map(drop));
+            }
+            Effect::Save { .. } => controller.saved(now, Ok(())),
+            Effect::SaveGuards(_) => controller.guards_saved(now, Ok(())),
+            Effect::Reply { outcome, .. } => self.outcomes.push(outcome),
+            Effect::Measure(_) | Effect::CheckLease(_) | Effect::Configure(..) => {}
+        }
+    }
+}

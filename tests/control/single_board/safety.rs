@@ -1,0 +1,92 @@
+//! An output's safety settings: `longest-on` switches it off after a time, and a *failsafe* forces
+//! a level while the board has no quorum.
+
+use solder_control::device::{Failsafe, Interlock, Level, OutputRules};
+use test_support::golden;
+
+use super::SingleBoard;
+use crate::time::secs;
+
+#[test]
+fn output_stays_off_after_longest_on_until_its_input_changes() {
+    let rules = OutputRules { longest_on: Some(secs(2)), ..OutputRules::default() };
+    let mut hall = SingleBoard::started(rules);
+    hall.put("hall/lamp/wire/hall/button", "follow");
+
+    hall.set_button(Level::ON);
+    hall.wait(secs(60));
+    assert_eq!(hall.take_calls(), "lamp on, lamp off");
+    assert_eq!(hall.get("hall/lamp/set"), "off");
+
+    hall.set_button(Level::OFF);
+    hall.set_button(Level::ON);
+    assert_eq!(hall.take_calls(), "lamp on");
+}
+
+#[test]
+fn failsafe_begins_and_ends_after_the_same_delay() {
+    let failsafe = Failsafe { level: Level::OFF, after: Some(secs(5)) };
+    let rules = OutputRules { failsafe: Some(failsafe), ..OutputRules::default() };
+    let mut hall = SingleBoard::started(rules);
+    hall.command("on");
+
+    hall.disconnect();
+    hall.wait(secs(4));
+    assert_eq!(hall.take_calls(), "lamp on");
+
+    // A repeated notification does not restart the delay.
+    hall.disconnect();
+    hall.wait(secs(1));
+    assert_eq!(hall.take_calls(), "lamp off");
+
+    hall.connect();
+    hall.wait(secs(4));
+    assert_eq!(hall.take_calls(), "");
+
+    hall.connect();
+    hall.wait(secs(1));
+    assert_eq!(hall.take_calls(), "lamp on");
+}
+
+/// A client can make a *free line*, which is not in the config, an input or an output. As an input,
+/// the line would no longer be held off.
+#[test]
+fn free_line_with_a_limit_or_off_keep_goes_off_instead_of_becoming_an_input() {
+    for (key, value) in [("hall/GPIO5/limit", "hall/button off"), ("hall/GPIO5/set", "off keep")] {
+        let mut hall = SingleBoard::started(OutputRules::default());
+        hall.put("hall/GPIO5/set", "on");
+        hall.put(key, value);
+
+        hall.put("hall/GPIO5/set", "input");
+
+        let report = hall.report("GPIO5");
+        assert!(report.device.is_output(), "{report:?}");
+        assert_eq!(report.state, "off");
+        golden::assert_message(key, &report.error);
+    }
+}
+
+#[test]
+fn rejects_settings_that_contradict_each_other() {
+    let default = OutputRules::default;
+    let failsafe = Some(Failsafe { level: Level::ON, after: Some(secs(1)) });
+    let interlock = || Some(Interlock { group: "motor".into(), pause: secs(1) });
+    let longest_on = Some(secs(1));
+
+    for valid in [
+        OutputRules { failsafe, ..default() },
+        OutputRules { longest_on, interlock: interlock(), ..default() },
+    ] {
+        assert!(valid.validate().is_ok(), "{valid:?}");
+    }
+
+    for invalid in [
+        OutputRules { failsafe, longest_on, ..default() },
+        OutputRules { failsafe, interlock: interlock(), ..default() },
+        OutputRules { failsafe, pulse: Some(secs(1)), ..default() },
+        OutputRules { initial: Level::ON, interlock: interlock(), ..default() },
+        OutputRules { pulse: Some(secs(0)), ..default() },
+    ] {
+        assert!(invalid.validate().is_err(), "{invalid:?}");
+    }
+}

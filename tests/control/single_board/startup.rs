@@ -1,0 +1,109 @@
+//! Which drivers a board calls when it starts, and with which levels.
+
+use solder_control::device::OutputRules;
+use solder_control::device::controller::{SavedOutputs, SavedState};
+
+use super::SingleBoard;
+use crate::time::{millis, secs};
+
+/// The settings of a program that must not run needlessly, such as one that opens a door.
+fn not_at_startup() -> OutputRules {
+    OutputRules { runs_at_startup: false, ..OutputRules::default() }
+}
+
+/// A *free line* is not in the config. A command makes it an input or an output.
+#[test]
+fn free_line_keeps_its_direction_and_level() {
+    let mut hall = SingleBoard::started(OutputRules::default());
+
+    hall.put("hall/GPIO5/set", "on");
+    assert_eq!(hall.take_calls(), "GPIO5 on");
+    hall.start();
+    assert_eq!(hall.take_calls(), "GPIO5 on, lamp off");
+
+    hall.put("hall/GPIO5/set", "input pull-up");
+    hall.start();
+    assert_eq!(hall.take_calls(), "lamp off");
+    assert_eq!(hall.report("GPIO5").device.direction, "input");
+}
+
+#[test]
+fn program_that_opts_out_runs_only_to_end_a_timed_command() {
+    let mut hall = SingleBoard::new(not_at_startup());
+
+    for (command, call, calls_at_startup) in
+        [("off", "lamp off", ""), ("on", "lamp on", ""), ("on for 1h", "lamp on", "lamp off")]
+    {
+        hall.start();
+        hall.command(command);
+        assert_eq!(hall.take_calls(), call);
+
+        hall.start();
+        assert_eq!(hall.take_calls(), calls_at_startup, "after {command}");
+    }
+}
+
+#[test]
+fn program_that_opts_out_is_not_run_by_a_wire_or_a_stop_that_changes_nothing() {
+    let mut hall = SingleBoard::new(OutputRules { longest_on: Some(secs(1)), ..not_at_startup() });
+    hall.put("hall/lamp/wire/hall/button", "follow");
+
+    hall.start();
+    hall.stop();
+
+    assert_eq!(hall.take_calls(), "");
+}
+
+#[test]
+fn momentary_program_that_opts_out_is_not_run_by_a_limit() {
+    let mut hall =
+        SingleBoard::started(OutputRules { pulse: Some(millis(500)), ..not_at_startup() });
+    hall.put("hall/lamp/limit", "hall/button off");
+
+    hall.start();
+
+    assert_eq!(hall.take_calls(), "");
+}
+
+/// Returns a board that is not running yet, with keys of the lamp as an older version left them.
+/// The first of these keys has revision 2.
+fn board_of_older_version(lamp_keys: &[(&str, &str)]) -> SingleBoard {
+    let mut hall = SingleBoard::new(OutputRules::default());
+    hall.put("hall", r#"{"lines":[],"devices":{}}"#);
+    for (key, value) in lamp_keys {
+        hall.put(&format!("hall/lamp/{key}"), value);
+    }
+    hall
+}
+
+#[test]
+fn upgrade_restores_the_last_command_unless_a_wire_gave_it() {
+    let set_on = ("set", "on");
+    let wire = ("wire/hall/button", "follow");
+    // The current version wrote this before a downgrade, so it is out of date.
+    let saved_off = ("saved", r#"{"millionths":0,"version":9}"#);
+
+    for (keys, expected_call) in [
+        (vec![set_on], "lamp on"),
+        (vec![wire, set_on, ("reason", "a client")], "lamp on"),
+        (vec![wire, set_on, ("reason", "wire from hall/button")], "lamp off"),
+        (vec![saved_off, set_on, ("reason", "x")], "lamp on"),
+    ] {
+        let mut hall = board_of_older_version(&keys);
+        hall.start();
+        assert_eq!(hall.take_calls(), expected_call, "{keys:?}");
+    }
+}
+
+#[test]
+fn upgrade_prefers_the_state_file_if_it_is_newer_than_the_last_command() {
+    // The command "on" has revision 2. The file says "off", and which revision it has seen.
+    for (seen, expected_call) in [(2, "lamp off"), (1, "lamp on")] {
+        let mut hall = board_of_older_version(&[("set", "on")]);
+        let lamp = SavedState { seen, ..SavedState::default() };
+
+        hall.start_with_file(SavedOutputs::from([("lamp".to_owned(), lamp)]));
+
+        assert_eq!(hall.take_calls(), expected_call, "seen: {seen}");
+    }
+}
