@@ -1,9 +1,9 @@
 //! An output with several rules switches as it did in version 0.2.0.
 //!
-//! Each line of `tests/data/rules-0.2.0.jsonl` is a random run that was recorded from that version's
-//! controller. The test replays the steps, and compares a relay with the recording after each step.
-//! In the middle of a run, both boards are upgraded: they lose power, and continue with the keys
-//! and the state file that the old controller wrote.
+//! Each line of `tests/data/rules-0.2.0.jsonl` is a random run that was recorded from that
+//! version's controller. The test replays the steps, and compares a relay with the recording after
+//! each step. In the middle of a run, both boards are upgraded: they lose power, and continue with
+//! the keys and the state file that the old controller wrote.
 //!
 //! The runs avoid the cases that have changed on purpose: `off for`, redundant commands and removed
 //! rules. The variable `RECORDING` names another file to replay.
@@ -94,7 +94,7 @@ fn replay(run: &RecordedRun) -> Result<(), String> {
     let mut last_recorded_count = 0;
 
     for (index, recorded) in run.steps.iter().enumerate() {
-        // The relay may go on less often than it did, because that only omits a glitch.
+        // The relay may switch on less often than it did, because that only omits a glitch.
         let on_count_max = pair.on_count("relay") + recorded.on_count - last_recorded_count;
         last_recorded_count = recorded.on_count;
 

@@ -150,8 +150,8 @@ impl Observer {
         self.model.restart(&self.view);
     }
 
-    /// Replaces the settings with those in the replica, which may have lost the last edits. Only the
-    /// limit is also saved in a file. Returns whether it is certain which limit the board has.
+    /// Replaces the settings with those in the replica, which may have lost the last edits. Only
+    /// the limit is also saved in a file. Returns whether it is certain which limit the board has.
     fn restore_setting_rows(&mut self, board: &SimBoard, rows: &[KeyRow]) -> bool {
         let limit_key = Bytes::from(Setting::InvalidLimit.key(self.board_id).as_str());
         let last_seen_limit = self.setting_rows.remove(&limit_key);

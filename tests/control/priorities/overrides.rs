@@ -130,8 +130,8 @@ impl Candidate {
         }
     }
 
-    /// Applies a restart of the board. A command that had ended may come back, because the board may
-    /// not have saved its end. `may_resume` is whether the output restores this level at all.
+    /// Applies a restart of the board. A command that had ended may come back, because the board
+    /// may not have saved its end. `may_resume` is whether the output restores this level at all.
     pub(crate) fn restart(&mut self, view: &View, may_resume: bool) {
         match self.action {
             Action::Auto | Action::Keep(Level::OFF) => {}

@@ -2,8 +2,8 @@
 //! those levels combine.
 //!
 //! In the modes `any` and `all`, the result depends only on what the rules want now. In the mode
-//! `latest`, the rule that has *acted* last decides, which usually means the rule that changed last.
-//! A [`Fact`] is `Yes`, `No`, or `Maybe` if the model cannot tell.
+//! `latest`, the rule that has *acted* last decides, which usually means the rule that changed
+//! last. A [`Fact`] is `Yes`, `No`, or `Maybe` if the model cannot tell.
 
 use std::time::Duration;
 
@@ -48,8 +48,8 @@ impl Rules {
         only.rule.kind == RuleKind::Threshold { has_minimum: true }
     }
 
-    /// In the mode `latest`, a threshold takes over an hour after another rule has acted. This allows
-    /// a threshold that wants "on" to do so now.
+    /// In the mode `latest`, a threshold takes over an hour after another rule has acted. This
+    /// allows a threshold that wants "on" to do so now.
     pub(crate) fn allow_takeover(&mut self) {
         let has_waiting_threshold = self.states.iter().any(|state| {
             matches!(state.rule.kind, RuleKind::Threshold { .. }) && state.wants_on != No
@@ -81,7 +81,8 @@ impl Rules {
         self.replace(view);
     }
 
-    /// Updates the level. Returns whether the rules have changed in a way that ends a plain command.
+    /// Updates the level. Returns whether the rules have changed in a way that ends a plain
+    /// command.
     pub(crate) fn update(&mut self, view: &View) -> Fact {
         let mut actions = Vec::new();
         for state in &mut self.states {
@@ -89,9 +90,8 @@ impl Rules {
         }
         self.has_acted = !actions.is_empty();
 
-        let any_wants_on = Fact::any(self.states.iter().map(|state| state.wants_on));
-        let all_want_on =
-            Fact::all(self.states.iter().map(|state| state.wants_on)).and(!self.is_empty());
+        let any_wants_on = self.any_wants_on();
+        let all_want_on = self.all_want_on();
         let old_level = self.level;
         self.level = match self.mode {
             CombineMode::Any => any_wants_on,
@@ -104,6 +104,15 @@ impl Rules {
         // The controller may see simultaneous changes one by one, with another result in between.
         let has_changed = old_level.differs_from(self.level);
         if actions.len() > 1 { has_changed.at_least_maybe() } else { has_changed }
+    }
+
+    fn any_wants_on(&self) -> Fact {
+        Fact::any(self.states.iter().map(|state| state.wants_on))
+    }
+
+    /// Without rules, nothing wants the output on.
+    fn all_want_on(&self) -> Fact {
+        if self.is_empty() { No } else { Fact::all(self.states.iter().map(|state| state.wants_on)) }
     }
 
     /// `consensus` is the level on which all rules agree, or else `Maybe`.
@@ -136,8 +145,8 @@ struct RuleState {
 }
 
 impl RuleState {
-    /// Everything starts as `Maybe`, because a rule may inherit its hysteresis or its hold time from
-    /// before an edit or a restart.
+    /// Everything starts as `Maybe`, because a rule may inherit its hysteresis or its hold time
+    /// from before an edit or a restart.
     fn new(rule: &Rule) -> RuleState {
         let unknown = |condition| ConditionState::new(condition, Maybe);
         RuleState {
@@ -199,8 +208,8 @@ impl RuleState {
         }
     }
 
-    /// Returns whether the rule may have acted although it wants the same level as before: for a new
-    /// press, at either end of a window, or because two of its inputs have changed together.
+    /// Returns whether the rule may have acted although it wants the same level as before: for a
+    /// new press, at either end of a window, or because two of its inputs have changed together.
     fn may_have_acted_again(&self) -> bool {
         let acts_on_each_change = match self.rule.kind {
             RuleKind::Schedule => true,
@@ -222,7 +231,8 @@ struct HoldTimer {
 }
 
 impl HoldTimer {
-    /// Returns whether the wire wants "on". `is_enabled` is whether its `while` conditions are true.
+    /// Returns whether the wire wants "on". `is_enabled` is whether its `while` conditions are
+    /// true.
     fn update(&mut self, now: Duration, is_input_on: Fact, is_enabled: Fact) -> Fact {
         // A press in the previous update has lasted until now.
         if self.is_pressed == Yes {

@@ -77,7 +77,7 @@ pub(crate) struct View {
     pub(crate) driven_at: Duration,
     pub(crate) on_since: Option<Duration>,
     pub(crate) off_since: Option<Duration>,
-    /// The driver was told to switch off before `longest-on` expired, or it failed to switch on.
+    /// The driver was called with "off" before `longest-on` expired, or it failed to switch on.
     pub(crate) is_switching_off: bool,
     pub(crate) rest: Rest,
 }

@@ -104,9 +104,9 @@ impl World {
             let Some(output) = self.boards[board_id].outputs.get(name.as_str()) else { continue };
 
             // A driver that has never worked may be dropped, so that a typo can be corrected. The
-            // exception is a program that was told to switch on, because it may have done so.
-            let was_told_on = output.is_program && output.on_since.is_some();
-            let must_be_off = output.has_worked || was_told_on;
+            // exception is a program that was run with "on", because it may have switched.
+            let was_run_with_on = output.is_program && output.on_since.is_some();
+            let must_be_off = output.has_worked || was_run_with_on;
 
             if output.is_driver_running() || (must_be_off && output.level.is_on()) {
                 let details = format!("b{board_id}/{name} may still be on");

@@ -48,7 +48,8 @@ impl Names {
         }
     }
 
-    /// Returns the row under its new key, if it belongs to this board and has one of the other names.
+    /// Returns the row under its new key, if it belongs to this board and has one of the other
+    /// names.
     fn renamed_row(self, board_id: BoardId, row: &KeyRow) -> Option<KeyRow> {
         let (device, part) = DeviceName::from_key(&row.key)?;
         if device.board != format!("b{board_id}") {

@@ -151,7 +151,8 @@ impl World {
         });
     }
 
-    /// Polls the controller until the retirement has finished, and then cancels or applies the edit.
+    /// Polls the controller until the retirement has finished, and then cancels or applies the
+    /// edit.
     fn await_retirement(&mut self, board_id: BoardId, edit: ConfigEdit) {
         let delay = self.random_duration(millis(200));
         self.schedule_in_process(board_id, delay, move |world| {

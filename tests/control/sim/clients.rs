@@ -72,7 +72,7 @@ impl Command {
         self.outcome == Some(Outcome::Done)
     }
 
-    /// Returns whether the client was told that the command definitely had no effect.
+    /// Returns whether the outcome promises that the command had no effect.
     pub(crate) fn has_failed(&self) -> bool {
         matches!(self.outcome, Some(Outcome::Failed(_) | Outcome::Late))
     }

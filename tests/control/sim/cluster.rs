@@ -37,7 +37,7 @@ impl World {
     }
 
     /// Sends a request from a board. `handle` runs if the request reaches the cluster.
-    /// `on_response` gets the result or a timeout, unless the board's process has exited meanwhile.
+    /// `on_response` gets the result or a timeout, unless the board's process has exited by then.
     pub(crate) fn send_request<T: 'static>(
         &mut self,
         board_id: BoardId,
@@ -50,7 +50,7 @@ impl World {
         let latency = self.random_duration(if is_slow { secs(3) } else { millis(30) });
 
         self.schedule(latency, move |world| {
-            // If a partition has begun meanwhile, the request may still arrive. Its response cannot.
+            // If a partition has just begun, the request may still arrive, but not its response.
             let is_connected = world.is_connected(board_id);
             let arrives = was_connected && world.has_quorum() && (is_connected || world.rng.bool());
             let response = if arrives { Some(handle(world)) } else { None };
@@ -60,12 +60,11 @@ impl World {
                 Some(result) if is_connected => (world.random_duration(millis(10)), result),
                 _ => (REQUEST_TIMEOUT - latency, Err(Error::Timeout)),
             };
-            if world.boards[board_id].epoch == epoch {
-                world.schedule_in_process(board_id, delay, |world| on_response(world, result));
-            } else {
-                // The response is dropped, but deadlines are still checked at that time.
-                world.schedule(delay, |_| ());
-            }
+            world.schedule(delay, move |world| {
+                if world.boards[board_id].epoch == epoch {
+                    on_response(world, result);
+                }
+            });
         });
     }
 

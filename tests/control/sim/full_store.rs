@@ -1,8 +1,8 @@
 //! The last phase of a simulated run: the cluster has a quorum, but rejects writes for a long time.
 //!
 //! Boards cannot publish their inputs then. So a pump whose float switch is on another board must
-//! fall back to its wire's `if-unknown` level. If the store is only over its quota, its reserve must
-//! still let a client switch a heater off. Afterwards, everything must return to normal.
+//! fall back to its wire's `if-unknown` level. If the store is only over its quota, its reserve
+//! must still let a client switch a heater off. Afterwards, everything must return to normal.
 
 use std::time::Duration;
 

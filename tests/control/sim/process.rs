@@ -245,7 +245,7 @@ impl World {
         self.boards[board_id].process.as_mut().expect("the process is running")
     }
 
-    /// Gives direct access to the controller. The caller must see to it that a poll follows.
+    /// Gives direct access to the controller. This does not execute its effects.
     pub(crate) fn controller(&mut self, board_id: BoardId) -> &mut Controller {
         &mut self.process_mut(board_id).controller
     }

@@ -104,7 +104,7 @@ fn hold_wire_whose_input_is_still_on_acts_again_after_a_clean_stop() {
     hall.stop();
     assert_eq!(hall.take_calls(), "lamp off");
 
-    // The lamp starts off, and goes on when the board has read the remote input.
+    // The lamp starts off, and switches on when the board has read the remote input.
     hall.start();
     assert_eq!(hall.take_calls(), "lamp off, lamp on");
 }

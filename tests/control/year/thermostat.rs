@@ -1,8 +1,9 @@
 //! The model of a heater with a thermostat, as the manual describes it.
 //!
-//! The heater goes on below 20 degrees and off at 21 degrees, but only after a minimum time in its
-//! current state. It goes off immediately if the window opens, or if an input becomes unknown. A
-//! command overrides the thermostat for an hour, or until the thermostat wants another level.
+//! The heater switches on below 20 degrees and off at 21 degrees, but only after a minimum time in
+//! its current state. It switches off immediately if the window opens, or if an input becomes
+//! unknown. A command overrides the thermostat for an hour, or until the thermostat wants another
+//! level.
 
 use std::time::Duration;
 

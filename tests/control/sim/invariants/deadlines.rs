@@ -70,7 +70,7 @@ impl World {
         if input.is_on { None } else { Some(input.changed_at + HOLD_TIME) }
     }
 
-    /// A local command shows that somebody is present, so it postpones the failsafe.
+    /// A local command shows that a user is present, so it postpones the failsafe.
     fn failsafe_deadline(&self, board_id: BoardId, output: &SimOutput) -> Option<Duration> {
         let delay = output.rules.failsafe?.after?;
         let no_quorum_since = self.boards[board_id].running_process().no_quorum_since?;

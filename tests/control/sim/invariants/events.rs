@@ -194,5 +194,6 @@ impl World {
 
 fn has_failed_in_driver(command: &Command) -> bool {
     // A failure from another board arrives as text, so there is no variant to match.
-    matches!(&command.outcome, Some(Outcome::Failed(failure)) if failure.to_string() == DRIVER_ERROR)
+    let Some(Outcome::Failed(failure)) = &command.outcome else { return false };
+    failure.to_string() == DRIVER_ERROR
 }
