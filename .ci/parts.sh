@@ -135,16 +135,23 @@ part_test() {
     step tests/clients/examples/run.sh target/debug/solder rust
 }
 
+# run_seeds SEEDS TARGET TEST: runs one random test with these seeds. Cargo alone would also succeed if no test had that name.
+run_seeds() {
+    SEEDS=$1 cargo test --locked --test "$2" -- --include-ignored --exact "$3" |
+        awk '{ print } /^test result: ok. 1 passed/ { ran = 1 } END { exit !ran }'
+}
+
 part_seeds() {
-    step env SEEDS=400..10000 cargo test --locked --test simulation -- --exact seeds
-    step env SEEDS=0..500 cargo test --locked --test simulation -- --exact sources
-    step env SEEDS=6..30 cargo test --locked --test simulation -- --exact writes_go_on_while_a_majority_has_room
-    step cargo test --locked --test simulation -- --ignored --exact ordinary_worlds_find_a_rare_bug
-    step env SEEDS=600..3000 cargo test --locked --test core -- wal::crash::nothing_synced_is_lost
-    step env SEEDS=0..1200 cargo test --locked --test core -- store::model::the_store_answers store::model::a_board_that_catches_up
-    step env SEEDS=0..1500 cargo test --locked --test integration -- --exact joining::simulation::seeds
-    step env SEEDS=500..4000 cargo test --locked --test core -- --exact devices::seeds
-    step env SEEDS=1500..4000 cargo test --locked --test core -- --exact devices::priorities::seeds
+    step run_seeds 400..10000 simulation guarantees_hold_under_random_faults
+    step run_seeds 0..500 simulation guarantees_hold_when_members_relay_entries
+    step run_seeds 6..30 simulation writes_continue_while_a_quorum_has_disk_space
+    step run_seeds 0..1000 simulation random_configs_find_a_rare_bug
+    step run_seeds 600..3000 core wal::crash::nothing_synced_is_lost_and_nothing_is_invented
+    step run_seeds 0..1200 core store::model::store_matches_the_model
+    step run_seeds 0..1200 core store::model::lagging_store_catches_up_to_the_same_content
+    step run_seeds 0..1500 server join_simulation::one_token_creates_at_most_one_cluster
+    step run_seeds 500..4000 control invariants_hold_under_random_faults
+    step run_seeds 1500..4000 control priorities::hardware_matches_the_model
 }
 
 # System tests of the release binary
@@ -224,14 +231,16 @@ arm_test() (
     cargo test --locked --target "$arm_target" "$@"
 )
 
-part_arm_build() { step arm_test --no-run --lib --test core --test simulation --test integration; }
+part_arm_build() {
+    step arm_test --no-run --lib --test core --test simulation --test control --test config --test server --test integration
+}
 
 # The two WAL tests reopen a log once for each of its bytes. An emulated year takes minutes.
 # The last two filters skip the tests that check the coverage of other tests. The part "test" runs them natively.
 part_arm_core() {
-    step arm_test --test core --test simulation -- \
-        --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip devices::year \
-        --skip _is_found --skip _all_cases
+    step arm_test --test core --test simulation --test control -- \
+        --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip year:: \
+        --skip finds_bug_ --skip _all_cases
 }
 
 # These tests can use real timeouts, so they must not run at idle priority.
@@ -239,5 +248,7 @@ part_arm_core() {
 part_arm_servers() {
     # Some unit tests start programs. The emulator's fork is not safe while other threads are busy.
     step arm_test --lib -- --test-threads=1
-    step arm_test --test integration -- config:: joining::simulation:: project::fuzz:: storage::wal_files::
+    step arm_test --test config
+    step arm_test --test server -- join_simulation::
+    step arm_test --test integration -- config:: project::fuzz:: storage::wal_files::
 }

@@ -16,9 +16,9 @@
 //!
 //! ```text
 //! cargo test --test control
-//! TRACE=1 SEED=17 cargo test --test control -- --exact seeds --nocapture    # print each event
-//! SEEDS=0..100000 cargo test --profile soak --test control -- --exact seeds
-//! BUG=StopLeavesOn cargo test --test control bugs_are_found                 # only one bug
+//! TRACE=1 SEED=17 cargo test --test control under_random_faults -- --nocapture   # print each event
+//! SEEDS=0..100000 cargo test --profile soak --test control under_random_faults
+//! BUG=StopLeavesOn cargo test --test control finds_every_deliberate_bug          # only one bug
 //! ```
 
 mod board_pair;
@@ -76,9 +76,8 @@ fn simulate(seed: u64, bugs: Bugs) -> RunResult {
     })
 }
 
-/// No seed violates an invariant.
 #[test]
-fn seeds() {
+fn invariants_hold_under_random_faults() {
     let seeds = random::seed_range(SEEDS);
     let counts = run_seeds(seeds.clone(), simulate);
 
@@ -90,7 +89,7 @@ fn seeds() {
 /// Enables one deliberate bug in the controller at a time. Each bug must violate a particular
 /// invariant, which proves that the check of that invariant works.
 #[test]
-fn bugs_are_found() {
+fn finds_every_deliberate_bug() {
     for (bug, invariant) in [
         (Bug::SharedBudget, Invariant::Latency),
         (Bug::ThrottleLatches, Invariant::FinalLevel),

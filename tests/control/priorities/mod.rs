@@ -82,9 +82,8 @@ fn simulate(seed: u64, bugs: Bugs) -> RunResult {
     })
 }
 
-/// The hardware agrees with the model in every seed.
 #[test]
-fn seeds() {
+fn hardware_matches_the_model() {
     let seeds = random::seed_range(SEEDS);
     let seed_count = seeds.end - seeds.start;
     let counts = run_seeds(seeds, simulate);
@@ -107,7 +106,7 @@ fn assert_model_is_strict(counts: &Counts) {
 
 /// Each deliberate bug in the controller must contradict a particular row of the model.
 #[test]
-fn bugs_are_found() {
+fn finds_every_deliberate_bug() {
     for (bug, invariant) in [
         (Bug::OverrideBeatsLimit, Invariant::ModelRequiresOff(Row::Limit)),
         (Bug::UnknownLimitHolds, Invariant::ModelRequiresOff(Row::Limit)),

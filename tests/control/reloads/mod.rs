@@ -48,9 +48,8 @@ fn simulate(seed: u64, bugs: Bugs) -> RunResult {
     })
 }
 
-/// No seed violates an invariant.
 #[test]
-fn seeds() {
+fn invariants_hold_across_random_reloads() {
     let seeds = random::seed_range(SEEDS);
     let counts = run_seeds(seeds.clone(), simulate);
 
@@ -61,7 +60,7 @@ fn seeds() {
 
 /// Each deliberate bug in the controller must violate a particular invariant.
 #[test]
-fn bugs_are_found() {
+fn finds_every_deliberate_bug() {
     for (bug, invariant) in [
         (Bug::ReloadDrivesAll, Invariant::ReloadSparesOtherDevices),
         (Bug::RetiredWhileOn, Invariant::OffBeforeRedefinition),

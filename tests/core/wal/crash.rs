@@ -46,7 +46,7 @@ fn simulation_covers_all_cases() {
 }
 
 #[test]
-fn simulation_finds_the_deliberate_bugs() {
+fn finds_every_deliberate_bug() {
     for bug in [Bug::TruncatedSuffixKept, Bug::TornBatchAccepted, Bug::BatchesShareBlock] {
         let is_found = (0..200).any(|seed| simulate(seed, Bugs::only(bug)).is_err());
         assert!(is_found, "no seed finds {bug:?}");

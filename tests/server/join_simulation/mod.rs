@@ -55,7 +55,7 @@ fn same_seed_gives_the_same_run() {
 }
 
 #[test]
-fn finds_each_deliberate_bug() {
+fn finds_every_deliberate_bug() {
     for bug in [Bug::FoundAfterTimeout, Bug::OrderById, Bug::TrustForeignRegistrations] {
         let Some((seed, error)) = first_failure(bug) else { panic!("{bug:?} was not found") };
         eprintln!("{bug:?}: seed {seed}: {error}");

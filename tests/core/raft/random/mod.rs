@@ -33,22 +33,22 @@ fn stays_safe_and_recovers_under_random_faults() {
 }
 
 #[test]
-fn detects_vote_sent_before_sync() {
+fn finds_bug_vote_sent_before_sync() {
     assert_detected(Bug::VoteNotSynced);
 }
 
 #[test]
-fn detects_append_acknowledged_before_sync() {
+fn finds_bug_append_acknowledged_before_sync() {
     assert_detected(Bug::AckBeforeSync);
 }
 
 #[test]
-fn detects_stale_read_after_election() {
+fn finds_bug_stale_read_after_election() {
     assert_detected(Bug::StaleReadAfterElection);
 }
 
 #[test]
-fn detects_read_from_paused_leader() {
+fn finds_bug_read_from_paused_leader() {
     assert_detected(Bug::ReadFromPausedLeader);
 }
 

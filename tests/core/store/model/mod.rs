@@ -65,7 +65,7 @@ fn lagging_store_catches_up_to_the_same_content() {
 
 /// The bug: a flush does not write the applied index in the same transaction as the data.
 #[test]
-fn bug_applied_twice_is_found() {
+fn finds_bug_applied_twice() {
     assert_some_seed_fails(|seed| {
         workload::run(seed, Bugs::only(Bug::AppliedTwice), OPERATIONS_PER_SEED);
     });
@@ -73,7 +73,7 @@ fn bug_applied_twice_is_found() {
 
 /// The bug: GC deletes records that a transfer has yet to send.
 #[test]
-fn bug_compact_past_transfer_is_found() {
+fn finds_bug_compact_past_transfer() {
     assert_some_seed_fails(|seed| catch_up::run(seed, Bugs::only(Bug::CompactPastTransfer)));
 }
 
