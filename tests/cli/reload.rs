@@ -1,205 +1,232 @@
-//! SIGHUP reloads a server that runs without a service manager.
+//! Tests that SIGHUP reloads the config file of a server that runs without a service manager.
+//!
+//! `board.calls(NAME)` lists the levels that the program of an output was called with. The first
+//! call is always "off", at startup. `tests/devices/reload.rs` tests changes to devices.
 
 use std::fs;
 use std::io::Read as _;
 use std::net::{TcpListener, TcpStream};
 
 use rustix::process::Signal;
+use test_support::Server;
 use test_support::program::write_script;
-use test_support::wait::{TIMEOUT, until, until_ok};
+use test_support::wait::{self, TIMEOUT};
 
-use crate::devices::legacy::{ok, run_at};
-use crate::devices::reload::{
-    LAMP, PUMP, lines_of, reload, reload_count, remove_file, request_reload, start, switch_on,
-    wait_for_state, wait_until_held, write_file,
-};
+use crate::devices::fixture::reload::{LAMP, PUMP, ReloadFixture};
+
+/// The server logs this when it begins to shut down.
+const STOPPING_MARKER: &str = "stopping: finishing";
+
+/// The server logs this when a reload restarts its MQTT client.
+const MQTT_RESTARTED_MARKER: &str = "updated MQTT";
 
 #[test]
 fn an_invalid_file_changes_nothing_and_every_board_reports_it() {
-    let Some(cluster) = start(2, PUMP) else { return };
-    switch_on(&cluster, "pump", &[]);
+    let Some(board) = ReloadFixture::start_cluster(2, PUMP) else { return };
+    board.switch_on("pump");
 
-    request_reload(&cluster, &format!("{LAMP}failsave = 'off'\n"));
-    until("the other board names the file and line", || {
-        let (_, stdout, _) = run_at(&cluster, 1..2, &["status"]);
+    // Line 3 has a typo.
+    board.request_reload(&format!("{LAMP}failsave = 'off'\n"));
+    wait::until("the other board names the file and line", || {
+        let stdout = board.cluster.cli(1).run("status").stdout;
         stdout.contains("solder.toml") && stdout.contains("line 3")
     });
-    assert!(lines_of(&cluster, "lamp").is_empty());
+    assert!(board.calls("lamp").is_empty());
 
-    reload(&cluster, PUMP);
-    assert!(cluster.server(0).conditions("config-invalid").is_empty());
-    assert_eq!(lines_of(&cluster, "pump"), ["off", "on"]);
+    board.reload(PUMP);
+    assert!(board.server().conditions("config-invalid").is_empty());
+    assert_eq!(board.calls("pump"), ["off", "on"]);
 }
 
 #[test]
 fn errors_do_not_reveal_the_mqtt_password() {
-    let Some(cluster) = start(1, "") else { return };
+    let Some(board) = ReloadFixture::start("") else { return };
 
+    // Each config is invalid in a different way, and has the password in the invalid line.
     for config in [
         "mqtt = 'mqtt://home:hunter2@127.0.0.1:port'",
         "mqtt = \"mqtt://home:hunter2@127.0.0.1",
         "mqtt mqtt://home:hunter2@127.0.0.1",
         "location = 'mqtt://home:hunter2@127.0.0.1'",
     ] {
-        request_reload(&cluster, config);
-        let condition = cluster.server(0).wait_for_condition("config-invalid").to_string();
+        board.request_reload(config);
+        let condition = board.server().wait_for_condition("config-invalid").to_string();
         assert!(!condition.contains("hunter2"), "{condition}");
-        reload(&cluster, "");
+        board.reload("");
     }
 }
 
 #[test]
 fn a_deleted_config_file_removes_no_device() {
-    let Some(cluster) = start(1, PUMP) else { return };
-    switch_on(&cluster, "pump", &[]);
+    let Some(board) = ReloadFixture::start(PUMP) else { return };
+    board.switch_on("pump");
 
-    remove_file(&cluster, "solder.toml");
-    cluster.signal(0, Signal::HUP);
+    fs::remove_file(board.server().path("solder.toml")).unwrap();
+    board.server().signal(Signal::HUP);
 
-    cluster.server(0).wait_for_condition("config-invalid");
-    assert_eq!(lines_of(&cluster, "pump"), ["off", "on"]);
+    board.server().wait_for_condition("config-invalid");
+    assert_eq!(board.calls("pump"), ["off", "on"]);
 }
 
 #[test]
 fn settings_that_need_a_restart_are_named_and_the_others_apply() {
-    let Some(cluster) = start(1, "") else { return };
+    let Some(board) = ReloadFixture::start("") else { return };
 
-    reload(&cluster, &format!("command-socket = 'HOME/missing'\n{PUMP}"));
-    switch_on(&cluster, "pump", &[]);
-    let condition = cluster.server(0).wait_for_condition("restart-needed").to_string();
+    // The condition names the setting, but not its value.
+    board.reload(&format!("command-socket = '$DIR/missing'\n{PUMP}"));
+    board.switch_on("pump");
+    let condition = board.server().wait_for_condition("restart-needed").to_string();
     assert!(condition.contains("command-socket") && !condition.contains("missing"), "{condition}");
 
-    reload(&cluster, PUMP);
-    assert!(cluster.server(0).conditions("restart-needed").is_empty());
+    board.reload(PUMP);
+    assert!(board.server().conditions("restart-needed").is_empty());
 
-    request_reload(&cluster, &format!("max-txn-ops = 'many'\n{PUMP}"));
-    cluster.server(0).wait_for_condition("config-invalid");
+    // A setting that needs a restart is validated anyway.
+    board.request_reload(&format!("max-txn-ops = 'many'\n{PUMP}"));
+    board.server().wait_for_condition("config-invalid");
 }
 
 #[test]
 fn signals_during_a_reload_cause_one_more_reload() {
-    let Some(mut cluster) = start(1, PUMP) else { return };
-    switch_on(&cluster, "pump", &[]);
-    write_file(&cluster, "pump.hold", "");
-    request_reload(&cluster, "");
-    wait_until_held(&cluster, "pump");
+    let Some(mut board) = ReloadFixture::start(PUMP) else { return };
+    board.switch_on("pump");
+
+    // The reload removes the pump, and blocks while it switches the pump off.
+    board.block_relay("pump");
+    board.request_reload("");
+    board.wait_until_relay_blocks("pump");
 
     for _ in 0..50 {
-        request_reload(&cluster, LAMP);
+        board.request_reload(LAMP);
     }
-    remove_file(&cluster, "pump.hold");
+    board.unblock_relay("pump");
 
-    switch_on(&cluster, "lamp", &[]);
-    cluster.terminate(0);
-    assert_eq!(reload_count(&cluster), 2);
+    board.switch_on("lamp");
+    board.cluster.terminate(0);
+    assert_eq!(board.reload_count(), 2);
 }
 
 #[test]
 fn a_stop_during_a_reload_starts_no_new_output() {
-    let Some(mut cluster) = start(1, PUMP) else { return };
-    switch_on(&cluster, "pump", &["--for", "1h"]);
-    write_file(&cluster, "pump.hold", "");
-    request_reload(&cluster, LAMP);
-    wait_until_held(&cluster, "pump");
+    let Some(mut board) = ReloadFixture::start(PUMP) else { return };
+    board.wait_for_state("pump", "off");
+    board.cli.ok("gpio set m0/pump on --for 1h");
 
-    let stop_count = || cluster.log(0).matches("stopping: finishing").count();
+    // The reload removes the pump, and blocks while it switches the pump off.
+    board.block_relay("pump");
+    board.request_reload(LAMP);
+    board.wait_until_relay_blocks("pump");
+
+    let stop_count = || board.server().log().matches(STOPPING_MARKER).count();
     let earlier_stops = stop_count();
-    cluster.signal(0, Signal::TERM);
-    until("the server is stopping", || stop_count() > earlier_stops);
-    remove_file(&cluster, "pump.hold");
+    board.server().signal(Signal::TERM);
+    wait::until("the server is stopping", || stop_count() > earlier_stops);
+    board.unblock_relay("pump");
 
-    assert!(cluster.server_mut(0).wait_for_exit().success());
-    assert_eq!(lines_of(&cluster, "pump"), ["off", "on", "off"]);
-    assert!(lines_of(&cluster, "lamp").is_empty());
+    assert!(board.cluster.server_mut(0).wait_for_exit().success());
+    assert_eq!(board.calls("pump"), ["off", "on", "off"]);
+    assert!(board.calls("lamp").is_empty());
+}
+
+/// Counts the in-memory copies of the config, which the server keeps open for its crash handler.
+fn count_config_copies(server: &Server) -> usize {
+    let descriptors = fs::read_dir(format!("/proc/{}/fd", server.pid())).unwrap();
+    let targets = descriptors.flatten().filter_map(|entry| fs::read_link(entry.path()).ok());
+    targets.filter(|target| target.to_string_lossy().contains("memfd:solder-config")).count()
 }
 
 #[test]
 fn a_crash_switches_off_an_output_that_a_reload_has_added() {
-    let Some(mut cluster) = start(1, "") else { return };
-    reload(&cluster, LAMP);
-    reload(&cluster, &format!("{PUMP}failsafe = 'off'\n"));
-    switch_on(&cluster, "pump", &[]);
+    let Some(mut board) = ReloadFixture::start("") else { return };
+    board.reload(LAMP);
+    board.reload(&format!("{PUMP}failsafe = 'off'\n"));
+    board.switch_on("pump");
 
-    let descriptors =
-        fs::read_dir(format!("/proc/{}/fd", cluster.server(0).pid())).expect("it runs");
-    let targets = descriptors.flatten().filter_map(|entry| fs::read_link(entry.path()).ok());
-    let copies = targets.filter(|target| target.to_string_lossy().contains("memfd:solder-config"));
-    assert_eq!(copies.count(), 1);
+    assert_eq!(count_config_copies(board.server()), 1, "each reload closes the previous copy");
 
-    cluster.signal(0, Signal::ABORT);
-    cluster.server_mut(0).wait_for_exit();
-    assert_eq!(lines_of(&cluster, "pump"), ["off", "on", "off"]);
+    board.server().signal(Signal::ABORT);
+    board.cluster.server_mut(0).wait_for_exit();
+    assert_eq!(board.calls("pump"), ["off", "on", "off"]);
 }
 
 #[test]
-fn configured_services_change_and_requested_services_stay() {
+fn services_from_the_config_change_and_services_added_by_command_stay() {
     let config = |name| {
         format!("dns = 'off'\nno-mdns = true\n[service.{name}]\nport = 8001\ncheck = 'off'\n")
     };
-    let Some(cluster) = start(1, &config("web")) else { return };
+    let Some(board) = ReloadFixture::start(&config("web")) else { return };
     let has_port = |name: &str, port: &str| {
-        cluster.value(0, &format!("services/{name}/m0")).is_some_and(|value| value.contains(port))
+        board
+            .cluster
+            .value(0, &format!("services/{name}/m0"))
+            .is_some_and(|value| value.contains(port))
     };
-    ok(&cluster, &["service", "add", "db", "--port", "8002", "--check", "off"]);
-    until("both are published", || has_port("web", "8001") && has_port("db", "8002"));
 
-    reload(&cluster, &config("db"));
-    until("the config file takes precedence", || {
+    board.cli.ok("service add db --port 8002 --check off");
+    wait::until("both are published", || has_port("web", "8001") && has_port("db", "8002"));
+
+    board.reload(&config("db"));
+    wait::until("the config file takes precedence", || {
         has_port("db", "8001") && !has_port("web", "8001")
     });
 
-    reload(&cluster, &config("web"));
-    until("both are published again", || has_port("web", "8001") && has_port("db", "8002"));
+    board.reload(&config("web"));
+    wait::until("both are published again", || has_port("web", "8001") && has_port("db", "8002"));
 }
 
 #[test]
 fn a_new_alert_program_continues_where_the_old_program_stopped() {
-    let Some(cluster) = start(1, "") else { return };
+    let Some(board) = ReloadFixture::start("") else { return };
+
+    // The script appends the state of each `config-invalid` alert to the file in its argument.
     let script =
         "#!/bin/sh\n[ $SOLDER_ALERT_CODE != config-invalid ] || echo $SOLDER_ALERT_STATE >>$1\n";
-    write_script(&cluster.dir(0).join("notify"), script);
+    write_script(&board.server().path("notify"), script);
 
-    reload(&cluster, "on-alert = 'HOME/notify HOME/old'");
-    request_reload(&cluster, "[devices");
-    until("the alert is sent", || lines_of(&cluster, "old") == ["firing"]);
+    board.reload("on-alert = '$DIR/notify $DIR/old'");
+    board.request_reload("[devices");
+    wait::until("the alert is sent", || board.calls("old") == ["firing"]);
 
-    reload(&cluster, "on-alert = 'HOME/notify HOME/new'");
-    until("only its end is sent", || lines_of(&cluster, "new") == ["resolved"]);
+    board.reload("on-alert = '$DIR/notify $DIR/new'");
+    wait::until("the new program gets only the resolution", || board.calls("new") == ["resolved"]);
 
-    reload(&cluster, "");
-    until("the board has resigned", || cluster.value(0, "solder/alerts/sender").is_none());
+    board.reload("");
+    wait::until("the board no longer sends alerts", || {
+        board.cluster.value(0, "solder/alerts/sender").is_none()
+    });
 }
 
-/// Returns a socket in place of a broker, and the setting that selects it.
-fn broker() -> (TcpListener, String) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.set_nonblocking(true).expect("a socket");
-    let setting = format!("mqtt = 'mqtt://{}'\n", listener.local_addr().expect("an address"));
+/// Returns a listener that acts as a broker that never responds, and the setting that selects it.
+fn silent_broker() -> (TcpListener, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let setting = format!("mqtt = 'mqtt://{}'\n", listener.local_addr().unwrap());
     (listener, setting)
 }
 
 fn accept(broker: &TcpListener) -> TcpStream {
-    let (stream, _) = until_ok(TIMEOUT, || broker.accept());
-    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
+    let (stream, _) = wait::until_ok(TIMEOUT, || broker.accept());
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream
 }
 
 #[test]
 fn mqtt_reconnects_only_if_its_settings_change() {
-    let (old_broker, old_setting) = broker();
-    let (new_broker, new_setting) = broker();
-    let Some(cluster) = start(1, &old_setting) else { return };
+    let (old_broker, old_setting) = silent_broker();
+    let (new_broker, new_setting) = silent_broker();
+    let Some(board) = ReloadFixture::start(&old_setting) else { return };
     let mut old_connection = accept(&old_broker);
 
-    reload(&cluster, &(old_setting + LAMP));
-    wait_for_state(&cluster, "lamp", "off");
-    assert!(!cluster.log(0).contains("updated MQTT"));
+    board.reload(&(old_setting + LAMP));
+    board.wait_for_state("lamp", "off");
+    assert!(!board.server().log().contains(MQTT_RESTARTED_MARKER));
 
-    reload(&cluster, &new_setting);
-    old_connection.read_to_end(&mut Vec::new()).expect("the board closes the connection");
+    board.reload(&new_setting);
+    // This returns when the board closes the connection.
+    old_connection.read_to_end(&mut Vec::new()).unwrap();
     drop(accept(&new_broker));
-    cluster.server(0).wait_for_condition("mqtt-not-running");
+    board.server().wait_for_condition("mqtt-not-running");
 
-    reload(&cluster, "");
-    assert!(cluster.server(0).conditions("mqtt-not-running").is_empty());
+    board.reload("");
+    assert!(board.server().conditions("mqtt-not-running").is_empty());
 }

@@ -1,140 +1,127 @@
-//! `on-alert` on three boards. The program appends each alert to a file that all of them share.
+//! Tests the `on-alert` program in a cluster of three boards.
+//!
+//! One board is elected as the *sender*, and runs its program when a condition starts ("firing")
+//! and when it ends ("resolved"). Here, the programs of all boards append to one shared file.
 
 use std::fs;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use test_support::cluster::Cluster;
 use test_support::program::{skip_on_etcd, write_script};
-use test_support::wait::until_ok;
+use test_support::{Cluster, assert_contains, wait};
 
-const SENDER: &str = "solder/alerts/sender";
+use super::fixture::{read_key, read_lines, restart, restart_with_config};
 
-/// With real durations, a takeover and an alert take two minutes.
-const TIMEOUT: Duration = Duration::from_secs(240);
+/// Holds the name of the board that is the sender.
+const SENDER_KEY: &str = "solder/alerts/sender";
 
-struct Site {
-    cluster: Cluster,
-    log: PathBuf,
+/// The server logs this when its alert program fails.
+const SEND_FAILED_MARKER: &str = "cannot send an alert";
+
+/// With real durations, electing a new sender and sending an alert take two minutes.
+const ALERT_TIMEOUT: Duration = Duration::from_secs(240);
+
+/// Records an alert, or fails if the board's directory has a file named `broken`.
+const NOTIFY_SCRIPT: &str = r#"#!/bin/sh
+cd "$(dirname "$0")" && test ! -e broken || exit 1
+echo "$SOLDER_ALERT_STATE $SOLDER_ALERT_CODE $SOLDER_ALERT_SUBJECT from $SOLDER_ALERT_BOARD" >>../alerts
+"#;
+
+fn start_cluster() -> Option<Cluster> {
+    if skip_on_etcd() {
+        return None;
+    }
+    let mut cluster = Cluster::with_voters(3);
+    for member in cluster.all() {
+        let program = cluster.dir(member).join("notify");
+        write_script(&program, NOTIFY_SCRIPT);
+        cluster.set_env(member, "SOLDER_ON_ALERT", program.to_str().unwrap());
+        restart(&mut cluster, member);
+    }
+    Some(cluster)
 }
 
-impl Site {
-    /// The program fails on a board that has a file `broken`.
-    fn start() -> Site {
-        let mut cluster = Cluster::with_voters(3);
-        let log = cluster.dir(0).join("alerts");
-        for at in cluster.all() {
-            let (program, broken) =
-                (cluster.dir(at).join("notify"), cluster.dir(at).join("broken"));
-            let line = "$SOLDER_ALERT_STATE $SOLDER_ALERT_CODE $SOLDER_ALERT_SUBJECT from $SOLDER_ALERT_BOARD";
-            write_script(
-                &program,
-                &format!(
-                    "#!/bin/sh\ntest ! -e {} && echo \"{line}\" >> {}\n",
-                    broken.display(),
-                    log.display()
-                ),
-            );
-            cluster.set_env(at, "SOLDER_ON_ALERT", &program.display().to_string());
-            cluster.stop(at);
-            cluster.spawn(at);
-            cluster.wait_until_serving(at);
-        }
-        Site { cluster, log }
-    }
+/// Waits until there is a sender, and returns its index.
+fn wait_for_sender(cluster: &Cluster) -> usize {
+    wait::until_ok(ALERT_TIMEOUT, || {
+        let value = read_key(cluster, SENDER_KEY);
+        let sender = (0..cluster.size()).find(|member| value.starts_with(&format!("m{member}")));
+        sender.ok_or("there is no sender")
+    })
+}
 
-    fn sender(&self, ask: usize) -> usize {
-        until_ok(TIMEOUT, || {
-            let rows = self
-                .cluster
-                .client(ask)
-                .get(SENDER.as_bytes())
-                .map_err(|error| format!("{error:?}"))?
-                .kvs;
-            rows.first()
-                .map(|row| usize::from(row.value[1] - b'0'))
-                .ok_or("there is no sender".to_owned())
-        })
-    }
+/// Returns the alerts that contain `filter`. A busy machine may cause others, such as a slow disk.
+fn alerts(cluster: &Cluster, filter: &str) -> Vec<String> {
+    let mut alerts = read_lines(&cluster.scratch.path().join("alerts"));
+    alerts.retain(|alert| alert.contains(filter));
+    alerts
+}
 
-    /// Waits for this many alerts that contain the text. A busy machine may add others, such as a
-    /// slow disk.
-    fn alerts(&self, text: &str, count: usize) -> Vec<String> {
-        until_ok(TIMEOUT, || {
-            let all = fs::read_to_string(&self.log).unwrap_or_default();
-            let found =
-                Vec::from_iter(all.lines().filter(|line| line.contains(text)).map(str::to_owned));
-            if found.len() >= count { Ok(found) } else { Err(all) }
-        })
-    }
+/// Waits until at least `count` alerts contain `filter`, and returns them.
+#[track_caller]
+fn wait_for_alerts(cluster: &Cluster, filter: &str, count: usize) -> Vec<String> {
+    wait::until_ok(ALERT_TIMEOUT, || {
+        let found = alerts(cluster, filter);
+        if found.len() >= count { Ok(found) } else { Err(alerts(cluster, "")) }
+    })
 }
 
 #[test]
-fn each_alert_is_sent_once_although_its_sender_fails() {
-    if skip_on_etcd() {
-        return;
-    }
-    let mut site = Site::start();
-    let first = site.sender(0);
-    site.cluster.kill(first);
-    let about = format!("board-offline m{first} ");
-    let fired = site.alerts(&about, 1);
-    let second = site.sender((first + 1) % 3);
-    assert_eq!(fired, [format!("firing {about}from m{second}")]);
+fn sends_each_alert_once_when_senders_fail() {
+    let Some(mut cluster) = start_cluster() else { return };
+    let first_sender = wait_for_sender(&cluster);
+    let offline = format!("board-offline m{first_sender} ");
 
-    // The board that has sent the alert cannot send its end.
-    fs::write(site.cluster.dir(second).join("broken"), "").expect("free space");
-    site.cluster.spawn(first);
-    let both = site.alerts(&about, 2);
-    assert!(
-        both.len() == 2
-            && both[1].starts_with("resolved")
-            && !both[1].ends_with(&format!("m{second}")),
-        "{both:?}"
-    );
-    assert!(site.cluster.log(second).contains("cannot send an alert"));
+    // Another board takes over, and reports that the first sender is offline.
+    cluster.kill(first_sender);
+    let sent = wait_for_alerts(&cluster, &offline, 1);
+    let second_sender = wait_for_sender(&cluster);
+    assert_eq!(sent, [format!("firing {offline}from m{second_sender}")]);
+
+    // The second sender's program fails, so a third sender has to resolve the alert.
+    fs::write(cluster.dir(second_sender).join("broken"), "").unwrap();
+    cluster.spawn(first_sender);
+
+    let sent = wait_for_alerts(&cluster, &offline, 2);
+    assert_eq!(sent.len(), 2, "{sent:?}");
+    assert!(sent[1].starts_with("resolved"), "{sent:?}");
+    assert!(!sent[1].ends_with(&format!("m{second_sender}")), "{sent:?}");
+    assert_contains(&cluster.log(second_sender), SEND_FAILED_MARKER);
 }
 
 #[test]
-fn a_board_without_a_quorum_reports_that_itself() {
-    if skip_on_etcd() {
-        return;
+fn a_board_without_a_quorum_sends_its_own_alert() {
+    let Some(mut cluster) = start_cluster() else { return };
+    let survivor = (wait_for_sender(&cluster) + 1) % 3;
+    let firing = format!("firing no-quorum cluster from m{survivor}");
+    let resolved = format!("resolved no-quorum cluster from m{survivor}");
+
+    for member in cluster.all_but(survivor) {
+        cluster.kill(member);
     }
-    let mut site = Site::start();
-    let alone = (site.sender(0) + 1) % 3;
-    site.cluster.all_but(alone).into_iter().for_each(|at| site.cluster.kill(at));
-    assert_eq!(site.alerts("no-quorum", 1), [format!("firing no-quorum cluster from m{alone}")]);
-    site.cluster.all_but(alone).into_iter().for_each(|at| site.cluster.spawn(at));
-    assert_eq!(
-        site.alerts("no-quorum", 2)[1..],
-        [format!("resolved no-quorum cluster from m{alone}")]
-    );
+    assert_eq!(wait_for_alerts(&cluster, "no-quorum", 1), [firing.as_str()]);
+
+    cluster.resume_all();
+    assert_eq!(wait_for_alerts(&cluster, "no-quorum", 2), [firing, resolved]);
 }
 
 #[test]
-fn an_alert_stays_open_while_the_board_of_its_device_is_offline() {
-    if skip_on_etcd() {
-        return;
-    }
-    let mut site = Site::start();
-    let board = (site.sender(0) + 1) % 3;
-    let sensor = site.cluster.dir(board).join("temperature");
-    let config_file = site.cluster.dir(board).join("solder.toml");
-    let config = format!("[devices.temp]\nsensor = '{}'\ninterval = '1s'\n", sensor.display());
-    fs::write(&config_file, config).expect("free space");
-    site.cluster.set_env(board, "SOLDER_CONFIG_FILE", &config_file.display().to_string());
-    site.cluster.stop(board);
-    site.cluster.spawn(board);
-    let fired = site.alerts("device-failed", 1);
+fn a_device_alert_stays_open_while_its_board_is_offline() {
+    let Some(mut cluster) = start_cluster() else { return };
+    let board = (wait_for_sender(&cluster) + 1) % 3;
+
+    // The sensor fails because its file does not exist.
+    let config = "[devices.temp]\nsensor = '$DIR/temperature'\ninterval = '1s'\n";
+    restart_with_config(&mut cluster, board, config);
+    let device_alerts = wait_for_alerts(&cluster, "device-failed", 1);
 
     // A new alert takes longer than a resolution, so a false resolution would arrive first.
     let offline = format!("firing board-offline m{board}");
-    let offline_count = site.alerts(&offline, 0).len();
-    site.cluster.kill(board);
-    site.alerts(&offline, offline_count + 1);
-    assert_eq!(site.alerts("device-failed", 1), fired);
+    let offline_count = alerts(&cluster, &offline).len();
+    cluster.kill(board);
+    wait_for_alerts(&cluster, &offline, offline_count + 1);
+    assert_eq!(alerts(&cluster, "device-failed"), device_alerts);
 
-    fs::write(&sensor, "20").expect("free space");
-    site.cluster.spawn(board);
-    site.alerts("resolved device-failed", 1);
+    fs::write(cluster.dir(board).join("temperature"), "20").unwrap();
+    cluster.spawn(board);
+    wait_for_alerts(&cluster, "resolved device-failed", 1);
 }

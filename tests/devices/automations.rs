@@ -1,173 +1,170 @@
-//! The commands for automations, and counters and sensors, on a real server.
+//! Tests the commands that create automations (`gpio wire` and `gpio schedule`), and the metrics
+//! and counters of devices, on a single server.
 
-use std::net::TcpStream;
-
-use serde_json::{Value, json};
-use test_support::http::{Connection, RESPONSE_TIMEOUT, Request};
+use serde_json::json;
 use test_support::program::skip_on_etcd;
 use test_support::server::free_address;
-use test_support::wait::until_ok;
+use test_support::{Server, golden, wait};
 
-use super::commands::pigpio;
-use super::recipes::Board;
+use super::fixture::pigpio::{Command, PigpioClient};
+use super::fixture::server::{DeviceServer, NOON};
+use super::fixture::{cut_power, read_live_state};
 
-const HALL: &str = "[devices.temp]\nsensor = \"28-0316a2790dd1\"\noffset = -0.5\nunit = '\"°C'\n[devices.button]\nline = \"GPIO5\"\n\
-                    [devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n";
+/// The thermometer reads 22, so `temp` is 21.5. Its unit has a quote, which metrics must escape.
+const CONFIG: &str = r#"
+[devices.temp]
+sensor = "28-0316a2790dd1"
+offset = -0.5
+unit = '"°C'
+[devices.button]
+line = "GPIO5"
+[devices.lamp]
+line = "GPIO17"
+direction = "output"
+"#;
 
-fn hall() -> Option<Board> {
-    (!skip_on_etcd()).then(|| Board::start("hall", HALL, 12 * 60))
+fn start_board() -> Option<DeviceServer> {
+    DeviceServer::start("hall", CONFIG, NOON)
 }
 
-fn get(board: &Board, path: &str) -> String {
-    let answer = Connection::open(board.server.address())
-        .and_then(|mut connection| connection.call(&Request::get(path)));
-    answer.expect("an answer").text().to_owned()
-}
-
-#[test]
-fn mistakes_are_rejected_with_an_example() {
-    let Some(board) = hall() else { return };
-    for (arguments, expected) in [
-        ("wire hall/temp hall/lamp", "--below 20 --until 21"),
-        ("wire hall/temp hall/lamp --below 20", "for example --below 20 --until 21"),
-        ("wire hall/temp hall/lamp --above 28 --until 30", "for example --above 28 --until 27"),
-        ("wire hall/temp hall/lamp --below 68F --until 70F", "not in F"),
-        ("wire hall/temp hall/lamp --below 1 --above 2 --until 3", "cannot be used with"),
-        ("wire hall/temp hall/lamp --below 1 --until 2 --toggle", "cannot be used with"),
-        (
-            "wire hall/temp hall/lamp --below 1 --until 2 --while 'hall/temp on'",
-            "needs an input or another output",
-        ),
-        ("wire hall/temp hall/lamp --below 1 --until 2 --while 'hall/buton on'", "hall/button"),
-        ("wire hall/button hall/lamp --below 1 --until 2", "cannot have a threshold"),
-        ("wire hall/button hall/lamp --on long-press", "--toggle"),
-        ("wire hall/button hall/lamp --pause", "is not wired"),
-        ("schedule hall/lamp", "--from"),
-        ("schedule hall/lamp --from 18:00", "--to"),
-        ("schedule hall/lamp --from dusk --to 23:00", "sunset-30m"),
-        ("schedule hall/lamp --from sunset --to 23:00", "location = "),
-        ("schedule hall/button --from 18:00 --to 23:00", "not an output"),
-        ("schedule hall/lamp --resume", "has no schedule"),
-    ] {
-        let error = board.try_run(&format!("solder gpio {arguments}")).expect_err(arguments);
-        assert!(error.contains(expected), "{arguments}: {error}");
-    }
-    assert_eq!(board.run("solder gpio automations -w json"), "[]\n");
+/// Asserts that `solder gpio ARGS` fails with the error in the golden file.
+#[track_caller]
+fn assert_rejected(board: &DeviceServer, args: &str) {
+    let output = board.cli.run(format!("gpio {args}"));
+    assert!(!output.is_success(), "{output:?}");
+    golden::assert_message(args, &output.stderr);
 }
 
 #[test]
-fn a_board_with_an_older_version_gets_no_automations() {
-    let Some(board) = hall() else { return };
-    let mut list: Value = serde_json::from_str(&get(&board, "/kv/devices/hall")).expect("JSON");
-    list.as_object_mut().expect("an object").remove("protocol");
-    board.server.client().put(b"devices/old", list.to_string().as_bytes()).expect("a put");
-    for arguments in [
-        "wire hall/temp old/lamp --below 1 --until 2",
-        "wire old/button hall/lamp --toggle --on long-press",
-        "wire hall/button old/lamp --toggle --on change",
-        "schedule old/lamp --from 1 --to 2",
+fn rejects_invalid_automations() {
+    let Some(board) = start_board() else { return };
+
+    for args in [
+        "wire hall/temp hall/lamp",
+        "wire hall/temp hall/lamp --below 20",
+        "wire hall/temp hall/lamp --above 28 --until 30",
+        "wire hall/temp hall/lamp --below 68F --until 70F",
+        "wire hall/temp hall/lamp --below 1 --above 2 --until 3",
+        "wire hall/temp hall/lamp --below 1 --until 2 --toggle",
+        "wire hall/temp hall/lamp --below 1 --until 2 --while 'hall/temp on'",
+        "wire hall/temp hall/lamp --below 1 --until 2 --while 'hall/buton on'",
+        "wire hall/button hall/lamp --below 1 --until 2",
+        "wire hall/button hall/lamp --on long-press",
+        "wire hall/button hall/lamp --pause",
+        "schedule hall/lamp",
+        "schedule hall/lamp --from 18:00",
+        "schedule hall/lamp --from dusk --to 23:00",
+        "schedule hall/lamp --from sunset --to 23:00",
+        "schedule hall/button --from 18:00 --to 23:00",
+        "schedule hall/lamp --resume",
     ] {
-        let error = board.try_run(&format!("solder gpio {arguments}")).expect_err(arguments);
-        assert!(error.contains("old or this server runs an older version"), "{arguments}: {error}");
+        assert_rejected(&board, args);
     }
-    board.run("solder gpio wire old/temp hall/lamp --below 1 --until 2 && solder gpio wire hall/button old/lamp --toggle");
+
+    assert_eq!(board.cli.json("gpio automations"), json!([]));
 }
 
 #[test]
-fn windows_are_added_paused_and_removed() {
-    let Some(board) = hall() else { return };
-    for (flags, expected, state) in [
-        ("--from 6pm --to 11pm --days sat,sun", "18:00 to 23:00 on sat-sun", "off"),
-        ("--from 11:00 --to 13:00", "18:00 to 23:00 on sat-sun; 11:00 to 13:00", "on"),
-        ("--from 11:00 --to 13:00", "18:00 to 23:00 on sat-sun; 11:00 to 13:00", "on"),
-        ("--pause", "paused 18:00 to 23:00 on sat-sun; 11:00 to 13:00", "off"),
-        ("--from 18:00 --to 23:00 --remove", "paused 11:00 to 13:00", "off"),
-        ("--resume", "11:00 to 13:00", "on"),
-        (
-            "--from 10 --to 14 --replace --while 'HALL/button on'",
-            "10:00 to 14:00 while hall/button on",
-            "off",
-        ),
+fn rejects_automations_that_a_board_with_an_older_version_cannot_run() {
+    let Some(board) = start_board() else { return };
+
+    // The record of an old board has no protocol version.
+    let mut record = board.board_record("hall");
+    record.as_object_mut().unwrap().remove("protocol");
+    board.cli.ok(["put", "devices/old", &record.to_string()]);
+
+    assert_rejected(&board, "wire hall/temp old/lamp --below 1 --until 2");
+    assert_rejected(&board, "wire old/button hall/lamp --toggle --on long-press");
+    assert_rejected(&board, "wire hall/button old/lamp --toggle --on change");
+    assert_rejected(&board, "schedule old/lamp --from 1 --to 2");
+
+    // These need nothing new from the old board.
+    board.cli.ok("gpio wire old/temp hall/lamp --below 1 --until 2");
+    board.cli.ok("gpio wire hall/button old/lamp --toggle");
+}
+
+#[test]
+fn adds_pauses_and_removes_the_windows_of_a_schedule() {
+    let Some(board) = start_board() else { return };
+
+    // It is noon, so the lamp is on while an active window includes 12:00.
+    for (flags, lamp_state) in [
+        ("--from 6pm --to 11pm --days sat,sun", "off"),
+        ("--from 11:00 --to 13:00", "on"),
+        // Adding a window again changes nothing.
+        ("--from 11:00 --to 13:00", "on"),
+        ("--pause", "off"),
+        ("--from 18:00 --to 23:00 --remove", "off"),
+        ("--resume", "on"),
+        ("--from 10 --to 14 --replace --while 'HALL/button on'", "off"),
     ] {
-        assert_eq!(
-            board.run(&format!("solder gpio schedule hall/lamp {flags}")),
-            format!("the schedule switches hall/lamp: {expected}\n")
-        );
-        board.is("hall/lamp", state);
+        golden::assert_message(flags, &board.cli.ok(format!("gpio schedule hall/lamp {flags}")));
+        board.wait_for_state("hall/lamp", lamp_state);
     }
+
     board.set_input("hall/button", "on");
-    board.shows("solder gpio get hall/lamp -w json", r#""by":"schedule""#);
-    assert_eq!(board.run("solder gpio wires -w json"), "[]\n");
-    board.run("solder gpio schedule hall/lamp --from 10 --to 14 --remove");
-    board.is("hall/lamp", "off");
-    assert_eq!(board.run("solder gpio automations -w json"), "[]\n");
+    board.wait_for_output("gpio get hall/lamp -w json", r#""by":"schedule""#);
+    assert_eq!(board.cli.json("gpio wires"), json!([]));
+
+    // Removing the last window removes the schedule.
+    board.cli.ok("gpio schedule hall/lamp --from 10 --to 14 --remove");
+    board.wait_for_state("hall/lamp", "off");
+    assert_eq!(board.cli.json("gpio automations"), json!([]));
 }
 
 #[test]
-fn the_status_reports_broken_automations() {
-    let Some(board) = hall() else { return };
-    for (value, expected) in
-        [("at dusk", "is not a window"), ("1 to 2 while attic/door on", "needs attic/door")]
-    {
-        board.run(&format!("solder put devices/hall/lamp/schedule '{value}'"));
-        board.shows("solder status | grep -F '[automation-broken] hall/lamp'", expected);
-    }
-}
+fn metrics_include_the_states_and_values_of_devices() {
+    let Some(board) = start_board() else { return };
+    board.cli.ok("gpio wire hall/temp hall/lamp --above -5 --until -6.5");
+    board.wait_for_state("hall/lamp", "on");
+    let automations = board.cli.json("gpio automations");
+    assert_eq!(automations[0]["now"], json!({"wants": "on", "until": "-6.5", "note": ""}));
 
-#[test]
-fn metrics_have_states_and_values() {
-    let Some(board) = hall() else { return };
-    board.run("solder gpio wire hall/temp hall/lamp --above -5 --until -6.5");
-    board.is("hall/lamp", "on");
-    let listed: Value =
-        serde_json::from_str(&board.run("solder gpio automations -w json")).expect("JSON");
-    assert_eq!(listed[0]["now"], json!({"wants": "on", "until": "-6.5", "note": ""}));
-    let metrics = get(&board, "/metrics");
-    for line in [
+    let response = board.http("GET", "/metrics", "");
+
+    let metrics = response.text();
+    for expected in [
         r#"solder_device_value{board="hall",device="temp",unit="\"°C"} 21.5"#,
         r#"solder_device_state{board="hall",device="lamp",unit=""} 1"#,
         r#"solder_device_up{board="hall",device="button",unit=""} 1"#,
     ] {
-        assert!(metrics.lines().any(|found| found == line), "{line}: {metrics}");
+        assert!(metrics.lines().any(|line| line == expected), "{expected}: {metrics}");
     }
 }
 
 #[test]
-fn a_count_survives_a_crash_and_a_rename() {
+fn a_count_survives_a_crash_and_renaming_the_board() {
     const PULSES: u32 = 1000;
+    /// A simulated cable connects GPIO22 to the meter's input.
+    const GPIO_FLAG: &str = "--gpio=simulated:GPIO22=GPIO27";
     if skip_on_etcd() {
         return;
     }
-    let lines = free_address();
-    let mut board = Board::start(
-        "hall",
-        &format!("pigpio = \"{lines}\"\n[devices.meter]\nline = \"GPIO27\"\ncounter = true\n"),
-        0,
-    );
-    let config = board.server.dir().join("solder.toml").display().to_string();
-    let restart = |board: &mut Board, name: &str| {
-        board.server.set_args(&[
-            "--name",
-            name,
-            "--gpio=simulated:GPIO22=GPIO27",
-            "--config-file",
-            &config,
-        ]);
-        board.server.start();
-    };
-    board.server.terminate();
-    restart(&mut board, "hall");
-    board.is("hall/meter", "0");
-    let mut cable = until_ok(RESPONSE_TIMEOUT, || TcpStream::connect(lines));
-    (0..2 * PULSES).for_each(|edge| assert_eq!(pigpio(&mut cable, 4, 22, 1 - edge % 2), 0));
-    let live = board.server.data_dir().join("devices.live").display().to_string();
-    board.shows(&format!("head -n 1 {live}"), &format!(r#""count":{PULSES}"#));
-    board.server.kill();
-    restart(&mut board, "hall");
-    board.shows("solder get devices/hall/meter/saved", &format!(r#""count":{PULSES}"#));
-    board.server.terminate();
-    // A reboot loses this file.
-    std::fs::remove_file(live).expect("it is there");
-    restart(&mut board, "cellar");
-    board.is("cellar/meter", &PULSES.to_string());
+    let address = free_address();
+    let config = format!("pigpio = '{address}'\n[devices.meter]\nline = 'GPIO27'\ncounter = true");
+    let mut server = Server::new().args(["--name=hall", GPIO_FLAG]).config(&config).started();
+    let cli = server.cli();
+    cli.wait_for("gpio get hall/meter", |count| count == "0\n");
+
+    let mut client = PigpioClient::connect(address);
+    for _ in 0..PULSES {
+        client.ok(Command::Write, 22, 1);
+        client.ok(Command::Write, 22, 0);
+    }
+    let count_field = format!(r#""count":{PULSES}"#);
+    wait::until("the count is recorded locally", || {
+        read_live_state(&server).to_string().contains(&count_field)
+    });
+
+    // After a crash, the board copies the count from its local file to the store.
+    server.kill();
+    server.start();
+    cli.wait_for("get devices/hall/meter/saved", |saved| saved.contains(&count_field));
+
+    // After a reboot, only the store has the count, under the board's old name.
+    server.terminate();
+    cut_power(&mut server);
+    server.set_args(&["--name=cellar", GPIO_FLAG]);
+    server.start();
+    cli.wait_for("gpio get cellar/meter", |count| count == format!("{PULSES}\n"));
 }

@@ -1,55 +1,22 @@
-//! Devices of three boards with simulated lines: an input of one switches an output of another, and
-//! a board that is cut off obeys commands for its own.
+//! Tests commands for devices in a cluster of three boards with simulated GPIO lines, also while
+//! boards are offline or have lost the quorum.
+//!
+//! A client commands a device by writing the key `devices/BOARD/NAME/set`. The device's board
+//! applies the command, and reports the state in `devices/BOARD/NAME`.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
-use std::time::Duration;
-use std::{fs, thread};
+use std::fs;
 
-use serde_json::Value;
-use test_support::cluster::Cluster;
-use test_support::http::{Connection, RESPONSE_TIMEOUT, Request};
-use test_support::program::skip_on_etcd;
-use test_support::server::free_address;
-use test_support::wait::until;
+use test_support::http::{Connection, Response};
+use test_support::program::{skip_on_etcd, write_script};
+use test_support::{Cli, Cluster, Process, assert_contains, golden, wait};
 
-use crate::devices::legacy::{ok, run_at};
+use super::fixture::{
+    cli_for, read_key, read_lines, read_report, restart_with_config, start_simulated_cluster,
+    wait_for_key, wait_for_state,
+};
 
-const LAMP: &str = "devices/m0/GPIO6";
-
-fn boards() -> Cluster {
-    let mut cluster = Cluster::with_voters(3);
-    for place in 0..3 {
-        cluster.set_env(place, "SOLDER_GPIO", "simulated");
-        cluster.stop(place);
-        cluster.spawn(place);
-        // Without a majority, a board's first report would fail, and hold back the next one for a
-        // second.
-        cluster.client(place).retry(RESPONSE_TIMEOUT, |client| client.put(b"started", b""));
-    }
-    cluster
-}
-
-/// Waits until every member knows the lines of these boards. A member resolves the device of a
-/// command from its own store.
-pub(super) fn lists(cluster: &Cluster, boards: &[&str]) {
-    for member in cluster.all() {
-        until("the boards list their lines", || {
-            let (_, list, _) = run_at(cluster, member..member + 1, &["gpio", "list"]);
-            boards.iter().all(|board| list.contains(&format!("{board}/GPIO5 ")))
-        });
-    }
-}
-
-pub(super) fn value(cluster: &Cluster, key: &str) -> String {
-    let rows = (0..cluster.size()).find_map(|place| cluster.client(place).get(key.as_bytes()).ok());
-    let row = rows.and_then(|mut rows| rows.kvs.pop());
-    row.map(|row| String::from_utf8(row.value).expect("text")).unwrap_or_default()
-}
-
-pub(super) fn is(cluster: &Cluster, key: &str, expected: &str) {
-    until(&format!("{key} is {expected}"), || value(cluster, key) == expected);
-}
+const LAMP: &str = "m0/GPIO6";
+const LAMP_COMMAND_KEY: &str = "devices/m0/GPIO6/set";
 
 /// Removes the note that a board adds when the cluster needs more than 500 ms to confirm a local
 /// command. On a busy machine, that can happen at any time.
@@ -57,294 +24,209 @@ pub(crate) fn without_delay_note(stdout: &str) -> String {
     stdout.replace(". Applied locally: the cluster has not confirmed it yet", "")
 }
 
-/// Runs `gpio set` with `args`, which start with the device and its level. Checks the response, and
-/// waits until the cluster has the level.
+/// Runs `gpio set` on `m0`, checks the response, and waits until the cluster has the level.
 #[track_caller]
-pub(super) fn assert_sets(cluster: &Cluster, args: &[&str], expected: &str) {
-    let stdout = ok(cluster, &[&["gpio", "set"], args].concat());
-    assert_eq!(without_delay_note(&stdout), expected);
-
-    is(cluster, &format!("devices/{}", args[0]), args[1]);
+fn set_level(cluster: &Cluster, device: &str, level: &str) {
+    let stdout = cluster.cli(0).ok(["gpio", "set", device, level]);
+    assert_eq!(without_delay_note(&stdout), format!("{device} is {level}\n"));
+    wait_for_state(cluster, device, level);
 }
 
-/// Status and text; 0 while the board does not listen yet.
-fn command(cluster: &Cluster, place: usize, value: &str) -> (u16, String) {
-    let path = format!("/kv/{LAMP}/set");
-    let request = Request { method: "PUT", path: &path, ..Request::post(&path, value.as_bytes()) };
-    let Ok(mut connection) = Connection::open(cluster.address(place)) else {
-        return (0, String::new());
-    };
-    connection.set_timeout(RESPONSE_TIMEOUT).expect("a socket");
-    let answer = connection.call(&request).expect("an answer");
-    (answer.status, answer.text().to_owned())
+/// Writes the lamp's command key over HTTP. Returns `None` if the member is not listening.
+fn put_lamp_command(cluster: &Cluster, member: usize, level: &str) -> Option<Response> {
+    let mut connection = Connection::open(cluster.address(member)).ok()?;
+    Some(connection.send("PUT", &format!("/kv/{LAMP_COMMAND_KEY}"), &[], level.as_bytes()))
+}
+
+/// Repeats a command for the lamp until the cluster stores it.
+fn command_through_cluster(cluster: &Cluster, member: usize, level: &str) {
+    wait::until("the cluster stores the command", || {
+        put_lamp_command(cluster, member, level).is_some_and(|response| response.status == 200)
+    });
+}
+
+/// Kills the other boards, and repeats a command for the lamp until `m0` applies it on its own.
+fn command_without_quorum(cluster: &mut Cluster, level: &str) {
+    cluster.kill(1);
+    cluster.kill(2);
+    wait::until("m0 applies the command locally", || {
+        put_lamp_command(cluster, 0, level).is_some_and(|response| response.status == 202)
+    });
+}
+
+fn has_pending_command(cli: &Cli, device: &str) -> bool {
+    cli.json("gpio list")["devices"][device]["wanted"]["waits"] == true
 }
 
 #[test]
-fn a_button_of_one_board_switches_a_lamp_of_another() {
-    if skip_on_etcd() {
-        return;
-    }
-    let mut cluster = boards();
-    lists(&cluster, &["m0", "m1", "m2"]);
-    let stdout = ok(&cluster, &["gpio", "set", "m1/pin29", "input"]);
-    assert_eq!(without_delay_note(&stdout), "m1/GPIO5 is off\n");
-    assert_sets(&cluster, &["m0/GPIO6", "off"], "m0/GPIO6 is off\n");
-    until("the cluster confirms a local command in time", || {
-        run_at(&cluster, 0..1, &["gpio", "set", "m0/GPIO6", "off"]).1 == "m0/GPIO6 is off\n"
-    });
-    let wired = ok(&cluster, &["gpio", "wire", "m1/GPIO5", "m0/GPIO6", "--toggle"]);
-    assert_eq!(wired, "m1/GPIO5 switches m0/GPIO6: toggle\n");
+fn a_button_on_one_board_toggles_a_lamp_on_another() {
+    let Some(mut cluster) = start_simulated_cluster() else { return };
+    let cli = cli_for(&cluster, &[0, 1, 2]);
+
+    // Turn two unused lines into a button and a lamp. Header pin 29 is GPIO5.
+    assert_eq!(without_delay_note(&cli.ok("gpio set m1/pin29 input")), "m1/GPIO5 is off\n");
+    set_level(&cluster, LAMP, "off");
+    // A local command that the cluster confirms in time has no delay note.
+    cluster.cli(0).wait_for("gpio set m0/GPIO6 off", |stdout| stdout == "m0/GPIO6 is off\n");
+
     // A board handles its keys in order, so it has loaded the wire when it confirms a later command
     // from another board.
-    assert_eq!(run_at(&cluster, 1..2, &["gpio", "set", "m0/GPIO6", "off"]).0, 0);
-    ok(&cluster, &["gpio", "press", "m1/GPIO5"]);
-    is(&cluster, LAMP, "on");
-    is(&cluster, &format!("{LAMP}/set"), "on");
-    assert_eq!(value(&cluster, &format!("{LAMP}/reason")), "wire from m1/GPIO5");
-    // A log records that an entry is committed together with a later one.
-    ok(&cluster, &["put", "later", "entry"]);
-    // The lamp has its level again after a restart, and a press from before is history.
+    golden::assert_message("wire", &cli.ok("gpio wire m1/GPIO5 m0/GPIO6 --toggle"));
+    cluster.cli(1).ok("gpio set m0/GPIO6 off");
+
+    cli.ok("gpio press m1/GPIO5");
+    wait_for_state(&cluster, LAMP, "on");
+    wait_for_key(&cluster, LAMP_COMMAND_KEY, "on");
+    assert_eq!(read_key(&cluster, "devices/m0/GPIO6/reason"), "wire from m1/GPIO5");
+
+    // The WAL records that an entry is committed only together with a later entry.
+    cli.ok("put later entry");
+
+    // Press the button while the lamp's board is down. The press must be reported before the
+    // restart, or the board would rightly treat it as new.
     cluster.kill(0);
-    ok(&cluster, &["gpio", "press", "m1/GPIO5"]);
-    // The button's board answers before it reports. A report that an election delays until after
-    // the start would be news.
-    until("the press is reported", || {
-        value(&cluster, "devices/m1/GPIO5/info").contains("\"presses\":2")
-    });
+    cli.ok("gpio press m1/GPIO5");
+    wait::until("the press is reported", || read_report(&cluster, "m1/GPIO5")["presses"] == 2);
+
+    // The board restores the lamp's level, and ignores the press that it missed.
     cluster.spawn(0);
-    until("the lamp is reported again", || {
-        value(&cluster, &format!("{LAMP}/info")).contains("\"changes\":0")
-    });
-    assert_eq!(value(&cluster, LAMP), "on");
-    ok(&cluster, &["gpio", "press", "m1/GPIO5"]);
-    is(&cluster, LAMP, "off");
-    assert_eq!(
-        ok(&cluster, &["gpio", "wire", "m1/GPIO5", "m0/GPIO6", "--remove"]),
-        "m1/GPIO5 no longer switches m0/GPIO6\n"
-    );
+    wait::until("the lamp is reported again", || read_report(&cluster, LAMP)["changes"] == 0);
+    assert_eq!(read_key(&cluster, "devices/m0/GPIO6"), "on");
+
+    cli.ok("gpio press m1/GPIO5");
+    wait_for_state(&cluster, LAMP, "off");
+    golden::assert_message("remove", &cli.ok("gpio wire m1/GPIO5 m0/GPIO6 --remove"));
 }
 
 #[test]
-fn after_a_withdrawn_command_a_board_starts_with_the_one_before() {
-    if skip_on_etcd() {
-        return;
-    }
-    let mut cluster = boards();
-    lists(&cluster, &["m0", "m1", "m2"]);
-    let set = |cluster: &Cluster, arguments: &[&str]| {
-        run_at(cluster, 1..3, &[&["gpio", "set", "m0/GPIO6"], arguments].concat())
-    };
-    assert_eq!(set(&cluster, &["on"]).0, 0);
+fn a_returning_board_ignores_withdrawn_and_canceled_commands() {
+    let Some(mut cluster) = start_simulated_cluster() else { return };
+    let cli = cli_for(&cluster, &[1, 2]);
+    cli.ok("gpio set m0/GPIO6 on");
     cluster.kill(0);
     cluster.leader();
-    // It is not known yet that the board is away.
-    let (status, _, error) = set(&cluster, &["off"]);
-    assert!(status == 1 && error.contains("withdrawn"), "{error}");
-    // A command that waits, and is cancelled.
-    assert_eq!(set(&cluster, &["off", "--when-back"]).0, 0);
-    let is_pending = || {
-        let (_, list, error) = run_at(&cluster, 1..3, &["gpio", "list", "-w", "json"]);
-        let list: Value = serde_json::from_str(&list).expect(&error);
-        list["devices"]["m0/GPIO6"]["wanted"]["waits"] == true
-    };
-    until("the command is pending", is_pending);
-    assert_eq!(run_at(&cluster, 1..3, &["gpio", "cancel", "m0/GPIO6"]).0, 0);
-    assert!(!is_pending(), "the canceled command is still pending");
+
+    // m0 still counts as online, so the command is stored, and withdrawn when m0 does not respond.
+    golden::assert_message("withdrawn", &cli.fails("gpio set m0/GPIO6 off"));
+
+    cli.ok("gpio set m0/GPIO6 off --when-back");
+    wait::until("the command is pending", || has_pending_command(&cli, LAMP));
+    cli.ok("gpio cancel m0/GPIO6");
+    assert!(!has_pending_command(&cli, LAMP));
+
     cluster.spawn(0);
-    let get = || run_at(&cluster, 0..1, &["gpio", "get", "m0/GPIO6"]).1;
-    until("it is on, as before", || get() == "on\n");
+    cluster.cli(0).wait_for("gpio get m0/GPIO6", |stdout| stdout == "on\n");
 }
 
-/// Each command has a time limit, so the board first asks whether it still counts.
 #[test]
-fn commands_for_many_devices_at_once_all_count() {
-    if skip_on_etcd() {
-        return;
-    }
-    let cluster = boards();
-    lists(&cluster, &["m0", "m1", "m2"]);
+#[ignore = "`gpio cancel` does not find a pending command for a line that was never used"]
+fn cancels_a_pending_command_for_an_unused_line() {
+    let Some(mut cluster) = start_simulated_cluster() else { return };
+    let cli = cli_for(&cluster, &[1, 2]);
+    cluster.kill(0);
+    cluster.leader();
+
+    assert_eq!(cli.json("gpio set m0/GPIO7 on --when-back")["pending"], true);
+    cli.ok("gpio cancel m0/GPIO7");
+
+    // A board handles its keys in order. Once it has applied a later command, it would also have
+    // applied the canceled command.
+    cluster.spawn(0);
+    cli.retry("gpio set m0/GPIO6 on");
+    wait_for_state(&cluster, LAMP, "on");
+
+    let list = cluster.cli(0).json("gpio list");
+    assert!(list["devices"]["m0/GPIO7"].is_null(), "the line has become a device: {list}");
+    assert_eq!(cluster.value(0, "devices/m0/GPIO7"), None);
+}
+
+/// Each command has a deadline, so the board checks that it is still valid before applying it.
+/// These checks must not lose a command when they overlap.
+#[test]
+fn applies_concurrent_commands_for_many_devices() {
+    let Some(cluster) = start_simulated_cluster() else { return };
+    let cli = cli_for(&cluster, &[1, 2]);
+    let devices: Vec<String> = (5..13).map(|line| format!("m0/GPIO{line}")).collect();
+
     for level in ["on", "off", "on"] {
-        thread::scope(|scope| {
-            for line in 5..13 {
-                let cluster = &cluster;
-                scope.spawn(move || {
-                    let device = format!("m0/GPIO{line}");
-                    let (status, text, error) =
-                        run_at(cluster, 1..3, &["gpio", "set", &device, level]);
-                    assert_eq!(
-                        (status, &*text),
-                        (0, &*format!("{device} is {level}\n")),
-                        "{error}"
-                    );
-                });
-            }
-        });
-    }
-}
+        let clients: Vec<Process> =
+            devices.iter().map(|device| cli.spawn(["gpio", "set", device, level])).collect();
 
-#[test]
-fn a_board_without_the_majority_obeys_its_own_commands() {
-    if skip_on_etcd() {
-        return;
-    }
-    let mut cluster = boards();
-    let set = format!("{LAMP}/set");
-    until("the cluster serves", || command(&cluster, 1, "off").0 == 200);
-    is(&cluster, LAMP, "off");
-    cluster.kill(1);
-    cluster.kill(2);
-    until("the board is cut off", || command(&cluster, 0, "on").0 == 202);
-    let (status, text) = command(&cluster, 0, "maybe");
-    assert!(status == 400 && text.contains("is not a valid level"), "{status} {text}");
-    // The command survives a power cut, and is shared once the others are back.
-    cluster.kill(0);
-    cluster.spawn(0);
-    cluster.spawn(1);
-    cluster.spawn(2);
-    is(&cluster, &set, "on");
-    is(&cluster, LAMP, "on");
-
-    // A newer command of the cluster counts.
-    cluster.kill(1);
-    cluster.kill(2);
-    until("the board is cut off", || command(&cluster, 0, "off").0 == 202);
-    cluster.kill(0);
-    cluster.spawn(1);
-    cluster.spawn(2);
-    until("the cluster serves", || command(&cluster, 1, "on").0 == 200);
-    cluster.spawn(0);
-    until("the lamp is reported again", || {
-        value(&cluster, &format!("{LAMP}/info")).contains("\"changes\":")
-    });
-    is(&cluster, LAMP, "on");
-    assert_eq!(value(&cluster, &set), "on");
-}
-
-/// One request of pigpio's protocol, and the result.
-pub(super) fn pigpio(stream: &mut TcpStream, command: u32, p1: u32, p2: u32) -> i32 {
-    let words = [command, p1, p2, 0];
-    stream.write_all(&words.map(u32::to_le_bytes).concat()).expect("it listens");
-    let mut answer = [0; 16];
-    stream.read_exact(&mut answer).expect("an answer");
-    assert_eq!(answer[..12], words.map(u32::to_le_bytes).concat()[..12]);
-    i32::from_le_bytes([answer[12], answer[13], answer[14], answer[15]])
-}
-
-/// A report on a connection that has asked for them: flags and levels.
-pub(super) fn reported(stream: &mut TcpStream) -> (u16, u32) {
-    let mut report = [0; 12];
-    stream.read_exact(&mut report).expect("a report");
-    (
-        u16::from_le_bytes([report[2], report[3]]),
-        u32::from_le_bytes([report[8], report[9], report[10], report[11]]),
-    )
-}
-
-#[test]
-fn programs_for_pigpio_use_the_lines_of_any_board() {
-    let [read, write, notify, watchdog, open] = [3, 4, 19, 9, 99];
-    if skip_on_etcd() {
-        return;
-    }
-    let mut cluster = Cluster::with_voters(3);
-    let (here, there) = (free_address(), free_address());
-    for (place, pigpio) in [(0, format!("{here},{there}=m1")), (1, String::new())] {
-        cluster.set_env(place, "SOLDER_GPIO", "simulated:GPIO22=GPIO27");
-        cluster.set_env(place, "SOLDER_PIGPIO", &pigpio);
-        cluster.stop(place);
-        cluster.spawn(place);
-    }
-    let connect = |address| {
-        until("pigpio's protocol is served", || TcpStream::connect(address).is_ok());
-        let stream = TcpStream::connect(address).expect("it was there");
-        stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a socket");
-        stream
-    };
-    let (mut program, mut reports) = (connect(here), connect(here));
-    let handle = pigpio(&mut reports, open, 0, 0) as u32;
-    assert_eq!(pigpio(&mut program, read, 27, 0), 0);
-    assert_eq!(pigpio(&mut program, notify, handle, 1 << 27), 0);
-    assert_eq!((pigpio(&mut program, write, 22, 1), pigpio(&mut program, read, 22, 0)), (0, 1));
-    assert_eq!(reported(&mut reports), (0, 1 << 27 | 1 << 22));
-    // The cluster learns it after two seconds of quiet.
-    is(&cluster, "devices/m0/GPIO22/set", "on");
-    assert_eq!(pigpio(&mut program, watchdog, 27, 100), 0);
-    assert_eq!(reported(&mut reports).0, 1 << 5 | 27);
-    // A web page that tries it is cut off.
-    program.write_all(b"POST / HTTP/1.1\r\n").expect("room");
-    assert_eq!(program.read(&mut [0; 16]).unwrap_or(0), 0);
-
-    // The lines of another board, also after that has started anew.
-    let mut program = connect(there);
-    until("it has made an output of its line", || pigpio(&mut program, write, 5, 1) == 0);
-    is(&cluster, "devices/m1/GPIO5", "on");
-    // The board reports the first write after the second has been answered.
-    for level in [0, 1, 0, 1] {
-        assert_eq!(
-            (pigpio(&mut program, write, 5, 1 - level), pigpio(&mut program, write, 5, level)),
-            (0, 0)
-        );
-        for _ in 0..30 {
-            assert_eq!(pigpio(&mut program, read, 5, 0), level as i32);
-            thread::sleep(Duration::from_millis(10));
+        for (device, client) in devices.iter().zip(clients) {
+            let output = client.wait();
+            assert!(output.is_success(), "{output:?}");
+            assert_eq!(output.stdout, format!("{device} is {level}\n"));
         }
     }
-    // gpiozero's `Button` sets the pull right after the mode.
-    let [mode, pull] = [0, 2];
-    assert_eq!((pigpio(&mut program, mode, 7, 0), pigpio(&mut program, pull, 7, 2)), (0, 0));
-    is(&cluster, "devices/m1/GPIO7", "on");
-    assert_eq!(pigpio(&mut program, mode, 31, 0), -3, "GPIO not 0-53: the board has 28 lines");
-    // gpiozero's `LED` makes an input of its line first.
-    let direction = 1;
-    assert_eq!((pigpio(&mut program, mode, 7, 1), pigpio(&mut program, direction, 7, 0)), (0, 1));
-    assert_eq!((pigpio(&mut program, mode, 5, 0), pigpio(&mut program, direction, 5, 0)), (0, 0));
-    assert_eq!((pigpio(&mut program, mode, 5, 1), pigpio(&mut program, read, 5, 0)), (0, 1));
-    assert_eq!(pigpio(&mut program, mode, 7, 0), 0);
-    until("an output becomes an input", || {
-        value(&cluster, "devices/m1/GPIO7/info").contains("\"input\"")
-    });
-    is(&cluster, "devices/m1/GPIO5", "on");
-    cluster.kill(1);
-    cluster.spawn(1);
-    until("the cluster serves", || pigpio(&mut program, write, 5, 0) == 0);
-    is(&cluster, "devices/m1/GPIO5", "off");
-    assert_eq!(pigpio(&mut program, read, 5, 0), 0);
 }
 
-/// An output that a program switches, and a number that another prints.
 #[test]
-fn programs_are_devices() {
+fn a_board_without_a_quorum_applies_commands_for_its_own_devices() {
+    let Some(mut cluster) = start_simulated_cluster() else { return };
+    command_through_cluster(&cluster, 1, "off");
+    wait_for_state(&cluster, LAMP, "off");
+
+    command_without_quorum(&mut cluster, "on");
+    let invalid = put_lamp_command(&cluster, 0, "maybe").unwrap();
+    assert_eq!(invalid.status, 400);
+    golden::assert_message("invalid level", invalid.text());
+
+    // The local command survives a crash, and is stored in the cluster when the quorum is back.
+    cluster.kill(0);
+    cluster.resume_all();
+    wait_for_key(&cluster, LAMP_COMMAND_KEY, "on");
+    wait_for_state(&cluster, LAMP, "on");
+
+    // If the cluster has received a newer command in the meantime, that command wins.
+    command_without_quorum(&mut cluster, "off");
+    cluster.kill(0);
+    cluster.spawn(1);
+    cluster.spawn(2);
+    command_through_cluster(&cluster, 1, "on");
+
+    cluster.spawn(0);
+    wait::until("the lamp is reported again", || !read_report(&cluster, LAMP)["changes"].is_null());
+    wait_for_state(&cluster, LAMP, "on");
+    assert_eq!(read_key(&cluster, LAMP_COMMAND_KEY), "on");
+}
+
+#[test]
+fn programs_can_act_as_outputs_and_sensors() {
+    const CONFIG: &str = "
+        [devices.blinds]
+        command = '$DIR/blinds left'
+
+        [devices.level]
+        sensor-command = '$DIR/level'
+        scale = 0.001
+        unit = 'm'
+    ";
+    /// Records its arguments, but fails for the level 40%.
+    const BLINDS_SCRIPT: &str = r#"#!/bin/sh
+        [ "$2" = 40% ] && { echo they are stuck >&2; exit 1; }
+        echo "$@" >>"$0.calls"
+    "#;
     if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::with_voters(3);
-    let folder = tempfile::TempDir::new().expect("a temporary directory");
-    let file = |name: &str| folder.path().join(name).display().to_string();
-    let blinds = format!(
-        "#!/bin/sh\n[ \"$2\" = 40% ] && {{ echo they are stuck >&2; exit 1; }}\necho \"$@\" >> {}\n",
-        file("log")
-    );
-    for (name, script) in [("blinds", &*blinds), ("level", "#!/bin/sh\necho 1250\n")] {
-        test_support::program::write_script(file(name).as_ref(), script);
-    }
-    let settings = format!(
-        "[devices.blinds]\ncommand = \"{} left\"\n[devices.level]\nsensor-command = \"{}\"\nscale = 0.001\nunit = \"m\"\n",
-        file("blinds"),
-        file("level")
-    );
-    fs::write(file("solder.toml"), settings).expect("room");
-    cluster.set_env(0, "SOLDER_CONFIG_FILE", &file("solder.toml"));
-    cluster.stop(0);
-    cluster.spawn(0);
-    is(&cluster, "devices/m0/level", "1.25");
-    is(&cluster, "devices/m0/blinds", "off");
-    let stdout = ok(&cluster, &["gpio", "set", "m0/blinds", "on"]);
+    let dir = cluster.dir(0);
+    write_script(&dir.join("blinds"), BLINDS_SCRIPT);
+    write_script(&dir.join("level"), "#!/bin/sh\necho 1250\n");
+
+    restart_with_config(&mut cluster, 0, CONFIG);
+    wait_for_state(&cluster, "m0/level", "1.25");
+    wait_for_state(&cluster, "m0/blinds", "off");
+
+    // The command returns only after the program has run.
+    let calls_file = dir.join("blinds.calls");
+    let stdout = cluster.cli(0).ok("gpio set m0/blinds on");
     assert_eq!(without_delay_note(&stdout), "m0/blinds is on\n");
-    let log = || fs::read_to_string(file("log")).unwrap_or_default();
-    assert_eq!(log(), "left off\nleft on\n", "the answer comes after the program");
-    is(&cluster, "devices/m0/blinds", "on");
-    let (_, _, error) = run_at(&cluster, 0..3, &["gpio", "set", "m0/blinds", "40%"]);
-    assert!(error.contains("they are stuck"), "{error}");
-    assert_sets(&cluster, &["m0/blinds", "off"], "m0/blinds is off\n");
-    assert_eq!(log(), "left off\nleft on\nleft off\n");
+    assert_eq!(fs::read_to_string(&calls_file).unwrap(), "left off\nleft on\n");
+    wait_for_state(&cluster, "m0/blinds", "on");
+
+    // The client gets the program's error output, and the output keeps working.
+    assert_contains(&cluster.cli(0).fails("gpio set m0/blinds 40%"), "they are stuck");
+    set_level(&cluster, "m0/blinds", "off");
+    assert_eq!(read_lines(&calls_file), ["left off", "left on", "left off"]);
 }

@@ -1,12 +1,18 @@
-//! What `solder status` reports about outputs that do not follow their rules or their limit.
+//! Tests the conditions (problems and notices) that `solder status` reports about outputs.
+//!
+//! *Rules* are the wires and schedules that switch an output. A *limit* keeps an output off unless
+//! its requirement holds. An *override* is a manual command that takes precedence over the rules.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 
 use serde_json::Value;
-use test_support::program::skip_on_etcd;
-use test_support::wait::until;
+use test_support::wait::{self, TIMEOUT};
+use test_support::{assert_contains, golden};
 
-use super::recipes::Board;
+use super::fixture::server::{DeviceServer, NOON};
 
-/// Both thermometers start at 22 degrees. `Board::set_degrees` changes `floor`.
+/// Both thermometers start at 22 degrees. `set_temperature` changes `floor`.
 const CONFIG: &str = r#"
 [devices.floor]
 sensor = "28-0316a2790dd1"
@@ -20,102 +26,138 @@ line = "GPIO18"
 longest-on = "1s"
 "#;
 
-fn hall() -> Option<Board> {
-    (!skip_on_etcd()).then(|| Board::start("hall", CONFIG, 12 * 60))
+fn start_board() -> Option<DeviceServer> {
+    DeviceServer::start("hall", CONFIG, NOON)
 }
 
-fn wait_for_status(board: &Board, text: &str) {
-    board.shows("solder status || true", text);
+fn conditions(board: &DeviceServer) -> Vec<Value> {
+    // The command's exit status is not 0 if there is a problem.
+    let status = board.cli.run("status -w json").json();
+    status["conditions"].as_array().unwrap().clone()
 }
 
-fn wait_until_cleared(board: &Board, code: &str) {
-    until(&format!("{code} is cleared"), || {
-        let status = board.run("solder status || true");
-        status.contains("1 board") && !status.contains(code)
+/// Waits for a condition with this severity, code and subject, and returns it.
+#[track_caller]
+fn wait_for_condition(board: &DeviceServer, severity: &str, code: &str, subject: &str) -> Value {
+    wait::until_ok(TIMEOUT, || {
+        let all = conditions(board);
+        let found = all.iter().find(|condition| {
+            condition["severity"] == severity
+                && condition["code"] == code
+                && condition["subject"] == subject
+        });
+        found.cloned().ok_or(all)
+    })
+}
+
+#[track_caller]
+fn wait_until_cleared(board: &DeviceServer, code: &str) {
+    wait::until(&format!("{code} is cleared"), || {
+        conditions(board).iter().all(|condition| condition["code"] != code)
     });
 }
 
 #[test]
-fn an_output_is_blocked_after_longest_on_until_its_rule_wants_off() {
-    let Some(board) = hall() else { return };
+fn an_output_is_blocked_after_longest_on_until_its_rule_turns_it_off() {
+    let Some(board) = start_board() else { return };
 
-    board.run("solder gpio wire hall/floor hall/pump --below 25 --until 26");
-    wait_for_status(&board, "warning [output-blocked] hall/pump");
-    wait_for_status(&board, "`solder gpio set hall/pump auto`");
+    // The rule asks for "on" for longer than the pump's one second.
+    board.cli.ok("gpio wire hall/floor hall/pump --below 25 --until 26");
+    let blocked = wait_for_condition(&board, "warning", "output-blocked", "hall/pump");
+    assert_contains(&blocked.to_string(), "`solder gpio set hall/pump auto`");
 
-    board.set_degrees("30");
+    board.set_temperature("30");
     wait_until_cleared(&board, "output-blocked");
 }
 
 #[test]
 fn an_unknown_or_broken_limit_is_reported_but_a_tripped_limit_is_not() {
-    let Some(board) = hall() else { return };
-    board.run("solder gpio wire hall/room hall/heater --below 25 --until 26");
-    board.run("solder put devices/hall/heater/limit 'hall/floor below 28 until 30'");
+    let Some(board) = start_board() else { return };
+    board.cli.ok("gpio wire hall/room hall/heater --below 25 --until 26");
+    board.cli.ok("put devices/hall/heater/limit 'hall/floor below 28 until 30'");
 
-    board.set_degrees("unreadable");
-    wait_for_status(&board, "warning [limit-unknown] hall/heater");
+    board.set_temperature("unreadable");
+    wait_for_condition(&board, "warning", "limit-unknown", "hall/heater");
 
-    board.set_degrees("40");
-    wait_until_cleared(&board, "[limit-");
+    // This trips the limit, which is normal operation.
+    board.set_temperature("40");
+    for code in ["limit-unknown", "limit-broken", "limit-ignored"] {
+        wait_until_cleared(&board, code);
+    }
 
-    board.run("solder put devices/hall/heater/limit nonsense");
-    wait_for_status(&board, "error [limit-broken] hall/heater");
+    board.cli.ok("put devices/hall/heater/limit nonsense");
+    wait_for_condition(&board, "error", "limit-broken", "hall/heater");
 }
 
 #[test]
-fn a_limit_on_an_older_board_is_an_error() {
-    let Some(board) = hall() else { return };
-    let list = board.run("solder get devices/hall --print-value-only");
-    let mut list: Value = serde_json::from_str(&list).expect("the list is JSON");
-    list["protocol"] = 3.into();
-    board.server.client().put(b"devices/old", list.to_string().as_bytes()).expect("a put");
+fn a_limit_on_a_board_with_an_older_version_is_an_error() {
+    let Some(board) = start_board() else { return };
 
-    board.run("solder put devices/old/heater/limit 'hall/floor below 28 until 30'");
+    // Add a board whose device protocol is too old for limits.
+    let mut record = board.board_record("hall");
+    record["protocol"] = 3.into();
+    board.cli.ok(["put", "devices/old", &record.to_string()]);
+    board.cli.ok("put devices/old/heater/limit 'hall/floor below 28 until 30'");
 
-    wait_for_status(&board, "error [limit-ignored] old/heater");
+    wait_for_condition(&board, "error", "limit-ignored", "old/heater");
 }
 
 #[test]
 fn overrides_and_uncombined_rules_are_notices() {
-    let Some(board) = hall() else { return };
-    board.run("solder gpio wire hall/room hall/heater --below 25 --until 26");
-    board.run("solder gpio wire hall/floor hall/heater --below 25 --until 26");
-    board.run("solder put devices/hall/heater/set 'off keep'");
-    wait_for_status(&board, "info [output-overridden] hall/heater");
-    wait_for_status(&board, "info [rules-not-combined] hall/heater");
+    let Some(board) = start_board() else { return };
+    board.cli.ok("gpio wire hall/room hall/heater --below 25 --until 26");
+    board.cli.ok("gpio wire hall/floor hall/heater --below 25 --until 26");
+    board.cli.ok("put devices/hall/heater/set 'off keep'");
+    wait_for_condition(&board, "info", "output-overridden", "hall/heater");
+    wait_for_condition(&board, "info", "rules-not-combined", "hall/heater");
 
-    board.run("solder put devices/hall/heater/combine any");
+    board.cli.ok("put devices/hall/heater/combine any");
     wait_until_cleared(&board, "rules-not-combined");
 
-    board.run("solder put devices/hall/heater/set auto");
+    board.cli.ok("put devices/hall/heater/set auto");
     wait_until_cleared(&board, "output-overridden");
 }
 
 #[test]
 fn the_rules_of_a_missing_output_are_reported() {
-    let Some(board) = hall() else { return };
+    let Some(board) = start_board() else { return };
 
     for output in ["hall/removed", "attic/lamp"] {
-        board.run(&format!("solder put devices/{output}/schedule '18:00 to 23:00'"));
-        wait_for_status(&board, &format!("warning [automation-broken] {output}"));
+        board.cli.ok(format!("put devices/{output}/schedule '18:00 to 23:00'"));
+        wait_for_condition(&board, "warning", "automation-broken", output);
+    }
+}
+
+#[test]
+fn invalid_schedules_are_reported() {
+    // The first cannot be parsed, and the second depends on a device that does not exist.
+    for schedule in ["at dusk", "1 to 2 while attic/door on"] {
+        let Some(board) = start_board() else { return };
+
+        board.cli.ok(["put", "devices/hall/heater/schedule", schedule]);
+
+        let broken = wait_for_condition(&board, "warning", "automation-broken", "hall/heater");
+        golden::assert_message(schedule, broken["details"].as_str().unwrap());
     }
 }
 
 #[test]
 fn an_alert_program_is_reported_until_it_can_run() {
-    if skip_on_etcd() {
-        return;
-    }
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let path = dir.path().join("notify").display().to_string();
+    let config = "on-alert = '$DIR/notify'";
+    let Some(board) = DeviceServer::start("hall", config, NOON) else { return };
+    let program = board.server.path("notify");
+    let details = || {
+        let condition = wait_for_condition(&board, "warning", "alert-failed", "hall");
+        condition["details"].as_str().unwrap().to_owned()
+    };
 
-    let board = Board::start("hall", &format!("on-alert = '{path}'"), 0);
-    wait_for_status(&board, &format!("[alert-failed] hall: cannot send alerts: cannot run {path}"));
+    let missing = details();
+    golden::assert_message("missing", &missing);
 
-    board.run(&format!("echo '#!/bin/sh' >{path}"));
-    wait_for_status(&board, &format!("{path} is not executable"));
+    fs::write(&program, "#!/bin/sh\n").unwrap();
+    wait::until("the server has found the file", || details() != missing);
+    golden::assert_message("not executable", &details());
 
-    board.run(&format!("chmod +x {path}"));
+    fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
     wait_until_cleared(&board, "alert-failed");
 }

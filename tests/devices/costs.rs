@@ -1,141 +1,153 @@
-//! Measures what devices cost. Run by hand, because it prints figures and checks nothing:
+//! Measures the memory, wake-ups, disk writes and latency of devices on three boards.
+//!
+//! This prints figures and checks nothing. `benches/figures` parses its output. To run it by hand:
 //!
 //! ```text
 //! cargo build --release
 //! SOLDER_UNDER_TEST=target/release/solder cargo test --test integration what_devices_cost -- --ignored --nocapture
 //! ```
-//!
-//! Three boards are processes on this machine, and have ten outputs each. Their data is in
-//! `TMPDIR`.
 
-use std::fmt::Write as _;
-use std::net::TcpStream;
+use std::net::SocketAddr;
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
-use tempfile::TempDir;
-use test_support::cluster::Cluster;
-use test_support::http::{Connection, RESPONSE_TIMEOUT, Request};
+use test_support::Cluster;
+use test_support::http::{Connection, Request};
 use test_support::server::free_address;
-use test_support::wait::until;
 
-use super::commands::{is, pigpio, reported};
+use super::fixture::pigpio::PigpioClient;
+use super::fixture::{output, restart_with_config, wait_for_state};
 
-const DEVICES: usize = 10;
+const BOARDS: usize = 3;
+const OUTPUTS_PER_BOARD: u32 = 10;
 const COMMANDS: usize = 300;
-/// Time for what is left over after a start or a command: reports, flushes.
-const SETTLING: Duration = Duration::from_secs(15);
-const IDLE: Duration = Duration::from_secs(60);
 
-/// What all three members have used.
-struct Use {
-    memory: u64,
+/// Time for the reports and flushes that follow a start.
+const WARM_UP: Duration = Duration::from_secs(15);
+const IDLE_PERIOD: Duration = Duration::from_secs(60);
+
+/// Commands are as far apart as button presses, so that each gets its own report.
+const COMMAND_INTERVAL: Duration = Duration::from_millis(150);
+
+/// The resources that all boards together have used.
+#[derive(Default)]
+struct TotalUsage {
+    memory_bytes: u64,
     wakeups: u64,
-    written: u64,
+    written_bytes: u64,
 }
 
-impl Use {
-    fn of(cluster: &Cluster) -> Use {
-        let members = (0..3).map(|place| cluster.server(place));
-        let zero = Use { memory: 0, wakeups: 0, written: 0 };
-        members.fold(zero, |sum, member| Use {
-            memory: sum.memory + member.usage().anonymous_bytes().expect("it runs"),
-            wakeups: sum.wakeups + member.usage().wakeups(),
-            written: sum.written + member.usage().written_bytes(),
-        })
-    }
-}
-
-/// Starts the boards, lets them rest, and prints what each costs meanwhile.
-fn idle(
-    what: &str,
-    settings: &str,
-    keys: &[(String, &str)],
-) -> (Cluster, TempDir, std::net::SocketAddr) {
-    let (mut cluster, folder, lines) =
-        (Cluster::with_voters(3), TempDir::new().expect("a temporary directory"), free_address());
-    let file = folder.path().join("solder.toml");
-    fs::write(&file, settings).expect("room");
-    for place in 0..3 {
-        cluster.set_env(place, "SOLDER_CONFIG_FILE", &file.display().to_string());
-        if place == 0 && !settings.is_empty() {
-            cluster.set_env(place, "SOLDER_PIGPIO", &lines.to_string());
+impl TotalUsage {
+    fn measure(cluster: &Cluster) -> TotalUsage {
+        let mut total = TotalUsage::default();
+        for server in &cluster.boards {
+            let usage = server.usage();
+            total.memory_bytes += usage.anonymous_bytes().unwrap();
+            total.wakeups += usage.wakeups();
+            total.written_bytes += usage.written_bytes();
         }
-        cluster.stop(place);
-        cluster.spawn(place);
+        total
     }
-    keys.iter().for_each(|(key, value)| cluster.put(cluster.leader(), key, value));
+}
+
+fn outputs_config() -> String {
+    let mut config = "gpio = 'simulated'\n".to_owned();
+    for line in 0..OUTPUTS_PER_BOARD {
+        config += &output(&format!("lamp{line}"), line);
+    }
+    config
+}
+
+/// Starts boards that all have this config. `m0` also serves pigpio, if there is an address.
+fn start_cluster(config: &str, pigpio: Option<SocketAddr>) -> Cluster {
+    let mut cluster = Cluster::with_voters(BOARDS);
+    if let Some(address) = pigpio {
+        cluster.set_env(0, "SOLDER_PIGPIO", &address.to_string());
+    }
+    for member in cluster.all() {
+        restart_with_config(&mut cluster, member, config);
+    }
+    cluster
+}
+
+/// Starts boards on which each output has a schedule, and a wire from the next board's sensor.
+fn start_cluster_with_automations() -> Cluster {
+    // Any file with a constant number will do as a sensor.
+    let sensor = "[devices.temp]\nsensor = '/proc/sys/kernel/pid_max'\n";
+    let config = format!("location = '51, 0'\ntrust-clock = true\n{}{sensor}", outputs_config());
+    let cluster = start_cluster(&config, Some(free_address()));
+
+    for board in 0..BOARDS {
+        let next_board = (board + 1) % BOARDS;
+        for line in 0..OUTPUTS_PER_BOARD {
+            let lamp = format!("devices/m{board}/lamp{line}");
+            cluster.put(0, &format!("{lamp}/schedule"), "sunset to 23:00");
+            cluster.put(0, &format!("{lamp}/wire/m{next_board}/temp"), "below 1 until 2");
+        }
+    }
+    cluster
+}
+
+fn print_idle_cost(label: &str, cluster: &Cluster) {
     cluster.leader();
-    thread::sleep(SETTLING);
-    let before = Use::of(&cluster);
-    thread::sleep(IDLE);
-    let after = Use::of(&cluster);
+    thread::sleep(WARM_UP);
+    let before = TotalUsage::measure(cluster);
+    thread::sleep(IDLE_PERIOD);
+    let after = TotalUsage::measure(cluster);
+
+    let boards = BOARDS as u64;
     println!(
-        "{what}: {} KB of anonymous memory per board; in {IDLE:?}: {} wake-ups and {} bytes written per board",
-        after.memory / 3 / 1024,
-        (after.wakeups - before.wakeups) / 3,
-        (after.written - before.written) / 3
+        "{label}: {} KB of anonymous memory per board; in {IDLE_PERIOD:?}: {} wake-ups and {} bytes written per board",
+        after.memory_bytes / boards / 1024,
+        (after.wakeups - before.wakeups) / boards,
+        (after.written_bytes - before.written_bytes) / boards
     );
-    (cluster, folder, lines)
+}
+
+/// Sends commands to `m1`, and measures the time until a pigpio client sees the edge on `m0`.
+fn print_command_latency(cluster: &Cluster, pigpio: SocketAddr) {
+    wait_for_state(cluster, "m0/lamp0", "off");
+    let mut reports = PigpioClient::connect(pigpio);
+    let handle = reports.open_reports();
+    let mut control = PigpioClient::connect(pigpio);
+    control.watch(handle, 0);
+    let mut connection = Connection::open(cluster.address(1)).unwrap();
+
+    let mut latencies = Vec::new();
+    for level in ["on", "off"].iter().cycle().take(COMMANDS) {
+        let post = Request::post("/kv/devices/m0/lamp0/set", level.as_bytes());
+        let start = Instant::now();
+        connection.write_request(&Request { method: "PUT", ..post }).unwrap();
+        reports.next_report();
+        latencies.push(start.elapsed());
+
+        assert_eq!(connection.receive().status, 200);
+        thread::sleep(COMMAND_INTERVAL);
+    }
+
+    latencies.sort_unstable();
+    println!(
+        "from a command on one board to the new level on another: median {:?}, p99 {:?}",
+        latencies[COMMANDS / 2],
+        latencies[COMMANDS * 99 / 100]
+    );
 }
 
 #[test]
 #[ignore = "prints figures"]
 fn what_devices_cost() {
-    let mut settings = "gpio = \"simulated\"\n".to_owned();
-    for line in 0..DEVICES {
-        write!(settings, "[devices.lamp{line}]\nline = \"GPIO{line}\"\ndirection = \"output\"\n")
-            .expect("memory");
-    }
-    let automations = (0..3 * DEVICES).flat_map(|number| {
-        let (board, lamp) = (number / DEVICES, number % DEVICES);
-        let key = |part: &str| format!("devices/m{board}/lamp{lamp}/{part}");
-        [
-            (key("schedule"), "sunset to 23:00"),
-            (key(&format!("wire/m{}/temp", (board + 1) % 3)), "below 1 until 2"),
-        ]
-    });
-    let sensor = "[devices.temp]\nsensor = \"/proc/sys/kernel/pid_max\"\n";
-    let automated = format!("location = \"51, 0\"\ntrust-clock = true\n{settings}{sensor}");
-    let automations = Vec::from_iter(automations);
-    // Idle clusters do not disturb each other's counts, so they are measured at the same time.
-    let (cluster, _folder, lines) = thread::scope(|scope| {
-        scope.spawn(|| drop(idle("without devices", "", &[])));
-        scope.spawn(|| {
-            drop(idle("with ten outputs, a sensor and 20 automations", &automated, &automations))
-        });
-        idle("with ten outputs", &settings, &[])
-    });
-    is(&cluster, "devices/m0/lamp0", "off");
+    let pigpio = free_address();
+    let with_outputs = start_cluster(&outputs_config(), Some(pigpio));
 
-    until("pigpio's protocol is served", || TcpStream::connect(lines).is_ok());
-    let mut edges = TcpStream::connect(lines).expect("it listens");
-    edges.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a socket");
-    let handle = u32::try_from(pigpio(&mut edges, 99, 0, 0)).expect("a handle");
-    let mut control = TcpStream::connect(lines).expect("it listens");
-    assert_eq!(pigpio(&mut control, 19, handle, 1), 0);
-    let mut client = Connection::open(cluster.address(1)).expect("it listens");
-    client.set_timeout(RESPONSE_TIMEOUT).expect("a socket");
-    let mut times: Vec<Duration> = (0..COMMANDS)
-        .map(|number| {
-            let value: &[u8] = if number % 2 == 0 { b"on" } else { b"off" };
-            let path = "/kv/devices/m0/lamp0/set";
-            let begun = Instant::now();
-            client
-                .write_request(&Request { method: "PUT", ..Request::post(path, value) })
-                .expect("it listens");
-            reported(&mut edges);
-            let took = begun.elapsed();
-            assert_eq!(client.receive().status, 200);
-            // As far apart as presses, so that each has a report of its own.
-            thread::sleep(Duration::from_millis(150));
-            took
-        })
-        .collect();
-    times.sort_unstable();
-    println!(
-        "from a command on one board to the new level on another: median {:?}, p99 {:?}",
-        times[COMMANDS / 2],
-        times[COMMANDS * 99 / 100]
-    );
+    // Idle clusters do not affect each other's counters, so they are measured at the same time.
+    thread::scope(|scope| {
+        scope.spawn(|| print_idle_cost("without devices", &start_cluster("", None)));
+        scope.spawn(|| {
+            let cluster = start_cluster_with_automations();
+            print_idle_cost("with ten outputs, a sensor and 20 automations", &cluster);
+        });
+        print_idle_cost("with ten outputs", &with_outputs);
+    });
+
+    print_command_latency(&with_outputs, pigpio);
 }

@@ -1,20 +1,32 @@
-//! Expander inputs and PWM channels, against the stand-ins for kernel drivers in `fake_drivers.c`.
+//! Tests inputs on a GPIO expander and channels of a PWM chip, against fake kernel drivers.
+//!
+//! The server runs in a mount namespace with its own `/dev` and `/sys`, and preloads the library
+//! `fake_drivers.c`. A test controls the fake hardware by creating and removing files:
+//!
+//! | File | While it exists |
+//! |---|---|
+//! | `dev/pressed` | The expander's inputs are high |
+//! | `dev/unplugged` | Reads from the expander fail |
+//! | `dev/interrupt` | The expander accepts requests for interrupts, but never sends one |
+//! | `udev-is-busy`, in the PWM chip | Writes to a channel are denied |
+//!
+//! As on a PCA9685, all PWM channels share one period, which can change only while no other channel
+//! is enabled.
 
-use std::process::Command;
 use std::{env, fs};
 
+use serde_json::Value;
 use tempfile::TempDir;
-use test_support::http::{Connection, RESPONSE_TIMEOUT};
+use test_support::http::Connection;
 use test_support::program::skip_on_etcd;
-use test_support::server::Server;
-use test_support::skip;
-use test_support::wait::until_ok;
+use test_support::{Cli, Server, golden, skip, wait};
+
+use super::fixture::wait_until_equal;
 
 const BUTTON: &str = "[devices.button]\nline = 'mcp23017:4'\ndebounce = '20ms'\n";
 
-const ON: &str = r#""state":"on""#;
-const OFF: &str = r#""state":"off""#;
-const UNKNOWN: &str = r#""state":"unknown""#;
+/// The server logs this when polling finds a change for which it got no interrupt.
+const NO_INTERRUPT_MARKER: &str = NO_INTERRUPT_MARKER;
 
 const PWM_CHIP: &str = "sys/class/pwm/pwmchip0";
 
@@ -24,7 +36,8 @@ const WITH_FAKE_DRIVERS: &str = r#"
     exec env LD_PRELOAD="$0/drivers.so" "$@"
 "#;
 
-/// Creates a directory with the compiled drivers, and with the server's `dev` and `sys`.
+/// Creates a directory with the compiled drivers, and with the server's `dev` and `sys`. Returns
+/// `None` if the test must be skipped.
 fn fake_hardware() -> Option<TempDir> {
     if env::var_os("SOLDER_RUNNER").is_some()
         || !cfg!(all(target_env = "gnu", target_pointer_width = "64"))
@@ -39,50 +52,62 @@ fn fake_hardware() -> Option<TempDir> {
         return None;
     }
 
-    let root = TempDir::new().expect("a temporary directory");
-    write(&root, "dev/gpiochip0", "");
-    write(&root, &format!("{PWM_CHIP}/npwm"), "16");
-    write(&root, "drivers.c", include_str!("fake_drivers.c"));
+    let root = TempDir::new().unwrap();
+    write_file(&root, "dev/gpiochip0", "");
+    write_file(&root, &format!("{PWM_CHIP}/npwm"), "16");
+    write_file(&root, "drivers.c", include_str!("fake_drivers.c"));
 
-    let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-o", "drivers.so", "drivers.c"]).current_dir(&root);
-    assert!(compiler.status().expect("a C compiler").success());
+    Cli::new().program("cc").current_dir(&root).ok("-shared -fPIC -o drivers.so drivers.c");
     Some(root)
 }
 
-fn write(root: &TempDir, file: &str, text: &str) {
+fn write_file(root: &TempDir, file: &str, text: &str) {
     let path = root.path().join(file);
-    fs::create_dir_all(path.parent().expect("a parent directory")).expect("free space");
-    fs::write(path, text).expect("free space");
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, text).unwrap();
 }
 
-fn remove(root: &TempDir, file: &str) {
-    fs::remove_file(root.path().join(file)).expect("the file exists");
+fn remove_file(root: &TempDir, file: &str) {
+    fs::remove_file(root.path().join(file)).unwrap();
 }
 
 fn pwm_attribute(root: &TempDir, file: &str) -> String {
-    fs::read_to_string(root.path().join(PWM_CHIP).join(file)).expect("the file exists")
+    fs::read_to_string(root.path().join(PWM_CHIP).join(file)).unwrap()
 }
 
-fn start(root: &TempDir, config: &str) -> Server {
-    write(root, "solder.toml", config);
-    let dir = root.path().display().to_string();
-    let runner = ["unshare", "--mount", "sh", "-c", WITH_FAKE_DRIVERS, &dir].map(String::from);
-    let flags = ["--name", "shed", "--config-file", &format!("{dir}/solder.toml")];
-
-    let mut server = Server::in_dir(root.path()).wrapper(runner).args(flags);
-    server.start();
-    server
+fn start_server(root: &TempDir, config: &str) -> Server {
+    let dir = root.path().to_str().unwrap();
+    Server::in_dir(root.path())
+        .wrapper(["unshare", "--mount", "sh", "-c", WITH_FAKE_DRIVERS, dir])
+        .args("--name shed")
+        .config(config)
+        .started()
 }
 
-/// Waits until the JSON description of a device contains this text.
-fn wait_for(server: &Server, device: &str, expected: &str) {
-    until_ok(RESPONSE_TIMEOUT, || {
-        let mut connection = Connection::open(server.address()).expect("a running server");
-        let response = connection.send("GET", &format!("/devices/shed/{device}"), &[], b"");
-        let text = response.text();
-        if text.contains(expected) { Ok(()) } else { Err(format!("expected {expected} in {text}")) }
+/// Returns the JSON description of a device.
+fn describe(server: &Server, device: &str) -> Value {
+    let mut connection = Connection::open(server.address()).unwrap();
+    let response = connection.send("GET", &format!("/devices/shed/{device}"), &[], b"");
+    serde_json::from_str(response.text()).unwrap()
+}
+
+#[track_caller]
+fn wait_for_state(server: &Server, device: &str, state: &str) {
+    wait_until_equal(device, state, || {
+        describe(server, device)["state"].as_str().unwrap_or_default().to_owned()
     });
+}
+
+/// Waits until the device has an error that mentions `part`, and returns the error.
+#[track_caller]
+fn wait_for_error(server: &Server, device: &str, part: &str) -> String {
+    wait::until_ok(wait::TIMEOUT, || {
+        let description = describe(server, device);
+        match description["error"].as_str() {
+            Some(error) if error.contains(part) => Ok(error.to_owned()),
+            _ => Err(description),
+        }
+    })
 }
 
 fn servo(channel: u32, period: &str) -> String {
@@ -92,62 +117,63 @@ fn servo(channel: u32, period: &str) -> String {
 #[test]
 fn an_input_without_an_interrupt_is_polled_and_recovers_from_failed_reads() {
     let Some(root) = fake_hardware() else { return };
-    let server = start(&root, BUTTON);
-    wait_for(&server, "button", OFF);
+    let server = start_server(&root, BUTTON);
+    wait_for_state(&server, "button", "off");
 
-    write(&root, "dev/pressed", "");
-    wait_for(&server, "button", ON);
+    write_file(&root, "dev/pressed", "");
+    wait_for_state(&server, "button", "on");
 
-    write(&root, "dev/unplugged", "");
-    wait_for(&server, "button", UNKNOWN);
+    write_file(&root, "dev/unplugged", "");
+    wait_for_state(&server, "button", "unknown");
 
-    remove(&root, "dev/unplugged");
-    wait_for(&server, "button", ON);
+    remove_file(&root, "dev/unplugged");
+    wait_for_state(&server, "button", "on");
 }
 
 #[test]
 fn an_input_whose_interrupt_is_not_connected_works_with_one_warning() {
     let Some(root) = fake_hardware() else { return };
-    write(&root, "dev/interrupt", "");
-    let server = start(&root, BUTTON);
-    wait_for(&server, "button", OFF);
+    write_file(&root, "dev/interrupt", "");
+    let server = start_server(&root, BUTTON);
+    wait_for_state(&server, "button", "off");
 
-    write(&root, "dev/pressed", "");
-    wait_for(&server, "button", ON);
-    remove(&root, "dev/pressed");
-    wait_for(&server, "button", OFF);
+    write_file(&root, "dev/pressed", "");
+    wait_for_state(&server, "button", "on");
+    remove_file(&root, "dev/pressed");
+    wait_for_state(&server, "button", "off");
 
-    assert_eq!(server.log().matches("changed without an interrupt").count(), 1);
+    assert_eq!(server.log().matches(NO_INTERRUPT_MARKER).count(), 1);
 }
 
 #[test]
 fn sixteen_servos_start_once_udev_has_granted_access_to_the_first() {
     let Some(root) = fake_hardware() else { return };
     let udev_is_busy = format!("{PWM_CHIP}/udev-is-busy");
-    write(&root, &udev_is_busy, "");
+    write_file(&root, &udev_is_busy, "");
     let config: String = (0..16).map(|channel| servo(channel, "20ms")).collect();
 
-    let server = start(&root, &config);
-    wait_for(&server, "servo9", "write access");
+    let server = start_server(&root, &config);
+    golden::assert_message("no access", &wait_for_error(&server, "servo9", "access"));
     assert_eq!(pwm_attribute(&root, "export"), "0", "only the first channel is exported");
 
-    remove(&root, &udev_is_busy);
+    remove_file(&root, &udev_is_busy);
     for channel in 0..16 {
-        wait_for(&server, &format!("servo{channel}"), OFF);
+        wait_for_state(&server, &format!("servo{channel}"), "off");
     }
 }
 
 #[test]
 fn channels_that_were_left_exported_do_not_block_the_period() {
     let Some(root) = fake_hardware() else { return };
+    // An earlier process has left three channels exported. They are enabled, but send no pulses.
     for channel in 0..3 {
-        write(&root, &format!("{PWM_CHIP}/pwm{channel}/duty_cycle"), "0");
+        write_file(&root, &format!("{PWM_CHIP}/pwm{channel}/duty_cycle"), "0");
     }
 
-    let server = start(&root, &(servo(0, "20ms") + &servo(1, "20ms")));
+    let server = start_server(&root, &(servo(0, "20ms") + &servo(1, "20ms")));
 
     for channel in 0..2 {
-        wait_for(&server, &format!("servo{channel}"), OFF);
+        wait_for_state(&server, &format!("servo{channel}"), "off");
         assert_eq!(pwm_attribute(&root, &format!("pwm{channel}/enable")), "1");
     }
 }
@@ -156,21 +182,22 @@ fn channels_that_were_left_exported_do_not_block_the_period() {
 fn a_second_period_on_one_chip_fails_without_disturbing_the_first() {
     let Some(root) = fake_hardware() else { return };
 
-    let server = start(&root, &(servo(0, "20ms") + &servo(1, "1ms")));
+    let server = start_server(&root, &(servo(0, "20ms") + &servo(1, "1ms")));
 
-    wait_for(&server, "servo1", "share one period, and pwmchip0:0 uses 20ms");
-    wait_for(&server, "servo0", OFF);
+    golden::assert_message("conflict", &wait_for_error(&server, "servo1", "20ms"));
+    wait_for_state(&server, "servo0", "off");
     assert_eq!(pwm_attribute(&root, "pwm0/enable"), "1");
 }
 
 #[test]
 fn a_channel_that_sends_pulses_is_not_disabled_for_another_period() {
     let Some(root) = fake_hardware() else { return };
-    write(&root, &format!("{PWM_CHIP}/pwm5/duty_cycle"), "5079040");
-    write(&root, &format!("{PWM_CHIP}/pwm5/enable"), "1");
+    // Another program uses channel 5, with the chip's default period.
+    write_file(&root, &format!("{PWM_CHIP}/pwm5/duty_cycle"), "5079040");
+    write_file(&root, &format!("{PWM_CHIP}/pwm5/enable"), "1");
 
-    let server = start(&root, &servo(0, "20ms"));
+    let server = start_server(&root, &servo(0, "20ms"));
 
-    wait_for(&server, "servo0", "pwm5 is still running");
+    golden::assert_message("conflict", &wait_for_error(&server, "servo0", "pwm5"));
     assert_eq!(pwm_attribute(&root, "pwm5/enable"), "1");
 }

@@ -1,11 +1,15 @@
-//! Edits and inspects rules, limits and overrides through the CLI and HTTP.
+//! Tests editing and inspecting the automations of an output, through the CLI and HTTP.
+//!
+//! *Rules* are the wires and schedules that switch an output. A *limit* keeps an output off unless
+//! all of its `--while` conditions hold. An *override* is a manual command that takes precedence
+//! over the rules. The expected messages are in `editing.golden`.
 
 use serde_json::{Value, json};
-use test_support::http::{Connection, Response};
-use test_support::program::skip_on_etcd;
+use test_support::client::b64;
+use test_support::{assert_contains, golden};
 
 use super::commands::without_delay_note;
-use super::recipes::Board;
+use super::fixture::server::{DeviceServer, NOON};
 
 const CONFIG: &str = r#"
 bcrypt-cost = 4
@@ -23,168 +27,185 @@ direction = "output"
 virtual = true
 "#;
 
-const THERMOSTAT: &str = "wire house/temp house/heater --below 25 --until 26";
-const WINDOW_LIMIT: &str = "limit house/heater --while 'house/window off'";
+const THERMOSTAT: &str = "gpio wire house/temp house/heater --below 25 --until 26";
+const WINDOW_LIMIT: &str = "gpio limit house/heater --while 'house/window off'";
 const LIMIT_KEY: &str = "devices/house/heater/limit";
 
-/// A board at noon, with a closed window and a temperature of 22.
-struct House(Board);
+/// Starts a board at noon, with the window closed ("off") and a temperature of 22.
+fn start_board() -> Option<DeviceServer> {
+    let board = DeviceServer::start("house", CONFIG, NOON)?;
+    board.wait_for_state("house/temp", "22");
+    Some(board)
+}
 
-impl House {
-    fn start() -> Option<House> {
-        if skip_on_etcd() {
-            return None;
-        }
-        let board = Board::start("house", CONFIG, 12 * 60);
-        board.is("house/temp", "22");
-        Some(House(board))
-    }
+/// Runs a command that must succeed. Returns its output, followed by its warnings and notes.
+#[track_caller]
+fn run(board: &DeviceServer, command: &str) -> String {
+    let output = board.cli.run(command);
+    assert!(output.is_success(), "{output:?}");
+    without_delay_note(&output.stdout) + &output.stderr
+}
 
-    /// Asserts that `solder gpio ARGS` succeeds and prints `expected` to either stream.
-    #[track_caller]
-    fn prints(&self, args: &str, expected: &str) -> String {
-        let printed = without_delay_note(&self.0.run(&format!("solder gpio {args} 2>&1")));
-        assert!(printed.contains(expected), "{args}: {printed}");
-        printed
-    }
+/// Asserts that a command succeeds, and prints what the golden file has.
+#[track_caller]
+fn assert_prints(board: &DeviceServer, command: &str) {
+    golden::assert_message(command, &run(board, command));
+}
 
-    /// Repeats `solder gpio ARGS` until it prints `expected`. The board loads a stored rule
-    /// asynchronously.
-    fn shows(&self, args: &str, expected: &str) {
-        self.0.shows(&format!("solder gpio {args} 2>&1"), expected);
-    }
-
-    /// Asserts that `solder ARGS` fails with `expected` in its error.
-    #[track_caller]
-    fn rejects(&self, args: &str, expected: &str) {
-        let error = self.0.try_run(&format!("solder {args}")).expect_err(args);
-        assert!(error.contains(expected), "{args}: {error}");
-    }
-
-    fn http(&self, method: &str, path: &str, body: &str) -> Response {
-        let mut connection = Connection::open(self.0.server.address()).expect("a connection");
-        connection.send(method, path, &["Content-Type: application/json"], body.as_bytes())
-    }
+/// Asserts that a command fails with the error in the golden file.
+#[track_caller]
+fn assert_rejected(board: &DeviceServer, command: &str) {
+    let output = board.cli.run(command);
+    assert!(!output.is_success(), "{output:?}");
+    golden::assert_message(command, &output.stderr);
 }
 
 #[test]
-fn edits_keep_conditions_unless_they_name_new_ones() {
-    let Some(house) = House::start() else { return };
-    house.prints(&format!("{THERMOSTAT} --while 'house/WINDOW off'"), "while house/window off");
+fn editing_a_wire_keeps_its_conditions_unless_new_ones_are_given() {
+    let Some(board) = start_board() else { return };
+    assert_prints(&board, &format!("{THERMOSTAT} --while 'house/WINDOW off'"));
 
-    let warmer = "wire house/temp house/heater --below 27 --until 28";
-    house.prints(warmer, ": below 27 until 28 while house/window off\n");
-    house.prints(&format!("{warmer} --while 22:00-06:00"), "'house/window off' no longer applies");
-    house.prints(&format!("{warmer} --while 06:00-22:00"), "Day and night temperatures");
-    house.prints(&format!("{warmer} --no-while"), ": below 27 until 28\n");
+    let warmer = "gpio wire house/temp house/heater --below 27 --until 28";
+    assert_prints(&board, warmer);
 
-    let schedule = "schedule house/lamp";
-    house.prints(&format!("{schedule} --from 01:00 --to 02:00"), "01:00 to 02:00\n");
-    house.prints(&format!("{schedule} --while 'house/window off'"), "02:00 while house/window");
-    house
-        .prints(&format!("{schedule} --from 03:00 --to 04:00 --replace"), ": 03:00 to 04:00 while");
-    house.rejects(&format!("gpio {schedule} --remove --while 'house/window off'"), "omit --remove");
+    // Replacing a condition prints a note about the old condition.
+    assert_prints(&board, &format!("{warmer} --while 22:00-06:00"));
+    assert_prints(&board, &format!("{warmer} --while 06:00-22:00"));
+    assert_prints(&board, &format!("{warmer} --no-while"));
 }
 
 #[test]
-fn limit_edits_leave_other_conditions_alone() {
-    let Some(house) = House::start() else { return };
-    let limit = "limit house/heater";
-    house.prints(WINDOW_LIMIT, "only while house/window off\n");
-    house.prints(&format!("{limit} --while 'house/temp below 30'"), "with every reading");
+fn editing_a_schedule_keeps_its_conditions() {
+    let Some(board) = start_board() else { return };
+    assert_prints(&board, "gpio schedule house/lamp --from 01:00 --to 02:00");
+    assert_prints(&board, "gpio schedule house/lamp --while 'house/window off'");
 
-    let too_warm = "--while 'house/temp below 18 until 20'";
-    house.prints(
-        &format!("{limit} {too_warm}"),
-        "only while house/window off while house/temp below 18 until 20\n",
-    );
-    house.prints("limits", "tripped");
-    house.prints("why house/heater", "-> 2 limit");
-    house.prints("why house/heater", "house/temp below 18 until 20: false (22)");
+    assert_prints(&board, "gpio schedule house/lamp --from 03:00 --to 04:00 --replace");
 
-    house.rejects(&format!("gpio {limit} --remove --while 'house/window on'"), "has no condition");
-    house.prints(&format!("{limit} --remove {too_warm}"), "only while house/window off\n");
-    house.prints(&format!("{limit} --remove"), "no longer has a limit");
-    house.prints("why house/heater", "-> 5 last command");
+    assert_rejected(&board, "gpio schedule house/lamp --remove --while 'house/window off'");
+}
+
+#[test]
+fn editing_a_limit_keeps_its_other_conditions() {
+    let Some(board) = start_board() else { return };
+    assert_prints(&board, WINDOW_LIMIT);
+
+    // A threshold without `until` causes a warning. The next threshold on the sensor replaces it.
+    assert_prints(&board, "gpio limit house/heater --while 'house/temp below 30'");
+    let below_18 = "--while 'house/temp below 18 until 20'";
+    assert_prints(&board, &format!("gpio limit house/heater {below_18}"));
+
+    // It is 22 degrees, so the limit has tripped. `why` points to the level that decides.
+    assert_contains(&run(&board, "gpio limits"), "tripped");
+    let why = run(&board, "gpio why house/heater");
+    assert_contains(&why, "-> 2 limit");
+    assert_contains(&why, "house/temp below 18 until 20: false (22)");
+
+    assert_rejected(&board, "gpio limit house/heater --remove --while 'house/window on'");
+    assert_prints(&board, &format!("gpio limit house/heater --remove {below_18}"));
+    assert_prints(&board, "gpio limit house/heater --remove");
+    assert_contains(&run(&board, "gpio why house/heater"), "-> 5 last command");
 }
 
 #[test]
 fn one_failing_output_does_not_stop_the_others() {
-    let Some(house) = House::start() else { return };
-    house.rejects("gpio set house/lamp house/typo on", "typo");
-    house.prints("get house/lamp", "off");
+    let Some(board) = start_board() else { return };
 
-    house.prints("limit house/heater --while 'house/window on'", "is kept off now");
-    house.rejects("gpio set house/heater house/lamp on", "it needs house/window on");
-    house.prints("get house/lamp", "on");
+    // An unknown name is rejected before any output is switched.
+    assert_contains(&board.cli.fails("gpio set house/lamp house/typo on"), "typo");
+    assert_eq!(board.cli.ok("gpio get house/lamp"), "off\n");
 
-    house.prints("set house/lamp house/GPIO18 toggle", "house/lamp is off");
-    house.prints("get house/lamp", "off");
-    house.prints("set house/lamp --for 1h on", "house/lamp is on for 1h\n");
+    assert_prints(&board, "gpio limit house/heater --while 'house/window on'");
+    assert_rejected(&board, "gpio set house/heater house/lamp on");
+    assert_eq!(board.cli.ok("gpio get house/lamp"), "on\n");
+
+    // Two names for the same output toggle it only once.
+    assert_prints(&board, "gpio set house/lamp house/GPIO18 toggle");
+    assert_eq!(board.cli.ok("gpio get house/lamp"), "off\n");
+
+    // A flag may come before the level.
+    assert_prints(&board, "gpio set house/lamp --for 1h on");
 }
 
 #[test]
 fn commands_report_when_their_override_ends() {
-    let Some(house) = House::start() else { return };
-    house.prints(THERMOSTAT, "switches");
-    house.0.is("house/heater", "on");
+    let Some(board) = start_board() else { return };
+    board.cli.ok(THERMOSTAT);
+    board.wait_for_state("house/heater", "on");
 
-    house.prints("set house/heater off", "or until the rules change");
-    house.prints("set house/heater off --for 3h", "T15:0");
-    house.prints("set house/heater off --keep", "is off until the next command\n");
-    house.prints("set house/heater auto", "house/heater is on\n");
-    house.rejects("gpio set house/heater toggle --keep", "--keep needs on, off");
+    let plain = run(&board, "gpio set house/heater off");
+    golden::assert_message("no flags", &without_timestamps(&plain));
+    // It is a few seconds after noon.
+    assert_contains(&run(&board, "gpio set house/heater off --for 3h"), "T15:0");
+    assert_prints(&board, "gpio set house/heater off --keep");
+    assert_prints(&board, "gpio set house/heater auto");
+    assert_rejected(&board, "gpio set house/heater toggle --keep");
 
-    let response = house.http("PUT", "/devices/house/heater?keep", "off");
-    let response: Value = serde_json::from_str(response.text()).expect("JSON");
+    let response = board.http("PUT", "/devices/house/heater?keep", "off");
+    let response: Value = serde_json::from_str(response.text()).unwrap();
     assert_eq!(response["control"]["decided_by"], "override");
-    assert_eq!(house.http("PUT", "/devices/house/heater?keep&for=1h", "off").status, 400);
+    assert_eq!(board.http("PUT", "/devices/house/heater?keep&for=1h", "off").status, 400);
+}
+
+/// Replaces each word like `2026-01-31T12:00:00+01:00`.
+fn without_timestamps(text: &str) -> String {
+    let is_timestamp = |word: &str| word.starts_with("20") && word.contains('T');
+    let words = text.split(' ').map(|word| if is_timestamp(word) { "<time>" } else { word });
+    words.collect::<Vec<_>>().join(" ")
 }
 
 #[test]
 fn competing_rules_cause_a_warning_until_a_mode_is_chosen() {
-    let Some(house) = House::start() else { return };
-    let schedule = "schedule house/heater --from 01:00 --to 02:00";
-    house.prints(THERMOSTAT, "switches");
-    house.prints(schedule, "solder gpio combine house/heater any");
-    house.prints("combine house/heater", "latest");
+    let Some(board) = start_board() else { return };
+    let schedule = "gpio schedule house/heater --from 01:00 --to 02:00";
+    board.cli.ok(THERMOSTAT);
+    golden::assert_message("second rule", &run(&board, schedule));
+    assert_prints(&board, "gpio combine house/heater");
 
-    house.prints("combine house/heater all", "all rules");
-    house.shows("why house/heater", "4 rules (all)");
-    assert!(!house.prints(schedule, "switches").contains("Warning"));
+    assert_prints(&board, "gpio combine house/heater all");
+
+    board.wait_for_output("gpio why house/heater", "4 rules (all)");
+    golden::assert_message("second rule, with a mode", &run(&board, schedule));
 }
 
 #[test]
 fn lists_and_removes_the_limit_of_a_missing_output() {
-    let Some(house) = House::start() else { return };
-    house.prints(WINDOW_LIMIT, "only while");
-    house.0.run("solder put devices/house/Heater/limit 'while house/window on'");
-    house.shows("automations", "the output does not exist");
+    let Some(board) = start_board() else { return };
+    board.cli.ok(WINDOW_LIMIT);
 
-    house.prints("automations remove limit house/Heater", "house/Heater no longer has a limit");
-    assert!(!house.prints("limits", "house/heater").contains("house/Heater"));
+    // Keys are case-sensitive, so this limit belongs to no output.
+    board.cli.ok("put devices/house/Heater/limit 'while house/window on'");
+    let list = board.wait_for_output("gpio automations", "house/Heater");
+    let row = list.lines().find(|row| row.contains("house/Heater")).unwrap();
+    golden::assert_message("row in the list", row);
+
+    assert_prints(&board, "gpio automations remove limit house/Heater");
+    let limits = run(&board, "gpio limits");
+    assert!(limits.contains("house/heater") && !limits.contains("house/Heater"), "{limits}");
 }
 
+/// A limit that expires with its lease would silently stop protecting the output.
 #[test]
 fn rejects_a_limit_with_a_lease() {
-    let Some(house) = House::start() else { return };
-    assert_eq!(house.http("POST", "/v3/lease/grant", r#"{"ID":7,"TTL":600}"#).status, 200);
-    house.rejects(&format!("put --lease 7 {LIMIT_KEY} x"), "cannot have a lease");
-    assert_eq!(house.http("PUT", &format!("/kv/{LIMIT_KEY}?ttl=60"), "x").status, 400);
+    let Some(board) = start_board() else { return };
+    assert_eq!(board.http("POST", "/v3/lease/grant", r#"{"ID":7,"TTL":600}"#).status, 200);
 
-    let limit_key_base64 = "ZGV2aWNlcy9ob3VzZS9oZWF0ZXIvbGltaXQ=";
-    let put = json!({ "request_put": { "key": limit_key_base64, "lease": 7 } });
-    let txn = json!({ "failure": [{ "request_txn": { "success": [put] } }] });
-    let response = house.http("POST", "/v3/kv/txn", &txn.to_string());
-    assert!(response.text().contains("cannot have a lease"), "{}", response.text());
+    assert_rejected(&board, &format!("put --lease 7 {LIMIT_KEY} x"));
+    assert_eq!(board.http("PUT", &format!("/kv/{LIMIT_KEY}?ttl=60"), "x").status, 400);
+
+    let put = json!({"request_put": {"key": b64(LIMIT_KEY.as_bytes()), "lease": 7}});
+    let nested_txn = json!({"failure": [{"request_txn": {"success": [put]}}]});
+    let response = board.http("POST", "/v3/kv/txn", &nested_txn.to_string());
+    golden::assert_message("nested transaction", response.text());
 }
 
 #[test]
-fn limited_users_cannot_change_limits_or_read_through_conditions() {
-    let Some(house) = House::start() else { return };
-    house.prints(WINDOW_LIMIT, "only while");
-    for setup in [
-        "put devices/house/gone/schedule '01:00 to 02:00'",
+fn restricted_users_cannot_change_limits_or_read_devices_through_conditions() {
+    let Some(board) = start_board() else { return };
+    // The guest may read and write only the heater's keys.
+    for command in [
+        WINDOW_LIMIT,
+        "put devices/house/missing/schedule '01:00 to 02:00'",
         "user add root:secret",
         "user grant-role root root",
         "user add guest:secret",
@@ -193,99 +214,127 @@ fn limited_users_cannot_change_limits_or_read_through_conditions() {
         "user grant-role guest heating",
         "auth enable",
     ] {
-        house.0.run(&format!("solder {setup}"));
+        board.cli.ok(command);
     }
-
     let guest = "--user guest:secret";
-    let denied = "changing a limit needs unrestricted access";
-    house.rejects(&format!("{guest} put {LIMIT_KEY} x"), denied);
-    house.rejects(&format!("{guest} del --prefix {LIMIT_KEY}"), denied);
-    house.rejects(&format!("{guest} gpio limit house/heater --remove"), denied);
 
+    assert_rejected(&board, &format!("{guest} put {LIMIT_KEY} x"));
+    assert_rejected(&board, &format!("{guest} del --prefix {LIMIT_KEY}"));
+    assert_rejected(&board, &format!("{guest} gpio limit house/heater --remove"));
+
+    // This rule would reveal the temperature through the heater's state.
     let rule = "01:00 to 02:00 while 00:00 to 12:00 while house/temp below 5";
-    house.rejects(&format!("{guest} put devices/house/heater/schedule '{rule}'"), "house/temp");
-    house.prints(&format!("combine house/heater any {guest}"), "any rule");
-    assert!(!house.prints(&format!("automations {guest}"), "limit").contains("house/gone"));
+    assert_rejected(&board, &format!("{guest} put devices/house/heater/schedule '{rule}'"));
+
+    assert_eq!(board.cli.json(format!("gpio combine house/heater any {guest}"))["combine"], "any");
+    let list = run(&board, &format!("gpio automations {guest}"));
+    assert!(list.contains("limit") && !list.contains("house/missing"), "{list}");
 }
 
 #[test]
 fn rejects_cycles_in_which_an_output_undoes_its_own_change() {
-    let Some(house) = House::start() else { return };
-    let cycle = "house/heater -> house/fan -> house/heater";
-    house.prints("wire house/heater house/fan", "switches");
-    house.rejects("gpio limit house/heater --while 'house/fan off'", cycle);
-    house.rejects(&format!("gpio {THERMOSTAT} --while 'house/fan off'"), cycle);
+    let Some(board) = start_board() else { return };
 
-    // A wire or an edit can close the cycle too.
-    house.prints("limit house/heater --while 'house/lamp on'", "only while");
-    house.prints("wire house/fan house/lamp", "switches");
-    house.rejects("gpio wire house/fan house/lamp --invert", "cycle (loop)");
+    // The heater would switch the fan on, and the fan would switch the heater off.
+    board.cli.ok("gpio wire house/heater house/fan");
+    assert_rejected(&board, "gpio limit house/heater --while 'house/fan off'");
+    assert_rejected(&board, &format!("{THERMOSTAT} --while 'house/fan off'"));
+
+    // Editing a wire can close the cycle too.
+    board.cli.ok("gpio limit house/heater --while 'house/lamp on'");
+    board.cli.ok("gpio wire house/fan house/lamp");
+    assert_rejected(&board, "gpio wire house/fan house/lamp --invert");
 }
 
 #[test]
-fn accepts_mutual_interlocks() {
-    let Some(house) = House::start() else { return };
+fn accepts_outputs_that_exclude_each_other() {
+    let Some(board) = start_board() else { return };
     let outputs = ["house/heater", "house/lamp", "house/fan"];
     for output in outputs {
-        for other in outputs.into_iter().filter(|other| *other != output) {
-            house.prints(&format!("limit {output} --while '{other} off'"), "only while");
+        for other in outputs {
+            if other != output {
+                board.cli.ok(format!("gpio limit {output} --while '{other} off'"));
+            }
         }
     }
 
-    house.prints("set house/fan on", "is on");
-    house.rejects("gpio set house/lamp on", "it needs house/fan off");
+    assert_eq!(board.cli.json("gpio set house/fan on")["state"], "on");
+
+    board.assert_blocked_by_limit("house/lamp", "house/fan off");
 }
 
 #[test]
 fn accepts_lockouts_and_edits_of_stored_cycles() {
-    let Some(house) = House::start() else { return };
-    let thermostat = "wire house/temp house/heater";
-    house.prints(&format!("{thermostat} --below 5 --until 6 --while 'house/fan off'"), "switches");
-    house.prints("wire house/heater house/fan --hold 10m", "switches");
-    house.prints("wire house/heater house/fan --set on", "switches");
+    let Some(board) = start_board() else { return };
+    let thermostat = "gpio wire house/temp house/heater";
+    board.cli.ok(format!("{thermostat} --below 5 --until 6 --while 'house/fan off'"));
 
-    house.0.run("solder put devices/house/fan/wire/house/heater follow");
+    // These cycles cannot oscillate quickly, because the fan stays on after the heater stops.
+    board.cli.ok("gpio wire house/heater house/fan --hold 10m");
+    board.cli.ok("gpio wire house/heater house/fan --set on");
+
+    // Writing the key bypasses the check. The rules in that cycle must remain editable.
+    board.cli.ok("put devices/house/fan/wire/house/heater follow");
     for edit in ["--below 7 --until 8", "--pause", "--resume"] {
-        house.prints(&format!("{thermostat} {edit}"), "below 7 until 8 while house/fan off");
+        let stdout = board.cli.ok(format!("{thermostat} {edit}"));
+        assert_contains(&stdout, "below 7 until 8 while house/fan off");
     }
 }
 
 #[test]
-fn unrelated_commands_do_not_mention_a_dangling_wire() {
-    let Some(house) = House::start() else { return };
-    let note = "house has no device gone";
-    house.0.run("solder put devices/house/lamp/wire/house/gone toggle");
-    for related in ["list", "automations", "set house/lamp on"] {
-        house.prints(related, note);
+fn only_related_commands_mention_a_wire_from_a_missing_device() {
+    let Some(board) = start_board() else { return };
+    board.cli.ok("put devices/house/lamp/wire/house/ghost toggle");
+
+    // The list of automations shows the wire's input in any case, so look for the note itself.
+    let note = "house has no device ghost";
+    for related in ["gpio list", "gpio automations", "gpio set house/lamp on"] {
+        assert_contains(&run(&board, related), note);
     }
 
-    for unrelated in
-        ["set house/fan on", "get house/fan", "why house/fan", THERMOSTAT, WINDOW_LIMIT]
-    {
-        let printed = house.0.run(&format!("solder gpio {unrelated} 2>&1"));
-        assert!(!printed.contains(note), "{unrelated}: {printed}");
+    for unrelated in [
+        "gpio set house/fan on",
+        "gpio get house/fan",
+        "gpio why house/fan",
+        THERMOSTAT,
+        WINDOW_LIMIT,
+    ] {
+        let printed = run(&board, unrelated);
+        assert!(!printed.contains("ghost"), "{unrelated}: {printed}");
     }
 }
 
 #[test]
-fn a_mistyped_command_lists_auto() {
-    let Some(house) = House::start() else { return };
-    house.rejects("gpio set house/lamp atuo", "auto, toggle or pulse");
+fn the_error_for_a_mistyped_level_lists_auto() {
+    let Some(board) = start_board() else { return };
+
+    assert_rejected(&board, "gpio set house/lamp atuo");
+}
+
+/// Waits until `gpio why` has a note about `input`, and returns the note.
+fn wait_for_note(board: &DeviceServer, output: &str, input: &str) -> String {
+    let start = format!("Note: {input} ");
+    let why = board
+        .cli
+        .clone()
+        .shell()
+        .wait_for([format!("solder gpio why {output} 2>&1")], |why| why.contains(&start));
+    why.lines().find(|line| line.contains(&start)).unwrap().to_owned()
 }
 
 #[test]
-fn why_explains_the_unknown_devices_of_rules() {
-    let Some(house) = House::start() else { return };
-    house.prints(THERMOSTAT, "switches");
-    house.prints("wire house/window house/lamp --while 'house/temp below 5 until 6'", "switches");
-    house.0.run("solder put devices/house/fan/wire/house/gone 'above 25 until 24'");
-    house.shows("why house/fan", "Note: house/gone is unknown: it does not exist");
+fn why_explains_unknown_inputs_of_rules() {
+    let Some(board) = start_board() else { return };
+    board.cli.ok(THERMOSTAT);
+    board.cli.ok("gpio wire house/window house/lamp --while 'house/temp below 5 until 6'");
 
-    house.0.set_degrees("garbage");
-    house.0.shows(
-        "solder gpio why house/heater",
-        "is off: threshold on house/temp: house/temp is unknown",
-    );
-    house.prints("why house/heater", "Note: house/temp is unknown: ");
-    house.shows("why house/lamp", "Note: house/temp is unknown: ");
+    board.cli.ok("put devices/house/fan/wire/house/ghost 'above 25 until 24'");
+    golden::assert_message("missing input", &wait_for_note(&board, "house/fan", "house/ghost"));
+
+    board.set_temperature("garbage");
+    board.wait_for_state("house/heater", "off");
+    golden::assert_message("failed input", &wait_for_note(&board, "house/heater", "house/temp"));
+    golden::assert_message("failed condition", &wait_for_note(&board, "house/lamp", "house/temp"));
+    let why = board.cli.ok("gpio why house/heater");
+    golden::assert_message("summary", why.lines().next().unwrap());
 }

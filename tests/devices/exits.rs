@@ -1,227 +1,221 @@
-//! However the server ends, outputs that need it go to their safe level, without a service manager.
+//! Tests that outputs go to their safe level however the server exits, without help from systemd.
+//!
+//! The board has three outputs, whose program records each level. The heater has a failsafe and the
+//! pump runs on a timer, so both must be switched off. The lamp must keep its level.
 
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt as _;
-use std::process::{Command, Output};
 
 use rustix::process::Signal;
-use tempfile::TempDir;
-use test_support::cluster::Cluster;
-use test_support::program;
-use test_support::program::{server_binary, skip_on_etcd, write_script};
-use test_support::server::Server;
-use test_support::wait::until;
+use test_support::program::{skip_on_etcd, write_script};
+use test_support::{Cli, Cluster, Server, assert_contains, wait};
+
+use super::fixture::{cut_power, read_lines, set_config, wait_until_timer_is_recorded};
+
+const CONFIG: &str = "
+[devices.lamp]
+command = '$DIR/relay lamp'
+
+[devices.pump]
+command = '$DIR/relay pump'
+
+[devices.heater]
+command = '$DIR/relay heater'
+failsafe = 'off'
+";
 
 const OUTPUTS: [&str; 3] = ["heater", "pump", "lamp"];
+const ALL_ON: &str = "heater=on pump=on lamp=on";
+const SAFE_LEVELS: &str = "heater=off pump=off lamp=on";
 
-/// The heater has a failsafe, and the pump has a timer. The lamp keeps its level.
-const SAFE: [&str; 3] = ["off", "off", "on"];
+/// A board that was removed from its cluster says so in its errors.
+const REMOVED_MARKER: &str = "was removed";
 
-/// Gives the server outputs whose program records each call, from its next start on.
-fn configure(server: &mut Server) {
-    let home = server.dir().display().to_string();
-    write_script(&server.dir().join("relay"), &format!("#!/bin/sh\necho $2 >> {home}/$1\n"));
-
-    let device = |name| format!("[devices.{name}]\ncommand = \"{home}/relay {name}\"\n");
-    let config = device("lamp") + &device("pump") + &device("heater") + "failsafe = \"off\"\n";
-    let path = format!("{home}/solder.toml");
-    fs::write(&path, config).expect("the config file is writable");
-    server.set_env("SOLDER_CONFIG_FILE", &path);
+/// Returns a stopped server, or `None` if the test must be skipped.
+fn new_server() -> Option<Server> {
+    (!skip_on_etcd()).then(|| Server::new().args("--name=m0 --wal-segment-bytes=2MiB"))
 }
 
-fn solder(server: &Server, arguments: &[&str]) -> Output {
-    let endpoints = format!("--endpoints={}", server.address());
-    program::command(server_binary()).arg(endpoints).args(arguments).output().expect("solder runs")
-}
-
-fn calls(server: &Server) -> [String; 3] {
-    OUTPUTS.map(|output| fs::read_to_string(server.dir().join(output)).unwrap_or_default())
-}
-
-fn levels(server: &Server) -> [String; 3] {
-    calls(server).map(|calls| calls.lines().last().unwrap_or_default().to_owned())
-}
-
-fn switch_all_on(server: &Server) {
-    for command in ["gpio set m0/heater on", "gpio set m0/lamp on", "gpio set m0/pump on --for 1h"]
-    {
-        until(command, || solder(server, &Vec::from_iter(command.split(' '))).status.success());
-    }
-
-    let live = server.data_dir().join("devices.live");
-    let has_timer = |text: String| text.lines().next().is_some_and(|line| line.contains("timed"));
-    until("the timer is recorded", || fs::read_to_string(&live).is_ok_and(has_timer));
-    assert_eq!(levels(server), ["on"; 3]);
+fn configure_outputs(server: &mut Server) {
+    write_script(&server.path("relay"), "#!/bin/sh\necho $2 >>$0.$1\n");
+    set_config(server, CONFIG);
 }
 
 fn start_with_outputs_on(server: &mut Server) {
-    configure(server);
+    configure_outputs(server);
     server.start();
-    switch_all_on(server);
+
+    let cli = server.cli();
+    cli.retry("gpio set m0/heater on");
+    cli.retry("gpio set m0/lamp on");
+    cli.retry("gpio set m0/pump on --for 1h");
+    wait_until_timer_is_recorded(server, "pump");
+    assert_eq!(levels(server), ALL_ON);
 }
 
-/// Runs `test` with a single board that has not started yet.
-fn with_board(test: impl FnOnce(&mut Server)) {
-    if !skip_on_etcd() {
-        let home = TempDir::new().expect("a temporary directory");
-        test(&mut Server::in_dir(home.path()).args(["--name=m0", "--wal-segment-bytes=2MiB"]));
-    }
+/// Returns every level that this output was set to.
+fn calls(server: &Server, output: &str) -> Vec<String> {
+    read_lines(&server.path(&format!("relay.{output}")))
+}
+
+fn call_count(server: &Server) -> usize {
+    OUTPUTS.iter().map(|output| calls(server, output).len()).sum()
+}
+
+/// Returns the current levels, in the format of [`ALL_ON`].
+fn levels(server: &Server) -> String {
+    let level = |output| format!("{output}={}", calls(server, output).pop().unwrap_or_default());
+    OUTPUTS.map(level).join(" ")
 }
 
 #[test]
-fn every_terminating_signal_is_a_clean_stop() {
-    with_board(|server| {
-        for signal in "TERM INT QUIT USR1 USR2 ALRM STKFLT XCPU XFSZ VTALRM PROF IO PWR RTMIN RTMAX"
-            .split(' ')
-        {
-            start_with_outputs_on(server);
-            let kill = Command::new("bash")
-                .args(["-c", &format!("kill -{signal} {}", server.pid())])
-                .status();
-            assert!(kill.is_ok_and(|status| status.success()));
+fn every_terminating_signal_causes_a_clean_stop() {
+    let Some(mut server) = new_server() else { return };
 
-            let status = server.wait_for_exit();
-            assert_eq!(levels(server), SAFE, "{signal}");
-            assert!(status.success(), "{signal}: {status}");
-        }
-    });
+    for signal in [
+        "TERM", "INT", "QUIT", "USR1", "USR2", "ALRM", "STKFLT", "XCPU", "XFSZ", "VTALRM", "PROF",
+        "IO", "PWR", "RTMIN", "RTMAX",
+    ] {
+        start_with_outputs_on(&mut server);
+
+        // bash knows the numbers of the real-time signals.
+        Cli::new().program("bash").ok(["-c", &format!("kill -{signal} {}", server.pid())]);
+
+        let status = server.wait_for_exit();
+        assert_eq!(levels(&server), SAFE_LEVELS, "{signal}");
+        assert!(status.success(), "{signal}: {status}");
+    }
 }
 
 #[test]
 fn a_crash_switches_outputs_off_despite_a_typo_in_the_config_file() {
-    with_board(|server| {
-        for signal in [
-            Signal::ABORT,
-            Signal::BUS,
-            Signal::FPE,
-            Signal::ILL,
-            Signal::SEGV,
-            Signal::SYS,
-            Signal::TRAP,
-        ] {
-            start_with_outputs_on(server);
-            fs::write(server.dir().join("solder.toml"), "[devices")
-                .expect("the config file is writable");
-            server.signal(signal);
+    let Some(mut server) = new_server() else { return };
 
-            assert_eq!(server.wait_for_exit().signal(), Some(signal.as_raw()));
-            assert_eq!(levels(server), SAFE, "{signal:?}");
-        }
-    });
+    for signal in [
+        Signal::ABORT,
+        Signal::BUS,
+        Signal::FPE,
+        Signal::ILL,
+        Signal::SEGV,
+        Signal::SYS,
+        Signal::TRAP,
+    ] {
+        start_with_outputs_on(&mut server);
+        fs::write(server.path("solder.toml"), "[devices").unwrap();
+
+        server.signal(signal);
+
+        assert_eq!(server.wait_for_exit().signal(), Some(signal.as_raw()));
+        assert_eq!(levels(&server), SAFE_LEVELS, "{signal:?}");
+    }
 }
 
 #[test]
 fn a_panic_switches_outputs_off() {
-    with_board(|server| {
-        // A pause point panics if it cannot create `FILE.reached`.
-        let hold = server.dir().join("hold");
-        fs::create_dir(hold.with_extension("reached")).expect("the directory is writable");
-        server.set_env("SOLDER_TEST_HOLD_AT", &format!("WAL sync={}", hold.display()));
-        start_with_outputs_on(server);
+    let Some(mut server) = new_server() else { return };
 
-        fs::write(hold, "").expect("the directory is writable");
-        solder(server, &["put", "key", "value"]);
-        let status = server.wait_for_exit();
-        assert!(server.log().contains("panicked"));
-        assert_eq!(levels(server), SAFE);
-        assert_eq!(status.signal(), Some(Signal::ABORT.as_raw()));
-    });
+    // While the file `hold` exists, this test hook creates the file `hold.reached` at each WAL sync.
+    // It panics because a directory has that name.
+    let hold_file = server.path("hold");
+    fs::create_dir(server.path("hold.reached")).unwrap();
+    server.set_env("SOLDER_TEST_HOLD_AT", &format!("WAL sync={}", hold_file.display()));
+    start_with_outputs_on(&mut server);
+
+    fs::write(hold_file, "").unwrap();
+    server.cli().run("put key value");
+
+    assert_eq!(server.wait_for_exit().signal(), Some(Signal::ABORT.as_raw()));
+    assert_contains(&server.log(), "panicked");
+    assert_eq!(levels(&server), SAFE_LEVELS);
 }
 
 #[test]
 #[cfg(target_env = "gnu")]
-fn a_crash_report_leads_to_the_interrupted_function() {
-    with_board(|server| {
-        server.start();
+fn the_backtrace_of_a_crash_includes_the_interrupted_function() {
+    let Some(mut server) = new_server() else { return };
+    server.start();
 
-        // The main thread blocks signals while it starts a thread, and a busy stack can be deeper
-        // than a backtrace. So let it finish its startup work.
-        assert!(solder(server, &["put", "key", "value"]).status.success());
-        let stat = format!("/proc/{}/stat", server.pid());
-        until("the main thread sleeps", || {
-            fs::read_to_string(&stat).is_ok_and(|stat| stat.contains(") S "))
-        });
-
-        server.signal(Signal::SEGV);
-        assert_eq!(server.wait_for_exit().signal(), Some(Signal::SEGV.as_raw()));
-
-        let log = server.log();
-        let frames = log.lines().filter_map(|line| line.split_once("solder(+")?.1.split_once(')'));
-        let functions = Command::new("addr2line")
-            .arg("-Cfie")
-            .arg(server_binary())
-            .args(frames.map(|(offset, _)| offset))
-            .output()
-            .expect("addr2line comes with the C compiler");
-
-        let functions = String::from_utf8_lossy(&functions.stdout);
-        assert!(functions.contains("solder_daemon"), "{log}\n{functions}");
+    // The main thread blocks signals while it starts a thread, and a busy stack can be deeper than
+    // a backtrace. So let it finish its startup work.
+    server.cli().ok("put key value");
+    let stat_file = format!("/proc/{}/stat", server.pid());
+    wait::until("the main thread sleeps", || {
+        fs::read_to_string(&stat_file).unwrap().contains(") S ")
     });
+
+    server.signal(Signal::SEGV);
+    assert_eq!(server.wait_for_exit().signal(), Some(Signal::SEGV.as_raw()));
+
+    // The log has a line like `solder(+0x1a2b)` for each frame.
+    let binary = test_support::program::server_binary();
+    let log = server.log();
+    let mut args = vec!["-Cfie", binary.to_str().unwrap()];
+    for frame in log.split("solder(+").skip(1) {
+        let (offset, _) = frame.split_once(')').unwrap();
+        args.push(offset);
+    }
+    assert_contains(&Cli::new().program("addr2line").ok(args), "solder_daemon");
 }
 
 #[test]
 fn sighup_does_not_stop_the_server() {
-    with_board(|server| {
-        start_with_outputs_on(server);
-        server.signal(Signal::HUP);
+    let Some(mut server) = new_server() else { return };
+    start_with_outputs_on(&mut server);
 
-        assert!(solder(server, &["gpio", "set", "m0/lamp", "off"]).status.success());
-        assert_eq!(levels(server), ["on", "on", "off"]);
-        assert!(server.terminate().success());
-    });
+    server.signal(Signal::HUP);
+
+    server.cli().ok("gpio set m0/lamp off");
+    assert_eq!(levels(&server), "heater=on pump=on lamp=off");
+    assert!(server.terminate().success());
 }
 
 #[test]
 fn a_failed_disk_switches_outputs_off() {
-    with_board(|server| {
-        start_with_outputs_on(server);
-        fs::rename(server.data_dir(), server.dir().join("unplugged"))
-            .expect("the directory exists");
+    let Some(mut server) = new_server() else { return };
+    start_with_outputs_on(&mut server);
 
-        let value = "x".repeat(120_000);
-        until("the WAL needs a new file", || {
-            !solder(server, &["put", "key", &value]).status.success()
-        });
-        assert_eq!(server.wait_for_exit().code(), Some(1));
-        assert_eq!(levels(server), SAFE);
-    });
+    // Open files keep working, so the server fails when the WAL needs a new file.
+    fs::rename(server.data_dir(), server.path("unplugged")).unwrap();
+    let value = "x".repeat(120_000);
+    wait::until("a write fails", || !server.cli().run(["put", "key", &value]).is_success());
+
+    assert_eq!(server.wait_for_exit().code(), Some(1));
+    assert_eq!(levels(&server), SAFE_LEVELS);
 }
 
 #[test]
 fn a_startup_error_after_a_power_cut_switches_outputs_off_once() {
-    with_board(|server| {
-        start_with_outputs_on(server);
-        until("the timer is durable", || server.data_dir().join("past/pump.timed").exists());
-        server.kill();
-        fs::remove_file(server.data_dir().join("devices.live")).expect("the file exists");
+    let Some(mut server) = new_server() else { return };
+    start_with_outputs_on(&mut server);
+    wait::until("the timer is durable", || server.data_dir().join("past/pump.timed").exists());
+    cut_power(&mut server);
 
-        let occupied = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let url = format!("http://{}", occupied.local_addr().expect("it is bound"));
-        server.set_env("SOLDER_LISTEN_METRICS_URLS", &url);
-        server.try_start().expect_err("the port is in use");
-        assert_eq!(levels(server), SAFE);
+    let occupied_port = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", occupied_port.local_addr().unwrap());
+    server.set_env("SOLDER_LISTEN_METRICS_URLS", &url);
+    server.try_start().expect_err("the port is in use");
+    assert_eq!(levels(&server), SAFE_LEVELS);
 
-        let before = calls(server);
-        server.try_start().expect_err("the port is still in use");
-        assert_eq!(calls(server), before);
-    });
+    let calls_before = call_count(&server);
+    server.try_start().expect_err("the port is still in use");
+    assert_eq!(call_count(&server), calls_before);
 }
 
 #[test]
-fn a_second_server_leaves_the_outputs_of_the_first_alone() {
-    with_board(|server| {
-        start_with_outputs_on(server);
-        let mut second = Server::in_dir(server.dir());
-        configure(&mut second);
+fn a_second_server_does_not_switch_the_outputs_of_the_first() {
+    let Some(mut server) = new_server() else { return };
+    start_with_outputs_on(&mut server);
+    let mut second_server = Server::in_dir(server.dir());
+    configure_outputs(&mut second_server);
 
-        second.try_start().expect_err("the data directory is in use");
-        assert_eq!(levels(server), ["on"; 3]);
-    });
+    second_server.try_start().expect_err("the data directory is in use");
+
+    assert_eq!(levels(&server), ALL_ON);
 }
 
 #[test]
-fn a_removed_board_switches_off_and_never_on_again() {
+fn a_removed_board_switches_its_outputs_off_and_leaves_them_off() {
     if skip_on_etcd() {
         return;
     }
@@ -229,27 +223,27 @@ fn a_removed_board_switches_off_and_never_on_again() {
     cluster.stop(0);
     start_with_outputs_on(cluster.server_mut(0));
 
-    until("m0 is removed", || {
-        solder(cluster.server(1), &["member", "remove", "m0"]);
+    wait::until("m0 is removed", || {
+        cluster.cli(1).run("member remove m0");
         !cluster.member_ids(1).contains_key("m0")
     });
-    assert!(cluster.exit_message(0).contains("was removed"));
-    assert_eq!(levels(cluster.server(0)), SAFE);
-    let before = calls(cluster.server(0));
+    assert_contains(&cluster.exit_message(0), REMOVED_MARKER);
+    assert_eq!(levels(cluster.server(0)), SAFE_LEVELS);
+    let calls_before = call_count(cluster.server(0));
 
+    // After a restart, the board exits again without switching anything.
     cluster.spawn(0);
-    assert!(cluster.exit_message(0).contains("was removed"));
-    assert_eq!(calls(cluster.server(0)), before);
+    assert_contains(&cluster.exit_message(0), REMOVED_MARKER);
+    assert_eq!(call_count(cluster.server(0)), calls_before);
 
-    // Now no other board can tell it again.
+    // It remembers its removal even if no other board is online.
     cluster.kill(1);
     cluster.kill(2);
     cluster.spawn(0);
-    until("the board reports its removal", || {
-        String::from_utf8_lossy(&solder(cluster.server(0), &["get", "key"]).stderr)
-            .contains("was removed")
+    wait::until("the board reports its removal", || {
+        cluster.cli(0).run("get key").stderr.contains(REMOVED_MARKER)
     });
-    assert_eq!(calls(cluster.server(0)), before);
+    assert_eq!(call_count(cluster.server(0)), calls_before);
 
     // As a separate cluster, the board controls its outputs again.
     cluster.kill(0);

@@ -1,200 +1,199 @@
-//! Devices while the store is over its quota. `m0` has the outputs, `m1` has a sensor, and `m2` has
-//! no devices.
+//! Tests devices while the store rejects writes, because it is over its quota or corrupt.
+//!
+//! Boards cannot report readings then, so other boards must treat them as unknown. A small reserve
+//! of space still accepts commands for an output's *safe level*: its `failsafe`, or else "off".
+//!
+//! `m0` has the outputs, `m1` has a sensor, and `m2` has no devices.
 
 use std::fs;
 
 use serde_json::json;
-use test_support::cluster::Cluster;
 use test_support::http::Connection;
 use test_support::program::skip_on_etcd;
-use test_support::wait::until;
+use test_support::{Cluster, assert_contains, golden, wait};
 
-use super::commands::is;
-use crate::devices::legacy::{ok, run_at};
+use super::fixture::{set_config, wait_for_state};
 
-const OUTPUTS: &str = r#"
+const M0_CONFIG: &str = "
+gpio = 'simulated'
 [devices.heater]
-line = "GPIO17"
-failsafe = "off"
+line = 'GPIO17'
+failsafe = 'off'
 [devices.pump]
-line = "GPIO18"
-direction = "output"
+line = 'GPIO18'
+direction = 'output'
 [devices.fan]
-line = "GPIO19"
-failsafe = "on"
-"#;
+line = 'GPIO19'
+failsafe = 'on'
+";
 
-pub(super) fn start_cluster() -> Cluster {
+const M1_CONFIG: &str = "
+gpio = 'simulated'
+[devices.temp]
+sensor = '$DIR/temp'
+interval = '1s'
+";
+
+/// The sensor reads 15, so this rule switches the heater on.
+const THERMOSTAT: &str = "gpio wire m1/temp m0/heater --below 20 --until 21";
+
+/// etcd's error for a write to a full store.
+const NO_SPACE_ERROR: &str = "database space exceeded";
+const TOO_MANY_REQUESTS: u16 = 429;
+
+/// Starts the three boards with a quota of 1 MB. Returns `None` if the test must be skipped.
+pub(super) fn start_cluster() -> Option<Cluster> {
+    if skip_on_etcd() {
+        return None;
+    }
     let mut cluster = Cluster::named(&["m0", "m1", "m2"]);
     cluster.flags.push("--quota-backend-bytes=1000000".to_owned());
-
-    let temp = cluster.scratch.path().join("temp");
-    fs::write(&temp, "15").expect("free space");
-    let sensor = format!("[devices.temp]\nsensor = {temp:?}\ninterval = \"1s\"\n");
-    for (member, devices) in [OUTPUTS, &sensor].into_iter().enumerate() {
-        let file = cluster.scratch.path().join(format!("m{member}.toml"));
-        fs::write(&file, format!("gpio = \"simulated\"\n{devices}")).expect("free space");
-        cluster.set_env(member, "SOLDER_CONFIG_FILE", file.to_str().expect("UTF-8"));
-    }
+    set_config(cluster.server_mut(0), M0_CONFIG);
+    set_config(cluster.server_mut(1), M1_CONFIG);
+    fs::write(cluster.dir(1).join("temp"), "15").unwrap();
 
     let cluster = cluster.bootstrap();
-    is(&cluster, "devices/m0/pump", "off");
-    is(&cluster, "devices/m1/temp", "15");
-    cluster
+    wait_for_state(&cluster, "m0/pump", "off");
+    wait_for_state(&cluster, "m1/temp", "15");
+    Some(cluster)
 }
 
-pub(super) fn fill(cluster: &Cluster) {
-    until("the store is full", || {
+/// Writes until the NOSPACE alarm is raised on every member.
+pub(super) fn fill_store(cluster: &Cluster) {
+    wait::until("the store is full", || {
         let is_rejected = cluster.client(0).put(b"filler", &vec![b'x'; 100_000]).is_err();
-        is_rejected && ok(cluster, &["alarm", "list"]).contains("NOSPACE")
+        is_rejected && cluster.cli(0).ok("alarm list").contains("NOSPACE")
     });
     for member in cluster.all() {
-        until("the member has applied the alarm", || cluster.can_read(member));
+        wait_until_caught_up(cluster, member);
     }
 }
 
 fn free_space(cluster: &Cluster) {
-    let (revision, _) = cluster.client(0).delete(b"filler").expect("deletes are allowed");
+    let (revision, _) = cluster.client(0).delete(b"filler").unwrap();
     cluster.call(0, "/v3/kv/compaction", &json!({"revision": revision, "physical": true}));
     for member in cluster.all() {
-        until("the member has applied the compaction", || cluster.can_read(member));
+        wait_until_caught_up(cluster, member);
         cluster.call(member, "/v3/maintenance/defragment", &json!({}));
     }
     cluster.disarm_alarms();
 }
 
-/// Runs `solder gpio` on one member. Returns its output, or its error.
-fn gpio(cluster: &Cluster, member: usize, arguments: &str) -> Result<String, String> {
-    let arguments: Vec<&str> = ["gpio"].into_iter().chain(arguments.split(' ')).collect();
-    let (status, stdout, stderr) = run_at(cluster, member..member + 1, &arguments);
-    if status == 0 { Ok(stdout.trim().to_owned()) } else { Err(stderr) }
+/// A linearizable read succeeds only after the member has applied all earlier writes.
+fn wait_until_caught_up(cluster: &Cluster, member: usize) {
+    wait::until("the member has caught up", || cluster.can_read(member));
 }
 
 #[test]
 fn remote_readings_are_unknown_until_there_is_space() {
-    if skip_on_etcd() {
-        return;
-    }
-    let cluster = start_cluster();
-    gpio(&cluster, 0, "wire m1/temp m0/heater --below 20 --until 21").expect("a threshold");
-    is(&cluster, "devices/m0/heater", "on");
+    let Some(cluster) = start_cluster() else { return };
+    cluster.cli(0).ok(THERMOSTAT);
+    wait_for_state(&cluster, "m0/heater", "on");
 
-    fill(&cluster);
-    is(&cluster, "devices/m0/heater", "off");
-    is(&cluster, "devices/m1/temp", "unknown");
-    assert!(gpio(&cluster, 2, "get m1/temp").is_err_and(|error| error.contains("store is full")));
-    assert_eq!(gpio(&cluster, 1, "get m1/temp").as_deref(), Ok("15"));
+    fill_store(&cluster);
+    wait_for_state(&cluster, "m0/heater", "off");
+    wait_for_state(&cluster, "m1/temp", "unknown");
+    golden::assert_message("remote reading", &cluster.cli(2).fails("gpio get m1/temp"));
+    assert_eq!(cluster.cli(1).ok("gpio get m1/temp"), "15\n", "the sensor's board still reads it");
 
     free_space(&cluster);
-    is(&cluster, "devices/m1/temp", "15");
-    is(&cluster, "devices/m0/heater", "on");
+    wait_for_state(&cluster, "m1/temp", "15");
+    wait_for_state(&cluster, "m0/heater", "on");
 }
 
 #[test]
 fn remote_readings_are_unknown_during_a_corrupt_alarm() {
-    if skip_on_etcd() {
-        return;
-    }
-    let cluster = start_cluster();
-    gpio(&cluster, 0, "wire m1/temp m0/heater --below 20 --until 21").expect("a threshold");
-    is(&cluster, "devices/m0/heater", "on");
+    let Some(cluster) = start_cluster() else { return };
+    let cli = cluster.cli(0);
+    cli.ok(THERMOSTAT);
+    wait_for_state(&cluster, "m0/heater", "on");
 
     cluster.move_leader_to(0);
-    let alarm =
-        json!({"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": cluster.id(2).to_string()});
+    let member_id = cluster.id(2).to_string();
+    let alarm = json!({"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": member_id});
     cluster.call(0, "/v3/maintenance/alarm", &alarm);
-    until("the heater is off", || gpio(&cluster, 0, "get m0/heater").as_deref() == Ok("off"));
-    assert!(gpio(&cluster, 0, "get m1/temp").is_err_and(|error| error.contains("CORRUPT")));
+    cli.wait_for("gpio get m0/heater", |state| state == "off\n");
+    assert_contains(&cli.fails("gpio get m1/temp"), "CORRUPT");
 
     cluster.disarm_alarms();
-    until("the heater is on", || gpio(&cluster, 0, "get m0/heater").as_deref() == Ok("on"));
+    cli.wait_for("gpio get m0/heater", |state| state == "on\n");
 }
 
 #[test]
 fn other_boards_can_command_only_the_safe_level() {
-    if skip_on_etcd() {
-        return;
-    }
-    let mut cluster = start_cluster();
-    gpio(&cluster, 0, "set m0/pump on").expect("a local command");
-    gpio(&cluster, 0, "set m0/fan off").expect("a local command");
-    fill(&cluster);
+    let Some(mut cluster) = start_cluster() else { return };
+    let local = cluster.cli(0);
+    let remote = cluster.cli(2);
+    local.ok("gpio set m0/pump on");
+    local.ok("gpio set m0/fan off");
+    fill_store(&cluster);
 
-    assert_eq!(gpio(&cluster, 2, "set m0/pump off").as_deref(), Ok("m0/pump is off"));
-    assert_eq!(gpio(&cluster, 1, "set m0/fan on").as_deref(), Ok("m0/fan is on"));
-    assert_eq!(
-        gpio(&cluster, 2, "set m0/pump off --for 1h").as_deref(),
-        Ok("m0/pump is off for 1h")
-    );
-    for command in ["set m0/pump on", "set m0/fan off", "set m0/fan on --for 1h"] {
-        assert!(
-            gpio(&cluster, 2, command).is_err_and(|error| error.contains("space exceeded")),
-            "{command}"
-        );
+    assert_eq!(remote.ok("gpio set m0/pump off"), "m0/pump is off\n");
+    assert_eq!(cluster.cli(1).ok("gpio set m0/fan on"), "m0/fan is on\n");
+    assert_eq!(remote.ok("gpio set m0/pump off --for 1h"), "m0/pump is off for 1h\n");
+    // The last command is unsafe because the fan would be off after the hour.
+    for unsafe_command in ["m0/pump on", "m0/fan off", "m0/fan on --for 1h"] {
+        assert_contains(&remote.fails(format!("gpio set {unsafe_command}")), NO_SPACE_ERROR);
     }
 
-    // After a restart, the board has no lease for its reports.
     cluster.move_leader_to(1);
     cluster.stop(0);
-    assert!(
-        gpio(&cluster, 2, "set m0/heater off")
-            .is_err_and(|error| error.contains("outcome is unknown"))
-    );
+    assert_eq!(remote.error_code("gpio set m0/heater off"), "outcome-unknown");
+
+    // After a restart, m0 cannot get a lease for its reports. Safe commands still reach it.
     cluster.spawn(0);
-    until("the board serves", || cluster.can_read(0));
-    is(&cluster, "devices/m0/pump", "unknown");
-    gpio(&cluster, 0, "set m0/pump on").expect("a local command");
-    assert_eq!(gpio(&cluster, 2, "set m0/pump off").as_deref(), Ok("m0/pump is off"));
-    assert_eq!(gpio(&cluster, 0, "get m0/pump").as_deref(), Ok("off"));
+    wait_until_caught_up(&cluster, 0);
+    wait_for_state(&cluster, "m0/pump", "unknown");
+    local.ok("gpio set m0/pump on");
+    assert_eq!(remote.ok("gpio set m0/pump off"), "m0/pump is off\n");
+    assert_eq!(local.ok("gpio get m0/pump"), "off\n");
     cluster.assert_equal_at(cluster.wait_for_status(2).revision);
 
     free_space(&cluster);
-    is(&cluster, "devices/m0/pump", "off");
-    until("m2 has applied the report", || cluster.can_read(2));
-    assert_eq!(gpio(&cluster, 2, "set m0/pump on").as_deref(), Ok("m0/pump is on"));
+    wait_for_state(&cluster, "m0/pump", "off");
+    wait_until_caught_up(&cluster, 2);
+    assert_eq!(remote.ok("gpio set m0/pump on"), "m0/pump is on\n");
 }
 
 #[test]
 fn a_put_can_command_only_the_safe_level() {
-    if skip_on_etcd() {
-        return;
-    }
-    let cluster = start_cluster();
-    gpio(&cluster, 0, "set m0/pump on").expect("a local command");
-    gpio(&cluster, 0, "set m0/fan off").expect("a local command");
-    is(&cluster, "devices/m0/pump", "on");
-    is(&cluster, "devices/m0/fan", "off");
-    fill(&cluster);
+    let Some(cluster) = start_cluster() else { return };
+    cluster.cli(0).ok("gpio set m0/pump on");
+    cluster.cli(0).ok("gpio set m0/fan off");
+    wait_for_state(&cluster, "m0/pump", "on");
+    wait_for_state(&cluster, "m0/fan", "off");
+    fill_store(&cluster);
 
-    assert!(cluster.client(2).put(b"devices/m0/pump/set", b"off").is_ok());
-    is(&cluster, "devices/m0/pump", "off");
+    // Through etcd's API.
+    cluster.client(2).put(b"devices/m0/pump/set", b"off").unwrap();
+    wait_for_state(&cluster, "m0/pump", "off");
 
-    let mut connection = Connection::open(cluster.address(2)).expect("a connection");
+    // Through the REST API.
+    let mut connection = Connection::open(cluster.address(2)).unwrap();
     let mut put = |path: &str, value: &[u8]| connection.send("PUT", path, &[], value).status;
     assert_eq!(put("/kv/devices/m0/fan/set", b"on"), 200);
-    is(&cluster, "devices/m0/fan", "on");
+    wait_for_state(&cluster, "m0/fan", "on");
 
-    assert_eq!(put("/kv/devices/m0/pump/set", b"on"), 429);
-    assert_eq!(put("/kv/devices/m0/missing/set", b"off"), 429);
-    assert_eq!(put("/kv/devices/m0/pump/label", b"off"), 429);
+    assert_eq!(put("/kv/devices/m0/pump/set", b"on"), TOO_MANY_REQUESTS);
+    assert_eq!(put("/kv/devices/m0/missing/set", b"off"), TOO_MANY_REQUESTS);
+    assert_eq!(put("/kv/devices/m0/pump/label", b"off"), TOO_MANY_REQUESTS);
 }
 
 #[test]
-fn repeated_commands_are_bounded_and_leave_space_for_a_needed_command() {
-    if skip_on_etcd() {
-        return;
-    }
-    let cluster = start_cluster();
-    gpio(&cluster, 0, "set m0/pump on").expect("a local command");
-    is(&cluster, "devices/m0/pump", "on");
-    fill(&cluster);
+fn redundant_commands_cannot_use_up_the_reserve() {
+    let Some(cluster) = start_cluster() else { return };
+    cluster.cli(0).ok("gpio set m0/pump on");
+    wait_for_state(&cluster, "m0/pump", "on");
+    fill_store(&cluster);
 
-    // A long client name uses up the reserve in few commands.
+    // The heater is off already. A long client name makes each command use much space.
     let path = format!("/devices/m0/heater?as={}", "x".repeat(2000));
-    let mut connection = Connection::open(cluster.address(2)).expect("a connection");
-    let mut statuses = (0..100).map(|_| connection.send("PUT", &path, &[], b"off").status);
-    assert_eq!(statuses.next(), Some(200));
-    assert_eq!(statuses.find(|status| *status != 200), Some(429));
+    let mut connection = Connection::open(cluster.address(2)).unwrap();
+    let mut switch_heater_off = || connection.send("PUT", &path, &[], b"off").status;
+    assert_eq!(switch_heater_off(), 200);
+    let first_error = (1..100).map(|_| switch_heater_off()).find(|&status| status != 200);
+    assert_eq!(first_error, Some(TOO_MANY_REQUESTS));
 
-    assert_eq!(gpio(&cluster, 2, "set m0/pump off").as_deref(), Ok("m0/pump is off"));
+    // The pump is on, so this command is needed.
+    assert_eq!(cluster.cli(2).ok("gpio set m0/pump off"), "m0/pump is off\n");
 }

@@ -1,21 +1,15 @@
-//! The JSON that the `gpio` commands, `fail-safe` and `run-device` print for scripts.
+//! Tests the JSON that the `gpio` commands, `fail-safe` and `run-device` print for scripts.
 
 use std::fs;
-use std::path::Path;
 
-use serde_json::{Value, json};
-use tempfile::TempDir;
-use test_support::cluster::Cluster;
-use test_support::http::RESPONSE_TIMEOUT;
+use serde_json::json;
 use test_support::program::{skip_on_etcd, write_script};
-use test_support::server::Server;
-use test_support::wait::{until, until_ok};
+use test_support::wait::{self, TIMEOUT};
+use test_support::{Server, assert_contains, assert_fields};
 
-use super::commands::{assert_sets, lists};
-use crate::cli::board::{Board, assert_fields, last_error_code};
-use crate::devices::legacy::run_at;
+use super::fixture::{cli_for, expand_dir, run_fail_safe, start_simulated_cluster, wait_for_state};
 
-const DEVICES: &str = r#"
+const CONFIG: &str = r#"
 gpio = "simulated"
 
 [devices.lamp]
@@ -31,99 +25,99 @@ pulse = "100ms"
 line = "GPIO5"
 
 [devices.temp]
-sensor = "HOME/temp"
+sensor = "$DIR/temp"
 unit = "°C"
 
 [devices.broken]
-sensor = "HOME/missing"
+sensor = "$DIR/missing"
 retries = 0
 
 [devices.pump]
-command = "HOME/pump"
+command = "$DIR/pump"
 failsafe = "off"
 "#;
 
-/// Starts the board `hall`, with its files in `home`.
-fn hall(home: &Path) -> Board {
-    let config = home.join("solder.toml");
-    fs::write(&config, DEVICES.replace("HOME", home.to_str().unwrap())).unwrap();
-    fs::write(home.join("temp"), "21.5").unwrap();
-    write_script(&home.join("pump"), "#!/bin/sh\necho \"switched $1\"\n");
-
-    let flags = ["--name=hall", "--trust-clock", "--config-file", config.to_str().unwrap()];
-    let mut board = Board(Server::in_dir(home).args(&flags));
-    board.0.start();
-    for device in ["hall/lamp", "hall/door", "hall/button", "hall/temp", "hall/pump"] {
-        until("the device has a state", || board.run(&["gpio", "get", device]).0 == 0);
+/// Starts the board `hall`. Returns `None` if the test must be skipped.
+fn start_server() -> Option<Server> {
+    if skip_on_etcd() {
+        return None;
     }
-    board
+    let server = Server::new().args("--name=hall --trust-clock");
+    fs::write(server.path("temp"), "21.5").unwrap();
+    write_script(&server.path("pump"), "#!/bin/sh\necho \"switched $1\"\n");
+    let config = expand_dir(&server, CONFIG);
+
+    let server = server.config(&config).started();
+    for device in ["hall/lamp", "hall/door", "hall/button", "hall/temp", "hall/pump"] {
+        server.cli().retry(["gpio", "get", device]);
+    }
+    Some(server)
 }
 
 #[test]
 fn commands_report_the_state_and_the_end_of_an_override() {
-    if skip_on_etcd() {
-        return;
-    }
-    let home = TempDir::new().unwrap();
-    let board = hall(home.path());
+    let Some(server) = start_server() else { return };
+    let cli = server.cli();
 
+    // Header pin 11 is GPIO17, the lamp.
     let on = json!({"device": "hall/lamp", "state": "on", "value": 1.0});
-    let set = board.json("gpio set hall/pin11 toggle");
+    let set = cli.json("gpio set hall/pin11 toggle");
     assert_fields(&set, &on);
     assert_fields(&set, &json!({"command": "toggle", "pending": false, "until_time": null}));
-    until("the state is reported", || board.json("gpio get hall/lamp")["state"] == "on");
-    assert_fields(&board.json("gpio why hall/lamp"), &on);
+    wait::until("the state is reported", || cli.json("gpio get hall/lamp")["state"] == "on");
+    assert_fields(&cli.json("gpio why hall/lamp"), &on);
 
     // The first timed command makes the board check its clock.
-    until_ok(RESPONSE_TIMEOUT, || {
-        let timed = board.json("gpio set hall/lamp on --for 1h");
+    wait::until_ok(TIMEOUT, || {
+        let timed = cli.json("gpio set hall/lamp on --for 1h");
         assert_eq!(timed["duration_ms"], 3_600_000);
         if timed["until_time"].is_string() { Ok(()) } else { Err(timed) }
     });
 
-    board.json("gpio wire hall/button hall/lamp");
-    until_ok(RESPONSE_TIMEOUT, || {
-        let kept = board.json("gpio set hall/lamp on --keep");
+    // A command is an override only if the output has a rule, which the board loads asynchronously.
+    cli.json("gpio wire hall/button hall/lamp");
+    wait::until_ok(TIMEOUT, || {
+        let kept = cli.json("gpio set hall/lamp on --keep");
         let is_override = kept["control"]["decided_by"] == "override" && kept["until"].is_string();
         if is_override { Ok(()) } else { Err(kept) }
     });
+}
 
-    let several = board.json_lines("gpio set hall/lamp hall/pump off");
+#[test]
+fn each_kind_of_command_has_one_result_per_device() {
+    let Some(server) = start_server() else { return };
+    let cli = server.cli();
+
+    let several = cli.json_lines("gpio set hall/lamp hall/pump off");
     assert_eq!(several.len(), 2);
     assert_fields(&several[0], &json!({"device": "hall/lamp", "value": 0.0}));
     assert_fields(&several[1], &json!({"device": "hall/pump", "value": 0.0}));
 
-    let pulse = board.json("gpio pulse hall/door");
+    let pulse = cli.json("gpio pulse hall/door");
     assert_fields(&pulse, &json!({"device": "hall/door", "pulsed": true}));
-    let press = board.json("gpio press hall/button --for 50ms");
+    let press = cli.json("gpio press hall/button --for 50ms");
     assert_eq!(press, json!({"device": "hall/button", "duration_ms": 50}));
 }
 
 #[test]
 fn only_a_current_reading_has_a_value() {
-    if skip_on_etcd() {
-        return;
-    }
-    let home = TempDir::new().unwrap();
-    let board = hall(home.path());
+    let Some(server) = start_server() else { return };
+    let cli = server.cli();
 
     let reading = json!({"device": "hall/temp", "state": "21.5", "value": 21.5, "unit": "°C"});
-    assert_fields(&board.json("gpio get hall/temp"), &reading);
+    assert_fields(&cli.json("gpio get hall/temp"), &reading);
 
-    // Text has no way to show the health, so only text fails.
-    assert_fields(&board.json("gpio get hall/broken"), &json!({"health": "failed", "value": null}));
-    board.refused(&["gpio", "get", "hall/broken"]);
+    // JSON can show the health of a failed sensor. Text cannot, so that command fails.
+    assert_fields(&cli.json("gpio get hall/broken"), &json!({"health": "failed", "value": null}));
+    cli.fails(["gpio", "get", "hall/broken"]);
 }
 
 #[test]
 fn errors_have_specific_codes() {
-    if skip_on_etcd() {
-        return;
-    }
-    let home = TempDir::new().unwrap();
-    let board = hall(home.path());
+    let Some(server) = start_server() else { return };
+    let cli = server.cli();
 
-    for (line, code) in [
+    for (command, code) in [
         ("gpio set hall/nothing on", "not-found"),
         ("gpio get attic/lamp", "not-found"),
         ("gpio cancel hall/lamp", "not-found"),
@@ -131,142 +125,120 @@ fn errors_have_specific_codes() {
         ("gpio set hall/button on", "rejected"),
         ("gpio wire hall/lamp hall/button", "rejected"),
     ] {
-        assert_eq!(board.error_code(line), code, "{line}");
+        assert_eq!(cli.error_code(command), code, "{command}");
     }
 }
 
 #[test]
 fn every_text_format_switches_a_lamp() {
-    if skip_on_etcd() {
-        return;
-    }
-    let home = TempDir::new().unwrap();
-    let board = hall(home.path());
+    let Some(server) = start_server() else { return };
+    let cli = server.cli();
 
     for (format, level) in [("table", "on"), ("fields", "off"), ("simple", "on")] {
-        let stdout = board.ok(&["gpio", "set", "hall/lamp", level, "-w", format]);
+        let stdout = cli.ok(["gpio", "set", "hall/lamp", level, "-w", format]);
         assert!(stdout.starts_with(&format!("hall/lamp is {level}")), "{stdout}");
-        until("the lamp has the level", || {
-            board.ok(&["gpio", "get", "hall/lamp", "-w", format]).trim_end() == level
+        wait::until("the lamp has the level", || {
+            cli.ok(["gpio", "get", "hall/lamp", "-w", format]).trim_end() == level
         });
     }
-    assert!(board.ok(&["gpio", "list", "-w", "fields"]).starts_with("DEVICE "));
+    assert!(cli.ok(["gpio", "list", "-w", "fields"]).starts_with("DEVICE "));
 }
 
 #[test]
-fn an_edited_rule_has_the_fields_of_the_list() {
-    if skip_on_etcd() {
-        return;
-    }
-    let home = TempDir::new().unwrap();
-    let board = hall(home.path());
+fn editing_a_rule_returns_the_same_fields_as_listing_it() {
+    let Some(server) = start_server() else { return };
+    let cli = server.cli();
 
-    let wire = board.json("gpio wire hall/temp hall/lamp --below 20 --until 21");
+    let wire = cli.json("gpio wire hall/temp hall/lamp --below 20 --until 21");
     assert_fields(&wire, &json!({"input": "hall/temp", "paused": false, "needs_combine": false}));
-    assert_fields(&wire, &board.json("gpio wires")[0]);
+    assert_fields(&wire, &cli.json("gpio wires")[0]);
 
-    let schedule = board.json("gpio schedule hall/lamp --from 18:00 --to 23:00");
+    let schedule = cli.json("gpio schedule hall/lamp --from 18:00 --to 23:00");
     assert_fields(&schedule, &json!({"input": "schedule", "needs_combine": true}));
-    assert_eq!(board.json("gpio schedule hall/lamp --pause")["paused"], true);
+    assert_eq!(cli.json("gpio schedule hall/lamp --pause")["paused"], true);
 
     let mode = |mode: &str| json!({"output": "hall/lamp", "combine": mode});
-    assert_eq!(board.json("gpio combine hall/lamp any"), mode("any"));
-    assert_eq!(board.json("gpio combine hall/lamp"), mode("any"));
-    assert_eq!(board.json("gpio automations remove combine hall/lamp"), mode("latest"));
+    assert_eq!(cli.json("gpio combine hall/lamp any"), mode("any"));
+    assert_eq!(cli.json("gpio combine hall/lamp"), mode("any"));
+    assert_eq!(cli.json("gpio automations remove combine hall/lamp"), mode("latest"));
 
     for input in ["hall/temp", "schedule"] {
-        let removed = board.json(&format!("gpio automations remove {input} hall/lamp"));
+        let removed = cli.json(&format!("gpio automations remove {input} hall/lamp"));
         assert_fields(&removed, &json!({"input": input, "does": null, "removed": true}));
     }
-    assert_eq!(board.json("gpio automations"), json!([]));
+    assert_eq!(cli.json("gpio automations"), json!([]));
 }
 
 #[test]
 fn a_limit_reports_each_condition() {
-    if skip_on_etcd() {
-        return;
-    }
-    let home = TempDir::new().unwrap();
-    let board = hall(home.path());
+    let Some(server) = start_server() else { return };
+    let cli = server.cli();
 
-    let added = board.json("gpio limit hall/lamp --while 'hall/button on'");
+    let added = cli.json("gpio limit hall/lamp --while 'hall/button on'");
     let limits = json!([{"condition": "hall/button on", "holds": false}]);
     assert_fields(&added, &json!({"output": "hall/lamp", "confirmed": true, "limits": limits}));
-    assert_eq!(board.json("gpio limit")[0]["limit"], added["limit"]);
+    assert_eq!(cli.json("gpio limit")[0]["limit"], added["limit"]);
 
     // One failure leaves the other output's result intact.
-    let (status, stdout, stderr) =
-        board.run(&["gpio", "set", "hall/lamp", "hall/pump", "on", "-wjson"]);
-    let result: Value = serde_json::from_str(&stdout).unwrap();
-    assert_eq!((status, &result["device"]), (1, &json!("hall/pump")));
-    assert_eq!(last_error_code(&stderr), "blocked-by-limit");
-    assert_eq!(board.error_code("gpio set hall/lamp on"), "blocked-by-limit");
+    let mixed = cli.run("gpio set hall/lamp hall/pump on -w json");
+    assert_eq!(mixed.code, Some(1));
+    assert_eq!(mixed.json()["device"], "hall/pump");
+    assert_eq!(mixed.error_code(), "blocked-by-limit");
+    assert_eq!(cli.error_code("gpio set hall/lamp on"), "blocked-by-limit");
 
-    let removed = board.json("gpio limit hall/lamp --remove");
+    let removed = cli.json("gpio limit hall/lamp --remove");
     assert_fields(&removed, &json!({"limit": null, "removed": true, "confirmed": true}));
 }
 
 #[test]
 fn a_command_for_an_offline_board_is_pending_and_has_no_state() {
-    if skip_on_etcd() {
-        return;
-    }
-    let mut cluster = Cluster::with_voters(3);
-    for member in cluster.all() {
-        cluster.set_env(member, "SOLDER_GPIO", "simulated");
-        cluster.stop(member);
-        cluster.spawn(member);
-    }
-    lists(&cluster, &["m0"]);
-    assert_sets(&cluster, &["m0/GPIO6", "off"], "m0/GPIO6 is off\n");
+    let Some(mut cluster) = start_simulated_cluster() else { return };
+    cluster.cli(0).ok("gpio set m0/GPIO6 off");
+    wait_for_state(&cluster, "m0/GPIO6", "off");
     cluster.kill(0);
     cluster.leader();
+    let cli = cli_for(&cluster, &[1, 2]);
 
-    let run = |args: &[&str]| run_at(&cluster, 1..3, &[&["gpio", "-wjson"], args].concat());
-    let result = |args: &[&str]| -> Value {
-        let (_, stdout, stderr) = run(args);
-        serde_json::from_str(&stdout).expect(&stderr)
-    };
-
-    let (status, _, stderr) = run(&["set", "m0/GPIO6", "on"]);
-    assert_eq!((status, last_error_code(&stderr)), (1, json!("board-offline")), "{stderr}");
+    let failed = cli.run("gpio set m0/GPIO6 on -w json");
+    assert_eq!(failed.code, Some(1));
+    assert_eq!(failed.error_code(), "board-offline");
 
     let pending = json!({"command": "on", "pending": true, "state": null, "value": null});
-    assert_fields(&result(&["set", "m0/GPIO6", "on", "--when-back"]), &pending);
-    until("the command is listed", || {
-        result(&["list"])["devices"]["m0/GPIO6"]["wanted"]["waits"] == true
+    assert_fields(&cli.json("gpio set m0/GPIO6 on --when-back"), &pending);
+    wait::until("the command is listed", || {
+        cli.json("gpio list")["devices"]["m0/GPIO6"]["wanted"]["waits"] == true
     });
-    assert_eq!(result(&["cancel", "m0/GPIO6"]), json!({"device": "m0/GPIO6", "pending": false}));
+    assert_eq!(cli.json("gpio cancel m0/GPIO6"), json!({"device": "m0/GPIO6", "pending": false}));
 }
 
+/// systemd runs these commands with whatever output format the environment selects.
 #[test]
 fn commands_for_systemd_work_in_any_format() {
-    if skip_on_etcd() {
-        return;
-    }
-    let home = TempDir::new().unwrap();
-    let mut board = hall(home.path());
-    board.json("gpio set hall/pump on");
-    board.json("gpio limit hall/lamp --while 'hall/button on'");
-    board.0.kill();
+    let Some(mut server) = start_server() else { return };
+    let cli = server.cli();
+    let config_flag = format!("--config-file={}", server.path("solder.toml").display());
+    let data_dir_flag = format!("--data-dir={}", server.data_dir().display());
+    cli.json("gpio set hall/pump on");
+    cli.json("gpio limit hall/lamp --while 'hall/button on'");
+    server.kill();
 
-    let config = format!("--config-file={}", home.path().join("solder.toml").display());
-    let data_dir = format!("--data-dir={}", board.0.data_dir().display());
-    let safe = board.json_lines(&format!("fail-safe {config} {data_dir}"));
-    assert!(safe.contains(&json!({"device": "pump", "state": "off", "value": 0.0})), "{safe:?}");
-    let tested = board.json(&format!("run-device pump on {config}"));
-    assert_eq!(tested, json!({"device": "pump", "output": "switched on"}));
+    let switched = cli.json_lines(["fail-safe", &config_flag, &data_dir_flag]);
+    let pump_off = json!({"device": "pump", "state": "off", "value": 0.0});
+    assert!(switched.contains(&pump_off), "{switched:?}");
+    let result = cli.json(["run-device", "pump", "on", &config_flag]);
+    assert_eq!(result, json!({"device": "pump", "output": "switched on"}));
 
-    board.0.start();
-    until("the pump is on", || board.run(&["gpio", "set", "hall/pump", "on"]).0 == 0);
-    board.0.kill();
-    assert!(board.ok(&["fail-safe", &config, &data_dir, "-wyaml"]).contains("pump is off\n"));
+    // An unsupported format must not keep `fail-safe` from switching the pump off.
+    server.start();
+    cli.retry("gpio set hall/pump on");
+    server.kill();
+    assert_contains(&run_fail_safe(&server, "-wyaml"), "pump is off\n");
 
+    // Other programs parse these two outputs, so the format has no effect on them.
     for format in ["-wjson", "-wyaml"] {
-        let guards = board.ok(&["fail-safe", "--list-guards", &config, &data_dir, format]);
-        assert_eq!(guards, "limit lamp\n");
+        assert_eq!(run_fail_safe(&server, &format!("--list-guards {format}")), "limit lamp\n");
 
-        let (status, response, _) = board.feed(&["run-device", "-", &config, format], b"pump on\n");
-        assert_eq!((status, response.as_str()), (0, "ok switched on\n"));
+        let response = cli.clone().stdin("pump on\n").ok(["run-device", "-", &config_flag, format]);
+        assert_eq!(response, "ok switched on\n");
     }
 }

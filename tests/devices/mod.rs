@@ -1,4 +1,5 @@
-//! Devices on several boards, through commands, MQTT and pigpio.
+//! Tests devices (GPIO lines, sensors and programs) on real servers, through commands, HTTP, MQTT
+//! and the pigpio protocol.
 
 mod alerts;
 mod automations;
@@ -8,15 +9,15 @@ mod costs;
 mod drivers;
 mod editing;
 mod exits;
+pub(crate) mod fixture;
 mod full_store;
 mod guards;
 mod json_output;
-pub(crate) mod legacy;
 mod mqtt;
 mod pigpio;
 mod recipes;
-pub(crate) mod reload;
-mod safety;
+mod reload;
 mod status;
+mod timers;
 mod views;
 mod voltage;

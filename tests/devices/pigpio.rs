@@ -1,142 +1,240 @@
-//! Programs made for pigpio: which edges they see, the pulses of their lines, and what the settings
-//! keep.
+//! Tests the server's implementation of pigpio's socket protocol, with the sequences of calls that
+//! the Python libraries pigpio and gpiozero make.
 
-use std::fs;
-use std::net::TcpStream;
+use std::io::{Read as _, Write as _};
+use std::net::SocketAddr;
+use std::thread;
+use std::time::Duration;
 
-use tempfile::TempDir;
-use test_support::cluster::Cluster;
-use test_support::http::RESPONSE_TIMEOUT;
-use test_support::program::skip_on_etcd;
 use test_support::server::free_address;
-use test_support::wait::until;
+use test_support::{Cluster, wait};
 
-use super::commands::{is, pigpio, reported};
-use crate::devices::legacy::ok;
+use super::fixture::pigpio::Command::*;
+use super::fixture::pigpio::{
+    BAD_GPIO, INPUT, NOT_PWM_GPIO, NOT_SERVO_GPIO, OUTPUT, PULL_OFF, PULL_UP, PigpioClient, Report,
+};
+use super::fixture::{
+    read_report, restart_with_config, start_cluster, wait_for_key, wait_for_state,
+};
 
-const MODE: u32 = 0;
-const GET_MODE: u32 = 1;
-const PULL: u32 = 2;
-const READ: u32 = 3;
-const WRITE: u32 = 4;
-const DUTY: u32 = 5;
-const RANGE: u32 = 6;
-const FREQUENCY: u32 = 7;
-const SERVO: u32 = 8;
-const LEVELS: u32 = 10;
-const WATCH: u32 = 19;
-const GET_FREQUENCY: u32 = 23;
-const GET_DUTY: u32 = 83;
-const GET_SERVO: u32 = 84;
-const OPEN: u32 = 99;
+const CONFIG: &str = "
+gpio = 'simulated:GPIO22=GPIO27'
 
-const SETTINGS: &str = r#"
-gpio = "simulated:GPIO22=GPIO27"
 [devices.lamp]
-line = "GPIO17"
-direction = "output"
-[devices.arm]
-pwm = "pwmchip0:0"
-line = "GPIO12"
-shortest-pulse = "1ms"
-longest-pulse = "2ms"
-"#;
+line = 'GPIO17'
+direction = 'output'
 
-/// A board with these settings, and a function that connects a program with it.
-fn board() -> (Cluster, TempDir, impl Fn() -> TcpStream) {
-    let (folder, address) = (TempDir::new().expect("a temporary directory"), free_address());
-    let file = folder.path().join("solder.toml");
-    fs::write(&file, format!("pigpio = \"{address}\"\n{SETTINGS}")).expect("room");
-    let cluster = Cluster::single_member(&[&format!("--config-file={}", file.display())]);
-    let connect = move || {
-        until("pigpio's protocol is served", || TcpStream::connect(address).is_ok());
-        let stream = TcpStream::connect(address).expect("it was there");
-        stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a socket");
-        stream
-    };
-    (cluster, folder, connect)
+[devices.arm]
+pwm = 'pwmchip0:0'
+line = 'GPIO12'
+shortest-pulse = '1ms'
+longest-pulse = '2ms'
+";
+
+/// A simulated cable connects these two lines.
+const CABLE_OUT: u32 = 22;
+const CABLE_IN: u32 = 27;
+
+const LAMP: u32 = 17;
+const ARM: u32 = 12;
+const UNUSED_LINE: u32 = 5;
+
+/// Starts a board with [`CONFIG`], and returns its pigpio address.
+fn start_board() -> Option<(Cluster, SocketAddr)> {
+    let address = free_address();
+    let cluster = start_cluster(1, &format!("pigpio = '{address}'\n{CONFIG}"))?;
+    Some((cluster, address))
+}
+
+/// Starts three boards. Returns a client that is connected to `m0`, but uses the lines of `m1`.
+fn start_with_remote_client() -> Option<(Cluster, PigpioClient)> {
+    let local = free_address();
+    let remote = free_address();
+    let config = format!("gpio = 'simulated'\npigpio = '{local},{remote}=m1'");
+    let mut cluster = start_cluster(3, &config)?;
+    restart_with_config(&mut cluster, 1, "gpio = 'simulated'");
+    Some((cluster, PigpioClient::connect(remote)))
+}
+
+#[test]
+fn reports_level_changes_and_watchdog_timeouts() {
+    const WATCHDOG_FLAG: u16 = 1 << 5;
+    let Some((cluster, address)) = start_board() else { return };
+    let mut client = PigpioClient::connect(address);
+    let mut reports = PigpioClient::connect(address);
+    let handle = reports.open_reports();
+    assert_eq!(client.get(Read, CABLE_IN), 0);
+    client.watch(handle, CABLE_IN);
+
+    client.ok(Write, CABLE_OUT, 1);
+    assert_eq!(client.get(Read, CABLE_OUT), 1);
+    assert_eq!(reports.next_report(), Report { flags: 0, levels: 1 << CABLE_IN | 1 << CABLE_OUT });
+
+    // The board stores the level in the cluster after two seconds without a write.
+    wait_for_key(&cluster, "devices/m0/GPIO22/set", "on");
+
+    client.ok(SetWatchdog, CABLE_IN, 100);
+    assert_eq!(reports.next_report().flags, WATCHDOG_FLAG | CABLE_IN as u16);
+}
+
+/// Otherwise, a web page could make a browser switch lines.
+#[test]
+fn closes_a_connection_that_sends_http() {
+    let Some((_cluster, address)) = start_board() else { return };
+    let mut stream = PigpioClient::connect(address).stream;
+
+    stream.write_all(b"POST / HTTP/1.1\r\n").unwrap();
+
+    assert_eq!(stream.read(&mut [0; 16]).unwrap_or(0), 0);
 }
 
 /// pigpio.py reads the levels when it connects, and finds an edge by comparing each report with the
-/// one before.
+/// previous report. This test does the same.
 #[test]
-fn a_program_sees_the_first_edge_after_a_pull() {
-    if skip_on_etcd() {
-        return;
-    }
-    let (_cluster, _folder, connect) = board();
-    let (mut program, mut reports) = (connect(), connect());
-    let mut seen = pigpio(&mut reports, LEVELS, 0, 0) as u32;
-    let handle = pigpio(&mut reports, OPEN, 0, 0) as u32;
-    assert_eq!((pigpio(&mut program, MODE, 27, 0), pigpio(&mut program, PULL, 27, 2)), (0, 0));
-    assert_eq!(pigpio(&mut program, WATCH, handle, 1 << 27), 0);
+fn a_client_sees_the_first_edge_after_setting_a_pull() {
+    let Some((_cluster, address)) = start_board() else { return };
+    let mut client = PigpioClient::connect(address);
+    let mut reports = PigpioClient::connect(address);
+    let input_level = |levels: u32| (levels >> CABLE_IN) & 1;
+    let mut last_level = input_level(reports.get(ReadAllLevels, 0) as u32);
+    let handle = reports.open_reports();
+
+    client.ok(SetMode, CABLE_IN, INPUT);
+    client.ok(SetPull, CABLE_IN, PULL_UP);
+    client.watch(handle, CABLE_IN);
+
     let mut edges = Vec::new();
     for level in [0, 1, 0] {
-        assert_eq!(pigpio(&mut program, WRITE, 22, level), 0);
-        while seen >> 27 & 1 != level || edges.is_empty() {
-            let (flags, levels) = reported(&mut reports);
-            assert_eq!(flags, 0);
-            if (seen ^ levels) >> 27 & 1 == 1 {
-                edges.push(levels >> 27 & 1);
+        client.ok(Write, CABLE_OUT, level);
+        while last_level != level || edges.is_empty() {
+            let report = reports.next_report();
+            assert_eq!(report.flags, 0);
+            if input_level(report.levels) != last_level {
+                last_level = input_level(report.levels);
+                edges.push(last_level);
             }
-            seen = levels;
         }
     }
-    // The pull itself came before the program watched the line.
+
+    // The first edge comes from the pull-up, which was set before the client watched the line.
     assert_eq!(edges, [1, 0, 1, 0]);
 }
 
 #[test]
-fn pulses_are_what_programs_have_set() {
-    let (not_pwm, not_servo) = (-92, -93);
-    if skip_on_etcd() {
-        return;
+fn pwm_and_servo_settings_can_be_read_back() {
+    let Some((cluster, address)) = start_board() else { return };
+    let mut client = PigpioClient::connect(address);
+    assert_eq!(client.get(GetDutyCycle, UNUSED_LINE), NOT_PWM_GPIO);
+    assert_eq!(client.get(GetServoPulse, UNUSED_LINE), NOT_SERVO_GPIO);
+
+    // This is how gpiozero centers a `Servo`: a pulse of 1.5 ms every 20 ms.
+    for line in [UNUSED_LINE, ARM] {
+        client.ok(Write, line, 0);
+        assert_eq!(client.call(SetFrequency, line, 50), 50);
+        assert_eq!(client.call(SetRange, line, 10_000), 10_000);
+        client.ok(SetDutyCycle, line, 750);
+
+        assert_eq!(client.get(GetDutyCycle, line), 750);
+        assert_eq!(client.get(GetFrequency, line), 50);
+        assert_eq!(client.get(GetServoPulse, line), NOT_SERVO_GPIO);
     }
-    let (cluster, _folder, connect) = board();
-    let mut program = connect();
-    let mut ask = |command, line, value| pigpio(&mut program, command, line, value);
-    assert_eq!((ask(GET_DUTY, 5, 0), ask(GET_SERVO, 5, 0)), (not_pwm, not_servo));
-    // What gpiozero does for a `Servo` in its middle: 1.5 of 20 ms.
-    for line in [5, 12] {
-        assert_eq!(
-            (ask(WRITE, line, 0), ask(FREQUENCY, line, 50), ask(RANGE, line, 10_000)),
-            (0, 50, 10_000)
-        );
-        assert_eq!((ask(DUTY, line, 750), ask(GET_DUTY, line, 0)), (0, 750));
-        assert_eq!((ask(GET_FREQUENCY, line, 0), ask(GET_SERVO, line, 0)), (50, not_servo));
-    }
-    is(&cluster, "devices/m0/GPIO5", "7.5%");
-    is(&cluster, "devices/m0/arm", "50%");
-    for (line, pulse, expected) in [(5, 1700, 1700), (12, 1700, 1700), (12, 500, 1000), (12, 0, 0)]
+    wait_for_state(&cluster, "m0/GPIO5", "7.5%");
+    wait_for_state(&cluster, "m0/arm", "50%");
+
+    // Servo pulses are in microseconds. The arm's config limits them to 1000..=2000, or 0 for off.
+    for (line, requested, applied) in
+        [(UNUSED_LINE, 1700, 1700), (ARM, 1700, 1700), (ARM, 500, 1000), (ARM, 0, 0)]
     {
-        assert_eq!((ask(SERVO, line, pulse), ask(GET_SERVO, line, 0)), (0, expected), "GPIO{line}");
-        assert_eq!(ask(GET_DUTY, line, 0), not_pwm);
+        client.ok(SetServoPulse, line, requested);
+        assert_eq!(client.get(GetServoPulse, line), applied, "GPIO{line}");
+        assert_eq!(client.get(GetDutyCycle, line), NOT_PWM_GPIO);
     }
-    is(&cluster, "devices/m0/GPIO5", "8.5%");
-    is(&cluster, "devices/m0/arm", "off");
-    // Another client changes the level.
-    assert_eq!((ask(DUTY, 12, 1000), ask(GET_DUTY, 12, 0)), (0, 1000));
-    is(&cluster, "devices/m0/arm", "on");
-    ok(&cluster, &["gpio", "set", "m0/arm", "off"]);
-    assert_eq!(ask(GET_DUTY, 12, 0), 0);
+    wait_for_state(&cluster, "m0/GPIO5", "8.5%");
+    wait_for_state(&cluster, "m0/arm", "off");
+
+    // The client also sees a level that was set by a command.
+    client.ok(SetDutyCycle, ARM, 1000);
+    assert_eq!(client.get(GetDutyCycle, ARM), 1000);
+    wait_for_state(&cluster, "m0/arm", "on");
+    cluster.cli(0).ok("gpio set m0/arm off");
+    assert_eq!(client.get(GetDutyCycle, ARM), 0);
 }
 
-/// gpiozero's `close()` makes an input of the line and then ends its pull, which it refuses for
-/// outputs.
+/// gpiozero's `close()` makes the line an input and then removes its pull, which gpiozero rejects
+/// for an output. So the line must look like an input, but only to that client.
 #[test]
-fn a_program_closes_an_output_of_the_settings() {
-    if skip_on_etcd() {
-        return;
+fn a_configured_output_keeps_its_level_when_a_client_closes_it() {
+    let Some((cluster, address)) = start_board() else { return };
+    let mut client = PigpioClient::connect(address);
+    let mut other_client = PigpioClient::connect(address);
+    client.ok(SetMode, LAMP, OUTPUT);
+    client.ok(Write, LAMP, 1);
+
+    client.ok(SetMode, LAMP, INPUT);
+    assert_eq!(client.get(GetMode, LAMP), INPUT as i32);
+    client.ok(SetPull, LAMP, PULL_OFF);
+
+    assert_eq!(client.get(Read, LAMP), 1);
+    assert_eq!(other_client.get(GetMode, LAMP), OUTPUT as i32);
+    wait_for_state(&cluster, "m0/lamp", "on");
+
+    // The client can open the line again.
+    client.ok(SetMode, LAMP, OUTPUT);
+    assert_eq!(client.get(GetMode, LAMP), OUTPUT as i32);
+    assert_eq!(client.get(Read, LAMP), 1);
+    client.ok(Write, LAMP, 0);
+    assert_eq!(client.get(Read, LAMP), 0);
+}
+
+#[test]
+fn a_client_reads_its_own_writes_to_another_board() {
+    let Some((cluster, mut client)) = start_with_remote_client() else { return };
+    client.retry_write(5, 1);
+    wait_for_state(&cluster, "m1/GPIO5", "on");
+
+    for level in [0, 1, 0, 1] {
+        client.ok(Write, 5, 1 - level);
+        client.ok(Write, 5, level);
+
+        // The report of the first write arrives within this time. It must never be visible.
+        for _ in 0..30 {
+            assert_eq!(client.get(Read, 5), level as i32);
+            thread::sleep(Duration::from_millis(10));
+        }
     }
-    let (cluster, _folder, connect) = board();
-    let (mut program, mut other) = (connect(), connect());
-    let mut ask = |command, value| pigpio(&mut program, command, 17, value);
-    assert_eq!((ask(MODE, 1), ask(WRITE, 1)), (0, 0));
-    assert_eq!((ask(MODE, 0), ask(GET_MODE, 0), ask(PULL, 0), ask(READ, 0)), (0, 0, 0, 1));
-    assert_eq!(pigpio(&mut other, GET_MODE, 17, 0), 1, "it stays an output");
-    is(&cluster, "devices/m0/lamp", "on");
-    assert_eq!(
-        (ask(MODE, 1), ask(GET_MODE, 0), ask(READ, 0), ask(WRITE, 0), ask(READ, 0)),
-        (0, 1, 1, 0, 0)
-    );
+}
+
+#[test]
+fn a_client_configures_lines_of_another_board_and_survives_its_restart() {
+    const LED: u32 = 5;
+    const BUTTON: u32 = 7;
+    let Some((mut cluster, mut client)) = start_with_remote_client() else { return };
+    client.retry_write(LED, 1);
+    wait_for_state(&cluster, "m1/GPIO5", "on");
+    assert_eq!(client.call(SetMode, 31, INPUT), BAD_GPIO, "the board has only 28 lines");
+
+    // gpiozero's `Button` sets the pull immediately after the mode.
+    client.ok(SetMode, BUTTON, INPUT);
+    client.ok(SetPull, BUTTON, PULL_UP);
+    wait_for_state(&cluster, "m1/GPIO7", "on");
+    client.ok(SetMode, BUTTON, OUTPUT);
+    assert_eq!(client.get(GetMode, BUTTON), OUTPUT as i32);
+
+    // gpiozero's `LED` makes its line an input first. That must not change the level.
+    client.ok(SetMode, LED, INPUT);
+    assert_eq!(client.get(GetMode, LED), INPUT as i32);
+    client.ok(SetMode, LED, OUTPUT);
+    assert_eq!(client.get(Read, LED), 1);
+
+    client.ok(SetMode, BUTTON, INPUT);
+    wait::until("the output has become an input", || {
+        read_report(&cluster, "m1/GPIO7")["direction"] == "input"
+    });
+    wait_for_state(&cluster, "m1/GPIO5", "on");
+
+    cluster.kill(1);
+    cluster.spawn(1);
+    client.retry_write(LED, 0);
+    wait_for_state(&cluster, "m1/GPIO5", "off");
+    assert_eq!(client.get(Read, LED), 0);
 }

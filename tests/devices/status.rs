@@ -1,15 +1,20 @@
-//! How `solder status` counts devices.
+//! Tests the line in which `solder status` counts the cluster's devices by their health.
 
-use std::fs;
-
-use test_support::cluster::Cluster;
 use test_support::program::skip_on_etcd;
-use test_support::wait::{TIMEOUT, until_ok};
+use test_support::{Cluster, golden, wait};
 
-use super::commands::is;
-use crate::devices::legacy::run_at;
+use super::fixture::{output, restart_with_config, wait_for_state};
 
-const CONFIG: &str = "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n";
+/// Waits until the totals on `m0` contain `part`, and returns their line.
+fn wait_for_totals(cluster: &Cluster, part: &str) -> String {
+    wait::until_ok(wait::TIMEOUT, || {
+        let status = cluster.cli(0).run("status").stdout;
+        match status.lines().find(|line| line.starts_with("2 devices: ")) {
+            Some(totals) if totals.contains(part) => Ok(totals.to_owned()),
+            _ => Err(status),
+        }
+    })
+}
 
 #[test]
 fn without_a_quorum_the_devices_of_online_boards_are_unknown() {
@@ -17,25 +22,16 @@ fn without_a_quorum_the_devices_of_online_boards_are_unknown() {
         return;
     }
     let mut cluster = Cluster::with_voters(4);
-    for board in [1, 2] {
-        let path = cluster.dir(board).join("solder.toml");
-        fs::write(&path, CONFIG).expect("the config file is writable");
-        cluster.set_env(board, "SOLDER_CONFIG_FILE", &path.display().to_string());
-        cluster.stop(board);
-        cluster.spawn(board);
-        cluster.wait_until_serving(board);
-        is(&cluster, &format!("devices/m{board}/lamp"), "off");
+    let config = format!("gpio = 'simulated'\n{}", output("lamp", 17));
+    for member in [1, 2] {
+        restart_with_config(&mut cluster, member, &config);
+        wait_for_state(&cluster, &format!("m{member}/lamp"), "off");
     }
-    let wait_for_totals = |cluster: &Cluster, expected: &str| {
-        until_ok(TIMEOUT, || {
-            let (_, stdout, _) = run_at(cluster, 0..1, &["status"]);
-            if stdout.lines().any(|line| line == expected) { Ok(()) } else { Err(stdout) }
-        });
-    };
-    wait_for_totals(&cluster, "2 devices: good");
+    golden::assert_message("all online", &wait_for_totals(&cluster, "2 devices: good"));
 
+    // m1 stays online, but cannot report its lamp without a quorum.
     cluster.kill("m2");
     cluster.kill("m3");
 
-    wait_for_totals(&cluster, "2 devices: 1 on offline boards, 1 unknown");
+    golden::assert_message("no quorum", &wait_for_totals(&cluster, ", 1 unknown"));
 }

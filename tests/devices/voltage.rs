@@ -1,35 +1,38 @@
-//! The server reports the under-voltage alarm of a Raspberry Pi's kernel.
+//! Tests that the server reports the under-voltage alarm of a Raspberry Pi's kernel. The server
+//! runs in a mount namespace with a fake `/sys/class`.
 
 use std::fs;
+use std::path::Path;
 
-use tempfile::TempDir;
 use test_support::program::skip_on_etcd;
-use test_support::server::Server;
-use test_support::skip;
+use test_support::{Server, skip};
+
+/// Creates or updates a hardware monitor, as the kernel's `driver` shows it.
+fn write_monitor(dir: &Path, driver: &str, alarm: u8) {
+    fs::create_dir_all(dir).unwrap();
+    fs::write(dir.join("name"), format!("{driver}\n")).unwrap();
+    fs::write(dir.join("in0_lcrit_alarm"), format!("{alarm}\n")).unwrap();
+}
 
 #[test]
-fn a_drop_of_the_supply_voltage_is_a_warning() {
+fn low_supply_voltage_is_a_warning() {
     if skip_on_etcd()
-        || !skip::require_root("bind mounts")
+        || !skip::require_root("for bind mounts")
         || !skip::require_programs(&["unshare", "mount"])
     {
         return;
     }
-    let home = TempDir::new().expect("a temporary directory");
-    let classes = home.path().join("class");
-    for (device, name, alarm) in [("hwmon0", "ina219\n", "1\n"), ("hwmon1", "rpi_volt\n", "0\n")] {
-        let dir = classes.join("hwmon").join(device);
-        fs::create_dir_all(&dir).expect("free space");
-        fs::write(dir.join("name"), name).expect("free space");
-        fs::write(dir.join("in0_lcrit_alarm"), alarm).expect("free space");
-    }
+    let server = Server::new();
+    let sys_class = server.path("class");
+    let supply_monitor = sys_class.join("hwmon/hwmon1");
+    write_monitor(&supply_monitor, "rpi_volt", 0);
+    // The alarm of any other chip must be ignored.
+    write_monitor(&sys_class.join("hwmon/hwmon0"), "ina219", 1);
 
-    let script = format!("mount --bind {} /sys/class && exec \"$@\"", classes.display());
-    let runner = ["unshare", "--mount", "sh", "-c", &script, "sh"].map(str::to_owned);
-    let mut server = Server::in_dir(home.path()).wrapper(runner);
-    server.start();
+    let script = format!("mount --bind {} /sys/class && exec \"$@\"", sys_class.display());
+    let server = server.wrapper(["unshare", "--mount", "sh", "-c", &script, "sh"]).started();
     assert!(server.conditions("under-voltage").is_empty());
 
-    fs::write(classes.join("hwmon/hwmon1/in0_lcrit_alarm"), "1\n").expect("free space");
+    write_monitor(&supply_monitor, "rpi_volt", 1);
     assert_eq!(server.wait_for_condition("under-voltage")["severity"], "warning");
 }

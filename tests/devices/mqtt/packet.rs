@@ -1,0 +1,168 @@
+//! Encodes and decodes the few MQTT 3.1.1 packets that the tests need.
+//!
+//! ```text
+//! packet   kind: 4 bits | flags: 4 bits | body length: varint | body
+//! string   length: u16, big-endian | UTF-8
+//! ```
+
+use std::io::{self, Read};
+
+pub(crate) const CONNECT: u8 = 1;
+pub(crate) const CONNACK: u8 = 2;
+pub(crate) const PUBLISH: u8 = 3;
+pub(crate) const SUBSCRIBE: u8 = 8;
+const SUBACK: u8 = 9;
+pub(crate) const UNSUBSCRIBE: u8 = 10;
+const UNSUBACK: u8 = 11;
+pub(crate) const PINGREQ: u8 = 12;
+pub(crate) const PINGRESP: u8 = 13;
+pub(crate) const DISCONNECT: u8 = 14;
+
+/// The flag of a PUBLISH packet whose message the broker keeps for later subscribers.
+const RETAIN_FLAG: u8 = 1;
+
+#[derive(Debug)]
+pub(crate) struct Packet {
+    pub(crate) kind: u8,
+    flags: u8,
+    pub(crate) body: Vec<u8>,
+}
+
+/// The content of a PUBLISH packet.
+#[derive(Clone)]
+pub(crate) struct Message {
+    pub(crate) topic: String,
+    pub(crate) payload: String,
+    pub(crate) is_retained: bool,
+}
+
+impl Packet {
+    pub(crate) fn new(kind: u8, body: &[u8]) -> Packet {
+        Packet { kind, flags: 0, body: body.to_vec() }
+    }
+
+    pub(crate) fn read(stream: &mut impl Read) -> io::Result<Packet> {
+        let first_byte = read_byte(stream)?;
+
+        let mut length = 0;
+        for shift in [0, 7, 14, 21] {
+            let byte = read_byte(stream)?;
+            length |= usize::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                break;
+            }
+        }
+
+        let mut body = vec![0; length];
+        stream.read_exact(&mut body)?;
+        Ok(Packet { kind: first_byte >> 4, flags: first_byte & 0xf, body })
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut bytes = vec![self.kind << 4 | self.flags];
+        let mut length = self.body.len();
+        while length > 0x7f {
+            bytes.push(length as u8 | 0x80);
+            length >>= 7;
+        }
+        bytes.push(length as u8);
+        bytes.extend(&self.body);
+        bytes
+    }
+
+    /// Returns the response of a broker that accepts this packet, if it needs a response.
+    pub(crate) fn acknowledgement(&self) -> Option<Packet> {
+        match self.kind {
+            CONNECT => Some(Packet::new(CONNACK, &[0, 0])),
+            SUBSCRIBE => {
+                // The packet ID, and a 0 (success) for each filter.
+                let mut body = self.body[..2].to_vec();
+                body.resize(2 + self.filters().len(), 0);
+                Some(Packet::new(SUBACK, &body))
+            }
+            UNSUBSCRIBE => Some(Packet::new(UNSUBACK, &self.body[..2])),
+            PINGREQ => Some(Packet::new(PINGRESP, &[])),
+            _ => None,
+        }
+    }
+
+    /// Returns the topic filters of a SUBSCRIBE or UNSUBSCRIBE packet.
+    pub(crate) fn filters(&self) -> Vec<String> {
+        let mut rest = &self.body[2..]; // Skip the packet ID.
+        let mut filters = Vec::new();
+        while !rest.is_empty() {
+            filters.push(take_string(&mut rest));
+            if self.kind == SUBSCRIBE {
+                rest = &rest[1..]; // Skip the quality of service.
+            }
+        }
+        filters
+    }
+
+    /// Returns the content of a PUBLISH packet.
+    pub(crate) fn message(&self) -> Message {
+        let mut rest = &self.body[..];
+        let topic = take_string(&mut rest);
+        let payload = String::from_utf8_lossy(rest).into_owned();
+        Message { topic, payload, is_retained: self.flags & RETAIN_FLAG != 0 }
+    }
+}
+
+impl Message {
+    pub(crate) fn new(topic: &str, payload: &str) -> Message {
+        Message { topic: topic.to_owned(), payload: payload.to_owned(), is_retained: false }
+    }
+
+    pub(crate) fn retained(topic: &str, payload: &str) -> Message {
+        Message { is_retained: true, ..Message::new(topic, payload) }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let topic_length = (self.topic.len() as u16).to_be_bytes();
+        let body = [&topic_length, self.topic.as_bytes(), self.payload.as_bytes()].concat();
+        let flags = if self.is_retained { RETAIN_FLAG } else { 0 };
+        Packet { kind: PUBLISH, flags, body }.encode()
+    }
+}
+
+/// The content of a CONNECT packet.
+pub(crate) struct Login {
+    pub(crate) client_id: String,
+    /// The broker publishes this message if the connection is lost.
+    pub(crate) last_will: Option<Message>,
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
+}
+
+impl Login {
+    pub(crate) fn parse(connect: &Packet) -> Login {
+        const WILL_FLAG: u8 = 0x04;
+        const PASSWORD_FLAG: u8 = 0x40;
+        const USER_FLAG: u8 = 0x80;
+
+        // The strings follow the protocol's name and version, the flags, and the keep-alive.
+        let has = |flag: u8| connect.body[7] & flag != 0;
+        let mut rest = &connect.body[10..];
+        let mut next = || take_string(&mut rest);
+        Login {
+            client_id: next(),
+            last_will: has(WILL_FLAG).then(|| Message::retained(&next(), &next())),
+            user: has(USER_FLAG).then(&mut next),
+            password: has(PASSWORD_FLAG).then(&mut next),
+        }
+    }
+}
+
+fn read_byte(stream: &mut impl Read) -> io::Result<u8> {
+    let mut byte = [0];
+    stream.read_exact(&mut byte)?;
+    Ok(byte[0])
+}
+
+/// Removes a string from the front of `bytes`.
+fn take_string(bytes: &mut &[u8]) -> String {
+    let length = u16::from_be_bytes([bytes[0], bytes[1]]);
+    let (text, rest) = bytes[2..].split_at(length.into());
+    *bytes = rest;
+    String::from_utf8_lossy(text).into_owned()
+}

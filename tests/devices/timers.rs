@@ -1,0 +1,156 @@
+//! Tests timed commands and pulses, and what happens to timed outputs when their server stops.
+//!
+//! The cluster has three boards. The outputs are on `m0`, and a script records each level that they
+//! are set to. The first level is "off", at startup.
+
+use std::fs;
+
+use serde_json::json;
+use test_support::program::{skip_on_etcd, write_script};
+use test_support::{Cluster, assert_contains, assert_fields, golden, wait};
+
+use super::fixture::{
+    read_lines, restart_with_config, run_fail_safe, wait_for_state, wait_until_timer_is_recorded,
+};
+
+const CONFIG: &str = "
+[devices.lamp]
+command = '$DIR/relay lamp'
+
+[devices.pump]
+command = '$DIR/relay pump'
+
+[devices.valve]
+command = '$DIR/relay valve'
+longest-on = '1h'
+
+[devices.door]
+command = '$DIR/relay door'
+pulse = '50ms'
+run-at-startup = false
+";
+
+fn start_cluster() -> Option<Cluster> {
+    if skip_on_etcd() {
+        return None;
+    }
+    let mut cluster = Cluster::with_voters(3);
+    write_script(&cluster.dir(0).join("relay"), "#!/bin/sh\necho $2 >>$0.$1\n");
+    restart_with_config(&mut cluster, 0, CONFIG);
+    for output in ["m0/lamp", "m0/pump", "m0/valve", "m0/door"] {
+        wait_for_state(&cluster, output, "off");
+    }
+
+    // m1 also receives commands, and looks up their devices in its own store.
+    cluster.wait_until_serving(1);
+    Some(cluster)
+}
+
+/// Returns the levels that an output was set to, separated by spaces.
+fn levels(cluster: &Cluster, output: &str) -> String {
+    read_lines(&cluster.dir(0).join(format!("relay.{output}"))).join(" ")
+}
+
+/// Switches on the lamp, which has no timer, and the valve and the pump, which each have one.
+fn switch_outputs_on(cluster: &Cluster) {
+    let cli = cluster.cli(0);
+    cli.ok("gpio set m0/lamp on");
+    cli.ok("gpio set m0/valve on");
+
+    let pump = cli.json("gpio set m0/pump on --for 1h");
+    assert_fields(&pump, &json!({"state": "on", "duration_ms": 3_600_000}));
+    wait_for_state(cluster, "m0/pump", "on");
+}
+
+/// A stopped server cannot end a timer, so the timed outputs must be off.
+#[track_caller]
+fn assert_only_timed_outputs_are_off(cluster: &Cluster) {
+    assert_eq!(levels(cluster, "lamp"), "off on");
+    assert_eq!(levels(cluster, "pump"), "off on off");
+    assert_eq!(levels(cluster, "valve"), "off on off");
+}
+
+#[track_caller]
+fn assert_restart_restores_only_the_lamp(cluster: &mut Cluster) {
+    cluster.spawn(0);
+    wait::until("the programs have run at startup", || {
+        levels(cluster, "lamp") != "off on" && levels(cluster, "pump") != "off on off"
+    });
+
+    assert_eq!(levels(cluster, "lamp"), "off on on");
+    assert_eq!(levels(cluster, "pump"), "off on off off");
+    assert_eq!(levels(cluster, "door"), "", "the door's program runs only for pulses");
+}
+
+#[test]
+fn timed_commands_and_pulses_work_from_any_board() {
+    let Some(cluster) = start_cluster() else { return };
+
+    for (member, pump_levels) in [(0, "off on off"), (1, "off on off on off")] {
+        let cli = cluster.cli(member);
+        assert_eq!(cli.json("gpio pulse m0/door")["pulsed"], true);
+
+        let pump = cli.json("gpio set m0/pump on --for 100ms");
+        assert_fields(&pump, &json!({"state": "on", "duration_ms": 100}));
+        wait::until("the pump is off again", || levels(&cluster, "pump") == pump_levels);
+
+        let lamp = cli.json("gpio set m0/lamp off --for 1s");
+        assert_fields(&lamp, &json!({"state": "off", "duration_ms": 1000}));
+
+        // The lamp has no configured pulse length, so the error suggests a flag.
+        assert_contains(&cli.run("gpio pulse m0/lamp").stderr, "--for");
+        golden::assert_message("timed toggle", &cli.run("gpio set m0/pump toggle --for 1s").stderr);
+    }
+
+    // "off" does not pulse the door.
+    assert_ne!(cluster.cli(0).json("gpio set m0/door off --for 1s")["pulsed"], true);
+    assert_eq!(levels(&cluster, "door"), "on off on off");
+}
+
+#[test]
+fn a_clean_stop_switches_off_only_timed_outputs() {
+    let Some(mut cluster) = start_cluster() else { return };
+    switch_outputs_on(&cluster);
+
+    // systemd also runs `fail-safe` after a clean stop. It must not switch anything a second time.
+    cluster.stop(0);
+    run_fail_safe(cluster.server(0), "");
+
+    assert_only_timed_outputs_are_off(&cluster);
+    assert_restart_restores_only_the_lamp(&mut cluster);
+}
+
+#[test]
+fn after_a_crash_fail_safe_switches_off_only_timed_outputs() {
+    let Some(mut cluster) = start_cluster() else { return };
+    switch_outputs_on(&cluster);
+    wait_until_timer_is_recorded(cluster.server(0), "pump");
+
+    cluster.kill(0);
+    run_fail_safe(cluster.server(0), "");
+
+    assert_only_timed_outputs_are_off(&cluster);
+    assert_restart_restores_only_the_lamp(&mut cluster);
+}
+
+#[test]
+fn a_running_program_is_killed_with_the_server() {
+    let Some(mut cluster) = start_cluster() else { return };
+
+    // The new relay script starts a child, records the child's process ID, and hangs.
+    let dir = cluster.dir(0);
+    write_script(&dir.join("relay"), "#!/bin/sh\nsleep 600 &\necho $! >$0.pid\nwait\n");
+    cluster.cli(0).ok("put devices/m0/lamp/set on");
+    let child_pid = wait::until_ok(wait::TIMEOUT, || {
+        read_lines(&dir.join("relay.pid")).pop().ok_or("the program has not started")
+    });
+
+    cluster.kill(0);
+
+    wait::until("the child has exited", || {
+        match fs::read_to_string(format!("/proc/{child_pid}/stat")) {
+            Ok(stat) => stat.contains(") Z "), // A zombie.
+            Err(_) => true,
+        }
+    });
+}
