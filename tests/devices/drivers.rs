@@ -26,7 +26,7 @@ use super::fixture::wait_until_equal;
 const BUTTON: &str = "[devices.button]\nline = 'mcp23017:4'\ndebounce = '20ms'\n";
 
 /// The server logs this when polling finds a change for which it got no interrupt.
-const NO_INTERRUPT_MARKER: &str = NO_INTERRUPT_MARKER;
+const NO_INTERRUPT_MARKER: &str = "changed without an interrupt";
 
 const PWM_CHIP: &str = "sys/class/pwm/pwmchip0";
 
@@ -103,7 +103,7 @@ fn wait_for_state(server: &Server, device: &str, state: &str) {
 fn wait_for_error(server: &Server, device: &str, part: &str) -> String {
     wait::until_ok(wait::TIMEOUT, || {
         let description = describe(server, device);
-        match description["error"].as_str() {
+        match description["reason"].as_str() {
             Some(error) if error.contains(part) => Ok(error.to_owned()),
             _ => Err(description),
         }

@@ -29,7 +29,7 @@ const OUTPUTS: [&str; 3] = ["heater", "pump", "lamp"];
 const ALL_ON: &str = "heater=on pump=on lamp=on";
 const SAFE_LEVELS: &str = "heater=off pump=off lamp=on";
 
-/// A board that was removed from its cluster says so in its errors.
+/// The errors of a board that was removed from its cluster contain this phrase.
 const REMOVED_MARKER: &str = "was removed";
 
 /// Returns a stopped server, or `None` if the test must be skipped.

@@ -1,82 +1,81 @@
-//! A real Home Assistant, if `HOME_ASSISTANT` names the script that runs one.
+//! Reads the states of the devices from a real Home Assistant, which gets them through MQTT.
+//!
+//! This is optional. The variable `HOME_ASSISTANT` names the script that controls Home Assistant
+//! and its broker: `tests/clients/homeassistant/ha`.
 
-use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
-use std::path::PathBuf;
 use std::process::Command;
-use std::sync::OnceLock;
-use std::{env, io};
+use std::{env, fs, io};
 
-use super::model::{Model, Process};
-use super::view::{self as views, Scope, Table, View};
+use super::model::{BOARDS, DeviceId, Model};
+use super::view::{FAILED, OFFLINE, Scope, States, View};
 
-/// The script's broker.
-pub(crate) const BROKER: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 18830));
+const SCRIPT_VARIABLE: &str = "HOME_ASSISTANT";
 
-/// `None`: the runs do without.
-pub(crate) fn script() -> Option<&'static PathBuf> {
-    static SCRIPT: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let find = || {
-        let script = PathBuf::from(env::var_os("HOME_ASSISTANT")?);
-        Some(script.canonicalize().expect("HOME_ASSISTANT is the path of a script"))
-    };
-    SCRIPT.get_or_init(find).as_ref()
+/// The broker that the script starts.
+pub(super) const BROKER: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 18830));
+
+pub(super) fn is_enabled() -> bool {
+    env::var_os(SCRIPT_VARIABLE).is_some()
 }
 
-fn output(arguments: &[&str]) -> io::Result<String> {
-    let script = script().expect("it is there");
-    let ended = Command::new(script).args(arguments).output()?;
-    if ended.status.success() {
-        Ok(String::from_utf8_lossy(&ended.stdout).into_owned())
+pub(super) fn restart_broker() {
+    run_script(&["restart", "broker"]).unwrap();
+}
+
+pub(super) fn view(model: &Model) -> View {
+    View::new("Home Assistant", Scope::Devices, read_states(model))
+}
+
+/// The script needs the user's environment, so it does not run through `Cli`.
+fn run_script(args: &[&str]) -> io::Result<String> {
+    let script = fs::canonicalize(env::var_os(SCRIPT_VARIABLE).unwrap())?;
+    let output = Command::new(script).args(args).output()?;
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {
-        Err(io::Error::other(String::from_utf8_lossy(&ended.stderr).into_owned()))
+        Err(io::Error::other(String::from_utf8_lossy(&output.stderr).into_owned()))
     }
 }
 
-pub(crate) fn run(arguments: &[&str]) {
-    output(arguments)
-        .unwrap_or_else(|error| panic!("Home Assistant's script {arguments:?}: {error}"));
-}
+/// Parses lines like `switch.m0_lamp1 on`.
+fn read_states(model: &Model) -> io::Result<States> {
+    let mut states = States::new();
+    for line in run_script(&["states", "m"])?.lines() {
+        let Some((entity, state)) = line.split_once(' ') else { continue };
+        let Some((domain, device)) = parse_entity(entity) else { continue };
 
-/// What Home Assistant shows of the devices. It calls the lamp of m0 `switch.m0_lamp`.
-pub(crate) fn view(model: &Model) -> View {
-    views::view("Home Assistant".to_owned(), Scope::Devices, says(model))
-}
+        let is_offline = device.board < BOARDS && !model.is_running(device.board);
+        let state = match state {
+            "unavailable" if is_offline => OFFLINE,
+            "unavailable" => FAILED,
+            state => state,
+        };
 
-fn says(model: &Model) -> io::Result<Table> {
-    let text = output(&["states", "m"])?;
-    let states: BTreeMap<&str, &str> =
-        text.lines().filter_map(|line| line.split_once(' ')).collect();
-    let mut table = Table::new();
-    for (entity, state) in states {
-        let Some((domain, name)) = entity.split_once('.') else { continue };
-        let Some((board, device)) = name.split_once('_').filter(|(board, _)| board.len() == 2)
-        else {
-            continue;
-        };
-        let known = board[1..].parse().ok().and_then(|at: usize| model.boards.get(at));
-        let says = match (state, known) {
-            ("unavailable", Some(board)) if board.process != Process::Runs => "away",
-            ("unavailable", _) => "failed",
-            (state, _) => state,
-        };
-        // The slider of a dimmer tells its level, and the switch only whether it is on.
-        match (domain, device.strip_suffix("_level")) {
-            ("number", Some(device)) => {
-                drop(table.insert(format!("{board}/{device}"), level(says)))
+        // A dimmer has a switch and a slider. Only the slider has the level.
+        match (domain, device.name.strip_suffix("_level")) {
+            ("number", Some(dimmer)) => {
+                states.insert(DeviceId::new(device.board, dimmer).to_string(), dimmer_state(state));
             }
-            ("switch", None) if device == "dimmer" => {}
+            ("switch", None) if device.name == "dimmer" => {}
             ("switch" | "binary_sensor" | "sensor", None) => {
-                drop(table.insert(format!("{board}/{device}"), says.to_owned()));
+                states.insert(device.to_string(), state.to_owned());
             }
             _ => {}
         }
     }
-    Ok(table)
+    Ok(states)
 }
 
-/// A percentage in the words of Solder.
-fn level(percent: &str) -> String {
+/// Splits `switch.m0_lamp1` into its domain and its device.
+fn parse_entity(entity: &str) -> Option<(&str, DeviceId)> {
+    let (domain, id) = entity.split_once(".m")?;
+    let (board, name) = id.split_once('_')?;
+    Some((domain, DeviceId::new(board.parse().ok()?, name)))
+}
+
+/// Converts the position of a slider into the state that Solder shows.
+fn dimmer_state(percent: &str) -> String {
     match percent.parse::<f64>() {
         Ok(0.0) => "off".to_owned(),
         Ok(100.0) => "on".to_owned(),

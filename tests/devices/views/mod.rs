@@ -1,82 +1,78 @@
-//! One judge for all views of the devices: three boards with simulated lines, to which random
-//! things happen.
+//! A random test that checks that all interfaces show the same devices in the same states.
 //!
-//! ```text
-//!   seed --> Run --step--> boards, broker       commands, presses, settings, kill -9, SIGSTOP, restarts
-//!             |                  |
-//!             '--> Model         '--> Views     cables, keys, `gpio list`, `GET /devices`, the page, pigpio's protocol, MQTT
-//!                    '------ judge ------'      at each quiet moment, device by device
-//! ```
+//! A run starts three boards with simulated GPIO lines, and an MQTT broker. It performs random
+//! steps: commands, button presses, config changes, crashes and pauses. A *model* tracks the states
+//! that each device may have. Every few steps, the run waits until all *views* agree with each other
+//! and with the model. A view is what one interface shows: the GPIO lines, the keys, `gpio list`,
+//! `GET /devices`, the web UI, pigpio or MQTT.
 //!
-//! `SEED=7` repeats the steps of a run, and `SEEDS=0..1000` makes many. `STEPS=100` is the length
-//! of a run, and `TRACE=1` prints each step as it happens. `HOME_ASSISTANT=path/to/ha` also asks a
-//! real Home Assistant.
+//! | Variable | Effect |
+//! |---|---|
+//! | `SEED=7`, `SEEDS=0..1000` | Selects the seeds. A seed fixes the steps, but not their timing |
+//! | `STEPS=100` | Sets the length of a run |
+//! | `TRACE=1` | Prints each step as it happens |
+//! | `HOME_ASSISTANT=path/to/ha` | Adds a real Home Assistant as another view |
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Mutex;
-use std::thread;
+mod cluster;
+mod compare;
+mod home_assistant;
+mod interfaces;
+mod model;
+mod mosquitto;
+mod run;
+mod view;
+mod web_ui;
 
 use test_support::program::skip_on_etcd;
-use test_support::random::env_number;
-use test_support::{random, skip};
+use test_support::{assert_contains, random, skip};
 
 use self::run::Run;
 
-mod boards;
-mod broker;
-mod home_assistant;
-mod judge;
-mod model;
-mod run;
-mod view;
+/// A run of this length takes about a minute.
+const DEFAULT_STEPS: usize = 14;
 
-/// So few that they take a minute.
-const STEPS: usize = 14;
-
-/// Runs mostly wait for elections and leases.
-const AT_A_TIME: usize = 3;
-
-#[test]
-fn all_views_agree() {
-    if skip_on_etcd() {
-        return;
+/// Returns whether this machine can run the tests, and reports the test as skipped if not.
+fn can_run() -> bool {
+    if mosquitto::find_program().is_none() {
+        skip::missing("the program mosquitto");
+        return false;
     }
-    if !broker::is_installed() {
-        return skip::missing("the program mosquitto");
-    }
-    let steps = env_number("STEPS").unwrap_or(STEPS);
-    let seeds = Mutex::new(random::seed_range(0..3));
-    let failed = Mutex::new(Vec::new());
-    // One Home Assistant can follow one run.
-    let at_a_time = if home_assistant::script().is_some() { 1 } else { AT_A_TIME };
-    thread::scope(|scope| {
-        for _ in 0..at_a_time {
-            scope.spawn(|| {
-                while let Some(seed) = { seeds.lock().expect("no panic holds it").next() } {
-                    let run = AssertUnwindSafe(|| Run::new(seed).go(steps));
-                    let ended =
-                        catch_unwind(run).unwrap_or_else(|_| Err("the test itself has failed".to_owned()));
-                    if let Err(why) = ended {
-                        println!(
-                            "{why}\n\nagain: SEED={seed} STEPS={steps} cargo test --test integration devices::views\n"
-                        );
-                        failed.lock().expect("no panic holds it").push(seed);
-                    }
-                }
-            });
-        }
-    });
-    let failed = failed.into_inner().expect("no panic holds it");
-    assert!(failed.is_empty(), "these seeds have failed: {failed:?}");
+    !skip_on_etcd()
 }
 
 #[test]
-fn a_wrong_message_at_the_broker_is_noticed() {
-    if !broker::is_installed() {
-        skip::missing("the program mosquitto");
-    } else if home_assistant::script().is_some() {
-        skip::unsupported("Home Assistant can follow only one run");
-    } else if !skip_on_etcd() {
-        Run::new(0).notices_a_wrong_message().unwrap_or_else(|why| panic!("{why}"));
+fn all_views_agree() {
+    if !can_run() {
+        return;
     }
+    let steps = random::env_number("STEPS").unwrap_or(DEFAULT_STEPS);
+    let run = |seed| Run::start(seed).execute(steps);
+
+    if home_assistant::is_enabled() {
+        // Home Assistant can follow only one run at a time.
+        for seed in random::seeds(0..3) {
+            run(seed).unwrap_or_else(|error| panic!("{error}"));
+        }
+    } else {
+        random::run_seeds(random::seed_range(0..3), run, |()| {});
+    }
+}
+
+/// Checks that the comparison can fail.
+#[test]
+fn detects_a_wrong_message_at_the_broker() {
+    if !can_run() {
+        return;
+    }
+    if home_assistant::is_enabled() {
+        return skip::unsupported("Home Assistant can follow only one run");
+    }
+    let mut run = Run::start(0);
+    run.wait_until_views_agree().unwrap_or_else(|error| panic!("{error}"));
+
+    run.broker.publish_retained("solder/m0/dimmer", "on").unwrap();
+
+    let differences = run.compare_views().unwrap_err();
+    assert!(differences.starts_with("m0/dimmer must be off\n"), "{differences}");
+    assert_contains(&differences, ": the broker\n");
 }

@@ -1,293 +1,387 @@
-//! What must be true of the devices, by what was commanded and answered.
+//! Tracks the states that each device may have, given the commands so far and their outcomes.
 //!
-//! The steps of a run depend on the seed and on the names here, never on levels or times.
+//! A device can have several possible states: a command without a response may or may not be
+//! applied, and a fault can undo a change that the cluster has not stored yet. The set shrinks to
+//! one state each time all views agree.
+//!
+//! Random steps depend only on the seed and on the names in the model, never on states or times.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::time::{Duration, Instant};
 
-/// Outputs are at these lines. A cable joins each with an input at the line that is `CABLE` higher.
-pub(crate) const OUTPUTS: [u32; 4] = [2, 3, 4, 5];
-pub(crate) const CABLE: u32 = 10;
-pub(crate) const BUTTONS: [u32; 2] = [20, 21];
+use super::compare::AllowedStates;
+use super::view::{OFFLINE, States, wire_name};
 
-/// A command without an answer may be carried out for this long: its lease ends after 20 s.
-const LATE: Duration = Duration::from_secs(25);
+pub(super) const BOARDS: usize = 3;
 
-/// A wire acts once the board of its output has heard of it.
-pub(crate) const WIRED: Duration = Duration::from_secs(1);
+/// The lines that can have a lamp. A simulated cable connects each with a loopback input, whose
+/// line is `LOOPBACK_OFFSET` higher. That shows the real level of the lamp's line.
+pub(super) const LAMP_LINES: [u32; 4] = [2, 3, 4, 5];
+pub(super) const LOOPBACK_OFFSET: u32 = 10;
+pub(super) const BUTTON_LINES: [u32; 2] = [20, 21];
+pub(super) const SENSOR: &str = "temp";
 
-pub(crate) const BOARDS: usize = 3;
+/// A command without a response may be applied until its lease expires, after 20 s.
+const LATE_COMMAND_WINDOW: Duration = Duration::from_secs(25);
+
+/// The time that the board of an output may need to load a new wire.
+pub(super) const WIRE_LOAD_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    Output {
-        line: u32,
-        is_active_low: bool,
-    },
-    /// The other end of an output's cable.
-    End {
-        line: u32,
-    },
-    Button {
-        line: u32,
-    },
+pub(super) enum Kind {
+    Lamp { line: u32, is_active_low: bool },
+    Loopback { line: u32 },
+    Button { line: u32 },
     Dimmer,
     Sensor,
 }
 
 impl Kind {
-    pub(crate) fn line(self) -> Option<u32> {
+    pub(super) fn line(self) -> Option<u32> {
         match self {
-            Kind::Output { line, .. } | Kind::End { line } | Kind::Button { line } => Some(line),
+            Kind::Lamp { line, .. } | Kind::Loopback { line } | Kind::Button { line } => Some(line),
             Kind::Dimmer | Kind::Sensor => None,
         }
     }
 
-    pub(crate) fn is_switched(self) -> bool {
-        matches!(self, Kind::Output { .. } | Kind::Dimmer)
+    pub(super) fn is_lamp(self) -> bool {
+        matches!(self, Kind::Lamp { .. })
+    }
+
+    pub(super) fn is_output(self) -> bool {
+        self.is_lamp() || self == Kind::Dimmer
+    }
+}
+
+/// Identifies a device. It is displayed as in commands: `m0/lamp1`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct DeviceId {
+    pub(super) board: usize,
+    pub(super) name: String,
+}
+
+impl DeviceId {
+    pub(super) fn new(board: usize, name: &str) -> DeviceId {
+        DeviceId { board, name: name.to_owned() }
+    }
+}
+
+impl std::fmt::Display for DeviceId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "m{}/{}", self.board, self.name)
     }
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Device {
-    pub(crate) kind: Kind,
-    /// What it may have now. `failed`: a sensor without a number.
-    pub(crate) states: BTreeSet<String>,
-    /// Other states that it may still get, and until when.
-    late: BTreeMap<String, Instant>,
-    /// What it had before a change that the cluster may not know yet. It has this again if
-    /// something happens to a board meanwhile.
-    before: BTreeSet<String>,
+pub(super) struct Device {
+    pub(super) kind: Kind,
+    /// The states that the device may have if nothing is late or lost.
+    pub(super) states: BTreeSet<String>,
+    /// The states that a late command may still cause, each with its deadline.
+    late_states: BTreeMap<String, Instant>,
+    /// The states to which a fault may return the device, because the cluster may not have stored
+    /// a later change yet.
+    rollback_states: BTreeSet<String>,
 }
 
 impl Device {
-    pub(crate) fn new(kind: Kind, state: &str) -> Device {
+    fn new(kind: Kind, state: &str) -> Device {
         Device {
             kind,
             states: BTreeSet::from([state.to_owned()]),
-            late: BTreeMap::new(),
-            before: BTreeSet::new(),
+            late_states: BTreeMap::new(),
+            rollback_states: BTreeSet::new(),
         }
     }
 
-    /// It has this now.
-    pub(crate) fn is(&mut self, state: &str) {
+    /// Records a confirmed change.
+    pub(super) fn set(&mut self, state: &str) {
         self.states = BTreeSet::from([state.to_owned()]);
     }
 
-    /// It has this now or later, or never.
-    pub(crate) fn may_be(&mut self, state: &str) {
-        self.late.insert(state.to_owned(), Instant::now() + LATE);
+    /// Records a change to one of these states. It is certain unless a fault follows soon.
+    pub(super) fn set_unconfirmed(&mut self, states: BTreeSet<String>) {
+        let previous = mem::replace(&mut self.states, states);
+        self.allow_rollback_to(previous);
     }
 
-    pub(crate) fn possible(&self) -> BTreeSet<String> {
-        let now = Instant::now();
-        let late = self.late.iter().filter(|(_, until)| **until > now).map(|(state, _)| state);
-        late.chain(&self.states).cloned().collect()
+    /// Records a change that may happen now, later or never.
+    pub(super) fn allow(&mut self, state: &str) {
+        self.late_states.insert(state.to_owned(), Instant::now() + LATE_COMMAND_WINDOW);
     }
 
-    /// It gets this, unless something happens to a board before the cluster knows it.
-    pub(crate) fn becomes(&mut self, states: BTreeSet<String>) {
-        self.may_forget(self.states.clone());
-        self.states = states;
+    pub(super) fn allow_on_and_off(&mut self) {
+        self.allow("on");
+        self.allow("off");
     }
 
-    /// The cluster may not know yet that it has no longer these states.
-    pub(crate) fn may_forget(&mut self, before: BTreeSet<String>) {
-        self.before.extend(before);
+    pub(super) fn allow_rollback_to(&mut self, states: impl IntoIterator<Item = String>) {
+        self.rollback_states.extend(states);
     }
 
-    /// Its state is known everywhere.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.before.is_empty()
+    pub(super) fn has_unconfirmed_change(&self) -> bool {
+        !self.rollback_states.is_empty()
     }
 
-    /// All views agree on its state.
-    pub(crate) fn settle(&mut self, state: &str) {
-        self.is(state);
-        self.before.clear();
+    pub(super) fn possible_states(&self) -> BTreeSet<String> {
+        let mut states = self.states.clone();
+        for (state, deadline) in &self.late_states {
+            if *deadline > Instant::now() {
+                states.insert(state.clone());
+            }
+        }
+        states
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Process {
-    Runs,
+pub(super) enum Status {
+    Running,
     Killed,
-    /// By SIGSTOP.
-    Stopped,
+    Paused,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Board {
-    pub(crate) process: Process,
-    pub(crate) devices: BTreeMap<String, Device>,
+pub(super) struct BoardModel {
+    pub(super) status: Status,
+    pub(super) devices: BTreeMap<String, Device>,
+    /// The lamps that were removed from the config, with their lines, oldest first.
+    removed_lamps: Vec<(String, u32)>,
+}
+
+/// A rule by which a button switches a lamp.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct WireId {
+    pub(super) output: DeviceId,
+    pub(super) input: DeviceId,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WireAction {
+    /// Each press toggles the lamp.
+    Toggle,
+    /// The lamp is on while the button is pressed.
+    Follow,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Wire {
-    pub(crate) does: &'static str,
-    known: Instant,
+pub(super) struct Wire {
+    action: WireAction,
+    loaded_by: Instant,
 }
 
-#[derive(Clone, Debug)]
-pub(crate) struct Model {
-    pub(crate) boards: Vec<Board>,
-    /// By output and input, as `m0/lamp`.
-    pub(crate) wires: BTreeMap<(String, String), Wire>,
-    /// Lamps that were removed from the settings: board, name and line.
-    removed: Vec<(usize, String, u32)>,
-    /// All views agreed, and nothing has happened to a board or the broker since. So every command
-    /// must succeed.
-    pub(crate) is_calm: bool,
-    named: usize,
+#[derive(Clone, Debug, Default)]
+pub(super) struct Model {
+    pub(super) boards: Vec<BoardModel>,
+    pub(super) wires: BTreeMap<WireId, Wire>,
+    /// True if all boards are running, and there was no fault since all views last agreed. Every
+    /// command must succeed then.
+    pub(super) is_stable: bool,
+    lamp_count: usize,
 }
 
-pub(crate) fn full(board: usize, name: &str) -> String {
-    format!("m{board}/{name}")
-}
-
-pub(crate) fn other(state: &str) -> &'static str {
+pub(super) fn opposite(state: &str) -> &'static str {
     if state == "off" { "on" } else { "off" }
 }
 
+/// Changing the config.
 impl Model {
-    pub(crate) fn of_three_boards() -> Model {
-        let mut model = Model {
-            boards: Vec::new(),
-            wires: BTreeMap::new(),
-            removed: Vec::new(),
-            is_calm: false,
-            named: 0,
-        };
+    /// Each board starts with a dimmer, a sensor, its buttons and loopback inputs, and two lamps.
+    pub(super) fn new() -> Model {
+        let mut model = Model::default();
         for board in 0..BOARDS {
-            let mut devices = BTreeMap::from([
-                ("dimmer".to_owned(), Device::new(Kind::Dimmer, "off")),
-                ("warm".to_owned(), Device::new(Kind::Sensor, "20")),
-            ]);
-            for line in BUTTONS {
+            let mut devices = BTreeMap::new();
+            devices.insert("dimmer".to_owned(), Device::new(Kind::Dimmer, "off"));
+            devices.insert(SENSOR.to_owned(), Device::new(Kind::Sensor, "20"));
+            for line in BUTTON_LINES {
                 devices.insert(format!("button{line}"), Device::new(Kind::Button { line }, "off"));
             }
-            for line in OUTPUTS {
-                let end = Device::new(Kind::End { line: line + CABLE }, "off");
-                devices.insert(format!("end{line}"), end);
+            for line in LAMP_LINES {
+                let kind = Kind::Loopback { line: line + LOOPBACK_OFFSET };
+                devices.insert(format!("loopback{line}"), Device::new(kind, "off"));
             }
-            model.boards.push(Board { process: Process::Runs, devices });
-            model.add_output(board, OUTPUTS[0], false);
-            model.add_output(board, OUTPUTS[1], true);
+
+            let status = Status::Running;
+            model.boards.push(BoardModel { status, devices, removed_lamps: Vec::new() });
+            model.add_lamp(board, Kind::Lamp { line: LAMP_LINES[0], is_active_low: false });
+            model.add_lamp(board, Kind::Lamp { line: LAMP_LINES[1], is_active_low: true });
         }
         model
     }
 
-    /// Adds a lamp that was never there before.
-    pub(crate) fn add_output(&mut self, board: usize, line: u32, is_active_low: bool) -> String {
-        self.named += 1;
-        let name = format!("lamp{}", self.named);
-        let device = Device::new(Kind::Output { line, is_active_low }, "off");
-        self.boards[board].devices.insert(name.clone(), device);
+    /// Adds a lamp with a name that was never used, and returns the name.
+    pub(super) fn add_lamp(&mut self, board: usize, kind: Kind) -> String {
+        let name = self.next_lamp_name();
+        self.boards[board].devices.insert(name.clone(), Device::new(kind, "off"));
         name
     }
 
-    pub(crate) fn remove_output(&mut self, board: usize, name: &str) {
-        let device = self.boards[board].devices.remove(name).expect("it is there");
-        let line = device.kind.line().expect("an output has one");
-        self.removed.push((board, name.to_owned(), line));
+    /// Removes a lamp, but not its wires.
+    pub(super) fn remove_lamp(&mut self, lamp: &DeviceId) {
+        let board = &mut self.boards[lamp.board];
+        let device = board.devices.remove(&lamp.name).unwrap();
+        board.removed_lamps.push((lamp.name.clone(), device.kind.line().unwrap()));
     }
 
-    /// Adds the lamp that was removed last from this line. Its wires are still there.
-    pub(crate) fn add_again(&mut self, board: usize, line: u32) -> Option<String> {
-        let is_meant = |(of, _, at): &(usize, String, u32)| (*of, *at) == (board, line);
-        let place = self.removed.iter().rposition(is_meant)?;
-        let name = self.removed.remove(place).1;
-        let mut device = Device::new(Kind::Output { line, is_active_low: false }, "off");
-        // The board may not have forgotten its last command yet.
-        device.may_be("on");
-        self.boards[board].devices.insert(name.clone(), device);
+    /// Adds the lamp that was last removed from this line, if any, and returns its name.
+    pub(super) fn restore_lamp(&mut self, board: usize, line: u32) -> Option<String> {
+        let board = &mut self.boards[board];
+        let index = board.removed_lamps.iter().rposition(|(_, old_line)| *old_line == line)?;
+        let (name, _) = board.removed_lamps.remove(index);
+
+        // The board may not have deleted the lamp's last command yet.
+        let mut device = Device::new(Kind::Lamp { line, is_active_low: false }, "off");
+        device.allow("on");
+        board.devices.insert(name.clone(), device);
         Some(name)
     }
 
-    pub(crate) fn new_name(&mut self) -> String {
-        self.named += 1;
-        format!("lamp{}", self.named)
+    /// Gives a lamp a new name, and returns the name. The lamp keeps its state and its wires.
+    pub(super) fn rename_lamp(&mut self, lamp: &DeviceId) -> String {
+        let new_name = self.next_lamp_name();
+        let devices = &mut self.boards[lamp.board].devices;
+        let device = devices.remove(&lamp.name).unwrap();
+        devices.insert(new_name.clone(), device);
+
+        for (mut id, wire) in mem::take(&mut self.wires) {
+            if id.output == *lamp {
+                id.output.name = new_name.clone();
+            }
+            self.wires.insert(id, wire);
+        }
+        new_name
     }
 
-    pub(crate) fn device(&mut self, board: usize, name: &str) -> &mut Device {
-        self.boards[board].devices.get_mut(name).expect("the model has it")
+    fn next_lamp_name(&mut self) -> String {
+        self.lamp_count += 1;
+        format!("lamp{}", self.lamp_count)
+    }
+}
+
+/// Recording events.
+impl Model {
+    pub(super) fn add_wire(&mut self, id: WireId, action: WireAction) {
+        self.wires.insert(id, Wire { action, loaded_by: Instant::now() + WIRE_LOAD_TIME });
     }
 
-    /// Devices of a board that a predicate chooses, in their order.
-    pub(crate) fn names(&self, board: usize, is_meant: impl Fn(Kind) -> bool) -> Vec<String> {
-        let devices = self.boards[board].devices.iter().filter(|(_, device)| is_meant(device.kind));
-        devices.map(|(name, _)| name.clone()).collect()
-    }
-
-    pub(crate) fn output_at(&self, board: usize, at: u32) -> Option<(&String, &Device)> {
-        let is_there =
-            |device: &Device| matches!(device.kind, Kind::Output { line, .. } if line == at);
-        self.boards[board].devices.iter().find(|(_, device)| is_there(device))
-    }
-
-    pub(crate) fn running(&self) -> Vec<usize> {
-        (0..BOARDS).filter(|board| self.boards[*board].process == Process::Runs).collect()
-    }
-
-    pub(crate) fn has_majority(&self) -> bool {
-        2 * self.running().len() > BOARDS
-    }
-
-    pub(crate) fn split(name: &str) -> (usize, &str) {
-        let (board, device) = name.split_once('/').expect("board/name");
-        (board[1..].parse().expect("m0, m1 or m2"), device)
-    }
-
-    /// A button was pressed and released. `is_sure`: its board has answered that.
-    pub(crate) fn pressed(&mut self, input: &str, is_sure: bool) {
-        let is_calm = self.is_calm && is_sure;
-        for ((output, from), wire) in self.wires.clone() {
-            let (board, name) = Model::split(&output);
-            let Some(device) = self.boards[board].devices.get_mut(name).filter(|_| from == input)
-            else {
+    /// Records that a button was pressed and released, or may have been.
+    pub(super) fn record_press(&mut self, button: &DeviceId, is_confirmed: bool) {
+        for (id, wire) in self.wires.clone() {
+            if id.input != *button {
                 continue;
-            };
-            let is_sure = is_calm && wire.known < Instant::now();
-            let before = device.states.clone();
-            match wire.does {
-                "toggle" if is_sure => {
-                    device.becomes(before.iter().map(|state| other(state).to_owned()).collect());
+            }
+            let is_certain = self.is_stable && is_confirmed && wire.loaded_by < Instant::now();
+            let Some(lamp) = self.find_device(&id.output) else { continue };
+
+            match wire.action {
+                _ if !is_certain => lamp.allow_on_and_off(),
+                WireAction::Toggle => {
+                    let toggled = lamp.states.iter().map(|state| opposite(state).to_owned());
+                    lamp.set_unconfirmed(toggled.collect());
                 }
-                // A report may have both changes.
-                "follow" if is_sure => {
-                    device.becomes(before.into_iter().chain(["off".to_owned()]).collect());
-                    // Its board may have seen the press and miss the release.
-                    device.may_forget(["on".to_owned()].into());
+                WireAction::Follow => {
+                    // If one report has both the press and the release, the lamp does not change.
+                    let mut states = lamp.states.clone();
+                    states.insert("off".to_owned());
+                    lamp.set_unconfirmed(states);
+                    // After a fault, the lamp's board may have seen the press but not the release.
+                    lamp.allow_rollback_to(["on".to_owned()]);
                 }
-                _ => ["on", "off"].into_iter().for_each(|state| device.may_be(state)),
             }
         }
     }
 
-    /// Something happens to a board or the broker: what is under way may be lost.
-    pub(crate) fn disturb(&mut self) {
-        self.is_calm = false;
+    /// Records that a board or the broker was stopped, so unconfirmed changes may be lost.
+    pub(super) fn record_fault(&mut self) {
+        self.is_stable = false;
         for device in self.boards.iter_mut().flat_map(|board| board.devices.values_mut()) {
-            std::mem::take(&mut device.before).iter().for_each(|state| device.may_be(state));
+            for state in mem::take(&mut device.rollback_states) {
+                device.allow(&state);
+            }
         }
     }
 
-    pub(crate) fn wire(&mut self, output: String, input: String, does: &'static str) {
-        self.wires.insert((output, input), Wire { does, known: Instant::now() + WIRED });
+    /// Records that all views have agreed on these states.
+    pub(super) fn record_agreement(&mut self, agreed: &States) {
+        for board in self.running_boards() {
+            for (name, device) in &mut self.boards[board].devices {
+                if let Some(state) = agreed.get(&DeviceId::new(board, name).to_string()) {
+                    device.set(state);
+                    device.rollback_states.clear();
+                }
+            }
+        }
+        self.is_stable = self.running_boards().len() == BOARDS;
+    }
+}
+
+/// Queries.
+impl Model {
+    pub(super) fn device(&mut self, id: &DeviceId) -> &mut Device {
+        self.find_device(id).unwrap()
     }
 
-    /// The device has another name in the settings.
-    pub(crate) fn rename(&mut self, board: usize, old: &str, new: &str) {
-        let devices = &mut self.boards[board].devices;
-        let device = devices.remove(old).expect("it is there");
-        devices.insert(new.to_owned(), device);
-        let (old, new) = (full(board, old), full(board, new));
-        let wires = std::mem::take(&mut self.wires).into_iter();
-        self.wires = wires
-            .map(|((output, input), wire)| {
-                ((if output == old { new.clone() } else { output }, input), wire)
-            })
-            .collect();
+    pub(super) fn find_device(&mut self, id: &DeviceId) -> Option<&mut Device> {
+        self.boards[id.board].devices.get_mut(&id.name)
+    }
+
+    /// Returns the matching devices of a board, ordered by name.
+    pub(super) fn devices(&self, board: usize, matches: fn(Kind) -> bool) -> Vec<DeviceId> {
+        let devices = self.boards[board].devices.iter().filter(|(_, device)| matches(device.kind));
+        devices.map(|(name, _)| DeviceId::new(board, name)).collect()
+    }
+
+    pub(super) fn device_on_line(&self, board: usize, line: u32) -> Option<&Device> {
+        self.boards[board].devices.values().find(|device| device.kind.line() == Some(line))
+    }
+
+    pub(super) fn is_running(&self, board: usize) -> bool {
+        self.boards[board].status == Status::Running
+    }
+
+    pub(super) fn running_boards(&self) -> Vec<usize> {
+        (0..BOARDS).filter(|&board| self.is_running(board)).collect()
+    }
+
+    pub(super) fn has_quorum(&self) -> bool {
+        self.running_boards().len() > BOARDS / 2
+    }
+
+    /// Returns what the views may show now.
+    pub(super) fn allowed_states(&self) -> AllowedStates {
+        let mut allowed = AllowedStates::new();
+        for board in 0..BOARDS {
+            for (name, device) in &self.boards[board].devices {
+                let states = match device.kind {
+                    _ if !self.is_running(board) => vec![OFFLINE.to_owned()],
+                    Kind::Loopback { line } => self.line_levels(board, line - LOOPBACK_OFFSET),
+                    _ => device.possible_states().into_iter().collect(),
+                };
+                allowed.insert(DeviceId::new(board, name).to_string(), states);
+            }
+        }
+
+        // The wires of a removed lamp are not shown.
+        for (WireId { output, input }, wire) in &self.wires {
+            if self.boards[output.board].devices.contains_key(&output.name) {
+                let action = if wire.action == WireAction::Toggle { "toggle" } else { "follow" };
+                let name = wire_name(&output.to_string(), &input.to_string());
+                allowed.insert(name, vec![action.to_owned()]);
+            }
+        }
+        allowed
+    }
+
+    /// Returns the electrical levels that a lamp's line may have, where "on" is high.
+    fn line_levels(&self, board: usize, line: u32) -> Vec<String> {
+        let Some(lamp) = self.device_on_line(board, line) else { return vec!["off".to_owned()] };
+        let states = lamp.possible_states().into_iter();
+        match lamp.kind {
+            Kind::Lamp { is_active_low: true, .. } => {
+                states.map(|state| opposite(&state).to_owned()).collect()
+            }
+            _ => states.collect(),
+        }
     }
 }

@@ -1,0 +1,232 @@
+//! Runs a real MQTT broker, sends commands through it, and reads the states of the devices from its
+//! retained messages. `../mqtt/mod.rs` lists the topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{self, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::Value;
+use tempfile::TempDir;
+use test_support::server::free_address;
+use test_support::{Cli, Process, wait};
+
+use super::home_assistant;
+use super::model::BOARDS;
+use super::view::{FAILED, OFFLINE, Scope, States, View, fields, text};
+use crate::devices::mqtt::packet::{CONNACK, CONNECT, Message, PINGREQ, PINGRESP, PUBLISH, Packet};
+
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(10);
+const VIEW_NAME: &str = "the broker";
+
+/// MQTT 3.1.1, a clean session, no keep-alive and no client ID.
+const CONNECT_BODY: &[u8] = b"\x00\x04MQTT\x04\x02\x00\x00\x00\x00";
+
+/// A whole SUBSCRIBE packet for the filter `#`, which matches every topic.
+const SUBSCRIBE_TO_ALL: &[u8] = b"\x82\x06\x00\x01\x00\x01#\x00";
+
+/// Payloads by topic.
+type Retained = BTreeMap<String, String>;
+
+/// Debian installs the program in `/usr/sbin`, which is not in every user's `PATH`.
+pub(super) fn find_program() -> Option<&'static str> {
+    ["/usr/sbin/mosquitto", "/usr/bin/mosquitto", "/usr/local/sbin/mosquitto"]
+        .into_iter()
+        .find(|path| Path::new(path).exists())
+}
+
+pub(super) struct Mosquitto {
+    pub(super) address: SocketAddr,
+    /// `None` if the run uses Home Assistant's broker.
+    process: Option<Process>,
+    dir: TempDir,
+}
+
+impl Mosquitto {
+    pub(super) fn start() -> Mosquitto {
+        let dir = TempDir::new().unwrap();
+        if home_assistant::is_enabled() {
+            let broker = Mosquitto { address: home_assistant::BROKER, process: None, dir };
+            broker.wait_until_ready();
+            broker.delete_messages_of_earlier_runs().unwrap();
+            return broker;
+        }
+
+        let address = free_address();
+        let config = format!(
+            "listener {} {}\nallow_anonymous true\npersistence true\npersistence_location {}/\nuser root\n",
+            address.port(),
+            address.ip(),
+            dir.path().display()
+        );
+        fs::write(dir.path().join("mosquitto.conf"), config).unwrap();
+
+        let broker = Mosquitto { address, process: Some(spawn(&dir)), dir };
+        broker.wait_until_ready();
+        broker
+    }
+
+    /// Restarts the broker cleanly, so it keeps its retained messages.
+    pub(super) fn restart(&mut self) {
+        match self.process.take() {
+            Some(process) => {
+                process.terminate();
+                self.process = Some(spawn(&self.dir));
+            }
+            None => home_assistant::restart_broker(),
+        }
+        self.wait_until_ready();
+    }
+
+    pub(super) fn publish(&self, topic: &str, payload: &str) -> io::Result<()> {
+        self.send(&Message::new(topic, payload).encode()).map(drop)
+    }
+
+    pub(super) fn publish_retained(&self, topic: &str, payload: &str) -> io::Result<()> {
+        self.send(&Message::retained(topic, payload).encode()).map(drop)
+    }
+
+    /// Returns the view while a board is publishing.
+    pub(super) fn view(&self) -> View {
+        let states = self.retained().and_then(|retained| parse_states(&retained));
+        View::new(VIEW_NAME, Scope::Devices, states)
+    }
+
+    /// Returns an empty view. It has an error unless the broker shows that no board is publishing.
+    pub(super) fn view_without_publisher(&self) -> View {
+        let states = self.retained().and_then(|retained| {
+            match retained.get("solder/bridge").map(String::as_str) {
+                Some("offline") => Ok(States::new()),
+                other => Err(io::Error::other(format!("solder/bridge is {other:?}, not offline"))),
+            }
+        });
+        View::new(VIEW_NAME, Scope::Partial, states)
+    }
+
+    fn wait_until_ready(&self) {
+        wait::until_ok(wait::TIMEOUT, || self.connect());
+    }
+
+    fn connect(&self) -> io::Result<TcpStream> {
+        let mut stream = TcpStream::connect_timeout(&self.address, SOCKET_TIMEOUT)?;
+        stream.set_read_timeout(Some(SOCKET_TIMEOUT))?;
+        stream.write_all(&Packet::new(CONNECT, CONNECT_BODY).encode())?;
+
+        let response = Packet::read(&mut stream)?;
+        if response.kind != CONNACK || response.body != [0, 0] {
+            return Err(io::Error::other(format!("unexpected response: {response:?}")));
+        }
+        Ok(stream)
+    }
+
+    /// Sends a packet on a new connection, and returns the packets that it causes. The broker
+    /// handles packets in order, so the response to a ping marks the end.
+    fn send(&self, packet: &[u8]) -> io::Result<Vec<Packet>> {
+        let mut stream = self.connect()?;
+        stream.write_all(packet)?;
+        stream.write_all(&Packet::new(PINGREQ, &[]).encode())?;
+
+        let mut responses = Vec::new();
+        loop {
+            let response = Packet::read(&mut stream)?;
+            if response.kind == PINGRESP {
+                return Ok(responses);
+            }
+            responses.push(response);
+        }
+    }
+
+    fn retained(&self) -> io::Result<Retained> {
+        let packets = self.send(SUBSCRIBE_TO_ALL)?;
+        let messages = packets.iter().filter(|packet| packet.kind == PUBLISH).map(Packet::message);
+        let retained = messages.filter(|message| message.is_retained);
+        Ok(retained.map(|message| (message.topic, message.payload)).collect())
+    }
+
+    fn delete_messages_of_earlier_runs(&self) -> io::Result<()> {
+        for topic in self.retained()?.keys() {
+            if topic.starts_with("solder") || topic.starts_with("homeassistant/device/solder") {
+                self.publish_retained(topic, "")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn spawn(dir: &TempDir) -> Process {
+    Cli::new().program(find_program().unwrap()).current_dir(dir).spawn("-c mosquitto.conf")
+}
+
+/// Returns the state of each device, and an extra entry for each message that should not exist.
+fn parse_states(retained: &Retained) -> io::Result<States> {
+    let mut states = States::new();
+    let mut announced = BTreeSet::new();
+    for state_topic in announced_state_topics(retained)? {
+        if !retained.contains_key(&state_topic) {
+            states.insert(format!("the topic {state_topic}"), "announced, but empty".to_owned());
+        }
+        announced.insert(state_topic.trim_end_matches("/level").to_owned());
+    }
+
+    for (topic, payload) in retained {
+        let levels: Vec<&str> = topic.split('/').collect();
+        match levels[..] {
+            ["solder", "bridge" | "cluster"] | ["homeassistant", ..] => {}
+            ["solder", board, "availability"] if is_cluster_member(board) => {}
+            ["solder", board, name] if name != "availability" => {
+                let mut state = device_state(retained, board, name);
+                if !announced.contains(topic) {
+                    state += ", but not announced to Home Assistant";
+                }
+                states.insert(format!("{board}/{name}"), state);
+            }
+            ["solder", board, name, "availability" | "attributes" | "level"]
+                if retained.contains_key(&format!("solder/{board}/{name}")) => {}
+            _ => {
+                states.insert(format!("the topic {topic}"), payload.clone());
+            }
+        }
+    }
+    Ok(states)
+}
+
+fn is_cluster_member(name: &str) -> bool {
+    (0..BOARDS).any(|board| name == format!("m{board}"))
+}
+
+/// Returns the state topic of each component in the configs for Home Assistant.
+fn announced_state_topics(retained: &Retained) -> io::Result<Vec<String>> {
+    let mut topics = Vec::new();
+    for (_, config) in retained.iter().filter(|(topic, _)| topic.starts_with("homeassistant/")) {
+        let config: Value = serde_json::from_str(config)?;
+        for (_, component) in fields(&config["components"]) {
+            // A component that has only its platform tells Home Assistant to remove it.
+            if fields(component).count() > 1 {
+                topics.push(text(&component["state_topic"]).to_owned());
+            }
+        }
+    }
+    Ok(topics)
+}
+
+/// Combines a device's topics into its state, as an MQTT client would.
+fn device_state(retained: &Retained, board: &str, name: &str) -> String {
+    let get = |path: &str| retained.get(&format!("solder/{path}")).map(String::as_str);
+    let is_online = |path: &str| get(path) == Some("online");
+    if !is_online("bridge") || !is_online(&format!("{board}/availability")) {
+        return OFFLINE.to_owned();
+    }
+    if !is_online(&format!("{board}/{name}/availability")) {
+        return FAILED.to_owned();
+    }
+
+    // Only a dimmer has a level.
+    let state = get(&format!("{board}/{name}")).unwrap();
+    match (state, get(&format!("{board}/{name}/level"))) {
+        (_, None) | ("off", Some("0")) | ("on", Some("100")) => state.to_owned(),
+        ("on", Some(level)) => format!("{level}%"),
+        (_, Some(level)) => format!("{state} with the level {level}"),
+    }
+}

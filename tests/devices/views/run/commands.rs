@@ -1,0 +1,158 @@
+//! The steps that switch an output, through each interface that accepts commands.
+//!
+//! `via` is the board that receives a request. It need not be the board that has the output.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::{FAILED_WITHOUT_FAULT, Run, StepResult};
+use crate::devices::fixture::pigpio::Command;
+use crate::devices::views::cluster::Outcome;
+use crate::devices::views::model::{DeviceId, Kind, opposite};
+
+const WRONG_RESPONSE: &str = "the last response does not match its command";
+
+impl Run {
+    /// Sets a random output to a random level, through a random interface.
+    pub(super) fn switch_output(&mut self) -> StepResult {
+        let via = self.pick_running_board();
+        let owner = self.pick_board();
+        let Some(output) = self.pick_device(owner, Kind::is_output) else { return Ok(()) };
+        let is_on = self.rng.bool();
+        let interface = self.rng.u32(0..7);
+
+        let kind = self.model.device(&output).kind;
+        let level = match kind {
+            Kind::Dimmer if self.rng.bool() => "40%",
+            _ if is_on => "on",
+            _ => "off",
+        };
+
+        // Toggling and pigpio need a GPIO line, which the dimmer does not have.
+        match (interface, kind.line()) {
+            (0, Some(_)) => self.toggle(via, &output),
+            (1, _) => self.set_by_rest_api(via, &output, level),
+            (2, _) => self.set_by_key(via, &output, level),
+            (3, _) => {
+                self.set_by_mqtt(&output, level);
+                Ok(())
+            }
+            (4, Some(line)) => self.set_by_pigpio(via, &output, line, level),
+            (5, _) => self.set_when_back(via, &output, level),
+            _ => self.set_by_cli(via, &output, level),
+        }
+    }
+
+    /// Updates the model with the outcome of a command.
+    pub(super) fn record_outcome(
+        &mut self,
+        output: &DeviceId,
+        level: &str,
+        outcome: &Outcome,
+    ) -> StepResult {
+        match outcome {
+            Outcome::Applied(_) => self.model.device(output).set(level),
+            _ if self.model.is_stable => return Err(FAILED_WITHOUT_FAULT.to_owned()),
+            Outcome::Rejected(_) => {}
+            Outcome::Unknown(_) => self.model.device(output).allow(level),
+        }
+        Ok(())
+    }
+
+    /// Runs a `solder` command, and adds it to the history.
+    pub(super) fn run_command(&mut self, via: usize, command: &str) -> Outcome {
+        let outcome = self.boards.run_command(via, command);
+        self.log(&format!("{command} at m{via}: {outcome:?}"));
+        outcome
+    }
+
+    fn http_put(&mut self, via: usize, path: &str, body: &str) -> Outcome {
+        let outcome = self.boards.http_put(via, path, body);
+        self.log(&format!("PUT {path} {body} at m{via}: {outcome:?}"));
+        outcome
+    }
+
+    fn set_by_cli(&mut self, via: usize, output: &DeviceId, level: &str) -> StepResult {
+        let outcome = self.run_command(via, &format!("gpio set {output} {level}"));
+        if let Outcome::Applied(stdout) = &outcome
+            && !reports_level(stdout, output, level)
+        {
+            return Err(WRONG_RESPONSE.to_owned());
+        }
+        self.record_outcome(output, level, &outcome)
+    }
+
+    fn set_when_back(&mut self, via: usize, output: &DeviceId, level: &str) -> StepResult {
+        let outcome = self.run_command(via, &format!("gpio set {output} {level} --when-back"));
+        self.record_outcome(output, level, &outcome)
+    }
+
+    fn toggle(&mut self, via: usize, lamp: &DeviceId) -> StepResult {
+        let outcome = self.run_command(via, &format!("gpio set {lamp} toggle"));
+        let device = self.model.device(lamp);
+        let Outcome::Applied(stdout) = &outcome else {
+            // Without a response, either level is possible.
+            device.allow("off");
+            return self.record_outcome(lamp, "on", &outcome);
+        };
+
+        // The new level must be the opposite of a level that the lamp could have had.
+        let level = ["on", "off"].into_iter().find(|level| reports_level(stdout, lamp, level));
+        let level = level.ok_or(WRONG_RESPONSE)?;
+        if !device.has_unconfirmed_change() && !device.possible_states().contains(opposite(level)) {
+            return Err(WRONG_RESPONSE.to_owned());
+        }
+        self.record_outcome(lamp, level, &outcome)
+    }
+
+    fn set_by_rest_api(&mut self, via: usize, output: &DeviceId, level: &str) -> StepResult {
+        let outcome = self.http_put(via, &format!("/devices/{output}"), level);
+        if let Outcome::Applied(body) = &outcome {
+            let response: Value = serde_json::from_str(body).unwrap_or_default();
+            if response["state"] != level {
+                return Err(WRONG_RESPONSE.to_owned());
+            }
+        }
+        self.record_outcome(output, level, &outcome)
+    }
+
+    fn set_by_key(&mut self, via: usize, output: &DeviceId, level: &str) -> StepResult {
+        let outcome = self.http_put(via, &format!("/kv/devices/{output}/set"), level);
+        self.record_outcome(output, level, &outcome)
+    }
+
+    /// An MQTT command has no response, so it is certain to be applied only without faults.
+    fn set_by_mqtt(&mut self, output: &DeviceId, level: &str) {
+        let topic = format!("solder/{output}/set");
+        let result = self.broker.publish(&topic, level);
+        self.log(&format!("publish {level} to {topic}: {result:?}"));
+
+        if self.model.is_stable {
+            self.model.device(output).set_unconfirmed(BTreeSet::from([level.to_owned()]));
+        } else {
+            self.model.device(output).allow(level);
+        }
+    }
+
+    fn set_by_pigpio(&mut self, via: usize, lamp: &DeviceId, line: u32, level: &str) -> StepResult {
+        let client = self.boards.connect_pigpio(via, lamp.board);
+        let value = u32::from(level == "on");
+        let outcome =
+            match client.and_then(|mut client| client.try_call(Command::Write, line, value)) {
+                Ok(0) => Outcome::Applied("0".to_owned()),
+                Ok(error) => Outcome::Unknown(format!("error {error}")),
+                Err(error) => Outcome::Unknown(error.to_string()),
+            };
+        self.log(&format!("pigpio at m{via} writes {level} to {lamp}: {outcome:?}"));
+
+        // The board stores such a write in the cluster only after two seconds.
+        let previous_states = self.model.device(lamp).states.clone();
+        self.model.device(lamp).allow_rollback_to(previous_states);
+        self.record_outcome(lamp, level, &outcome)
+    }
+}
+
+fn reports_level(stdout: &str, output: &DeviceId, level: &str) -> bool {
+    stdout.starts_with(&format!("{output} is {level}"))
+}

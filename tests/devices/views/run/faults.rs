@@ -1,0 +1,167 @@
+//! The steps that kill, pause, reconfigure and restart boards, and that restart the broker. At
+//! least one board is always running.
+
+use std::thread;
+use std::time::Duration;
+
+use super::{Run, StepResult};
+use crate::devices::views::cluster::Outcome;
+use crate::devices::views::model::{BOARDS, Kind, LAMP_LINES, Status};
+
+#[derive(Clone, Copy)]
+enum Fault {
+    /// SIGKILL.
+    Kill,
+    /// SIGSTOP. The board's connections stay open.
+    Pause,
+}
+
+impl Run {
+    /// Removes, renames or adds a lamp in a board's config, and restarts the board.
+    pub(super) fn change_config(&mut self) {
+        let board = self.pick_running_board();
+        let choice = self.rng.u32(0..3);
+        let is_active_low = self.rng.bool();
+        self.model.record_fault();
+
+        let change = match (choice, self.pick_device(board, Kind::is_lamp)) {
+            (0, Some(lamp)) => {
+                self.model.remove_lamp(&lamp);
+                format!("removes {lamp}")
+            }
+            (1, Some(lamp)) => format!("renames {lamp} to {}", self.model.rename_lamp(&lamp)),
+            _ => match self.add_lamp(board, is_active_low) {
+                Some(change) => change,
+                None => return,
+            },
+        };
+
+        self.log(&format!("m{board} restarts with a config that {change}"));
+        self.write_config(board);
+        self.restart(board);
+        self.reconfigured_board = Some(board);
+    }
+
+    /// Adds a new or a previously removed lamp to the model, and describes the change. Returns
+    /// `None` if the board has no free line.
+    fn add_lamp(&mut self, board: usize, is_active_low: bool) -> Option<String> {
+        let mut free_lines = LAMP_LINES.to_vec();
+        free_lines.retain(|&line| self.model.device_on_line(board, line).is_none());
+        if free_lines.is_empty() {
+            return None;
+        }
+
+        let line = self.pick(&free_lines);
+        let restored = if self.rng.bool() { self.model.restore_lamp(board, line) } else { None };
+        let name = match restored {
+            Some(name) => name,
+            None => self.model.add_lamp(board, Kind::Lamp { line, is_active_low }),
+        };
+        Some(format!("adds {name} on GPIO{line}"))
+    }
+
+    /// Makes one more board fail, or recovers all failed boards.
+    pub(super) fn fail_or_recover_board(&mut self) -> StepResult {
+        let board = self.pick_running_board();
+        let fault = self.pick_fault();
+        let keeps_quorum = self.rng.bool();
+        self.wait_until_config_is_reported(board)?;
+
+        match self.model.running_boards().len() {
+            BOARDS => self.inject(fault, board),
+            2 if !keeps_quorum => self.inject(fault, board),
+            _ => self.recover_all_boards(),
+        }
+        Ok(())
+    }
+
+    /// Makes a board fail while it is handling a command from another board.
+    pub(super) fn fail_board_during_command(&mut self) -> StepResult {
+        let board = self.pick_board();
+        let fault = self.pick_fault();
+        let level = if self.rng.bool() { "on" } else { "off" };
+        let via = (board + self.rng.usize(1..BOARDS)) % BOARDS;
+        let delay = Duration::from_millis(self.rng.u64(0..150));
+        let Some(output) = self.pick_device(board, Kind::is_output) else { return Ok(()) };
+        self.recover_all_boards();
+        self.wait_until_config_is_reported(board)?;
+
+        let command = format!("gpio set {output} {level}");
+        let client = self.boards.cluster.cli(via).spawn(&command);
+        thread::sleep(delay);
+        self.inject(fault, board);
+
+        let outcome = Outcome::of_command(&client.wait());
+        self.log(&format!("concurrent {command} at m{via}: {outcome:?}"));
+        self.record_outcome(&output, level, &outcome)
+    }
+
+    pub(super) fn recover_all_boards(&mut self) {
+        for board in 0..BOARDS {
+            match self.model.boards[board].status {
+                Status::Running => continue,
+                Status::Killed => self.boards.cluster.spawn(board),
+                Status::Paused => self.boards.cluster.resume(board),
+            }
+            self.model.boards[board].status = Status::Running;
+            self.log(&format!("m{board} is running again"));
+        }
+    }
+
+    /// Restarts the broker, or makes another board the publisher. That restarts the old and the new
+    /// publisher, either cleanly or by a crash.
+    pub(super) fn restart_broker_or_change_publisher(&mut self) {
+        let old_publisher = self.publisher;
+        let new_publisher = self.pick_running_board();
+        let choice = self.rng.u32(0..3);
+        self.model.record_fault();
+
+        if choice == 0 || new_publisher == old_publisher {
+            self.log("the broker restarts");
+            self.broker.restart();
+            return;
+        }
+
+        self.publisher = new_publisher;
+        self.log(&format!("m{new_publisher} publishes instead of m{old_publisher}"));
+        let is_crash = choice == 1;
+        for board in [old_publisher, new_publisher] {
+            self.write_config(board);
+            if !self.model.is_running(board) {
+                continue;
+            }
+            if is_crash {
+                self.boards.cluster.kill(board);
+                self.boards.cluster.spawn(board);
+            } else {
+                self.restart(board);
+            }
+        }
+    }
+
+    fn pick_fault(&mut self) -> Fault {
+        if self.rng.bool() { Fault::Kill } else { Fault::Pause }
+    }
+
+    fn inject(&mut self, fault: Fault, board: usize) {
+        self.model.record_fault();
+        let status = match fault {
+            Fault::Kill => {
+                self.boards.cluster.kill(board);
+                Status::Killed
+            }
+            Fault::Pause => {
+                self.boards.cluster.pause(board);
+                Status::Paused
+            }
+        };
+        self.model.boards[board].status = status;
+        self.log(&format!("m{board} is {status:?}"));
+    }
+
+    /// If a board fails before it has reported its new config, the other boards keep showing its
+    /// old devices. The model does not cover that case.
+    fn wait_until_config_is_reported(&mut self, board: usize) -> StepResult {
+        if self.reconfigured_board == Some(board) { self.wait_until_views_agree() } else { Ok(()) }
+    }
+}

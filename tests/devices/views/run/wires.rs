@@ -1,0 +1,132 @@
+//! The steps that change inputs, and the wires (rules) by which buttons switch lamps.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::{AGREEMENT_TIMEOUT, FAILED_WITHOUT_FAULT, Run, StepResult};
+use crate::devices::views::cluster::Outcome;
+use crate::devices::views::model::{
+    BUTTON_LINES, DeviceId, Kind, SENSOR, WIRE_LOAD_TIME, WireAction, WireId,
+};
+use crate::devices::views::view::FAILED;
+
+/// Presses are this far apart, so that each gets its own report.
+const PRESS_INTERVAL: Duration = Duration::from_millis(1200);
+
+/// After its start, a board moves the wires of a renamed lamp within this time.
+const WIRE_MOVE_TIME: Duration = Duration::from_secs(5);
+
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// `gpio wire --remove` fails with this phrase if the wire does not exist.
+const NO_SUCH_WIRE_MARKER: &str = "is not wired";
+
+impl Run {
+    /// Gives a sensor a new reading, or makes it fail.
+    pub(super) fn change_sensor(&mut self) {
+        let board = self.pick_board();
+        let fails = self.rng.u32(0..3) == 0;
+        // The word "failed" is not a number, so as a reading it causes the state "failed".
+        let reading = if fails { FAILED.to_owned() } else { self.rng.u32(10..30).to_string() };
+
+        self.log(&format!("the sensor of m{board} reads {reading:?}"));
+        self.boards.set_sensor(board, &reading);
+        self.model.device(&DeviceId::new(board, SENSOR)).set(&reading);
+    }
+
+    pub(super) fn press_button(&mut self) -> StepResult {
+        let via = self.pick_running_board();
+        let owner = self.pick_board();
+        let button = self.pick_button(owner);
+        if let Some(last_press) = self.last_press {
+            thread::sleep(PRESS_INTERVAL.saturating_sub(last_press.elapsed()));
+        }
+
+        let outcome = self.run_command(via, &format!("gpio press {button}"));
+        self.last_press = Some(Instant::now());
+
+        let is_confirmed = matches!(outcome, Outcome::Applied(_));
+        if self.model.is_stable && !is_confirmed {
+            return Err(FAILED_WITHOUT_FAULT.to_owned());
+        }
+        self.model.record_press(&button, is_confirmed);
+        Ok(())
+    }
+
+    /// Adds a wire, or removes one in a third of the cases.
+    pub(super) fn change_wire(&mut self) -> StepResult {
+        if !self.model.has_quorum() {
+            return Ok(());
+        }
+        let via = self.pick_running_board();
+        if !self.model.wires.is_empty() && self.rng.u32(0..3) == 0 {
+            self.remove_wire(via)
+        } else {
+            self.add_wire(via)
+        }
+    }
+
+    fn add_wire(&mut self, via: usize) -> StepResult {
+        let output_board = self.pick_board();
+        let input_board = self.pick_board();
+        let input = self.pick_button(input_board);
+        let action = if self.rng.bool() { WireAction::Toggle } else { WireAction::Follow };
+        let Some(output) = self.pick_device(output_board, Kind::is_lamp) else { return Ok(()) };
+
+        let flag = if action == WireAction::Toggle { " --toggle" } else { "" };
+        self.retry_wire_command(via, &format!("gpio wire {input} {output}{flag}"))?;
+
+        // The release of a recent press may be reported after the wire was added.
+        if self.last_press.is_some_and(|press| press.elapsed() < WIRE_LOAD_TIME) {
+            self.model.device(&output).allow_on_and_off();
+        }
+        // A new "follow" wire immediately applies the level of its button.
+        if action == WireAction::Follow {
+            self.model.device(&output).allow("off");
+        }
+        self.model.add_wire(WireId { output, input }, action);
+        Ok(())
+    }
+
+    fn remove_wire(&mut self, via: usize) -> StepResult {
+        let wires: Vec<WireId> = self.model.wires.keys().cloned().collect();
+        let wire = self.pick(&wires);
+
+        self.retry_wire_command(
+            via,
+            &format!("gpio wire {} {} --remove", wire.input, wire.output),
+        )?;
+        self.model.wires.remove(&wire);
+        Ok(())
+    }
+
+    /// Repeats a command until it has certainly taken effect, so the model's wires are exact.
+    fn retry_wire_command(&mut self, via: usize, command: &str) -> StepResult {
+        let deadline = Instant::now() + AGREEMENT_TIMEOUT;
+        let mut missing_since = None;
+        loop {
+            let error = match self.run_command(via, command) {
+                Outcome::Applied(_) => return Ok(()),
+                Outcome::Rejected(error) | Outcome::Unknown(error) => error,
+            };
+
+            if error.contains(NO_SUCH_WIRE_MARKER) {
+                // Either an earlier attempt has removed the wire, or it is still stored under the
+                // old name of a renamed lamp.
+                let since = *missing_since.get_or_insert_with(Instant::now);
+                if self.model.is_stable || since.elapsed() > WIRE_MOVE_TIME {
+                    return Ok(());
+                }
+            } else if self.model.is_stable {
+                return Err(FAILED_WITHOUT_FAULT.to_owned());
+            } else if Instant::now() > deadline {
+                return Err(format!("the last step kept failing for {AGREEMENT_TIMEOUT:?}"));
+            }
+            thread::sleep(RETRY_DELAY);
+        }
+    }
+
+    fn pick_button(&mut self, board: usize) -> DeviceId {
+        DeviceId::new(board, &format!("button{}", self.pick(&BUTTON_LINES)))
+    }
+}
