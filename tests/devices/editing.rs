@@ -6,7 +6,7 @@
 
 use serde_json::{Value, json};
 use test_support::client::b64;
-use test_support::{assert_contains, golden};
+use test_support::{assert_contains, golden, wait};
 
 use super::commands::without_delay_note;
 use super::fixture::server::{DeviceServer, NOON};
@@ -314,12 +314,11 @@ fn the_error_for_a_mistyped_level_lists_auto() {
 /// Waits until `gpio why` has a note about `input`, and returns the note.
 fn wait_for_note(board: &DeviceServer, output: &str, input: &str) -> String {
     let start = format!("Note: {input} ");
-    let why = board
-        .cli
-        .clone()
-        .shell()
-        .wait_for([format!("solder gpio why {output} 2>&1")], |why| why.contains(&start));
-    why.lines().find(|line| line.contains(&start)).unwrap().to_owned()
+    wait::until_ok(wait::TIMEOUT, || {
+        let why = run(board, &format!("gpio why {output}"));
+        let note = why.lines().find(|line| line.contains(&start)).map(str::to_owned);
+        note.ok_or(why)
+    })
 }
 
 #[test]
@@ -332,9 +331,10 @@ fn why_explains_unknown_inputs_of_rules() {
     golden::assert_message("missing input", &wait_for_note(&board, "house/fan", "house/ghost"));
 
     board.set_temperature("garbage");
-    board.wait_for_state("house/heater", "off");
+    board.wait_for_output(
+        "gpio why house/heater",
+        "is off: threshold on house/temp: house/temp is unknown",
+    );
     golden::assert_message("failed input", &wait_for_note(&board, "house/heater", "house/temp"));
     golden::assert_message("failed condition", &wait_for_note(&board, "house/lamp", "house/temp"));
-    let why = board.cli.ok("gpio why house/heater");
-    golden::assert_message("summary", why.lines().next().unwrap());
 }
