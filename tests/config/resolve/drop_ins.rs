@@ -1,4 +1,5 @@
-//! The files in `conf.d`, and reading the config files again for a reload.
+//! Drop-ins, which are the files in `conf.d` next to `solder.toml`, and how all config files are
+//! read again for a reload.
 
 use std::fs;
 use std::os::unix::fs::{chown, symlink};
@@ -6,14 +7,14 @@ use std::os::unix::fs::{chown, symlink};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use solder_server::config::{ConfigError, DropIn, Flags, Sources};
 use tempfile::TempDir;
-use test_support::skip;
+use test_support::{golden, skip};
 
-use super::{flags, machine, program};
+use super::{flags, host};
 
 const WEB: &str = "[service.web]\nport = 80\n";
 
 /// Creates a config directory with `conf.d` and these files.
-fn directory(files: &[(&str, &str)]) -> TempDir {
+fn config_dir(files: &[(&str, &str)]) -> TempDir {
     let dir = TempDir::new().unwrap();
     fs::create_dir(dir.path().join("conf.d")).unwrap();
     for (name, text) in files {
@@ -28,7 +29,7 @@ fn write(dir: &TempDir, name: &str, text: &str) {
 
 /// Reads the files as the systemd service does.
 fn read(dir: &TempDir) -> Result<Sources, ConfigError> {
-    let host = machine(&format!("CONFIGURATION_DIRECTORY={}", dir.path().display()));
+    let host = host(&format!("CONFIGURATION_DIRECTORY={}", dir.path().display()));
     Sources::read(&Flags::default(), &host, None)
 }
 
@@ -42,21 +43,9 @@ fn error(dir: &TempDir) -> String {
     error.to_string().replace(&format!("{}/", dir.path().display()), "")
 }
 
-/// Runs `solder check-config FILE` in `dir`. Returns its output, or its error message.
-fn check_config(dir: &TempDir, file: &str) -> Result<String, String> {
-    let mut command = program::command(env!("CARGO_BIN_EXE_solder"));
-    let output = command.current_dir(dir).args(["check-config", file]).output().unwrap();
-
-    if output.status.success() {
-        Ok(String::from_utf8(output.stdout).unwrap())
-    } else {
-        Err(String::from_utf8(output.stderr).unwrap())
-    }
-}
-
 #[test]
 fn reads_only_toml_files_even_without_a_main_file() {
-    let dir = directory(&[
+    let dir = config_dir(&[
         ("conf.d/a.toml", WEB),
         ("conf.d/b.toml", "\u{feff}name = 'shed'\r\n"),
         ("conf.d/empty.toml", ""),
@@ -79,25 +68,21 @@ fn a_duplicate_names_both_files() {
     for (first, second, item) in [
         (WEB, "[Services.WEB]\ncheck = '/'", "service web"),
         ("[devices.lamp]\nline = 'GPIO17'", "[device.' Lamp']\nfailsafe = 'off'", "device lamp"),
-        ("\nmax-learners = 2", "\nExperimental-Max-Learners = 2", "`max-learners`"),
+        ("\nmax-learners = 2", "\nExperimental-Max-Learners = 2", "max-learners"),
     ] {
         for first_file in ["solder.toml", "conf.d/a.toml"] {
-            let dir = directory(&[(first_file, first), ("conf.d/b.toml", second)]);
+            let dir = config_dir(&[(first_file, first), ("conf.d/b.toml", second)]);
 
-            let expected = format!(
-                "conf.d/b.toml: line 2: {item} is already defined in {first_file}, line 2. Remove \
-                 one of the definitions"
-            );
-            assert_eq!(error(&dir), expected);
+            golden::assert_message(&format!("{item} in {first_file}"), &error(&dir));
         }
     }
 }
 
 #[test]
 fn an_invalid_table_is_reported_in_its_own_file() {
-    let dir = directory(&[("conf.d/a.toml", "[service.db]\nport = 'x'"), ("conf.d/b.toml", WEB)]);
+    let dir = config_dir(&[("conf.d/a.toml", "[service.db]\nport = 'x'"), ("conf.d/b.toml", WEB)]);
 
-    assert!(error(&dir).starts_with("conf.d/a.toml: line 2: service db: "), "{}", error(&dir));
+    golden::assert_message("invalid port", &error(&dir));
 }
 
 #[test]
@@ -108,14 +93,14 @@ fn a_dangling_link_is_an_error() {
         fs::create_dir_all(link.parent().unwrap()).unwrap();
         symlink("missing", link).unwrap();
 
-        assert!(error(&dir).starts_with(&format!("{name}: cannot read")), "{}", error(&dir));
+        golden::assert_message(name, &error(&dir));
     }
 }
 
 #[test]
 fn a_reload_does_not_wait_for_a_pipe() {
     for name in ["solder.toml", "conf.d/pump.toml"] {
-        let dir = directory(&[]);
+        let dir = config_dir(&[]);
         let started = read(&dir).unwrap();
         mknodat(CWD, dir.path().join(name), FileType::Fifo, Mode::RWXU, 0).unwrap();
 
@@ -125,42 +110,18 @@ fn a_reload_does_not_wait_for_a_pipe() {
 
 #[test]
 fn rejects_the_directory_of_another_user() {
-    let dir = directory(&[("solder.toml", ""), ("conf.d/web.toml", WEB)]);
+    let dir = config_dir(&[("solder.toml", ""), ("conf.d/web.toml", WEB)]);
     if chown(dir.path().join("conf.d"), Some(4242), None).is_err() {
         skip::missing("root, to change the owner of a directory");
         return;
     }
 
-    assert!(error(&dir).starts_with("conf.d belongs to user 4242"), "{}", error(&dir));
-}
-
-#[test]
-fn check_config_checks_a_drop_in_with_the_other_files() {
-    let dir = directory(&[("solder.toml", "name = 'shed'"), ("conf.d/web.toml", WEB)]);
-
-    let report = check_config(&dir, "conf.d/web.toml").unwrap();
-    assert!(report.contains("\"shed\"") && report.contains("conf.d/web.toml line 2"), "{report}");
-    assert!(check_config(&dir, "conf.d/wbe.toml").unwrap_err().contains("cannot read"));
-
-    write(&dir, "conf.d/copy.toml", WEB);
-    for file in ["solder.toml", "conf.d/web.toml"] {
-        assert!(check_config(&dir, file).unwrap_err().contains("already defined"), "{file}");
-    }
-}
-
-#[test]
-fn a_file_with_another_name_has_no_drop_ins() {
-    let dir = directory(&[("other.toml", WEB), ("fragment", WEB), ("conf.d/web.toml", WEB)]);
-
-    for file in ["other.toml", "fragment"] {
-        let report = check_config(&dir, file).unwrap();
-        assert!(!report.contains("conf.d"), "{report}");
-    }
+    golden::assert_message("error", &error(&dir));
 }
 
 #[test]
 fn reloads_keep_the_settings_that_need_a_restart() {
-    let dir = directory(&[("solder.toml", "data-dir = '/old'\nname = 'shed'")]);
+    let dir = config_dir(&[("solder.toml", "data-dir = '/old'\nname = 'shed'")]);
     let started = read(&dir).unwrap();
     assert!(started.reread().unwrap() == started);
 
@@ -186,7 +147,7 @@ fn reloads_keep_the_settings_that_need_a_restart() {
 
 #[test]
 fn a_reload_rejects_files_that_would_break_the_next_start() {
-    let dir = directory(&[("solder.toml", "name = 'shed'")]);
+    let dir = config_dir(&[("solder.toml", "name = 'shed'")]);
     let started = read(&dir).unwrap();
 
     write(&dir, "solder.toml", "name = 'a/b'");
@@ -196,21 +157,22 @@ fn a_reload_rejects_files_that_would_break_the_next_start() {
 
 #[test]
 fn a_variable_still_overrides_an_edited_file() {
-    let dir = directory(&[("solder.toml", "name = 'a'")]);
+    let dir = config_dir(&[("solder.toml", "name = 'a'")]);
     let flags = flags(&format!("--config-file {}/solder.toml", dir.path().display()));
-    let started = Sources::read(&flags, &machine("SOLDER_NAME=shed"), None).unwrap();
+    let started = Sources::read(&flags, &host("SOLDER_NAME=shed"), None).unwrap();
 
     write(&dir, "solder.toml", "name = 'b'");
 
     assert!(started.reread().unwrap().needs_restart().is_empty());
-    let changed = started.changed_variables(&machine("SOLDER_VOTERS=3 HOME=/root"));
+    let changed = started.changed_variables(&host("SOLDER_VOTERS=3 HOME=/root"));
     assert_eq!(changed, ["SOLDER_NAME", "SOLDER_VOTERS"]);
 }
 
+/// Older versions do not read `conf.d`.
 #[test]
 fn lists_what_a_downgrade_would_ignore() {
     let text = "data-dir = '/x'\non-alert = '/bin/true'\n[devices.pump]\nvirtual = true";
-    let dir = directory(&[("solder.toml", "name = 'shed'"), ("conf.d/a.toml", text)]);
+    let dir = config_dir(&[("solder.toml", "name = 'shed'"), ("conf.d/a.toml", text)]);
 
     let expected = DropIn {
         path: dir.path().join("conf.d/a.toml"),

@@ -1,0 +1,97 @@
+//! etcd's `ETCD_*` variables. Solder reads them if it is started under the name `etcd`, which
+//! selects `Dialect::Etcd`. `solder serve` does not read them, and lists the important ones as
+//! "dropped", so that it can avoid creating the wrong cluster.
+
+use std::path::Path;
+
+use solder_server::config::{self, Dialect, Settings};
+use test_support::golden;
+
+use super::{ConfigFile, flags, host, resolve};
+
+fn as_etcd(line: &str, variables: &str) -> Settings {
+    config::resolve(&flags(line).with_dialect(Dialect::Etcd), &host(variables)).unwrap()
+}
+
+#[test]
+fn uses_etcds_defaults_for_missing_and_empty_values() {
+    let settings = as_etcd("--data-dir= --config-file=", "ETCD_NAME= STATE_DIRECTORY=/nowhere");
+
+    assert_eq!(settings.name, "default");
+    assert_eq!(settings.data_dir, Path::new("/srv/default.etcd"));
+}
+
+#[test]
+fn flags_and_solders_variables_override_etcds_variables() {
+    assert_eq!(as_etcd("", "ETCD_NAME=a").name, "a");
+    assert_eq!(as_etcd("", "ETCD_NAME=a SOLDER_NAME=b").name, "b");
+    assert_eq!(as_etcd("--name c", "ETCD_NAME=a SOLDER_NAME=b").name, "c");
+}
+
+#[test]
+fn only_etcds_config_file_replaces_etcds_variables() {
+    let file = ConfigFile::new("name: file");
+    let variables = "ETCD_NAME=unit ETCD_DATA_DIR=/unit";
+
+    let by_flag = as_etcd(&format!("{} --name flag", file.flag()), variables);
+    assert_eq!(by_flag.data_dir, Path::new("/srv/file.etcd"));
+    golden::assert_message("flag", &by_flag.warnings[0]);
+
+    let by_variable = as_etcd("", &format!("{variables} ETCD_CONFIG_FILE={}", file.path()));
+    assert_eq!(by_variable.data_dir, Path::new("/srv/file.etcd"));
+    golden::assert_message("variable", &by_variable.warnings[0]);
+
+    let by_solders_variable =
+        as_etcd("", &format!("{variables} SOLDER_CONFIG_FILE={}", file.path()));
+    assert_eq!(by_solders_variable.name, "unit");
+}
+
+#[test]
+fn only_membership_storage_and_security_variables_count_as_dropped() {
+    let dropped =
+        |line, variables| resolve(line, &host(variables)).unwrap().cluster.dropped_variables;
+
+    for variable in [
+        "ETCD_INITIAL_CLUSTER_STATE=existing",
+        "ETCD_DISCOVERY_SRV=example.com",
+        "ETCD_CONFIG_FILE=/x",
+        "ETCD_DATA_DIR=/x",
+        "ETCD_CLIENT_CERT_AUTH=true",
+        "ETCD_LISTEN_CLIENT_URLS=unix://a:1",
+        "ETCD_PEER_AUTO_TLS=true",
+        "ETCD_LISTEN_CLIENT_URLS=https://127.0.0.1:2379",
+    ] {
+        assert_eq!(dropped("", variable).len(), 1, "{variable}");
+    }
+
+    assert_eq!(dropped("--config-file /dev/null", "ETCD_CONFIG_FILE=/x"), ["ETCD_CONFIG_FILE"]);
+
+    // These variables are harmless, have their default value, or are overridden by a flag.
+    for (line, variables) in [
+        ("--config-file /dev/null", "ETCD_CONFIG_FILE=/dev/null"),
+        ("", "ETCD_NAME=a ETCD_LOG_LEVEL=debug ETCD_UNSUPPORTED_ARCH=arm ETCD_PORT=1"),
+        ("", "ETCD_DATA_DIR= ETCD_AUTO_TLS=0 ETCD_INITIAL_CLUSTER_STATE=new"),
+        ("--data-dir /y", "ETCD_DATA_DIR=/x"),
+    ] {
+        assert!(dropped(line, variables).is_empty(), "{variables}");
+    }
+}
+
+#[test]
+fn reports_all_rejected_settings_together() {
+    let host = host("ETCD_WAL_DIR=w ETCD_ENABLE_V2=true");
+
+    let error = config::resolve(&flags("").with_dialect(Dialect::Etcd), &host).unwrap_err();
+
+    golden::assert_message("error", &error.to_string());
+}
+
+#[test]
+fn advertises_a_unix_socket_only_if_there_is_no_other_url() {
+    for (listen, advertised) in
+        [("unix://a,http://127.0.0.1:1", "http://127.0.0.1:1"), ("unix://a", "unix://a")]
+    {
+        let settings = as_etcd(&format!("--listen-client-urls={listen}"), "");
+        assert_eq!(settings.clients.advertise_client_urls, [advertised]);
+    }
+}

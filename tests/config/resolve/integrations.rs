@@ -1,0 +1,81 @@
+//! The addresses of the pigpio server and of the MQTT broker. They are only parsed, never used.
+
+use solder_edge::mqtt::Tls;
+use test_support::{assert_contains, golden};
+
+use super::{error_for, report_for, settings_for};
+
+#[test]
+fn parses_pigpio_addresses() {
+    for (line, expected) in [
+        ("--pigpio 127.0.0.1:8888,127.0.0.1:8889=kitchen", "127.0.0.1:8888 127.0.0.1:8889=kitchen"),
+        ("--pigpio localhost", "127.0.0.1:8888"),
+        ("--pigpio 8890", "127.0.0.1:8890"),
+        ("--pigpio 0.0.0.0:8888 --pigpio-allow 10.0.0.7", "0.0.0.0:8888"),
+    ] {
+        let settings = settings_for(line);
+        assert!(settings.devices.is_some(), "{line} should turn on GPIO");
+
+        let mut listeners = Vec::new();
+        for (address, board) in settings.integrations.pigpio.listen {
+            listeners.push(match board {
+                Some(board) => format!("{address}={board}"),
+                None => address.to_string(),
+            });
+        }
+        assert_eq!(listeners.join(" "), expected, "{line}");
+    }
+}
+
+#[test]
+fn rejects_invalid_and_unprotected_pigpio_addresses() {
+    for line in ["--pigpio here", "--pigpio 0.0.0.0:8888"] {
+        golden::assert_message(line, &error_for(line));
+    }
+}
+
+#[test]
+fn parses_the_host_port_and_tls_of_an_mqtt_url() {
+    for (line, host, port, tls) in [
+        ("--mqtt mqtt://10.0.0.5", "10.0.0.5", 1883, Tls::Off),
+        ("--mqtt mqtt://house:se:cr@et@broker.local:1884/", "broker.local", 1884, Tls::Off),
+        ("--mqtt mqtt://[fe80::1]", "fe80::1", 1883, Tls::Off),
+        ("--mqtt MQTTS://house:secret@broker.local", "broker.local", 8883, Tls::SystemCas),
+        (
+            "--mqtt mqtts://[fe80::1]:8884 --mqtt-ca /etc/solder/broker-ca.crt",
+            "fe80::1",
+            8884,
+            Tls::Ca("/etc/solder/broker-ca.crt".into()),
+        ),
+    ] {
+        let broker = settings_for(line).integrations.mqtt.unwrap();
+        assert_eq!(broker.host, host, "{line}");
+        assert_eq!(broker.port, port, "{line}");
+        assert_eq!(broker.tls, tls, "{line}");
+    }
+}
+
+#[test]
+fn parses_the_credentials_of_an_mqtt_url() {
+    let anonymous = settings_for("--mqtt mqtt://10.0.0.5").integrations.mqtt.unwrap();
+    assert_eq!(anonymous.user, None);
+
+    let settings = settings_for("--mqtt mqtt://house:se:cr@et@broker.local:1884/");
+    assert_eq!(settings.integrations.mqtt.unwrap().user, Some(("house".into(), "se:cr@et".into())));
+}
+
+#[test]
+fn the_report_hides_the_mqtt_password() {
+    let report = report_for("--mqtt mqtt://house:secret@broker");
+
+    assert_contains(&report, "mqtt = \"mqtt://broker:1883\"");
+    assert!(!report.contains("secret"), "{report}");
+}
+
+#[test]
+fn rejects_invalid_mqtt_urls() {
+    // A CA suggests that the user expects TLS, but `mqtt://` would send the password unencrypted.
+    for line in ["--mqtt mqtt://broker --mqtt-ca ca.crt", "--mqtt http://broker"] {
+        golden::assert_message(line, &error_for(line));
+    }
+}

@@ -1,0 +1,112 @@
+//! Tests of `config::resolve`, which turns flags, environment variables, config files and board
+//! profiles into `Settings`. They run in this process, on a fake host: see [`host`].
+
+mod check_report;
+mod data_dir;
+mod devices;
+mod drop_ins;
+mod errors;
+mod etcd_dialect;
+mod integrations;
+mod profiles;
+mod services;
+mod sources;
+mod values;
+mod yaml;
+
+use std::ffi::OsString;
+use std::fs;
+
+use clap::Parser;
+use solder_server::config::{self, DiskSpace, Flags, HostInfo, Settings};
+use tempfile::TempDir;
+
+#[derive(Parser)]
+struct CommandLine {
+    #[command(flatten)]
+    flags: Flags,
+}
+
+/// Parses the flags of `solder serve`. The line is split at spaces, and quotes are kept.
+fn flags(line: &str) -> Flags {
+    let words = ["solder", "serve"].into_iter().chain(line.split_whitespace());
+    let mut words = config::normalize_args(words.map(OsString::from));
+    // `normalize_args` needs the subcommand, but `CommandLine` has none.
+    words.remove(1);
+    CommandLine::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}")).flags
+}
+
+/// Describes a Raspberry Pi 4 whose working directory is `/srv`. `variables` is its environment,
+/// such as `"A=1 B=2"`.
+fn host(variables: &str) -> HostInfo {
+    let mut environment = Vec::new();
+    for variable in variables.split_whitespace() {
+        let (name, value) = variable.split_once('=').unwrap();
+        environment.push((name.to_owned(), value.to_owned()));
+    }
+
+    HostInfo {
+        environment: environment.into_iter().collect(),
+        current_dir: "/srv".into(),
+        hostname: "board".into(),
+        model: Some("Raspberry Pi 4 Model B Rev 1.4".into()),
+        memory_bytes: Some(4 << 30),
+        arch: "aarch64".into(),
+        word_bits: 64,
+        disk_space: |_| Some(DiskSpace { free_bytes: 100 << 30, database_bytes: 0 }),
+    }
+}
+
+/// Returns the settings for these flags, or the error message.
+fn resolve(line: &str, host: &HostInfo) -> Result<Settings, String> {
+    config::resolve(&flags(line), host).map_err(|error| error.to_string())
+}
+
+/// Returns the settings for valid flags, without any environment variables.
+fn settings_for(line: &str) -> Settings {
+    resolve(line, &host("")).unwrap_or_else(|error| panic!("{line}: {error}"))
+}
+
+/// Returns the error message for invalid flags.
+fn error_for(line: &str) -> String {
+    resolve(line, &host("")).expect_err(line)
+}
+
+/// Returns what `solder check-config` prints for valid flags.
+fn report_for(line: &str) -> String {
+    config::check(&flags(line), &host("")).unwrap_or_else(|error| panic!("{line}: {error}"))
+}
+
+/// A file called `solder.toml` in a temporary directory.
+struct ConfigFile {
+    dir: TempDir,
+}
+
+impl ConfigFile {
+    fn new(content: impl AsRef<[u8]>) -> ConfigFile {
+        let file = ConfigFile { dir: TempDir::new().unwrap() };
+        fs::write(file.path(), content).unwrap();
+        file
+    }
+
+    fn path(&self) -> String {
+        self.dir.path().join("solder.toml").display().to_string()
+    }
+
+    /// Returns the flag that selects this file.
+    fn flag(&self) -> String {
+        format!("--config-file {}", self.path())
+    }
+
+    fn settings(&self) -> Settings {
+        settings_for(&self.flag())
+    }
+
+    fn error(&self) -> String {
+        error_for(&self.flag())
+    }
+
+    fn report(&self) -> String {
+        report_for(&self.flag())
+    }
+}
