@@ -1,20 +1,26 @@
-//! Consul's discovery API. `tests/clients/consul` compares the responses with those of Consul.
+//! Consul's service discovery API under `/v1`. `tests/clients/consul` also compares the responses
+//! with those of a real Consul.
+//!
+//! Each response has an index. A *blocking query* sends it back as `?index=N`, and the server then
+//! waits until the result has changed.
 
 use std::net::TcpListener;
 
 use serde_json::{Value, json};
 use solder_base::input::percent_encode;
 use test_support::client::{b64, prefix_end};
-use test_support::cluster::Cluster;
 use test_support::http::{Connection, Response};
 use test_support::program::skip_on_etcd;
-use test_support::server::Server;
 use test_support::wait::{TIMEOUT, until};
+use test_support::{Cluster, Server, golden};
 
 const REGISTER: &str = "/v1/agent/service/register";
 
+/// The status of a failed member in Serf, the gossip protocol of Consul.
+const SERF_FAILED: u64 = 4;
+
 fn connect(server: &Server) -> Connection {
-    Connection::open_with_timeout(server.address(), TIMEOUT).expect("a connection")
+    Connection::open_with_timeout(server.address(), TIMEOUT).unwrap()
 }
 
 fn send(server: &Server, method: &str, path: &str, body: &str) -> Response {
@@ -35,22 +41,23 @@ fn get(server: &Server, path: &str) -> Value {
 #[track_caller]
 fn parse(response: &Response) -> Value {
     assert_eq!(response.status, 200, "{}", response.text());
-    serde_json::from_slice(&response.body).expect("JSON")
+    serde_json::from_slice(&response.body).unwrap()
 }
 
 fn index(response: &Response) -> u64 {
-    response.header("x-consul-index").expect("an index").parse().expect("a number")
+    response.header("x-consul-index").unwrap().parse().unwrap()
 }
 
+/// Waits until the list at `path` has `count` items.
 #[track_caller]
-fn wait_for_rows(server: &Server, path: &str, count: usize) {
-    until(&format!("{path} has {count} rows"), || {
-        get(server, path).as_array().expect("a list").len() == count
+fn wait_for_count(server: &Server, path: &str, count: usize) {
+    until(&format!("{path} has {count} items"), || {
+        get(server, path).as_array().unwrap().len() == count
     });
 }
 
-/// Starts a query that waits for the next change. Returns its connection and the current index.
-fn start_waiting(server: &Server, path: &str) -> (Connection, u64) {
+/// Starts a blocking query. Returns its connection and the current index.
+fn start_blocking_query(server: &Server, path: &str) -> (Connection, u64) {
     let mut connection = connect(server);
     let current = index(&connection.send("GET", path, &[], b""));
 
@@ -64,24 +71,26 @@ fn a_registered_service_is_checked_and_survives_a_restart() {
         return;
     }
     let mut server = Server::new().started();
-    // No other test listens at this address, so the port stays closed afterwards.
-    let listener = TcpListener::bind("127.0.0.85:0").expect("a free port");
-    let check = json!({"TCP": listener.local_addr().expect("bound"), "Interval": "1s"});
+
+    // Register a service with a TCP check. No other test listens at this address, so the port stays
+    // closed once the listener is dropped.
+    let listener = TcpListener::bind("127.0.0.85:0").unwrap();
+    let check = json!({"TCP": listener.local_addr().unwrap(), "Interval": "1s"});
     let service = json!({"Name": "web", "ID": "Web:1", "Tags": ["A=b,c"], "Check": check});
-
     put(&server, REGISTER, &service.to_string());
-    wait_for_rows(&server, "/v1/health/service/web?passing", 1);
+    wait_for_count(&server, "/v1/health/service/web?passing", 1);
 
+    // After the restart, the service is still registered, but its check fails.
     server.kill();
     drop(listener);
     server.start();
 
-    wait_for_rows(&server, "/v1/health/service/web?passing", 0);
+    wait_for_count(&server, "/v1/health/service/web?passing", 0);
     assert_eq!(get(&server, "/v1/agent/service/Web:1")["Tags"], json!(["A=b,c"]));
     assert_eq!(send(&server, "GET", "/v1/agent/health/service/name/web", "").status, 503);
 
     put(&server, "/v1/agent/service/deregister/Web:1", "");
-    wait_for_rows(&server, "/v1/catalog/service/web", 0);
+    wait_for_count(&server, "/v1/catalog/service/web", 0);
 }
 
 #[test]
@@ -92,18 +101,21 @@ fn a_blocking_query_wakes_only_when_its_result_changes() {
     let server = Server::new().started();
     put(&server, REGISTER, r#"{"Name": "job", "Check": {"TTL": "1h"}}"#);
     until("the check is published", || get(&server, "/v1/health/checks/job")[0]["Type"] == "ttl");
-    let (mut names, _) = start_waiting(&server, "/v1/catalog/services");
-    let (mut checks, first_index) = start_waiting(&server, "/v1/health/checks/job");
+    let (mut names, _) = start_blocking_query(&server, "/v1/catalog/services");
+    let (mut checks, first_index) = start_blocking_query(&server, "/v1/health/checks/job");
 
+    // A passing check wakes the query for checks.
     put(&server, "/kv/unrelated", "1");
     put(&server, "/v1/agent/check/pass/service:job", "");
     let passed = checks.receive();
     assert_eq!(parse(&passed)[0]["Status"], "passing");
     assert!(index(&passed) > first_index);
 
+    // The query for names has ignored both writes, and wakes only for a new service.
     put(&server, REGISTER, r#"{"Name": "web"}"#);
     assert_eq!(parse(&names.receive()), json!({"job": [], "web": []}));
 
+    // Without a change, a query times out and returns the same index.
     let expiring = format!("/v1/health/checks/job?index={}&wait=10ms", index(&passed));
     assert_eq!(index(&send(&server, "GET", &expiring, "")), index(&passed));
 }
@@ -115,7 +127,7 @@ fn removing_the_last_instance_raises_the_index() {
     }
     let server = Server::new().started();
     put(&server, "/kv/services/web/nas", "127.0.0.1:80");
-    let (mut waiter, first_index) = start_waiting(&server, "/v1/catalog/service/web");
+    let (mut waiter, first_index) = start_blocking_query(&server, "/v1/catalog/service/web");
 
     assert_eq!(send(&server, "DELETE", "/kv/services/web/nas", "").status, 200);
 
@@ -124,6 +136,7 @@ fn removing_the_last_instance_raises_the_index() {
     assert!(index(&response) > first_index);
 }
 
+/// After a restore, a client may send an index that is newer than the store. It must not block.
 #[test]
 fn an_index_from_before_a_restore_does_not_hide_the_result() {
     if skip_on_etcd() {
@@ -159,8 +172,9 @@ fn an_offline_board_stays_listed_with_a_critical_check() {
     }
     let mut cluster = Cluster::with_voters(3);
     put(cluster.server(2), REGISTER, r#"{"Name": "web", "Tags": ["v2"]}"#);
-    wait_for_rows(cluster.server(0), "/v1/health/service/web?passing", 1);
-    // This call succeeds only after the board has stored the key that outlasts its lease.
+    wait_for_count(cluster.server(0), "/v1/health/service/web?passing", 1);
+    // An offline instance stays listed only if its board has stored a key without a lease for it.
+    // This call succeeds once that key exists.
     until("the instance is registered", || {
         let path = "/v1/agent/service/maintenance/web?enable=false";
         send(cluster.server(2), "PUT", path, "").status == 200
@@ -175,10 +189,10 @@ fn an_offline_board_stays_listed_with_a_critical_check() {
     });
     assert_eq!(get(server, "/v1/health/service/web?passing"), json!([]));
     until("the node is offline", || get(server, "/v1/health/node/m2")[0]["Status"] == "critical");
-    until("the member has failed", || get(server, "/v1/agent/members")[2]["Status"] == 4);
+    until("the member has failed", || get(server, "/v1/agent/members")[2]["Status"] == SERF_FAILED);
     until("the leader is a peer", || {
         let leader = get(server, "/v1/status/leader");
-        get(server, "/v1/status/peers").as_array().expect("a list").contains(&leader)
+        get(server, "/v1/status/peers").as_array().unwrap().contains(&leader)
     });
 }
 
@@ -210,6 +224,8 @@ fn a_user_reaches_only_the_services_that_its_role_covers() {
         let response = connect(&server).send(method, path, &[&header], body.as_bytes());
         assert_eq!(response.status, status, "{path} {body}: {}", response.text());
     }
+
+    // Without the token, even this service is forbidden.
     assert_eq!(send(&server, "GET", "/v1/health/service/web", "").status, 403);
 }
 
@@ -229,11 +245,11 @@ fn log_in_for_prefix(server: &Server, prefix: &[u8]) -> String {
     call("enable", json!({}));
 
     let login = call("authenticate", json!({"name": "app", "password": "secret"}));
-    login["token"].as_str().expect("a token").to_owned()
+    login["token"].as_str().unwrap().to_owned()
 }
 
 #[test]
-fn unsupported_calls_and_registrations_are_rejected_with_the_reason() {
+fn unsupported_calls_are_not_implemented() {
     if skip_on_etcd() {
         return;
     }
@@ -243,18 +259,26 @@ fn unsupported_calls_and_registrations_are_rejected_with_the_reason() {
         let response = send(&server, "GET", &format!("/v1/{path}"), "");
         assert_eq!(response.status, 501, "{path}: {}", response.text());
     }
+}
 
-    for (field, reason) in [
-        (r#""Check": {"Args": ["/bin/true"], "Interval": "1s"}"#, "check-command"),
-        (r#""Check": {"GRPC": "localhost:1", "Interval": "1s"}"#, "HTTP, TCP and TTL"),
-        (r#""Check": {"HTTP": "heartbeat", "Interval": "1s"}"#, "http://"),
-        (r#""Check": {"TTL": "soon"}"#, "TTL must be a duration"),
-        (r#""Connect": {"SidecarService": {}}"#, "Connect"),
-        (r#""Port": 70000"#, "Port must be"),
+#[test]
+fn rejects_invalid_and_unsupported_registrations() {
+    if skip_on_etcd() {
+        return;
+    }
+    let server = Server::new().started();
+
+    for field in [
+        r#""Check": {"Args": ["/bin/true"], "Interval": "1s"}"#,
+        r#""Check": {"GRPC": "localhost:1", "Interval": "1s"}"#,
+        r#""Check": {"HTTP": "heartbeat", "Interval": "1s"}"#,
+        r#""Check": {"TTL": "soon"}"#,
+        r#""Connect": {"SidecarService": {}}"#,
+        r#""Port": 70000"#,
     ] {
         let response = send(&server, "PUT", REGISTER, &format!(r#"{{"Name": "web", {field}}}"#));
         assert_eq!(response.status, 400, "{field}");
-        assert!(response.text().contains(reason), "{field}: {}", response.text());
+        golden::assert_message(field, response.text());
     }
     assert_eq!(get(&server, "/v1/agent/services"), json!({}));
 }
@@ -266,20 +290,20 @@ fn an_invalid_filter_is_an_error_even_if_the_result_is_empty() {
     }
     let server = Server::new().started();
 
-    for (filter, reason) in [
-        ("Service.Prot == 80", "no field Service.Prot"),
-        ("Service.Port == web", "type of Service.Port"),
-        ("Service.Tags == v2", "type of Service.Tags"),
-        ("Service.ID matches `a.*`", "`matches`"),
-        ("Service.ID == \"ä", "a complete string"),
-        ("(Service.Port == 80", "expected )"),
-        ("Service.Port == 80 81", "`and` or `or`"),
-        (&"(".repeat(100), "levels of nesting"),
-        (&["Service.Port == 80"; 65].join(" or "), "at most 64 tests"),
+    for (mistake, filter) in [
+        ("unknown field", "Service.Prot == 80"),
+        ("text for a number", "Service.Port == web"),
+        ("text for a list", "Service.Tags == v2"),
+        ("unsupported operator", "Service.ID matches `a.*`"),
+        ("unclosed string", "Service.ID == \"ä"),
+        ("unclosed parenthesis", "(Service.Port == 80"),
+        ("missing operator", "Service.Port == 80 81"),
+        ("too deep", &"(".repeat(100)),
+        ("too long", &["Service.Port == 80"; 65].join(" or ")),
     ] {
         let path = format!("/v1/health/service/web?filter={}", percent_encode(filter, b""));
         let response = send(&server, "GET", &path, "");
         assert_eq!(response.status, 400, "{filter}");
-        assert!(response.text().contains(reason), "{filter}: {}", response.text());
+        golden::assert_message(mistake, response.text());
     }
 }

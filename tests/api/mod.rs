@@ -1,4 +1,5 @@
-//! The client API: HTTP, JSON and gRPC, compatibility with etcd, and behaviour under overload.
+//! The client API of running servers: compatibility with etcd and Consul, the OpenAPI description,
+//! TLS and tokens, and behaviour under overload.
 
 mod conformance;
 mod consul;

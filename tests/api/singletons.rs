@@ -1,23 +1,26 @@
-//! The list of singleton services.
+//! `GET /singletons`, which lists the systemd units that run on only one board at a time.
 
+use serde_json::Value;
+use test_support::Server;
 use test_support::http::Connection;
 use test_support::program::skip_on_etcd;
-use test_support::server::Server;
 
 #[test]
 fn a_singleton_is_listed_before_its_board_has_published_its_name() {
     if skip_on_etcd() {
         return;
     }
-    // A new board publishes its name at its first Raft tick.
+    // A new board publishes its name at its first Raft tick, which these flags delay.
     let server = Server::new()
-        .args(["--name=hall", "--heartbeat-interval=5000", "--election-timeout=50000"])
+        .args("--name=hall --heartbeat-interval=5000 --election-timeout=50000")
         .started();
-    let mut client = Connection::open(server.address()).expect("a connection");
+    let mut connection = Connection::open(server.address()).unwrap();
 
-    let report = client.send("PUT", "/kv/singleton/.boards/web.service/hall", &[], b"it failed");
-    assert_eq!(report.status, 200);
+    // This key means that the board `hall` can run the unit. Its value is the last error.
+    let path = "/kv/singleton/.boards/web.service/hall";
+    assert_eq!(connection.send("PUT", path, &[], b"it failed").status, 200);
 
-    let listing = client.send("GET", "/singletons", &[], b"");
-    assert!(listing.text().contains(r#""hall":"it failed""#), "{}", listing.text());
+    let response = connection.send("GET", "/singletons", &[], b"");
+    let singletons: Value = serde_json::from_slice(&response.body).unwrap();
+    assert_eq!(singletons[0]["boards"]["hall"], "it failed", "{singletons}");
 }

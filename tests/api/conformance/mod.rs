@@ -1,225 +1,230 @@
-//! Compares Solder's answers with etcd's. `cases/*.json` hold requests, and the answers of etcd
-//! 3.5.30 from its HTTP/JSON gateway. The requests are sent to the running binary, and its answers
-//! are compared.
+//! Replays requests that were recorded from etcd 3.5.30's HTTP/JSON gateway, and compares Solder's
+//! responses with the recorded ones.
 //!
-//! | file | |
-//! |---|---|
-//! | `values` | a case's variables, and the meaning of `{{rev+1}}` or `{"$b64": ..}` |
-//! | `compare` | the differences that matter |
-//! | `play` | the steps of a case |
+//! Each file in `cases/` is a case: a list of steps, which `runner` describes. The first word of
+//! its name is its group, such as `kv` or `lease`. Each group is one test against a single server.
+//! Two more tests run the cases against the leader and against a follower of three members.
 //!
-//! The cases of a group (`kv_*`, `lease_*`, ..) are one test, on one server. A case with
-//! `needs_fresh` has an empty server of its own. All cases are also played at the leader and at a
-//! follower of three members. `CASE=kv_put_basic` runs only that case.
+//! `CASE=kv_put_basic` runs only that case.
 
 mod compare;
-mod play;
-mod values;
+mod placeholders;
+mod runner;
+mod stream;
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::{env, fs, thread};
 
 use serde_json::{Value, json};
 use test_support::client::b64;
-use test_support::cluster::Cluster;
 use test_support::http::{Connection, Request, Stream};
 use test_support::program::is_etcd;
-use test_support::server::Server;
+use test_support::{Cluster, Server, repo_path};
 
-/// Cases about a board that is alone, which other members change: the reason.
-const ALONE: [(&str, &str); 3] = [
-    ("cluster", "the list of members is longer"),
-    ("maintenance_corrupt", "the alarm of one member"),
-    ("maintenance_nospace", "the alarm of one member"),
-];
+use self::runner::{Failure, run_steps};
 
-/// Cases that a busy machine can disturb, and which are played again then: short leases
-/// end before their time comes, and the status of a leader has notes when the others are slow.
-const HURRIED: [&str; 4] = ["json_body", "lease_expiry", "maintenance_basic", "watch_lease_expiry"];
+/// The groups and cases whose recorded member list or alarms are those of a single member.
+const SINGLE_MEMBER_ONLY: [&str; 3] = ["cluster", "maintenance_corrupt", "maintenance_nospace"];
 
-/// A follower refuses all of these calls in the same way.
-const OF_LEADERS: &str = "/v3/maintenance/transfer-leadership";
+/// The cases that get up to three attempts in a cluster. On a busy machine, short leases expire too
+/// early, and the leader's status has notes about slow members.
+const TIMING_SENSITIVE: [&str; 4] =
+    ["json_body", "lease_expiry", "maintenance_basic", "watch_lease_expiry"];
+
+/// A follower rejects all requests to this path.
+const LEADER_ONLY_PATH: &str = "/v3/maintenance/transfer-leadership";
+
+/// How a status differs if the leader advises longer timeouts, which is right on a busy machine.
+const TIMEOUT_ADVICE: &str = "notes: expected null, got [\"the timeouts are too short";
 
 struct Case {
     name: String,
     steps: Vec<Value>,
+    /// Whether the case needs a new, empty store. The other cases share one.
     needs_fresh: bool,
 }
 
 impl Case {
+    fn load(path: &Path) -> Case {
+        let json: Value = serde_json::from_slice(&fs::read(path).unwrap())
+            .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        Case {
+            name: path.file_stem().unwrap().to_string_lossy().into_owned(),
+            steps: json["steps"].as_array().unwrap().clone(),
+            needs_fresh: json["needs_fresh"] == true,
+        }
+    }
+
     fn group(&self) -> &str {
-        self.name.split('_').next().unwrap_or_default()
+        self.name.split('_').next().unwrap()
+    }
+
+    fn has_name_or_group(&self, name: &str) -> bool {
+        self.name == name || self.group() == name
+    }
+
+    /// Returns false if the variable `CASE` names another case.
+    fn is_selected(&self) -> bool {
+        env::var("CASE").ok().is_none_or(|name| name == self.name)
+    }
+
+    fn can_run_in_cluster(&self) -> bool {
+        !SINGLE_MEMBER_ONLY.iter().any(|name| self.has_name_or_group(name))
     }
 }
 
-fn cases() -> Vec<Case> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/api/conformance/cases");
-    let mut paths: Vec<PathBuf> = fs::read_dir(&folder)
-        .expect("the cases")
-        .map(|entry| entry.expect("a file").path())
-        .collect();
-    paths.sort();
-    paths.iter().map(|path| read(path)).collect()
-}
-
-fn read(path: &Path) -> Case {
-    let text = fs::read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    let case: Value =
-        serde_json::from_slice(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    Case {
-        name: path.file_stem().expect("a file has a name").to_string_lossy().into_owned(),
-        steps: case["steps"].as_array().expect("a case has steps").clone(),
-        needs_fresh: case["needs_fresh"] == Value::Bool(true),
+fn load_cases() -> Vec<Case> {
+    let mut cases = Vec::new();
+    for entry in fs::read_dir(repo_path("tests/api/conformance/cases")).unwrap() {
+        cases.push(Case::load(&entry.unwrap().path()));
     }
+    cases.sort_by(|a, b| a.name.cmp(&b.name));
+    cases
 }
 
-/// Plays all cases of a group, and reports all failures in one message.
-fn group(group: &str) {
-    let only = env::var("CASE").ok();
-    let mut shared = None;
-    let (mut passed, mut failures) = (0, Vec::new());
-    for case in cases().iter().filter(|case| case.group() == group) {
-        if only.as_ref().is_some_and(|only| *only != case.name) {
+#[track_caller]
+fn assert_no_failures(failures: &[Failure]) {
+    let lines: Vec<String> = failures.iter().map(Failure::to_string).collect();
+    assert!(failures.is_empty(), "{} steps failed:\n{}", failures.len(), lines.join("\n"));
+}
+
+/// Defines one test for each group, and the list `GROUPS`.
+macro_rules! group_tests {
+    ($($group:ident)*) => {
+        $(#[test]
+        fn $group() {
+            run_group(stringify!($group));
+        })*
+
+        const GROUPS: &[&str] = &[$(stringify!($group)),*];
+    };
+}
+
+group_tests! { auth cluster compaction election http json kv lease lock maintenance watch }
+
+fn run_group(group: &str) {
+    // The lowest cost keeps password hashing fast.
+    let flags = if group == "auth" { "--bcrypt-cost=4" } else { "" };
+    let mut shared_server = None;
+    let mut failures = Vec::new();
+
+    for case in load_cases() {
+        if case.group() != group || !case.is_selected() {
             continue;
         }
-        let report = if case.needs_fresh && case.group() == "auth" {
-            // It computes passwords only.
-            play::case(&Server::new().args(["--bcrypt-cost=4"]).started(), &case.name, &case.steps)
-        } else if case.needs_fresh {
-            play::case(&Server::new().started(), &case.name, &case.steps)
+        let server = if case.needs_fresh {
+            &Server::new().args(flags).started()
         } else {
-            play::case(
-                shared.get_or_insert_with(|| Server::new().started()),
-                &case.name,
-                &case.steps,
-            )
+            &*shared_server.get_or_insert_with(|| Server::new().started())
         };
-        passed += report.passed;
-        failures.extend(report.failures);
+        failures.extend(run_steps(server.address(), &case.name, &case.steps));
     }
-    println!("{group}: {passed} steps as they must be, {} not", failures.len());
-    assert!(failures.is_empty(), "{} differences:\n{}", failures.len(), failures.join("\n"));
+    assert_no_failures(&failures);
 }
 
-/// Plays all cases at the leader or a follower of three members, on clusters that are new where a
-/// case needs that.
-fn at_one_of_three(leads: bool) {
-    // Most of the time is spent waiting for new clusters and for leases.
-    const SHARDS: usize = 3;
-    thread::scope(|scope| {
-        for shard in 0..SHARDS {
-            scope.spawn(move || {
-                play_at_one_of_three(cases().into_iter().skip(shard).step_by(SHARDS), leads)
-            });
-        }
-    });
-}
-
-fn play_at_one_of_three(cases: impl Iterator<Item = Case>, leads: bool) {
-    let only = env::var("CASE").ok();
-    let mut shared = None;
-    let (mut passed, mut failures) = (0, Vec::new());
-    for case in cases {
-        let is_alone = ALONE.iter().any(|(name, _)| *name == case.name || *name == case.group());
-        if is_alone || only.as_ref().is_some_and(|only| *only != case.name) {
-            continue;
-        }
-        let mut fresh = case.needs_fresh.then(|| Cluster::with_voters(3));
-        let cluster =
-            fresh.as_mut().unwrap_or_else(|| shared.get_or_insert_with(|| Cluster::with_voters(3)));
-        let is_answered = |step: &&Value| leads || step["path"] != OF_LEADERS;
-        let steps: Vec<Value> = case.steps.iter().filter(is_answered).cloned().collect();
-        let play = || {
-            let place = if leads { cluster.leader() } else { cluster.follower() };
-            let mut report = play::case(cluster.server(place), &case.name, &steps);
-            report.failures.retain(|failure| !is_timeout_advice(failure));
-            report
-        };
-        let mut report = play();
-        for _ in 0..2 {
-            if HURRIED.contains(&&*case.name) && !report.failures.is_empty() {
-                report = play();
-            }
-        }
-        passed += report.passed;
-        failures.extend(report.failures);
-    }
-    println!("{passed} steps as they must be, {} not", failures.len());
-    assert!(failures.is_empty(), "{} differences:\n{}", failures.len(), failures.join("\n"));
-}
-
-/// Returns whether the only difference is a leader's advice to raise its timeouts. That advice is
-/// correct on a busy machine.
-fn is_timeout_advice(failure: &str) -> bool {
-    failure
-        .lines()
-        .skip(1)
-        .map(str::trim)
-        .all(|line| line.starts_with("notes: expected null, got [\"the timeouts are too short"))
-        && failure.lines().count() > 1
+/// The member of a cluster that receives the requests.
+#[derive(Clone, Copy, PartialEq)]
+enum Role {
+    Leader,
+    Follower,
 }
 
 #[test]
 fn at_the_leader_of_three() {
-    at_one_of_three(true);
+    run_in_clusters(Role::Leader);
 }
 
 #[test]
 fn at_a_follower_of_three() {
-    at_one_of_three(false);
+    run_in_clusters(Role::Follower);
 }
 
-/// Makes a test of every group.
-macro_rules! groups {
-    ($($name:ident)*) => {
-        $(#[test]
-        fn $name() {
-            group(stringify!($name));
-        })*
+/// Splits the cases between threads, since they mostly wait for elections and for leases to expire.
+fn run_in_clusters(role: Role) {
+    const THREADS: usize = 3;
 
-        const GROUPS: &[&str] = &[$(stringify!($name)),*];
+    thread::scope(|scope| {
+        for index in 0..THREADS {
+            let cases = load_cases().into_iter().skip(index).step_by(THREADS);
+            scope.spawn(move || run_cases_in_cluster(cases, role));
+        }
+    });
+}
+
+fn run_cases_in_cluster(cases: impl Iterator<Item = Case>, role: Role) {
+    let mut shared_cluster = None;
+    let mut failures = Vec::new();
+
+    for case in cases {
+        if !case.can_run_in_cluster() || !case.is_selected() {
+            continue;
+        }
+        let cluster = if case.needs_fresh {
+            &Cluster::with_voters(3)
+        } else {
+            &*shared_cluster.get_or_insert_with(|| Cluster::with_voters(3))
+        };
+
+        let mut case_failures = run_case_at(cluster, role, &case);
+        for _ in 0..2 {
+            if !case_failures.is_empty() && TIMING_SENSITIVE.contains(&case.name.as_str()) {
+                case_failures = run_case_at(cluster, role, &case);
+            }
+        }
+        failures.extend(case_failures);
+    }
+    assert_no_failures(&failures);
+}
+
+fn run_case_at(cluster: &Cluster, role: Role, case: &Case) -> Vec<Failure> {
+    let mut steps = case.steps.clone();
+    if role == Role::Follower {
+        steps.retain(|step| step["path"] != LEADER_ONLY_PATH);
+    }
+    let member = match role {
+        Role::Leader => cluster.leader(),
+        Role::Follower => cluster.follower(),
     };
+
+    let mut failures = run_steps(cluster.address(member), &case.name, &steps);
+    failures.retain(|failure| !is_only_timeout_advice(failure));
+    failures
 }
 
-groups! { auth cluster compaction election http json kv lease lock maintenance watch }
+fn is_only_timeout_advice(failure: &Failure) -> bool {
+    failure.differences.iter().all(|difference| difference.starts_with(TIMEOUT_ADVICE))
+}
 
 #[test]
-fn every_case_is_played() {
-    let cases = cases();
-    assert!(cases.len() >= 78, "only {} cases are there", cases.len());
-    let found: BTreeSet<&str> = cases.iter().map(Case::group).collect();
-    assert_eq!(
-        found,
-        GROUPS.iter().copied().collect(),
-        "a group without a test, or a test without cases"
-    );
-    for (name, _) in ALONE {
-        assert!(
-            cases.iter().any(|case| case.name == name || case.group() == name),
-            "{name} is no case"
-        );
+fn every_case_belongs_to_a_tested_group() {
+    let cases = load_cases();
+    assert!(cases.len() >= 78, "found only {} cases", cases.len());
+
+    let groups: BTreeSet<&str> = cases.iter().map(Case::group).collect();
+    assert_eq!(groups, GROUPS.iter().copied().collect());
+
+    for name in SINGLE_MEMBER_ONLY {
+        assert!(cases.iter().any(|case| case.has_name_or_group(name)), "no case is called {name}");
     }
 }
 
-/// This is stricter than etcd, which may send the newline in a separate chunk. Some clients decode
-/// a chunk, not a line.
+/// Some clients decode each HTTP chunk instead of each line. etcd is less strict: it may send the
+/// newline in a separate chunk.
 #[test]
 fn a_message_is_one_chunk_with_its_newline() {
     let server = Server::new().started();
-    let create = json!({"create_request": {"key": b64(b"k")}}).to_string();
-    let connection = Connection::open(server.address()).expect("it serves");
-    let mut stream = Stream::open(connection, &Request::post("/v3/watch", create.as_bytes()))
-        .expect("an answer");
+    let body = json!({"create_request": {"key": b64(b"k")}}).to_string();
+    let connection = Connection::open(server.address()).unwrap();
+    let mut stream =
+        Stream::open(connection, &Request::post("/v3/watch", body.as_bytes())).unwrap();
+    stream.message().unwrap().expect("the confirmation of the watch");
+
     let mut client = server.client();
-    for bytes in [0, 10, 3000, 100_000] {
-        stream.message().expect("a message").expect("the watch goes on");
-        client.put(b"k", &vec![b'v'; bytes]).expect("a put");
+    for value_bytes in [0, 10, 3000, 100_000] {
+        client.put(b"k", &vec![b'v'; value_bytes]).unwrap();
+        stream.message().unwrap().expect("an event");
     }
-    stream.message().expect("a message").expect("the watch goes on");
-    if is_etcd() {
-        println!("one message a chunk: {}", stream.has_one_message_per_chunk());
-    } else {
-        assert!(stream.has_one_message_per_chunk(), "messages and chunks do not agree");
-    }
+
+    assert!(is_etcd() || stream.has_one_message_per_chunk());
 }

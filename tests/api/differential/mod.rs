@@ -1,141 +1,123 @@
-//! Compares the answers of Solder and etcd to the same random requests.
+//! Sends the same random requests to etcd and to Solder, and compares their responses.
 //!
 //! ```text
-//!   seed --> Caller --> one request --+--> etcd   --> answer --+
-//!             |  ^                    +--> Solder --> answer --+--> difference
-//!             |  +-- their current revision                    |
-//!             +--> now and then a watch of the past of both ---+
+//!   seed --> Generator --> request --+--> etcd   --> response --+
+//!               ^                    +--> Solder --> response --+--> compare
+//!               +---------------- etcd's revision --------------+
 //! ```
 //!
-//! The test needs an etcd: `ETCD=/usr/bin/etcd cargo test --test integration differential::`.
-//! `SEED=7` begins with another round, `ROUNDS=100` makes more of them, and `STEPS=1000` longer
-//! ones. `MEMBERS=3` sends the requests to followers of three. A difference is reported with the
-//! seed of its round, which is enough to repeat it.
+//! Every 50 requests, both servers also replay their history to a random watch.
 //!
-//! Not compared: ids, the term, and the texts about malformed documents. Requests that Solder
-//! refuses on purpose are not generated: keys over 1 KiB, and transactions nested over 16 deep.
+//! The test needs etcd: `ETCD=/usr/bin/etcd cargo test --test integration differential::`.
+//! `STEPS=1000` sets the number of requests for each seed. `MEMBERS=3` starts two clusters, and
+//! sends the requests to a follower of each.
+
+mod compare;
+mod encoding;
+mod generator;
+mod watch;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{env, io};
 
-use fastrand::Rng;
-use test_support::cluster::Cluster;
 use test_support::http::{Connection, Request};
-use test_support::random::env_number;
-use test_support::server::Server;
-use test_support::skip;
+use test_support::random::{self, env_number};
+use test_support::{Cluster, Server, skip};
 
-use super::differential::caller::{Call, Caller};
-use super::differential::judge::Said;
+use self::compare::NormalizedResponse;
+use self::generator::{Call, Generator};
 
-mod caller;
-mod document;
-mod judge;
-mod watch;
-
-/// After this many differences in one round, further ones rarely show anything new.
+/// After this many differences for one seed, further ones rarely show anything new.
 const DIFFERENCES_MAX: usize = 12;
 
+const STEPS_PER_WATCH: u64 = 50;
+
 #[test]
-fn solder_answers_like_etcd() {
-    let Some(etcd) = env::var_os("ETCD").map(PathBuf::from) else {
-        skip::missing("ETCD=/path/to/etcd");
-        return;
+fn solder_responds_like_etcd() {
+    let Some(etcd_binary) = env::var_os("ETCD").map(PathBuf::from) else {
+        return skip::missing("ETCD=/path/to/etcd");
     };
-    assert!(etcd.is_file(), "ETCD={}: no such file", etcd.display());
-    let (first, rounds) = (env_number("SEED").unwrap_or(1), env_number("ROUNDS").unwrap_or(4_u64));
-    let steps = env_number("STEPS").unwrap_or(400);
-    let mut differences = Vec::new();
-    for seed in first..first + rounds {
-        differences.extend(round(&etcd, seed, steps));
+    assert!(etcd_binary.is_file(), "ETCD={}: no such file", etcd_binary.display());
+
+    for seed in random::seeds(1..13) {
+        let (etcd, solder) = start_stores(&etcd_binary);
+
+        let differences = find_differences(etcd.address(), solder.address(), seed);
+
+        assert!(differences.is_empty(), "{}", differences.join("\n\n"));
     }
-    assert!(
-        differences.is_empty(),
-        "{} differences:\n\n{}",
-        differences.len(),
-        differences.join("\n\n")
-    );
 }
 
-/// Running servers of etcd and Solder.
-struct Pair {
-    addresses: [SocketAddr; 2],
-    _servers: Vec<Server>,
-    _clusters: Vec<Cluster>,
+/// A running, empty instance of etcd or Solder.
+enum Store {
+    Single(Box<Server>),
+    Replicated(Box<Cluster>),
 }
 
-impl Pair {
-    fn start(etcd: &Path) -> Pair {
-        let members = env_number("MEMBERS").unwrap_or(1);
-        let (mut servers, mut clusters) = (Vec::new(), Vec::new());
-        if members == 1 {
-            servers =
-                vec![Server::new().binary(etcd.to_owned()).started(), Server::new().started()];
-            let addresses = [servers[0].address(), servers[1].address()];
-            return Pair { addresses, _servers: servers, _clusters: clusters };
+impl Store {
+    fn address(&self) -> SocketAddr {
+        match self {
+            Store::Single(server) => server.address(),
+            Store::Replicated(cluster) => cluster.address(cluster.follower()),
         }
-        let mut follower = |cluster: Cluster| {
-            let place = cluster.follower();
-            let address = cluster.address(place);
-            clusters.push(cluster);
-            address
-        };
-        let addresses = [
-            follower(Cluster::with_binary(etcd.to_owned(), members)),
-            follower(Cluster::with_voters(members)),
-        ];
-        Pair { addresses, _servers: servers, _clusters: clusters }
     }
 }
 
-/// Runs one pair of empty stores through `steps` requests. Returns the differences.
-fn round(etcd: &Path, seed: u64, steps: u64) -> Vec<String> {
-    println!("SEED={seed}");
-    let pair = Pair::start(etcd);
-    let mut links = pair.addresses.map(|address| Connection::open(address).expect("it serves"));
-    let mut caller = Caller::new(Rng::with_seed(seed));
+/// Starts etcd and Solder, and returns them in this order.
+fn start_stores(etcd_binary: &Path) -> (Store, Store) {
+    let members = env_number("MEMBERS").unwrap_or(1);
+    if members == 1 {
+        let etcd = Server::new().binary(etcd_binary.to_owned()).started();
+        let solder = Server::new().started();
+        (Store::Single(Box::new(etcd)), Store::Single(Box::new(solder)))
+    } else {
+        let etcd = Cluster::with_binary(etcd_binary.to_owned(), members);
+        let solder = Cluster::with_voters(members);
+        (Store::Replicated(Box::new(etcd)), Store::Replicated(Box::new(solder)))
+    }
+}
+
+/// Sends the requests of one seed to both servers, and describes each difference.
+fn find_differences(etcd: SocketAddr, solder: SocketAddr, seed: u64) -> Vec<String> {
+    let mut etcd_connection = Connection::open(etcd).unwrap();
+    let mut solder_connection = Connection::open(solder).unwrap();
+    let mut generator = Generator::new(seed);
     let mut differences = Vec::new();
-    for step in 0..steps {
-        let call = caller.next();
-        let [theirs, ours] = links.each_mut().map(|link| ask(link, &call));
-        let ours = ours
-            .unwrap_or_else(|error| panic!("SEED={seed}: {error}\n{}\n{}", call.path, call.body));
-        let theirs = match theirs {
-            Ok(said) => said,
-            Err(error) => {
-                println!(
-                    "etcd did not survive (solder: {ours}): {error}\n{}\n{}",
-                    call.path, call.body
-                );
-                break;
-            }
+
+    for step in 0..env_number::<u64>("STEPS").unwrap_or(400) {
+        let call = generator.next_call();
+        let expected = send(&mut etcd_connection, &call);
+        let actual = send(&mut solder_connection, &call);
+        let actual = actual.unwrap_or_else(|error| panic!("{call}\n  {error}"));
+        let Ok(expected) = expected else {
+            // Some malformed requests crash etcd, and then nothing is left to compare.
+            println!("etcd did not respond to {call}\n  solder: {actual}");
+            break;
         };
-        caller.learn(&theirs);
-        if let Some(what) = judge::difference(&call, &theirs, &ours) {
-            let Call { path, body } = &call;
+        generator.observe(&expected);
+
+        if let Some(difference) = compare::difference(&call, &expected, &actual) {
             differences.push(format!(
-                "SEED={seed} step {step}: POST {path}\n  {body}\n  etcd:   {theirs}\n  solder: {ours}\n  {what}"
+                "step {step}: {difference}: {call}\n  etcd:   {expected}\n  solder: {actual}"
             ));
         }
-        if step % 50 == 49 {
-            let request = caller.watch();
-            let [theirs, ours] = watch::histories(pair.addresses, &request);
-            if theirs != ours {
-                differences.push(format!(
-                    "SEED={seed} step {step}: watch\n  {request}\n  etcd:   {theirs:#?}\n  solder: {ours:#?}"
-                ));
-            }
-        }
-        if differences.len() >= DIFFERENCES_MAX
-            || theirs.revision() > 0 && theirs.revision() != ours.revision()
+        if (step + 1).is_multiple_of(STEPS_PER_WATCH)
+            && let Some(difference) = watch::difference(etcd, solder, &generator.next_watch())
         {
+            differences.push(format!("step {step}: {difference}"));
+        }
+
+        // Once the revisions differ, every later response differs too.
+        let has_diverged = expected.revision() > 0 && expected.revision() != actual.revision();
+        if has_diverged || differences.len() >= DIFFERENCES_MAX {
             break;
         }
     }
     differences
 }
 
-fn ask(link: &mut Connection, call: &Call) -> io::Result<Said> {
-    link.call(&Request::post(call.path, call.body.as_bytes())).map(|answer| Said::of(&answer))
+fn send(connection: &mut Connection, call: &Call) -> io::Result<NormalizedResponse> {
+    let response = connection.call(&Request::post(call.path, call.body.as_bytes()))?;
+    Ok(NormalizedResponse::new(&response))
 }

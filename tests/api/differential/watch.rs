@@ -1,4 +1,4 @@
-//! The events of a watch that begins in the past.
+//! Compares the events that etcd and Solder send for a watch that starts at an old revision.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -6,50 +6,63 @@ use std::time::Duration;
 use serde_json::Value;
 use test_support::http::{Connection, RESPONSE_TIMEOUT, Request, Stream};
 
-/// Usually longer than a store needs for the next message of a short history.
-const QUIET: Duration = Duration::from_millis(250);
+/// Nothing marks the end of the history. After this much silence, it is assumed to be complete.
+const SILENCE: Duration = Duration::from_millis(250);
 
-/// Returns the history of both servers. Nothing marks its end, and a busy server may pause. So each
-/// server gets much more time for as many lines as the other has sent.
-pub(crate) fn histories(addresses: [SocketAddr; 2], request: &str) -> [Vec<String>; 2] {
-    let mut expected_lines = 0;
+/// Sends the watch request to both servers. Describes their output if it differs.
+pub(super) fn difference(etcd: SocketAddr, solder: SocketAddr, request: &str) -> Option<String> {
+    let mut lines_min = 0;
     loop {
-        let [theirs, ours] = addresses.map(|address| history(address, request, expected_lines));
-
-        let most_lines = theirs.len().max(ours.len());
-        if theirs.len() == ours.len() || most_lines <= expected_lines {
-            return [theirs, ours];
+        let expected = replay(etcd, request, lines_min);
+        let actual = replay(solder, request, lines_min);
+        if expected == actual {
+            return None;
         }
-        expected_lines = most_lines;
+
+        // A busy server may only have paused. Try again, and wait for as many lines as the other
+        // server has sent.
+        let longest = expected.len().max(actual.len());
+        if expected.len() != actual.len() && longest > lines_min {
+            lines_min = longest;
+            continue;
+        }
+        return Some(format!("watch {request}\n  etcd:   {expected:#?}\n  solder: {actual:#?}"));
     }
 }
 
-/// All events until there are no more, one by one, since their grouping is not defined.
-fn history(address: SocketAddr, request: &str, expected_lines: usize) -> Vec<String> {
-    let connection = Connection::open(address).expect("it serves");
-    let mut stream = Stream::open(connection, &Request::post("/v3/watch", request.as_bytes()))
-        .expect("an answer");
-    let mut seen = vec![stream.status().to_string()];
-    loop {
-        let timeout = if seen.len() < expected_lines { RESPONSE_TIMEOUT } else { QUIET };
-        stream.set_timeout(timeout).expect("a socket");
-        let Ok(Some(message)) = stream.message() else { break };
+/// Runs the watch until it falls silent. Returns lines with the HTTP status and with each event.
+/// For the first `lines_min` lines, it waits much longer than [`SILENCE`].
+fn replay(address: SocketAddr, request: &str, lines_min: usize) -> Vec<String> {
+    let connection = Connection::open(address).unwrap();
+    let request = Request::post("/v3/watch", request.as_bytes());
+    let mut stream = Stream::open(connection, &request).unwrap();
 
-        let message: Value = serde_json::from_slice(&message).expect("a message is a document");
-        let mut result = message["result"].clone();
-        let Some(fields) = result.as_object_mut() else {
-            seen.push(message.to_string());
-            continue;
-        };
-        let header = fields.remove("header").unwrap_or_default();
-        let events = fields.remove("events").unwrap_or_default();
-        let at = header.get("revision").cloned().unwrap_or_default();
-        if !fields.is_empty() {
-            seen.push(format!("{at} {result}"));
-        }
-        for event in events.as_array().into_iter().flatten() {
-            seen.push(format!("{at} {event}"));
-        }
+    let mut lines = vec![stream.status().to_string()];
+    loop {
+        let timeout = if lines.len() < lines_min { RESPONSE_TIMEOUT } else { SILENCE };
+        stream.set_timeout(timeout).unwrap();
+
+        let Ok(Some(message)) = stream.message() else { return lines };
+        lines.extend(split_into_lines(&serde_json::from_slice(&message).unwrap()));
     }
-    seen
+}
+
+/// Returns one line for each event, because servers may group events into messages differently.
+/// Other fields, such as `created`, get a line before those. Each line starts with the revision.
+fn split_into_lines(message: &Value) -> Vec<String> {
+    let Value::Object(mut fields) = message["result"].clone() else {
+        return vec![message.to_string()];
+    };
+    let header = fields.remove("header").unwrap_or_default();
+    let events = fields.remove("events").unwrap_or_default();
+    let revision = &header["revision"];
+
+    let mut lines = Vec::new();
+    if !fields.is_empty() {
+        lines.push(format!("{revision} {}", Value::Object(fields)));
+    }
+    for event in events.as_array().into_iter().flatten() {
+        lines.push(format!("{revision} {event}"));
+    }
+    lines
 }

@@ -1,4 +1,5 @@
-//! The key formats and claims of JSON Web Tokens.
+//! Login tokens with `--auth-token=jwt`: the formats of the signing key, and the checks on a token.
+//! In flags, `DIR` stands for the test's directory.
 
 use std::net::TcpStream;
 
@@ -8,13 +9,13 @@ use rcgen::KeyPair;
 use ring::hmac;
 use serde_json::json;
 use solder_base::tls::pem;
-use test_support::cluster::Cluster;
+use test_support::Cluster;
 
-use super::pki::{Pki, params};
-use super::requests::get;
+use super::pki::{Pki, leaf_params};
+use super::requests::get_status;
 
 /// Starts a member with authentication, and returns it with a token for root.
-fn start(pki: &Pki, options: &str) -> (Cluster, String) {
+fn start_with_jwt(pki: &Pki, options: &str) -> (Cluster, String) {
     let flags = pki.flags(&format!("--auth-token=jwt,{options}"));
     let mut cluster = Cluster::named(&["a"]);
     cluster.respawn_with_members(0, &[0], &[&flags[0], "--bcrypt-cost=4"]);
@@ -29,9 +30,10 @@ fn start(pki: &Pki, options: &str) -> (Cluster, String) {
     (cluster, response["token"].as_str().unwrap().to_owned())
 }
 
+/// Reads a missing key with the token. Status 404 shows that the request was authenticated.
 fn accepts(cluster: &Cluster, token: &str) -> bool {
     let stream = TcpStream::connect(cluster.address(0)).unwrap();
-    match get(stream, "/kv/missing", &format!("Authorization: {token}\r\n")) {
+    match get_status(stream, "/kv/missing", &format!("Authorization: {token}\r\n")) {
         Some(404) => true,
         Some(401) => false,
         status => panic!("unexpected status {status:?}"),
@@ -40,19 +42,19 @@ fn accepts(cluster: &Cluster, token: &str) -> bool {
 
 #[test]
 fn reads_sec1_and_ed25519_keys_and_certificates() {
-    // A SEC 1 key is the end of its PKCS #8 envelope.
-    for (method, algorithm, label, envelope_bytes) in [
+    // rcgen writes keys as PKCS #8. Without the first `header_bytes`, an EC key is in SEC 1 format.
+    for (method, algorithm, label, header_bytes) in [
         ("ES256", &rcgen::PKCS_ECDSA_P256_SHA256, "EC PRIVATE KEY", 29),
         ("ES384", &rcgen::PKCS_ECDSA_P384_SHA384, "EC PRIVATE KEY", 27),
         ("EdDSA", &rcgen::PKCS_ED25519, "PRIVATE KEY", 0),
     ] {
         let pki = Pki::new(&[]);
         let key = KeyPair::generate_for(algorithm).unwrap();
-        pki.write("jwt.key", pem(label, &key.serialized_der()[envelope_bytes..]));
-        pki.write("jwt.crt", params("jwt").self_signed(&key).unwrap().pem());
+        pki.write("jwt.key", pem(label, &key.serialized_der()[header_bytes..]));
+        pki.write("jwt.crt", leaf_params("jwt").self_signed(&key).unwrap().pem());
 
         let options = format!("sign-method={method},priv-key=DIR/jwt.key,pub-key=DIR/jwt.crt");
-        let (cluster, token) = start(&pki, &options);
+        let (cluster, token) = start_with_jwt(&pki, &options);
         assert!(accepts(&cluster, &token), "{method}");
     }
 }
@@ -63,8 +65,10 @@ fn checks_the_algorithm_and_the_start_time() {
 
     let pki = Pki::new(&[]);
     pki.write("secret", "shared");
-    let (cluster, issued) = start(&pki, "sign-method=HS256,priv-key=DIR/secret");
-    let claims = BASE64.decode(issued.split('.').nth(1).unwrap()).unwrap();
+    let (cluster, real_token) = start_with_jwt(&pki, "sign-method=HS256,priv-key=DIR/secret");
+
+    // Reuse the claims of a real token, and sign variants of it with the same secret.
+    let claims = BASE64.decode(real_token.split('.').nth(1).unwrap()).unwrap();
     let mut claims: serde_json::Value = serde_json::from_slice(&claims).unwrap();
 
     for (header, not_before, is_valid) in [

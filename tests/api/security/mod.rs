@@ -1,4 +1,4 @@
-//! etcd's security settings on real servers: TLS for clients and peers, unix sockets, and JSON Web
+//! etcd's security settings on real servers: TLS for clients and peers, Unix sockets, and JSON Web
 //! Tokens.
 
 mod clients;
@@ -6,17 +6,19 @@ mod etcd_name;
 mod jwt;
 mod peers;
 mod pki;
-mod process;
 mod requests;
 mod settings;
 mod unix_sockets;
 
-use test_support::server::Server;
-use test_support::wait::{TIMEOUT, until_ok};
+use test_support::{Cli, Process};
 
-fn wait_for_log(server: &Server, message: &str) {
-    until_ok(TIMEOUT, || {
-        let log = server.log();
-        if log.contains(message) { Ok(()) } else { Err(log) }
-    });
+/// The server logs this once its client listeners are open.
+const LISTENING_MESSAGE: &str = "serving clients at";
+
+/// Starts a server and waits until it listens. Unlike `Server`, this sets neither the subcommand,
+/// nor the client URLs, nor the data directory.
+fn spawn_server(cli: &Cli, args: &str) -> Process {
+    let process = cli.spawn(format!("{args} --listen-peer-urls=http://127.0.0.1:0"));
+    process.wait_for_stderr(|log| log.contains(LISTENING_MESSAGE));
+    process
 }

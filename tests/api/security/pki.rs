@@ -1,4 +1,5 @@
-//! A directory with a CA, which issues and revokes the certificates of a test.
+//! A temporary directory with a certificate authority (CA), which issues and revokes the
+//! certificates of a test.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,8 +11,9 @@ use rcgen::{
 };
 use solder_base::tls::{ClientCertificate, read_certificates, read_private_key};
 use tempfile::TempDir;
-use test_support::server::Server;
+use test_support::Server;
 
+/// A certificate with its key, which can sign other certificates.
 pub(super) type Signer = Issuer<'static, KeyPair>;
 
 /// The certificate for NAME is in `NAME.crt`, and its key in `NAME.key`. The CA's name is `ca`.
@@ -21,19 +23,21 @@ pub(super) struct Pki {
 }
 
 /// Describes a certificate whose common name, host name and serial number are all `name`.
-pub(super) fn params(name: &str) -> CertificateParams {
+pub(super) fn leaf_params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::new([name.to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     params.serial_number = Some(SerialNumber::from_slice(name.as_bytes()));
     params
 }
 
+/// Like [`leaf_params`], for a certificate that is marked as a CA.
 pub(super) fn ca_params(name: &str) -> CertificateParams {
-    let mut params = params(name);
+    let mut params = leaf_params(name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params
 }
 
+/// Writes a new key and certificate. Without `signer`, the certificate is self-signed.
 fn create(dir: &Path, name: &str, params: CertificateParams, signer: Option<&Signer>) -> Signer {
     let key = KeyPair::generate().unwrap();
     let certificate = match signer {
@@ -54,11 +58,12 @@ impl Pki {
 
         let pki = Pki { dir, ca };
         for name in names {
-            pki.issue(name, params(name));
+            pki.issue(name, leaf_params(name));
         }
         pki
     }
 
+    /// Creates a certificate that the CA has signed.
     pub(super) fn issue(&self, name: &str, params: CertificateParams) {
         create(self.dir.path(), name, params, Some(&self.ca));
     }
@@ -73,8 +78,9 @@ impl Pki {
         create(self.dir.path(), name, params, signer)
     }
 
-    /// Returns a revocation list that is overdue for an update.
-    pub(super) fn revoke(&self, names: &[&str]) -> CertificateRevocationList {
+    /// Returns a list that revokes these certificates. Its `next_update` has passed, which servers
+    /// must tolerate.
+    pub(super) fn revocation_list(&self, names: &[&str]) -> CertificateRevocationList {
         let revoked = names.iter().map(|name| RevokedCertParams {
             serial_number: SerialNumber::from_slice(name.as_bytes()),
             revocation_time: date_time_ymd(2020, 1, 1),
@@ -93,6 +99,10 @@ impl Pki {
         params.signed_by(&self.ca).unwrap()
     }
 
+    pub(super) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
     pub(super) fn path(&self, file: &str) -> PathBuf {
         self.dir.path().join(file)
     }
@@ -101,6 +111,7 @@ impl Pki {
         fs::write(self.path(file), content).unwrap();
     }
 
+    /// Loads a certificate and its key for a TLS client.
     pub(super) fn identity(&self, name: &str) -> ClientCertificate {
         let chain = read_certificates(&self.path(&format!("{name}.crt"))).unwrap();
         let key = read_private_key(&self.path(&format!("{name}.key"))).unwrap();
@@ -113,17 +124,18 @@ impl Pki {
         line.split_whitespace().map(|flag| flag.replace("DIR", dir)).collect()
     }
 
-    /// Starts a server. Its address accepts both HTTP and HTTPS.
-    pub(super) fn serve(&self, line: &str) -> Server {
-        let flags = self.flags(line);
-        Server::new().args(&flags.iter().map(String::as_str).collect::<Vec<_>>()).started()
+    /// Starts a server with these [`flags`](Pki::flags). Its address accepts HTTP and HTTPS.
+    pub(super) fn start_server(&self, line: &str) -> Server {
+        Server::new().args(self.flags(line)).started()
     }
 
-    /// Returns the log of a server that must refuse to start.
+    /// Returns the error message of a server that must fail to start with these flags.
     pub(super) fn startup_error(&self, line: &str) -> String {
-        let home = TempDir::new().unwrap();
-        let flags = self.flags(line);
-        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        Server::in_dir(home.path()).args(&flags).try_start().expect_err(line)
+        let mut server = Server::new().args(self.flags(line));
+        server.try_start().expect_err(line);
+
+        let log = server.log();
+        let start = log.find("Error: ").unwrap_or_else(|| panic!("{line}: no error in:\n{log}"));
+        log[start..].to_owned()
     }
 }

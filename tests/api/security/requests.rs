@@ -1,4 +1,4 @@
-//! Sends single requests over TCP or unix sockets, with or without TLS.
+//! Sends single requests over TCP or Unix sockets, with or without TLS.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -9,7 +9,7 @@ use solder_base::tls::{ClientCertificate, Trust};
 
 /// Returns the status of a GET, or `None` if the server ends the connection without a response.
 /// Each line of `headers` ends with CRLF.
-pub(super) fn get(mut stream: impl Read + Write, path: &str, headers: &str) -> Option<u16> {
+pub(super) fn get_status(mut stream: impl Read + Write, path: &str, headers: &str) -> Option<u16> {
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).ok()?;
 
@@ -18,7 +18,8 @@ pub(super) fn get(mut stream: impl Read + Write, path: &str, headers: &str) -> O
     status_line.split(' ').nth(1)?.parse().ok()
 }
 
-pub(super) fn tls<S: Read + Write>(
+/// Wraps a socket in a TLS client. The handshake happens at the first read or write.
+pub(super) fn with_tls<S: Read + Write>(
     socket: S,
     config: ClientConfig,
 ) -> StreamOwned<ClientConnection, S> {
@@ -26,11 +27,12 @@ pub(super) fn tls<S: Read + Write>(
     StreamOwned::new(session.unwrap(), socket)
 }
 
-/// Requests `/metrics` over HTTPS, without verifying the server.
+/// Requests `/metrics` over HTTPS, without verifying the server. Returns the status, or `None` if
+/// the server rejects the connection.
 pub(super) fn https_status(
     address: SocketAddr,
     identity: Option<ClientCertificate>,
 ) -> Option<u16> {
     let config = Trust::Any.config(identity).unwrap();
-    get(tls(TcpStream::connect(address).unwrap(), config), "/metrics", "")
+    get_status(with_tls(TcpStream::connect(address).unwrap(), config), "/metrics", "")
 }

@@ -1,0 +1,44 @@
+//! Formats the OpenAPI document for readers: short values stay on one line, and introductory fields
+//! come first.
+
+use serde_json::{Value, json};
+
+const INLINE_BYTES_MAX: usize = 100;
+
+/// These fields come first, in this order.
+const LEADING_FIELDS: [&str; 8] =
+    ["openapi", "info", "servers", "security", "paths", "operationId", "summary", "description"];
+
+pub(super) fn format(value: &Value) -> String {
+    let compact = value.to_string();
+    if compact.len() <= INLINE_BYTES_MAX {
+        return compact;
+    }
+
+    match value {
+        Value::Array(items) => {
+            let items: Vec<String> = items.iter().map(format).collect();
+            format!("[\n{}\n]", indent(&items))
+        }
+        Value::Object(object) => {
+            let mut names: Vec<&String> = object.keys().collect();
+            names.sort_by_key(|name| rank(name));
+
+            let mut fields = Vec::new();
+            for name in names {
+                fields.push(format!("{}: {}", json!(name), format(&object[name])));
+            }
+            format!("{{\n{}\n}}", indent(&fields))
+        }
+        _ => compact,
+    }
+}
+
+fn rank(field: &str) -> usize {
+    LEADING_FIELDS.iter().position(|&leading| leading == field).unwrap_or(LEADING_FIELDS.len())
+}
+
+/// Joins formatted values with commas, and indents all their lines by one level.
+fn indent(values: &[String]) -> String {
+    format!("  {}", values.join(",\n").replace('\n', "\n  "))
+}

@@ -1,0 +1,136 @@
+//! The tests' HTTP client panics if a response contradicts `docs/openapi.json`. These tests check
+//! that check, with a mock server that sends one fixed response.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::thread;
+
+use test_support::http::{Connection, Request, Stream};
+use test_support::{golden, openapi, skip};
+
+const RANGE: &str = "POST /v3/kv/range";
+
+// The status and the headers of mock responses.
+const JSON_OK: &str = "200 OK\r\nContent-Type: application/json";
+const JSON_ERROR: &str = "400 Bad Request\r\nContent-Type: application/json";
+const JSON_LINES_OK: &str = "200 OK\r\nContent-Type: application/x-ndjson";
+
+/// Returns whether the client checks responses. If not, the test is skipped.
+fn require_response_check() -> bool {
+    if !openapi::is_enabled() {
+        skip::unsupported("responses are checked only for the binary that Cargo builds");
+    }
+    openapi::is_enabled()
+}
+
+/// Runs `client` against the mock server. If it panics, returns the start of the message.
+fn client_panic(head: &str, body: &str, client: impl FnOnce(Connection) + Send) -> Option<String> {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let connection = Connection::open(listener.local_addr().unwrap()).unwrap();
+    let (mut socket, _) = listener.accept().unwrap();
+
+    let result = thread::scope(|scope| {
+        let client_thread = scope.spawn(|| client(connection));
+
+        // An empty line ends the request.
+        let mut lines = BufReader::new(&socket).lines();
+        while !lines.next().unwrap().unwrap().is_empty() {}
+        write!(socket, "HTTP/1.1 {head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+
+        client_thread.join()
+    });
+
+    let message = result.err()?.downcast::<String>().unwrap();
+    // Leave out the advice in later lines, and the schema, which changes with the API.
+    let first_line = message.lines().next()?;
+    first_line.split(", which does not match").next().map(str::to_owned)
+}
+
+/// Sends a request such as `GET /version`, and returns the client's objection to the response.
+fn objection(request: &str, head: &str, body: &str) -> Option<String> {
+    let (method, path) = request.split_once(' ').unwrap();
+    client_panic(head, body, |mut connection| {
+        connection.send(method, path, &[], b"");
+    })
+}
+
+#[test]
+fn accepts_responses_that_match_the_description() {
+    if !require_response_check() {
+        return;
+    }
+
+    let keys = r#"{"kvs":[{"key":"YQ==","version":"1"}],"count":"1"}"#;
+    assert_eq!(objection(RANGE, JSON_OK, keys), None);
+    assert_eq!(objection(RANGE, JSON_ERROR, r#"{"code":3,"message":"no key"}"#), None);
+}
+
+#[test]
+fn ignores_etcd_and_undescribed_paths() {
+    if !require_response_check() {
+        return;
+    }
+
+    // Only etcd sends a `Date` header.
+    let from_etcd = format!("{JSON_OK}\r\nDate: Thu, 01 Jan 2026 00:00:00 GMT");
+    assert_eq!(objection(RANGE, &from_etcd, r#"{"colour":"red"}"#), None);
+    assert_eq!(objection("GET /undescribed", "418 Teapot", ""), None);
+}
+
+#[test]
+fn rejects_json_that_contradicts_its_schema() {
+    if !require_response_check() {
+        return;
+    }
+
+    for (mistake, request, body) in [
+        ("unknown field", RANGE, r#"{"kvs":[{"colour":"red"}]}"#),
+        ("int64 as a number", RANGE, r#"{"count":1}"#),
+        ("int64 as a word", RANGE, r#"{"count":"many"}"#),
+        ("invalid base64", RANGE, r#"{"kvs":[{"key":"a b!"}]}"#),
+        ("invalid JSON", RANGE, "{"),
+        (
+            "two variants",
+            "POST /v3/kv/txn",
+            r#"{"responses":[{"response_put":{},"response_txn":{}}]}"#,
+        ),
+        ("unknown enum value", "POST /v3/maintenance/alarm", r#"{"alarms":[{"alarm":"FIRE"}]}"#),
+        ("missing field", "GET /devices/hall/lamp", "{}"),
+        ("list in a map", "GET /services/web", r#"{"hall":[]}"#),
+    ] {
+        golden::assert_message(mistake, &objection(request, JSON_OK, body).expect(mistake));
+    }
+}
+
+#[test]
+fn rejects_wrong_statuses_headers_errors_and_lines() {
+    if !require_response_check() {
+        return;
+    }
+
+    let lines = "{\"key\":\"a\",\"rev\":1}\n{\"key\":\"b\"}\n";
+    for (mistake, request, head, body) in [
+        ("unknown status", RANGE, "418 Teapot", ""),
+        ("wrong content type", RANGE, "200 OK\r\nContent-Type: text/html", ""),
+        ("error without a code", RANGE, JSON_ERROR, r#"{"message":"no key"}"#),
+        ("missing header", "PUT /kv/a/b", "200 OK", ""),
+        ("invalid second line", "GET /kv/?prefix", JSON_LINES_OK, lines),
+    ] {
+        golden::assert_message(mistake, &objection(request, head, body).expect(mistake));
+    }
+}
+
+#[test]
+fn checks_every_message_of_a_stream() {
+    if !require_response_check() {
+        return;
+    }
+    let messages = "{\"result\":{\"created\":true}}\n{\"result\":{\"created\":1}}\n";
+
+    let panic = client_panic(JSON_OK, messages, |connection| {
+        let mut stream = Stream::open(connection, &Request::post("/v3/watch", b"")).unwrap();
+        while stream.message().unwrap().is_some() {}
+    });
+
+    golden::assert_message("number for a boolean", &panic.unwrap());
+}

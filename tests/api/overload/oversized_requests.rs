@@ -1,0 +1,137 @@
+//! Requests that are far too large or too deeply nested. The server must reject them without
+//! buffering them or overflowing its stack.
+
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpStream;
+
+use test_support::http::{Connection, RESPONSE_TIMEOUT, Request};
+use test_support::program::is_etcd;
+use test_support::{Server, skip};
+
+use super::monitor::Monitor;
+use super::{BASE_MEMORY_BYTES, connect, exclusive};
+
+/// The memory for one request: `--max-request-bytes` (1.5 MiB) with some margin, once as bytes and
+/// once as parsed values.
+const REQUEST_MEMORY_BYTES: u64 = 2 * (2 << 20);
+
+const MIB: usize = 1 << 20;
+const GIB: usize = 1 << 30;
+
+#[test]
+fn rejects_bodies_of_a_gigabyte() {
+    let _lock = exclusive();
+    let server = Server::new().started();
+    let monitor = Monitor::start(&server);
+
+    let spaces = vec![b' '; MIB];
+    let chunk = [format!("{MIB:x}\r\n").as_bytes(), &spaces, b"\r\n"].concat();
+    let framings = [
+        (format!("Content-Length: {GIB}"), spaces),
+        ("Transfer-Encoding: chunked".to_owned(), chunk),
+    ];
+    let mut paths = vec!["/v3/kv/put"];
+    // etcd reads the body of a stream to its end, however long it is.
+    if !is_etcd() {
+        paths.extend(["/v3/watch", "/v3/lease/keepalive", "/kv/large", "/nope"]);
+    }
+
+    for path in paths {
+        for (header, megabyte) in &framings {
+            let address = server.address();
+            let mut socket = connect(address, RESPONSE_TIMEOUT);
+            write!(socket, "POST {path} HTTP/1.1\r\nHost: {address}\r\n{header}\r\n\r\n").unwrap();
+            write_until_closed(&mut socket, megabyte, GIB / MIB);
+
+            let status_line = read_status_line(&mut socket);
+            assert!(!status_line.contains(" 200 "), "{path} with {header}: {status_line}");
+        }
+    }
+
+    monitor.finish("bodies of 1 GB", BASE_MEMORY_BYTES + 2 * REQUEST_MEMORY_BYTES);
+}
+
+/// Writes `bytes` up to `count` times, and stops early if the server closes the connection.
+fn write_until_closed(socket: &mut TcpStream, bytes: &[u8], count: usize) {
+    for _ in 0..count {
+        if let Err(error) = socket.write_all(bytes) {
+            assert_ne!(error.kind(), ErrorKind::WouldBlock, "the server neither reads nor closes");
+            return;
+        }
+    }
+}
+
+/// Returns the first line of the response. It is empty if the connection was reset before that.
+fn read_status_line(socket: &mut TcpStream) -> String {
+    let mut line = Vec::new();
+    let mut byte = [0];
+    while socket.read_exact(&mut byte).is_ok() && byte != *b"\n" {
+        line.push(byte[0]);
+    }
+    String::from_utf8_lossy(&line).into_owned()
+}
+
+const JSON_DEPTH: usize = 100_000;
+
+/// The deepest nesting of transactions that fits into a request.
+const TXN_DEPTH: usize = 30_000;
+
+#[test]
+fn survives_deeply_nested_json() {
+    let _lock = exclusive();
+    if is_etcd() {
+        return skip::unsupported("etcd exits on such a document");
+    }
+    let server = Server::new().started();
+    let monitor = Monitor::start(&server);
+
+    let malformed_bodies = [
+        nest("[", "", "]", JSON_DEPTH),
+        nest("[", "", "", JSON_DEPTH),
+        nest(r#"{"a":"#, "1", "", JSON_DEPTH),
+        with_unknown_field(&nest("[", "", "", JSON_DEPTH)),
+    ];
+    for path in
+        ["/v3/kv/range", "/v3/kv/txn", "/v3/lease/grant", "/v3/watch", "/v3/lease/keepalive"]
+    {
+        for body in &malformed_bodies {
+            assert_status(&server, path, body, &[400]);
+        }
+    }
+
+    for transaction in [
+        nest(r#"{"success":[{"request_txn":"#, "{}", "}]}", TXN_DEPTH),
+        nest(r#"{"success":[{"requestTxn":"#, "", "", TXN_DEPTH),
+        nest(r#"{"success":[{"request_txn":"#, r#"{"compare":[{"key":["#, "]}]}}]}", TXN_DEPTH),
+    ] {
+        assert_status(&server, "/v3/kv/txn", &transaction, &[400]);
+    }
+
+    // The server may skip an unknown field that is well-formed.
+    for value in [nest("[", "", "]", JSON_DEPTH), nest(r#"{"x":"#, "{}", "}", JSON_DEPTH)] {
+        assert_status(&server, "/v3/kv/range", &with_unknown_field(&value), &[200, 400]);
+    }
+
+    monitor.finish("JSON nested 100 000 deep", BASE_MEMORY_BYTES + REQUEST_MEMORY_BYTES);
+}
+
+fn nest(open: &str, inner: &str, close: &str, depth: usize) -> String {
+    format!("{}{inner}{}", open.repeat(depth), close.repeat(depth))
+}
+
+/// Returns a range request with this value in a field that the API does not have.
+fn with_unknown_field(value: &str) -> String {
+    format!(r#"{{"key":"aw==","x":{value}}}"#)
+}
+
+/// Posts `body` on a new connection, since the server may close it after a malformed request.
+#[track_caller]
+fn assert_status(server: &Server, path: &str, body: &str, allowed_statuses: &[u16]) {
+    let context = format!("{path} with {}...", &body[..40]);
+    let mut connection = Connection::open(server.address()).unwrap();
+
+    let response = connection.call(&Request::post(path, body.as_bytes())).expect(&context);
+
+    let status = response.status;
+    assert!(allowed_statuses.contains(&status), "{context}: {status} {}", response.text());
+}
