@@ -1,4 +1,4 @@
-//! Fuzz targets for the log and for snapshots: files that may be damaged, or written by another
+//! Fuzz targets for the WAL and for snapshots: files that may be damaged, or written by another
 //! board or a user.
 //!
 //! Random bytes hardly ever have valid checksums, so they would not reach the code after the
@@ -14,27 +14,27 @@ use solder_core::wal::{BLOCK, Inspector, StoreCheckpoint, VERSION, WalDirectory,
 use tempfile::TempDir;
 
 /// Returns a temporary directory, in memory if possible, because its files need not survive.
-pub(super) fn scratch() -> TempDir {
+pub(super) fn temp_dir() -> TempDir {
     TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).expect("a temporary directory")
 }
 
-/// Opens a log of one segment, which must be read or refused without a panic.
+/// Opens a WAL of one segment, which must be read or rejected without a panic.
 ///
 /// If the first byte is 0, the others are the whole segment. Otherwise it is the number of records
 /// in the segment's only batch, and the others are these records.
 pub fn wal_records(data: &[u8]) {
-    let Some((&how, bytes)) = data.split_first() else { return };
-    let segment = if how == 0 { bytes.to_vec() } else { segment_with(u32::from(how), bytes) };
-    let scratch = scratch();
-    fs::write(scratch.path().join("00.seg"), segment).expect("room in memory");
-    let mut disk = WalDirectory::open_read_only(scratch.path()).expect("a directory");
+    let Some((&mode, bytes)) = data.split_first() else { return };
+    let segment = if mode == 0 { bytes.to_vec() } else { segment_with(u32::from(mode), bytes) };
+    let temp_dir = temp_dir();
+    fs::write(temp_dir.path().join("00.seg"), segment).unwrap();
+    let mut disk = WalDirectory::open_read_only(temp_dir.path()).expect("a directory");
     let mut records = 0u64;
     let mut inspector = Inspector { on_item: &mut |_| records += 1, pause: &mut || () };
     let seen = inspector.inspect(&mut disk);
     let members = Membership::from_voters([NodeId(1)]);
     let known = StoreCheckpoint { applied: Index(0), catching_up: false, members: &members };
     let Ok(Some((_, recovered))) = peek(&mut disk, known) else { return };
-    let seen = seen.expect("a log that can be opened can be inspected");
+    let seen = seen.expect("a WAL that can be opened can be inspected");
     let last = recovered.entries.last().map_or(recovered.start, |entry| entry.id);
     assert_eq!(
         (last, recovered.hard_state),
@@ -83,16 +83,16 @@ fn segment_with(records: u32, payload: &[u8]) -> Vec<u8> {
 
 /// Restores a snapshot. This must make a data directory, or fail without leaving anything behind.
 pub fn snapshot_stream(data: &[u8]) {
-    let Some((&how, bytes)) = data.split_first() else { return };
+    let Some((&mode, bytes)) = data.split_first() else { return };
     let mut bytes = bytes.to_vec();
-    if how != 0 {
+    if mode != 0 {
         correct_checksums(&mut bytes);
     }
-    let scratch = scratch();
-    let file = scratch.path().join("snapshot");
-    fs::write(&file, bytes).expect("room in memory");
+    let temp_dir = temp_dir();
+    let file = temp_dir.path().join("snapshot");
+    fs::write(&file, bytes).unwrap();
     let verified = snapshot::verify(&file, false);
-    let dir = scratch.path().join("data");
+    let dir = temp_dir.path().join("data");
     let restored = BlockReader::open(&file, false).and_then(|mut blocks| {
         snapshot::restore(&mut blocks, &dir, &options(), fastrand::Rng::with_seed(1), |_| Ok(()))
     });
@@ -152,6 +152,8 @@ fn correct_checksums(bytes: &mut Vec<u8>) {
 
 fn crc(seed: u32, parts: &[&[u8]]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(seed);
-    parts.iter().for_each(|part| hasher.update(part));
+    for part in parts {
+        hasher.update(part);
+    }
     hasher.finalize()
 }

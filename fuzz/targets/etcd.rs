@@ -8,7 +8,7 @@ use std::fs;
 use solder_cli::{EtcdSnapshot, HashCheck};
 use solder_core::snapshot;
 
-use super::disk::{options, scratch};
+use super::disk::{options, temp_dir};
 
 /// A byte that is rare in etcd's files.
 const PAGE_SEPARATOR: u8 = 0xf5;
@@ -18,12 +18,12 @@ const PAGES_MAX: usize = 32;
 /// Imports a snapshot. This must create a readable store at the snapshot's revision, or fail
 /// without leaving anything behind.
 pub fn etcd_snapshot(data: &[u8]) {
-    let scratch = scratch();
-    let file = scratch.path().join("etcd.db");
-    fs::write(&file, database(data)).expect("free space");
+    let temp_dir = temp_dir();
+    let file = temp_dir.path().join("etcd.db");
+    fs::write(&file, database(data)).unwrap();
     let Ok(etcd) = EtcdSnapshot::open(&file, HashCheck::Skipped) else { return };
 
-    let dir = scratch.path().join("data");
+    let dir = temp_dir.path().join("data");
     let rng = fastrand::Rng::with_seed(1);
     match snapshot::restore(&mut etcd.blocks(), &dir, &options(), rng, |_| Ok(())) {
         Ok(restored) => {

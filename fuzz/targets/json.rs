@@ -10,7 +10,7 @@ pub fn json_bodies(data: &[u8]) {
     reader(body);
 }
 
-/// The same for protobuf.
+/// Like [`json_bodies`], for protobuf.
 pub fn proto_messages(data: &[u8]) {
     let Some((&choice, body)) = data.split_first() else { return };
     let (_, reader) = READERS[usize::from(choice) % READERS.len()];
@@ -19,31 +19,31 @@ pub fn proto_messages(data: &[u8]) {
 
 type Reader = fn(&[u8]);
 
-/// The readers of both forms.
+/// The JSON reader and the protobuf reader of each type of message.
 const READERS: [(Reader, Reader); 20] = [
-    (one::<RangeRequest>, proto::<RangeRequest>),
-    (one::<PutRequest>, proto::<PutRequest>),
-    (one::<DeleteRangeRequest>, proto::<DeleteRangeRequest>),
-    (one::<TxnRequest>, proto::<TxnRequest>),
-    (one::<CompactionRequest>, proto::<CompactionRequest>),
-    (all::<WatchRequest>, proto::<WatchRequest>),
-    (one::<LeaseGrantRequest>, proto::<LeaseGrantRequest>),
-    (one::<LeaseRevokeRequest>, proto::<LeaseRevokeRequest>),
-    (one::<LeaseTimeToLiveRequest>, proto::<LeaseTimeToLiveRequest>),
-    (one::<LeaseLeasesRequest>, proto::<LeaseLeasesRequest>),
-    (all::<LeaseKeepAliveRequest>, proto::<LeaseKeepAliveRequest>),
-    (one::<MemberAddRequest>, proto::<MemberAddRequest>),
-    (one::<MemberUpdateRequest>, proto::<MemberUpdateRequest>),
-    (one::<MemberListRequest>, proto::<MemberListRequest>),
-    (one::<AlarmRequest>, proto::<AlarmRequest>),
-    (one::<DowngradeRequest>, proto::<DowngradeRequest>),
-    (one::<HashKVRequest>, proto::<HashKVRequest>),
-    (one::<MoveLeaderRequest>, proto::<MoveLeaderRequest>),
-    (one::<RangeResponse>, proto::<RangeResponse>),
-    (one::<WatchResponse>, proto::<WatchResponse>),
+    (json::<RangeRequest>, proto::<RangeRequest>),
+    (json::<PutRequest>, proto::<PutRequest>),
+    (json::<DeleteRangeRequest>, proto::<DeleteRangeRequest>),
+    (json::<TxnRequest>, proto::<TxnRequest>),
+    (json::<CompactionRequest>, proto::<CompactionRequest>),
+    (json_stream::<WatchRequest>, proto::<WatchRequest>),
+    (json::<LeaseGrantRequest>, proto::<LeaseGrantRequest>),
+    (json::<LeaseRevokeRequest>, proto::<LeaseRevokeRequest>),
+    (json::<LeaseTimeToLiveRequest>, proto::<LeaseTimeToLiveRequest>),
+    (json::<LeaseLeasesRequest>, proto::<LeaseLeasesRequest>),
+    (json_stream::<LeaseKeepAliveRequest>, proto::<LeaseKeepAliveRequest>),
+    (json::<MemberAddRequest>, proto::<MemberAddRequest>),
+    (json::<MemberUpdateRequest>, proto::<MemberUpdateRequest>),
+    (json::<MemberListRequest>, proto::<MemberListRequest>),
+    (json::<AlarmRequest>, proto::<AlarmRequest>),
+    (json::<DowngradeRequest>, proto::<DowngradeRequest>),
+    (json::<HashKVRequest>, proto::<HashKVRequest>),
+    (json::<MoveLeaderRequest>, proto::<MoveLeaderRequest>),
+    (json::<RangeResponse>, proto::<RangeResponse>),
+    (json::<WatchResponse>, proto::<WatchResponse>),
 ];
 
-fn one<M: Message + Value>(body: &[u8]) {
+fn json<M: Message + Value>(body: &[u8]) {
     match decode::<M>(body) {
         Ok(message) => check_round_trip(&message),
         Err(error) => assert!(!error.to_string().is_empty()),
@@ -54,7 +54,7 @@ fn proto<M: Message + Value>(body: &[u8]) {
     match solder_client::rpc::proto::decode::<M>(body) {
         Ok(message) => {
             let bytes = solder_client::rpc::proto::encode(&message);
-            let again: M = solder_client::rpc::proto::decode(&bytes).expect("it was written here");
+            let again: M = solder_client::rpc::proto::decode(&bytes).unwrap();
             assert_eq!(encode(&again), encode(&message), "{bytes:02x?}");
             check_round_trip(&message);
         }
@@ -62,7 +62,8 @@ fn proto<M: Message + Value>(body: &[u8]) {
     }
 }
 
-fn all<M: Message + Value>(body: &[u8]) {
+/// Reads the body of a streaming request, which is a sequence of JSON messages.
+fn json_stream<M: Message + Value>(body: &[u8]) {
     let mut failed = false;
     for message in Documents::<M>::new(body) {
         assert!(!failed, "a message after an error");

@@ -27,7 +27,8 @@ const IN_TERM: u8 = 0x40;
 /// replace the last ones.
 const FOLLOWING: u8 = 0x20;
 
-struct Board {
+/// A Raft node, and the work that its WAL and store have not finished yet.
+struct FuzzedNode {
     node: Node,
     ticket: Option<WriteTicket>,
     applied: Option<Index>,
@@ -40,20 +41,20 @@ struct Board {
 /// entries than `entries_max`.
 pub fn raft_step(data: &[u8]) {
     let Some((state, mut rest)) = data.split_first() else { return };
-    let mut board = Board::new(*state);
-    while let Some((step, behind)) = rest.split_first() {
-        rest = board.step(*step, behind);
-        board.check();
+    let mut fuzzed = FuzzedNode::new(*state);
+    while let Some((step, after)) = rest.split_first() {
+        rest = fuzzed.step(*step, after);
+        fuzzed.check();
     }
-    board.settle();
-    board.check();
+    fuzzed.settle();
+    fuzzed.check();
 }
 
-impl Board {
-    /// Creates a board with up to three entries. It is one of three voters, one of two, a single
-    /// voter, a learner, or a board that does not know the membership yet. It may also be a
+impl FuzzedNode {
+    /// Creates a node with up to three entries. It is one of three voters, one of two, a single
+    /// voter, a learner, or a node that does not know the membership yet. It may also be a
     /// candidate or leader, or be catching up.
-    fn new(state: u8) -> Board {
+    fn new(state: u8) -> FuzzedNode {
         let mut membership = match state % 5 {
             0 => Membership::from_voters([1, 2, 3].map(NodeId)),
             1 => Membership::from_voters([1, 2].map(NodeId)),
@@ -73,18 +74,18 @@ impl Board {
         let hard_state = HardState { term: Term(2), vote: None };
         let restored = InitialState { hard_state, membership, entries, ..InitialState::default() };
         let node = Node::new(options(), restored, fastrand::Rng::with_seed(u64::from(state)));
-        let mut board = Board { node, ticket: None, applied: None, entries_max: 8 };
+        let mut fuzzed = FuzzedNode { node, ticket: None, applied: None, entries_max: 8 };
         if state & 0x08 != 0 {
-            board.receive(NodeId(2), Term(2), Message::TimeoutNow);
+            fuzzed.receive(NodeId(2), Term(2), Message::TimeoutNow);
         }
         if state & 0x18 == 0x18 {
-            let term = board.node.term();
-            board.receive(NodeId(2), term, Message::VoteResponse { pre: false, granted: true });
+            let term = fuzzed.node.term();
+            fuzzed.receive(NodeId(2), term, Message::VoteResponse { pre: false, granted: true });
         }
         if state & 0x20 != 0 && state & 0x08 == 0 {
-            board.node.begin_catch_up();
+            fuzzed.node.begin_catch_up();
         }
-        board
+        fuzzed
     }
 
     fn receive(&mut self, from: NodeId, term: Term, message: Message) {
@@ -95,9 +96,13 @@ impl Board {
     /// Runs one step, and returns the rest of the input.
     fn step<'a>(&mut self, step: u8, rest: &'a [u8]) -> &'a [u8] {
         match step {
-            0x00..=0x0f => (0..=step).for_each(|_| self.tick()),
+            0x00..=0x0f => {
+                for _ in 0..=step {
+                    self.tick();
+                }
+            }
             0x10..=0x1f => self.settle(),
-            0x20..=0x3f => self.ask(step),
+            0x20..=0x3f => self.request(step),
             _ => return self.message(step, rest),
         }
         rest
@@ -109,7 +114,7 @@ impl Board {
         self.entries_max += 1;
     }
 
-    fn ask(&mut self, step: u8) {
+    fn request(&mut self, step: u8) {
         let id = ProposalId { origin: ME, number: self.entries_max };
         let peer = NodeId(u64::from(step & 3));
         self.entries_max += 1;
@@ -135,12 +140,12 @@ impl Board {
         let (bytes, rest) = rest.split_at(usize::from(length).min(rest.len()));
         if let Ok(mut envelope) = postcard::from_bytes::<Envelope>(bytes) {
             self.make_plausible(step, &mut envelope);
-            let told = if let Message::Append { entries, .. } = &envelope.message {
+            let received = if let Message::Append { entries, .. } = &envelope.message {
                 entries.len()
             } else {
                 1
             };
-            self.entries_max += told as u64 + 1;
+            self.entries_max += received as u64 + 1;
             self.node.step(envelope);
         }
         rest
@@ -148,13 +153,14 @@ impl Board {
 
     fn make_plausible(&self, step: u8, envelope: &mut Envelope) {
         if step & ADDRESSED != 0 {
-            (envelope.from, envelope.to) = (NodeId(2 + u64::from(step & 1)), ME);
+            envelope.from = NodeId(2 + u64::from(step & 1));
+            envelope.to = ME;
         }
         if step & IN_TERM != 0 {
             envelope.term = Term(self.node.term().0 + u64::from(step >> 1 & 1));
         }
-        if let (true, Message::Append { prev, entries, .. }) =
-            (step & FOLLOWING != 0, &mut envelope.message)
+        if step & FOLLOWING != 0
+            && let Message::Append { prev, entries, .. } = &mut envelope.message
         {
             let last = self.node.last();
             *prev = EntryId {

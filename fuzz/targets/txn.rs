@@ -1,4 +1,4 @@
-//! The text that `solder txn` reads.
+//! The fuzz target for the text that `solder txn` reads.
 
 use solder_base::types::Bytes;
 use solder_cli::parse_txn;
@@ -12,19 +12,19 @@ pub fn txn_text(data: &[u8]) {
     match parse_txn(data) {
         Ok(txn) => {
             check_round_trip(&txn);
-            let text = written(&txn);
+            let text = format_txn(&txn);
             assert_eq!(parse_txn(text.as_bytes()), Ok(txn), "{text}");
         }
         Err(error) => {
-            let why = error.to_string();
-            assert!(why.starts_with("Error: ") && !why.contains('\n'), "{why:?}");
+            let message = error.to_string();
+            assert!(message.starts_with("Error: ") && !message.contains('\n'), "{message:?}");
         }
     }
 }
 
 /// Returns the transaction as text, with one line for each part. All bytes of keys and values are
 /// escaped.
-fn written(txn: &TxnRequest) -> String {
+fn format_txn(txn: &TxnRequest) -> String {
     let compares: String = txn.compare.iter().map(compare).collect();
     let operations =
         |operations: &[RequestOp]| operations.iter().map(operation).collect::<String>();

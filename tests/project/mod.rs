@@ -1,7 +1,11 @@
-//! Checks of the repository itself: documentation, module layers, packaging and fuzz targets.
+//! Checks of the repository itself: documentation, module layers, packaging, fuzz targets and the
+//! test harness.
 
 mod docs;
+mod files;
 mod fuzz;
+mod harness;
+mod imports;
 mod layers;
 mod packages;
 // The reference describes the default build, which has the commands and settings for devices.

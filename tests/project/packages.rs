@@ -1,169 +1,173 @@
-//! What the Debian packages are made of, as far as it can be checked without building or installing
-//! one.
+//! Checks the scripts and file lists of the Debian packages, without building or installing one.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
-use std::process::Command;
 
-fn root(path: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(path)
-}
+use tempfile::TempDir;
+use test_support::{Cli, assert_contains, repo_path};
 
-fn read(path: &str) -> String {
-    fs::read_to_string(root(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
-}
+use super::files::{all_files, read};
 
 #[test]
-fn scripts_are_valid_for_the_shell_that_runs_them() {
-    let scripts = fs::read_dir(root("packaging/debian"))
-        .expect("readable")
-        .map(|entry| entry.expect("readable").path());
-    let others =
-        ["build", "import", "install", "repository"].map(|name| root("packaging").join(name));
-    let mut checked = 0;
-    for path in scripts.chain(others) {
-        let text = fs::read_to_string(&path).expect("UTF-8");
-        let Some(shell) =
-            ["#!/bin/sh\n", "#!/usr/bin/env bash\n"].iter().position(|line| text.starts_with(line))
-        else {
-            continue;
+fn scripts_have_valid_syntax_and_exit_on_errors() {
+    let mut paths = all_files("packaging/debian");
+    for name in ["build", "import", "install", "repository"] {
+        paths.push(repo_path("packaging").join(name));
+    }
+
+    let mut scripts = 0;
+    for path in paths {
+        let text = read(&path);
+        let shell = match text.lines().next() {
+            Some("#!/bin/sh") => "sh",
+            Some("#!/usr/bin/env bash") => "bash",
+            _ => continue,
         };
-        let output =
-            Command::new(["sh", "bash"][shell]).arg("-n").arg(&path).output().expect("a shell");
-        assert!(
-            output.status.success() && output.stderr.is_empty(),
-            "{}: {output:?}",
-            path.display()
-        );
-        assert!(text.contains("\nset -e"), "{}: an error must not pass unnoticed", path.display());
-        checked += 1;
+
+        // With `-n`, the shell only parses the script.
+        let output = Cli::new().program(shell).run(["-n", path.to_str().unwrap()]);
+        assert!(output.is_success() && output.stderr.is_empty(), "{output:?}");
+        assert!(text.contains("\nset -e"), "{} lacks `set -e`", path.display());
+        scripts += 1;
     }
-    assert_eq!(checked, 7);
+    assert_eq!(scripts, 7);
 }
 
-/// What the package brings, the scripts use, and the unit names is the same.
-#[test]
-fn unit_scripts_and_settings_agree() {
+/// Returns the value of a setting in the systemd unit.
+fn unit_setting(name: &str) -> String {
     let unit = read("systemd/solder.service");
-    let setting = |name: &str| {
-        let line = unit.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
-        line.unwrap_or_else(|| panic!("the unit has no {name}="))
-    };
-    let (user, state, etc) =
-        (setting("User"), setting("StateDirectory"), setting("ConfigurationDirectory"));
-    assert_eq!(setting("EnvironmentFile"), "-/etc/default/solder");
-    assert!(read("systemd/solder.sysusers.conf").contains(&format!("u {user} - ")));
-    let tmpfiles = read("systemd/solder.tmpfiles.conf");
-    assert!(
-        tmpfiles.contains(&format!(
-            "d /var/lib/{state} {} {user} {user} -",
-            setting("StateDirectoryMode")
-        )),
-        "{tmpfiles}"
-    );
-    assert!(
-        read("packaging/debian/postinst").contains(&format!("settings=/etc/{etc}/solder.toml\n"))
-    );
-    let purge = read("packaging/debian/postrm");
-    for trace in [
-        format!("rm -rf /etc/{etc} "),
-        format!("purge_data /var/lib/{state}\n"),
-        " /etc/default/solder\n".into(),
-        format!("userdel {user}"),
-    ] {
-        assert!(purge.contains(&trace), "{trace}");
-    }
-    // Commands take the directories from the unit, and the variables from here.
-    assert!(read("src/cli/support/systemd/settings.rs").contains("\"/etc/default/solder\""));
+    let prefix = format!("{name}=");
+    let value = unit.lines().find_map(|line| line.strip_prefix(&prefix));
+    value.unwrap_or_else(|| panic!("the unit has no {prefix}")).to_owned()
 }
 
 #[test]
-fn what_a_package_contains_is_there() {
-    let mut places = BTreeSet::new();
-    for line in read("packaging/files").lines() {
-        let (from, to) = line.split_once(' ').expect("a file and its place below /usr");
-        assert!(root(from).is_file(), "{from}");
-        assert!(places.insert(to.to_owned()), "{to}");
+fn package_creates_and_purges_the_user_and_directories_of_the_unit() {
+    let user = unit_setting("User");
+    let data_dir = format!("/var/lib/{}", unit_setting("StateDirectory"));
+    let mode = unit_setting("StateDirectoryMode");
+    let config_dir = format!("/etc/{}", unit_setting("ConfigurationDirectory"));
+
+    assert_contains(&read("systemd/solder.sysusers.conf"), &format!("u {user} - "));
+    let tmpfiles = read("systemd/solder.tmpfiles.conf");
+    assert_contains(&tmpfiles, &format!("d {data_dir} {mode} {user} {user} -"));
+    let postinst = read("packaging/debian/postinst");
+    assert_contains(&postinst, &format!("settings={config_dir}/solder.toml\n"));
+
+    let postrm = read("packaging/debian/postrm");
+    assert_contains(&postrm, &format!("rm -rf {config_dir} "));
+    assert_contains(&postrm, &format!("purge_data {data_dir}\n"));
+    assert_contains(&postrm, &format!("userdel {user}"));
+}
+
+#[test]
+fn unit_package_and_commands_use_the_same_environment_file() {
+    assert_eq!(unit_setting("EnvironmentFile"), "-/etc/default/solder");
+    assert_contains(&read("packaging/debian/postrm"), " /etc/default/solder\n");
+    assert_contains(&read("src/cli/support/systemd/settings.rs"), "\"/etc/default/solder\"");
+}
+
+/// Each line of `packaging/files` has a file of the repository, and its destination below `/usr`.
+#[test]
+fn file_list_is_valid_and_includes_all_systemd_files() {
+    let list = read("packaging/files");
+    let mut destinations = BTreeSet::new();
+    for line in list.lines() {
+        let (source, destination) = line.split_once(' ').unwrap();
+        assert!(repo_path(source).is_file(), "{source} does not exist");
+        assert!(destinations.insert(destination), "{destination} is listed twice");
     }
-    // The settings are made by postinst, and would be a conffile if they were packaged in their
-    // place.
-    assert!(
-        places.contains("share/solder/solder.toml")
-            && places.contains("lib/systemd/system/solder.service")
-    );
-    let units = fs::read_dir(root("systemd")).expect("readable").count();
-    let listed =
-        read("packaging/files").lines().filter(|line| line.starts_with("systemd/")).count();
-    assert_eq!(listed, units, "a file of systemd/ is missing");
+
+    // postinst creates the config file. If it were packaged in /etc, it would be a dpkg conffile.
+    assert!(destinations.contains("share/solder/solder.toml"));
+    assert!(destinations.contains("lib/systemd/system/solder.service"));
+
+    let listed = list.lines().filter(|line| line.starts_with("systemd/")).count();
+    assert_eq!(listed, all_files("systemd").len(), "a file in systemd/ is not listed");
+}
+
+/// Creates a repository with version 1.2.3 and one commit, and runs these Git commands in it.
+/// Returns what the function `version` of `packaging/build` prints there.
+fn package_version_after(git_commands: &[&str]) -> String {
+    let repository = TempDir::new().unwrap();
+    fs::write(repository.path().join("Cargo.toml"), "version = \"1.2.3\"\n").unwrap();
+
+    let git = Cli::new().program("git").current_dir(&repository);
+    git.ok("init");
+    git.ok("config user.name test");
+    git.ok("config user.email test@example.com");
+    git.ok("commit --allow-empty -m first");
+    for &command in git_commands {
+        git.ok(command);
+    }
+
+    // The whole script would build a package, so run only the function.
+    let build = read("packaging/build");
+    let (_, rest) = build.split_once("\nversion() {").unwrap();
+    let (body, _) = rest.split_once("\n}\n").unwrap();
+    let script = format!("set -e; version() {{{body}\n}}; version");
+    Cli::new().program("bash").current_dir(&repository).ok(["-c", &script])
 }
 
 /// GitHub creates lightweight tags for releases, and its checkout action turns annotated tags into
-/// lightweight tags.
+/// lightweight tags. So both kinds must work.
 #[test]
-fn only_a_tagged_commit_has_the_plain_version() {
-    let build = read("packaging/build");
-    let (_, rest) = build.split_once("\nversion() {").expect("a function `version`");
-    let (body, _) = rest.split_once("\n}\n").expect("the end of the function");
-    let version_after = |tagging: &str| {
-        let repository = tempfile::tempdir().expect("a temporary directory");
-        fs::write(repository.path().join("Cargo.toml"), "version = \"1.2.3\"\n")
-            .expect("a writable file");
-        let script = format!(
-            "set -e; version() {{{body}\n}}
-            git init -q; git config user.name test; git config user.email test@example.com
-            git commit -q --allow-empty -m first; {tagging}; version"
-        );
-        let output = Command::new("bash")
-            .args(["-c", &script])
-            .current_dir(&repository)
-            .env_clear()
-            .env("PATH", std::env::var_os("PATH").unwrap_or_default())
-            .output()
-            .expect("bash runs");
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).expect("UTF-8")
-    };
-    assert_eq!(version_after("git tag v1.2.3"), "1.2.3-1\n");
-    assert_eq!(version_after("git tag -a -m release v1.2.3"), "1.2.3-1\n");
-    assert!(
-        version_after("git tag v1.2.3; git commit -q --allow-empty -m second")
-            .starts_with("1.2.3+git")
-    );
-    assert!(
-        version_after("git tag v1.2.2; git commit -q --allow-empty -m second")
-            .starts_with("1.2.3~git")
-    );
-    assert!(version_after("true").starts_with("1.2.3~git"));
+fn tagged_commit_has_the_plain_version() {
+    assert_eq!(package_version_after(&["tag v1.2.3"]), "1.2.3-1\n");
+    assert_eq!(package_version_after(&["tag -a -m release v1.2.3"]), "1.2.3-1\n");
+}
+
+/// In Debian's order, `1.2.3~git` is before `1.2.3`, and `1.2.3+git` is after it.
+#[test]
+fn untagged_commit_sorts_before_or_after_the_release() {
+    let commit = "commit --allow-empty -m second";
+
+    let after_release = package_version_after(&["tag v1.2.3", commit]);
+    assert!(after_release.starts_with("1.2.3+git"), "{after_release}");
+
+    let before_release = package_version_after(&["tag v1.2.2", commit]);
+    assert!(before_release.starts_with("1.2.3~git"), "{before_release}");
+
+    let without_tags = package_version_after(&[]);
+    assert!(without_tags.starts_with("1.2.3~git"), "{without_tags}");
+}
+
+/// Returns whether `prerm` warns about this setting of a service before a downgrade.
+fn downgrade_warns_about(service: &str, setting: &str) -> bool {
+    let config =
+        format!("name = \"hall\"\n[service.\"{service}\"]\n{setting} # solder.toml line 3\n");
+    let prerm = repo_path("packaging/debian/prerm");
+
+    // Without arguments, prerm only defines its functions.
+    let script = r#". "$0"; new_service_settings"#;
+    let shell = Cli::new().program("sh").stdin(config);
+    !shell.ok(["-c", script, prerm.to_str().unwrap()]).is_empty()
 }
 
 #[test]
-fn a_downgrade_warns_only_about_service_settings_that_older_versions_reject() {
-    // Without arguments, prerm only defines its functions.
-    let script = r#". "$0"; printf '%s\n' "$SETTINGS" | new_service_settings"#;
-    let warns = |table: &str, setting: &str| {
-        let output = Command::new("sh")
-            .args(["-c", script])
-            .arg(root("packaging/debian/prerm"))
-            .env("SETTINGS", format!("name = \"hall\"\n[{table}]\n{setting} # solder.toml line 3"))
-            .output()
-            .expect("a shell");
-        assert!(output.status.success(), "{output:?}");
-        !output.stdout.is_empty()
-    };
-
-    for (setting, is_new) in [
-        (r#"tags = ["blue", "v-2"]"#, false),
-        (r#"tags = ["traefik.enable=true"]"#, true),
-        (r#"address = "10.0.0.7""#, false),
-        (r#"address = "nas.local""#, true),
-        (r#"meta = { a = "1", b = "2" }"#, false),
-        (r#"meta = { base = "dc=home,dc=lan" }"#, true),
-        (r#"check = "/health""#, false),
-        (r#"check = "dns""#, true),
-        (r#"name = "web""#, true),
+fn downgrade_warns_about_service_settings_that_older_versions_reject() {
+    for setting in [
+        r#"tags = ["traefik.enable=true"]"#,
+        r#"address = "nas.local""#,
+        r#"meta = { base = "dc=home,dc=lan" }"#,
+        r#"check = "dns""#,
+        r#"name = "web""#,
     ] {
-        assert_eq!(warns(r#"service."web-2""#, setting), is_new, "{setting}");
+        assert!(downgrade_warns_about("web-2", setting), "{setting}");
     }
-    assert!(warns(r#"service."node_exporter""#, r#"port = "9100""#));
+
+    // Here, the problem is the underscore in the name of the service.
+    assert!(downgrade_warns_about("node_exporter", r#"port = "9100""#));
+}
+
+#[test]
+fn downgrade_does_not_warn_about_service_settings_that_older_versions_accept() {
+    for setting in [
+        r#"tags = ["blue", "v-2"]"#,
+        r#"address = "10.0.0.7""#,
+        r#"meta = { a = "1", b = "2" }"#,
+        r#"check = "/health""#,
+    ] {
+        assert!(!downgrade_warns_about("web-2", setting), "{setting}");
+    }
 }

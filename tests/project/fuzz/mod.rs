@@ -1,8 +1,7 @@
-//! Runs the fuzz targets briefly, with any compiler: with their whole corpora, and with random
-//! mutations of them.
+//! Runs each fuzz target briefly, on stable Rust: first with every file of its corpus, and then
+//! with random mutations of these files. A target is a function that panics if it finds a bug.
 //!
-//! `FUZZ_SECONDS=600` runs longer, and `FUZZ_SEED=..` repeats a run. An input that fails is kept in
-//! `target/fuzz/`. For fuzzing guided by coverage, see `fuzz/README.md`.
+//! `FUZZ_SECONDS=600` runs longer. For fuzzing guided by coverage, see `fuzz/README.md`.
 
 #[path = "../../../fuzz/targets/mod.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz crate")]
@@ -12,95 +11,103 @@ mod mutate;
 mod seeds;
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use std::{env, fs, panic};
 
-use test_support::random::env_number;
+use test_support::{random, repo_path};
 
-use super::fuzz::mutate::Mutator;
-use super::fuzz::targets::{ALL, Target};
+use self::mutate::Mutator;
+use self::targets::Target;
+use super::files::all_files;
 
-const SECONDS: u64 = 2;
+const DEFAULT_SECONDS: u64 = 2;
 
-/// Larger inputs cost more time than they are worth.
+/// Larger inputs are slow, and rarely reach more code.
 const INPUT_BYTES_MAX: usize = 64 << 10;
 
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-}
+/// Defines a test for each of these targets, and lists their names in `TESTED_TARGETS`.
+macro_rules! fuzz_tests {
+    ($($(#[$condition:meta])? $name:ident,)*) => {
+        $(
+            #[test]
+            $(#[$condition])?
+            fn $name() {
+                fuzz(stringify!($name), targets::$name);
+            }
+        )*
 
-fn corpus(name: &str) -> Vec<Vec<u8>> {
-    let folder = root().join("fuzz/corpus").join(name);
-    let entries =
-        fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
-    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("a file").path()).collect();
-    paths.sort();
-    paths.iter().map(|path| fs::read(path).expect("a file that can be read")).collect()
-}
-
-fn fuzz(name: &str) {
-    let (_, target) = ALL.iter().find(|(other, _)| *other == name).expect("it is a target");
-    let corpus = corpus(name);
-    assert!(!corpus.is_empty(), "{name} has no corpus");
-    corpus.iter().for_each(|input| run(name, *target, input));
-
-    // An ordinary run is repeatable. Only a run with a chosen length explores new inputs.
-    let seconds: Option<u64> = env_number("FUZZ_SECONDS");
-    let default_seed = if seconds.is_some() { fastrand::u64(..) } else { 0 };
-    let seed = env_number("FUZZ_SEED").unwrap_or(default_seed);
-    println!("FUZZ_SEED={seed}");
-    let mut mutator = Mutator::new(seed, &corpus);
-    let end = Instant::now() + Duration::from_secs(seconds.unwrap_or(SECONDS));
-    let mut runs = 0u64;
-    while Instant::now() < end {
-        let mut input = mutator.next();
-        input.truncate(INPUT_BYTES_MAX);
-        run(name, *target, &input);
-        runs += 1;
-    }
-    println!("{name}: {} inputs kept, {runs} mutated", corpus.len());
-}
-
-/// Runs a target, and keeps the input if it fails.
-fn run(name: &str, target: Target, input: &[u8]) {
-    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| target(input))) {
-        let folder = root().join("target/fuzz");
-        let file = folder.join(format!("{name}-{:08x}", crc32fast::hash(input)));
-        let kept = fs::create_dir_all(&folder).and_then(|()| fs::write(&file, input));
-        eprintln!("the input is in {} ({kept:?})", file.display());
-        resume_unwind(panic);
-    }
-}
-
-/// Makes a test of every target.
-macro_rules! tests {
-    ($($(#[$condition:meta])? $name:ident)*) => {
-        $(#[test]
-        $(#[$condition])?
-        fn $name() {
-            fuzz(stringify!($name));
-        })*
-
-        const TESTED: &[&str] = &[$($(#[$condition])? stringify!($name)),*];
+        const TESTED_TARGETS: &[&str] = &[$($(#[$condition])? stringify!($name)),*];
     };
 }
 
-tests! {
-    http_head http_chunked json_bodies proto_messages wal_records snapshot_stream etcd_snapshot
-    command_decode peer_greeting peer_frames raft_step txn_text
-    #[cfg(feature = "grpc")] http2_authority
+fuzz_tests! {
+    command_decode,
+    etcd_snapshot,
+    #[cfg(feature = "grpc")]
+    http2_authority,
+    http_chunked,
+    http_head,
+    json_bodies,
+    peer_frames,
+    peer_greeting,
+    proto_messages,
+    raft_step,
+    snapshot_stream,
+    txn_text,
+    wal_records,
 }
 
 #[test]
-fn every_target_has_a_test_and_a_file() {
-    let names: BTreeSet<&str> = ALL.iter().map(|(name, _)| *name).collect();
-    assert_eq!(names, TESTED.iter().copied().collect());
+fn every_target_has_a_test_and_a_libfuzzer_binary() {
+    let names: BTreeSet<&str> = targets::ALL.iter().map(|(name, _)| *name).collect();
+    assert_eq!(names, TESTED_TARGETS.iter().copied().collect());
+
     for name in names {
-        assert!(
-            root().join(format!("fuzz/fuzz_targets/{name}.rs")).exists(),
-            "{name} cannot be run by cargo-fuzz"
-        );
+        let binary = repo_path(format!("fuzz/fuzz_targets/{name}.rs"));
+        assert!(binary.exists(), "cargo-fuzz cannot run {name}");
     }
+}
+
+fn fuzz(name: &str, target: Target) {
+    let corpus = read_corpus(name);
+    assert!(!corpus.is_empty(), "{name} has no corpus");
+    for input in &corpus {
+        run_and_save_failure(name, target, input);
+    }
+
+    let seconds = random::env_number("FUZZ_SECONDS").unwrap_or(DEFAULT_SECONDS);
+    let deadline = Instant::now() + Duration::from_secs(seconds);
+    let mut mutator = Mutator::new(random_seed(), &corpus);
+    let mut mutations = 0u64;
+    while Instant::now() < deadline {
+        let mut input = mutator.next_input();
+        input.truncate(INPUT_BYTES_MAX);
+        run_and_save_failure(name, target, &input);
+        mutations += 1;
+    }
+    println!("{name}: {} corpus files, {mutations} mutations", corpus.len());
+}
+
+/// An ordinary run always uses the same seed, so that an unrelated change does not fail it.
+fn random_seed() -> u64 {
+    let is_exploring = env::var_os("FUZZ_SECONDS").is_some() || env::var_os("SEED").is_some();
+    if is_exploring { random::seed() } else { 0 }
+}
+
+fn read_corpus(name: &str) -> Vec<Vec<u8>> {
+    let paths = all_files(format!("fuzz/corpus/{name}"));
+    paths.iter().map(|path| fs::read(path).unwrap()).collect()
+}
+
+/// Runs a target. If it panics, saves the input in `target/fuzz/` and fails the test.
+fn run_and_save_failure(name: &str, target: Target, input: &[u8]) {
+    let Err(payload) = panic::catch_unwind(|| target(input)) else { return };
+
+    let dir = repo_path("target/fuzz");
+    let file = dir.join(format!("{name}-{:08x}", crc32fast::hash(input)));
+    match fs::create_dir_all(&dir).and_then(|()| fs::write(&file, input)) {
+        Ok(()) => eprintln!("The input is in {}", file.display()),
+        Err(error) => eprintln!("Cannot save the input in {}: {error}", file.display()),
+    }
+    panic::resume_unwind(payload);
 }

@@ -1,7 +1,7 @@
-//! Inputs that are almost valid.
+//! Makes inputs that are almost valid, by applying a few random edits to a file of the corpus.
 
 /// Byte sequences that often cause errors in parsers, for all formats.
-const WORDS: [&[u8]; 30] = [
+const DICTIONARY: [&[u8]; 30] = [
     b"\r\n",
     b"\r\n\r\n",
     b"\n",
@@ -34,74 +34,88 @@ const WORDS: [&[u8]; 30] = [
     b"\x80\x80\x80\x80\x80\x80\x80\x80\x80\x01",
 ];
 
-pub(crate) struct Mutator<'a> {
+pub(super) struct Mutator<'a> {
     rng: fastrand::Rng,
     corpus: &'a [Vec<u8>],
 }
 
-impl Mutator<'_> {
-    pub(crate) fn new(seed: u64, corpus: &[Vec<u8>]) -> Mutator<'_> {
+impl<'a> Mutator<'a> {
+    pub(super) fn new(seed: u64, corpus: &'a [Vec<u8>]) -> Mutator<'a> {
         Mutator { rng: fastrand::Rng::with_seed(seed), corpus }
     }
 
-    pub(crate) fn next(&mut self) -> Vec<u8> {
-        let mut input = self.one_of_corpus().clone();
-        for _ in 0..1 << self.rng.u32(0..5) {
-            self.mutate(&mut input);
+    /// Returns a file of the corpus with 1, 2, 4, 8 or 16 edits.
+    pub(super) fn next_input(&mut self) -> Vec<u8> {
+        let mut input = self.pick_from_corpus().to_vec();
+        let edits = 1 << self.rng.u32(0..5);
+        for _ in 0..edits {
+            self.edit(&mut input);
         }
         input
     }
 
-    fn one_of_corpus<'c>(&mut self) -> &'c Vec<u8>
-    where
-        Self: 'c,
-    {
-        let place = self.rng.usize(..self.corpus.len());
-        // The corpus lives longer than this borrow of the mutator.
-        let corpus: &'c [Vec<u8>] = self.corpus;
-        &corpus[place]
+    fn pick_from_corpus(&mut self) -> &'a [u8] {
+        &self.corpus[self.rng.usize(..self.corpus.len())]
     }
 
-    fn mutate(&mut self, input: &mut Vec<u8>) {
-        let at = self.rng.usize(..=input.len());
+    /// Makes one edit at a random offset, which may be the end of the input.
+    fn edit(&mut self, input: &mut Vec<u8>) {
+        let offset = self.rng.usize(..=input.len());
         match self.rng.u8(..8) {
-            0 => {
-                if let Some(byte) = input.get_mut(at) {
-                    *byte ^= 1 << self.rng.u8(..8);
-                }
-            }
-            1 => {
-                if let Some(byte) = input.get_mut(at) {
-                    *byte = [0, 1, 0x7f, 0x80, 0xff, self.rng.u8(..)][self.rng.usize(..6)];
-                }
-            }
-            2 => {
-                let end = (at + self.rng.usize(..16)).min(input.len());
-                input.drain(at..end);
-            }
-            3 => {
-                let word = WORDS[self.rng.usize(..WORDS.len())];
-                input.splice(at..at, word.iter().copied());
-            }
-            4 => {
-                let end = (at + self.rng.usize(..64)).min(input.len());
-                let again = input[at..end].to_vec();
-                let times = 1 << self.rng.u32(..6);
-                input.splice(at..at, again.repeat(times));
-            }
-            5 => {
-                let other = self.one_of_corpus();
-                let from = self.rng.usize(..=other.len());
-                input.truncate(at);
-                input.extend_from_slice(&other[from..]);
-            }
-            6 => input.truncate(at),
-            _ => {
-                let number = [0, 1, u32::MAX, 1 << 31, self.rng.u32(..)][self.rng.usize(..5)];
-                for (byte, new) in input.iter_mut().skip(at).zip(number.to_le_bytes()) {
-                    *byte = new;
-                }
-            }
+            0 => self.flip_bit(input, offset),
+            1 => self.overwrite_byte(input, offset),
+            2 => self.delete_bytes(input, offset),
+            3 => self.insert_from_dictionary(input, offset),
+            4 => self.repeat_bytes(input, offset),
+            5 => self.replace_tail(input, offset),
+            6 => input.truncate(offset),
+            _ => self.overwrite_u32(input, offset),
+        }
+    }
+
+    fn flip_bit(&mut self, input: &mut [u8], offset: usize) {
+        if let Some(byte) = input.get_mut(offset) {
+            *byte ^= 1 << self.rng.u8(..8);
+        }
+    }
+
+    fn overwrite_byte(&mut self, input: &mut [u8], offset: usize) {
+        if let Some(byte) = input.get_mut(offset) {
+            let values = [0, 1, 0x7f, 0x80, 0xff, self.rng.u8(..)];
+            *byte = values[self.rng.usize(..values.len())];
+        }
+    }
+
+    fn delete_bytes(&mut self, input: &mut Vec<u8>, offset: usize) {
+        let end = (offset + self.rng.usize(..16)).min(input.len());
+        input.drain(offset..end);
+    }
+
+    fn insert_from_dictionary(&mut self, input: &mut Vec<u8>, offset: usize) {
+        let word = DICTIONARY[self.rng.usize(..DICTIONARY.len())];
+        input.splice(offset..offset, word.iter().copied());
+    }
+
+    fn repeat_bytes(&mut self, input: &mut Vec<u8>, offset: usize) {
+        let end = (offset + self.rng.usize(..64)).min(input.len());
+        let copies = input[offset..end].repeat(1 << self.rng.u32(..6));
+        input.splice(offset..offset, copies);
+    }
+
+    /// Replaces the end of the input with the end of another file of the corpus.
+    fn replace_tail(&mut self, input: &mut Vec<u8>, offset: usize) {
+        let other = self.pick_from_corpus();
+        let start = self.rng.usize(..=other.len());
+        input.truncate(offset);
+        input.extend_from_slice(&other[start..]);
+    }
+
+    /// Writes a value that is likely to break a length or a count in a binary format.
+    fn overwrite_u32(&mut self, input: &mut [u8], offset: usize) {
+        let values = [0, 1, u32::MAX, 1 << 31, self.rng.u32(..)];
+        let value = values[self.rng.usize(..values.len())];
+        for (byte, new_byte) in input[offset..].iter_mut().zip(value.to_le_bytes()) {
+            *byte = new_byte;
         }
     }
 }

@@ -1,0 +1,155 @@
+//! Runs the commands that the documentation shows, and compares their output with the page.
+//!
+//! In a `console` block, a line that starts with `$ ` is a command, and the lines below it are its
+//! output. All commands of one page run in order, against one new server.
+
+use std::fs;
+use std::net::SocketAddr;
+
+use tempfile::TempDir;
+use test_support::cli::Args;
+use test_support::http::{Connection, Request};
+use test_support::server::free_address;
+use test_support::{Cli, Process, assert_contains, program, repo_path, skip, wait};
+
+use super::{Page, all_pages};
+use crate::project::files::read;
+
+/// A server that gets only the arguments in the documentation, unlike a `test_support::Server`.
+/// Environment variables move it to free ports.
+struct ExampleServer {
+    process: Process,
+    address: SocketAddr,
+    /// The working directory of the server and of the commands.
+    dir: TempDir,
+}
+
+impl ExampleServer {
+    fn start(args: impl Args) -> ExampleServer {
+        let address = free_address();
+        let dir = TempDir::new().unwrap();
+        let process = Cli::new()
+            .current_dir(&dir)
+            .env("HOME", dir.path())
+            .env("SOLDER_LISTEN_CLIENT_URLS", format!("http://{address}"))
+            .env("SOLDER_ADVERTISE_CLIENT_URLS", format!("http://{address}"))
+            .env("SOLDER_LISTEN_PEER_URLS", "http://127.0.0.1:0")
+            .spawn(args);
+
+        let mut server = ExampleServer { process, address, dir };
+        wait::until("the server is ready", || server.is_ready());
+        server
+    }
+
+    fn is_ready(&mut self) -> bool {
+        assert!(self.process.is_running(), "the server has exited");
+        let Ok(mut connection) = Connection::open(self.address) else { return false };
+        connection.call(&Request::get("/readyz")).is_ok_and(|response| response.status == 200)
+    }
+
+    /// Runs a command line in a shell, and returns its standard output.
+    fn run(&self, command: &str) -> String {
+        let command = command
+            .replace("localhost:2379", &format!("localhost:{}", self.address.port()))
+            .replace("curl ", "curl -sS ");
+        let shell = Cli::new()
+            .shell()
+            .prepend_path(program::solder().parent().unwrap())
+            .current_dir(&self.dir)
+            .env("HOME", self.dir.path())
+            .endpoint(self.address);
+        shell.ok([command])
+    }
+}
+
+#[test]
+fn readme_quick_start_starts_a_server() {
+    let readme = read("README.md");
+    let commands = code_blocks(&readme, "sh");
+    let [run_command, "cargo test"] = commands[..] else {
+        panic!("expected a command that starts a server, and `cargo test`: {commands:?}")
+    };
+
+    let args = run_command.strip_prefix("cargo run --release -- ").unwrap();
+    ExampleServer::start(args);
+}
+
+#[test]
+fn console_examples_print_the_documented_output() {
+    let has_curl = skip::require_programs(&["curl"]);
+
+    for page in all_pages() {
+        let examples = console_examples(&page.text);
+        if examples.is_empty() {
+            continue;
+        }
+
+        let server = start_server_for(&page);
+        for Example { command, output } in examples {
+            let lacks_curl = command.starts_with("curl") && !has_curl;
+            let lacks_gpio = command.starts_with("solder gpio") && !cfg!(feature = "gpio");
+            if lacks_curl || lacks_gpio {
+                continue;
+            }
+
+            let actual = without_delay_note(&server.run(command));
+            assert_eq!(actual.trim_end(), output.trim_end(), "{}: {command}", page.path.display());
+        }
+    }
+}
+
+fn start_server_for(page: &Page) -> ExampleServer {
+    let needs_lamp = cfg!(feature = "gpio") && page.path == repo_path("README.md");
+    if !needs_lamp {
+        return ExampleServer::start("serve");
+    }
+
+    // The README adds a lamp with a command that needs systemd. The tests of `solder gpio add`
+    // check that the command writes this config.
+    assert_contains(&page.text, "sudo solder gpio add lamp --line GPIO17 --output\n");
+    let config = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&config, "[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n").unwrap();
+
+    let config_flag = format!("--config-file={}", config.path().display());
+    let server =
+        ExampleServer::start(["serve", "--name=kitchen", "--gpio=simulated", &config_flag]);
+    wait::until("the lamp is published", || {
+        !server.run("solder get devices/kitchen/lamp").is_empty()
+    });
+    server
+}
+
+struct Example<'a> {
+    command: &'a str,
+    output: String,
+}
+
+fn console_examples(text: &str) -> Vec<Example<'_>> {
+    let mut examples = Vec::new();
+    for block in code_blocks(text, "console") {
+        assert!(block.starts_with("$ "), "this block does not start with a command: {block}");
+        for line in block.lines() {
+            match line.strip_prefix("$ ") {
+                Some(command) => examples.push(Example { command, output: String::new() }),
+                None => examples.last_mut().unwrap().output += &format!("{line}\n"),
+            }
+        }
+    }
+    examples
+}
+
+/// Returns the contents of the fenced code blocks in this language.
+fn code_blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
+    let mut blocks = Vec::new();
+    for rest in text.split(&format!("```{language}\n")).skip(1) {
+        let (block, _) = rest.split_once("```").expect("a closing fence");
+        blocks.push(block.trim_end());
+    }
+    blocks
+}
+
+/// Removes the note that a command prints if the cluster needs more than 500 ms to confirm it. On a
+/// busy machine, that can happen at any time.
+fn without_delay_note(stdout: &str) -> String {
+    stdout.replace(". Applied locally: the cluster has not confirmed it yet", "")
+}

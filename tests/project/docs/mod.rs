@@ -1,0 +1,63 @@
+//! Checks the README, CONTRIBUTING.md and the pages in `docs/` against the code.
+
+mod examples;
+mod links;
+mod names;
+
+use std::path::PathBuf;
+
+use test_support::{assert_contains, repo_path};
+
+use super::files::{files_with_extension, read};
+
+/// A Markdown file.
+struct Page {
+    path: PathBuf,
+    text: String,
+}
+
+fn all_pages() -> Vec<Page> {
+    let mut paths = vec![repo_path("README.md"), repo_path("CONTRIBUTING.md")];
+    paths.extend(files_with_extension("docs", "md"));
+    paths.into_iter().map(|path| Page { text: read(&path), path }).collect()
+}
+
+/// Returns the inline code of a page, without the backticks.
+fn code_spans(text: &str) -> Vec<&str> {
+    let mut spans = Vec::new();
+    for line in text.lines().filter(|line| !line.starts_with("```")) {
+        // Every second part is between two backticks.
+        spans.extend(line.split('`').skip(1).step_by(2));
+    }
+    spans
+}
+
+/// Cargo needs the package's name, because the repository has several packages with binaries.
+#[test]
+fn readme_install_command_names_the_package() {
+    let command = concat!("cargo install --locked --git URL ", env!("CARGO_PKG_NAME"));
+    assert_contains(&read("README.md"), command);
+}
+
+#[test]
+fn readme_performance_figures_are_in_the_benchmarks() {
+    let readme = read("README.md");
+    let benchmarks = read("docs/reference/benchmarks.md");
+    let (_, section) = readme.split_once("## Performance\n\n").unwrap();
+    let table = section.lines().take_while(|line| line.starts_with('|'));
+
+    // The first two lines are the table's header.
+    for row in table.skip(2) {
+        // A row is `| description | 12 ms | 34 ms |`.
+        let cells = row.split('|').skip(2);
+        let numbers: Vec<&str> = cells.filter_map(|cell| cell.split_whitespace().next()).collect();
+
+        let is_measured = benchmarks.lines().any(|line| has_cells(line, &numbers));
+        assert!(is_measured, "no row of docs/reference/benchmarks.md has {numbers:?}");
+    }
+}
+
+/// Returns whether, for each number, a cell of this table row starts with it.
+fn has_cells(row: &str, numbers: &[&str]) -> bool {
+    numbers.iter().all(|number| row.contains(&format!("| {number}")))
+}

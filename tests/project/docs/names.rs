@@ -1,0 +1,175 @@
+//! Checks that the identifiers, flags, error messages and condition codes in the documentation
+//! exist in the code.
+
+use std::collections::BTreeSet;
+
+use solder_client::rpc::conditions;
+use tempfile::TempDir;
+use test_support::{Cli, repo_path};
+
+use super::{Page, all_pages, code_spans};
+use crate::project::files::{all_files, files_with_extension, read};
+
+const TROUBLESHOOTING: &str = "docs/operate/troubleshooting.md";
+
+/// Identifiers that the pages for contributors cite from other projects.
+const FOREIGN_IDENTIFIERS: [&str; 1] = ["mac80211_hwsim"];
+
+/// A line that contains one of these texts is about the flags of another program.
+const OTHER_PROGRAMS: &[&str] = &[
+    "apt ",
+    "cargo ",
+    "cross ",
+    "exec curl ",
+    "Start etcd with",
+    "from etcd's",
+    "docker ",
+    "dpkg-divert ",
+    "podman ",
+    "gpg ",
+    "nm -",
+    "tailscale ",
+    "systemd-",
+    "--etcd-",
+    "k3s",
+    "maintenance/run.sh ",
+    "prometheus.sh ",
+    "--leader-elect-",
+    "--providers.",
+];
+
+#[test]
+fn identifiers_in_contributor_pages_exist() {
+    let code = code_without_comments();
+    let known: BTreeSet<&str> = words(&code).collect();
+    let traits: BTreeSet<&str> =
+        code.split("trait ").skip(1).filter_map(|rest| words(rest).next()).collect();
+
+    let mut pages = files_with_extension("docs/internals", "md");
+    pages.push(repo_path("CONTRIBUTING.md"));
+
+    let mut missing = Vec::new();
+    for page in pages {
+        for span in code_spans(&read(&page)) {
+            for name in identifiers(span) {
+                let exists = if span.strip_prefix("impl ") == Some(name) {
+                    traits.contains(name)
+                } else if page.ends_with("testing.md") {
+                    // This page lists filters for `cargo test`, which are parts of names.
+                    known.iter().any(|word| word.contains(name))
+                } else {
+                    known.contains(name)
+                };
+
+                if !exists && !FOREIGN_IDENTIFIERS.contains(&name) {
+                    missing.push(format!("{}: {name}", page.display()));
+                }
+            }
+        }
+    }
+    assert!(missing.is_empty(), "the code has no such identifiers: {missing:#?}");
+}
+
+/// Returns the Rust code and the build scripts. Comment lines are omitted, because they can be as
+/// outdated as a page.
+fn code_without_comments() -> String {
+    let mut paths = Vec::new();
+    for dir in ["src", "tests"] {
+        paths.extend(files_with_extension(dir, "rs"));
+    }
+    for dir in [".ci", ".github", "packaging"] {
+        paths.extend(all_files(dir));
+    }
+    paths.retain(|path| !path.ends_with(file!()));
+
+    let mut code = String::new();
+    for path in paths {
+        for line in read(path).lines().map(str::trim_start) {
+            if !line.starts_with("//") && !line.starts_with("# ") {
+                code.push_str(line);
+                code.push('\n');
+            }
+        }
+    }
+    code
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+}
+
+/// Returns the CamelCase and snake_case words in a code span, except in paths and file patterns.
+fn identifiers(span: &str) -> impl Iterator<Item = &str> {
+    let tokens = span.split_whitespace().filter(|token| !token.contains(['/', '*']));
+    tokens.flat_map(words).filter(|word| is_camel_case(word) || word.contains('_'))
+}
+
+fn is_camel_case(word: &str) -> bool {
+    word.starts_with(char::is_uppercase) && word.contains(char::is_lowercase)
+}
+
+#[test]
+fn flags_in_pages_exist() {
+    let man_pages = man_pages();
+    let known = flags(&man_pages);
+
+    for Page { path, text } in all_pages() {
+        // The benchmarks have the flags of other programs, and the settings page lists etcd's.
+        if path.ends_with("benchmarks.md") || path.ends_with("reference/settings.md") {
+            continue;
+        }
+
+        for line in text.lines() {
+            if OTHER_PROGRAMS.iter().any(|program| line.contains(program)) {
+                continue;
+            }
+            let unknown = &flags(line) - &known;
+            assert!(unknown.is_empty(), "{}: no command has {unknown:?}: {line}", path.display());
+        }
+    }
+}
+
+/// Returns the man pages of all commands, without the roff escapes in and before flags.
+fn man_pages() -> String {
+    let dir = TempDir::new().unwrap();
+    Cli::new().ok(["man", dir.path().to_str().unwrap()]);
+
+    let roff: String = files_with_extension(dir.path(), "1").iter().map(read).collect();
+    roff.replace("\\-", "-").replace("\\fB", " ")
+}
+
+/// Returns the long flags in a text, such as `--data-dir` for `--data-dir=DIR`.
+fn flags(text: &str) -> BTreeSet<&str> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
+    words
+        .filter(|word| word.starts_with("--") && word[2..].starts_with(char::is_alphabetic))
+        .collect()
+}
+
+/// The guide has tables whose first column quotes a message, with `..` for the parts that vary.
+#[test]
+fn error_messages_in_the_troubleshooting_guide_exist() {
+    let code: String = files_with_extension("src", "rs").iter().map(read).collect();
+    // Join the string literals that a backslash continues on the next line.
+    let code: String = code.split("\\\n").map(str::trim_start).collect();
+
+    let guide = read(TROUBLESHOOTING);
+    let (_, tables) = guide.split_once("## Error messages").unwrap();
+    for row in tables.lines().filter(|line| line.starts_with("| `")) {
+        let message = code_spans(row)[0];
+        for part in message.split("..").map(str::trim) {
+            assert!(code.contains(part), "no message in src/ contains {part:?}");
+        }
+    }
+}
+
+#[test]
+fn troubleshooting_guide_has_one_entry_for_each_condition_code() {
+    let guide = read(TROUBLESHOOTING);
+    let mut entries: Vec<&str> =
+        guide.lines().filter_map(|line| line.strip_prefix("### `")?.strip_suffix('`')).collect();
+    entries.sort_unstable();
+
+    let codes: BTreeSet<&str> = conditions::ALL.iter().map(|(code, _severity)| *code).collect();
+    assert_eq!(entries, Vec::from_iter(codes));
+}

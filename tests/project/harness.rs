@@ -1,0 +1,149 @@
+//! Tests the harness in `tests/support`: what a failed test prints, and how messages are compared
+//! with golden files.
+//!
+//! A test that needs a failure runs itself again in a child process. `IS_CHILD` is set there, and
+//! makes the test take the branch that fails.
+
+use std::{env, fs};
+
+use tempfile::TempDir;
+use test_support::cli::Output;
+use test_support::server::free_address;
+use test_support::{Process, Server, assert_contains, failure, golden, program, random, repo_path};
+
+use super::files::{files_with_extension, read};
+
+const IS_CHILD: &str = "SOLDER_TEST_IS_FAILING_CHILD";
+
+fn is_child() -> bool {
+    env::var_os(IS_CHILD).is_some()
+}
+
+/// Runs the current test in a child process, where it must fail. The test runner prints the output
+/// of a failed test to its standard output.
+fn run_failing_child() -> Output {
+    let mut command = program::command(env::current_exe().unwrap());
+    command.args(["--exact", &failure::test_name().unwrap()]).env(IS_CHILD, "1");
+    for name in ["SEED", "UPDATE_GOLDENFILES", "RUST_TEST_NOCAPTURE"] {
+        command.env_remove(name);
+    }
+
+    let output = Process::spawn(command).wait();
+    assert!(!output.is_success(), "{output:?}");
+    output
+}
+
+/// Returns the text between the first `start` and the following `end`.
+#[track_caller]
+fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
+    let found = text.split_once(start).and_then(|(_, rest)| rest.split_once(end));
+    found.unwrap_or_else(|| panic!("{start:?} and {end:?} are not in:\n{text}")).0
+}
+
+#[test]
+fn failed_test_prints_its_server_log_and_repeat_command() {
+    const FIRST_LOG_LINE: &str = "first line of the log";
+    const SERVER_NAME: &str = "server-of-failing-test";
+
+    if is_child() {
+        // Start with a long log, so that the printed end of it differs from the whole.
+        let server = Server::new().args(["--name", SERVER_NAME]);
+        let old_log = format!("{FIRST_LOG_LINE}\n{}", "filler\n".repeat(100));
+        fs::write(server.path("server.log"), old_log).unwrap();
+
+        let server = server.started();
+        server.wait_for_log(SERVER_NAME);
+        panic!("failing with seed <{}>", random::seed());
+    }
+
+    let report = run_failing_child().stdout;
+
+    // The report has the end of the log.
+    assert_contains(&report, SERVER_NAME);
+    assert!(!report.contains(FIRST_LOG_LINE), "{report}");
+
+    // It names a file with the whole log.
+    let log_path = between(&report, "all of it is in ", "):");
+    let saved_log = read(log_path);
+    fs::remove_file(log_path).unwrap();
+    assert!(saved_log.starts_with(FIRST_LOG_LINE), "{saved_log}");
+    assert_contains(&saved_log, SERVER_NAME);
+
+    // It has the command that repeats the test.
+    let seed = between(&report, "failing with seed <", ">");
+    let test = "project::harness::failed_test_prints_its_server_log_and_repeat_command";
+    assert_contains(
+        &report,
+        &format!("SEED={seed} cargo test --test integration -- --exact {test} "),
+    );
+}
+
+/// Returns a message with blank and indented lines, whose directory and port differ in each call.
+fn sample_message(problem: &str) -> String {
+    let dir = TempDir::new().unwrap();
+    let dir = dir.path().display();
+    let address = free_address();
+    format!("Error: {problem}\n\n  file: {dir}/data\n\n      address: {address}\nLast line\n")
+}
+
+#[test]
+fn golden_message_ignores_temporary_directories_and_ports() {
+    golden::assert_message("sample", &sample_message("the disk is full"));
+    golden::assert_message("sample", &sample_message("the disk is full"));
+}
+
+/// The comparison fails in a child process, because with `UPDATE_GOLDENFILES=1` this process would
+/// record the wrong text.
+#[test]
+fn golden_message_rejects_other_texts() {
+    let recorded = sample_message("the disk is full");
+    golden::assert_message("sample", &recorded);
+
+    if is_child() {
+        let other_indentation = recorded.replace("  file", "file");
+        let no_blank_lines = recorded.replace("\n\n", "\n");
+        assert!(is_rejected("sample", &other_indentation));
+        assert!(is_rejected("sample", &no_blank_lines));
+        assert!(is_rejected("label that is not recorded", &recorded));
+
+        golden::assert_message("sample", &sample_message("the disk is missing"));
+        return;
+    }
+
+    // The child got as far as its last comparison, and printed both texts.
+    let report = run_failing_child().stdout;
+    assert_contains(&report, "expected:\nError: the disk is full");
+    assert_contains(&report, "actual:\nError: the disk is missing");
+}
+
+fn is_rejected(label: &str, message: &str) -> bool {
+    std::panic::catch_unwind(|| golden::assert_message(label, message)).is_err()
+}
+
+/// `UPDATE_GOLDENFILES=1` does not delete the messages of a test that was renamed or removed.
+#[test]
+fn every_golden_message_belongs_to_an_existing_test() {
+    let mut golden_files = files_with_extension("tests", "golden");
+    // The golden files in `tests/data` hold encoded data, not messages.
+    golden_files.retain(|path| !path.starts_with(repo_path("tests/data")));
+    assert!(!golden_files.is_empty());
+
+    let mut stale = Vec::new();
+    for path in golden_files {
+        assert!(path.with_extension("rs").exists(), "{} has no Rust file", path.display());
+
+        // A helper may check a message for the tests in other files of its directory.
+        let sources = files_with_extension(path.parent().unwrap(), "rs");
+        let code: String = sources.iter().map(read).collect();
+
+        // A heading is `TEST: LABEL`. The lines of its message are indented.
+        let messages = read(&path);
+        for heading in messages.lines().filter(|line| !line.is_empty() && !line.starts_with(' ')) {
+            let (test, _label) = heading.split_once(':').unwrap_or((heading, ""));
+            if !code.contains(&format!("fn {test}()")) {
+                stale.push(format!("{}: {heading}", path.display()));
+            }
+        }
+    }
+    assert!(stale.is_empty(), "delete these messages, whose tests do not exist: {stale:#?}");
+}

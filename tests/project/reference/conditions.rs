@@ -1,0 +1,52 @@
+//! Generates `docs/reference/conditions.md` from the list of condition codes, and from their
+//! entries in the troubleshooting guide.
+
+use std::collections::BTreeMap;
+
+use solder_client::rpc::conditions;
+
+use super::assert_page;
+use super::markdown::{sentence, table};
+use crate::project::files::read;
+
+const GUIDE: &str = "docs/operate/troubleshooting.md";
+
+const INTRODUCTION: &str = "A condition is a problem or state that `solder status` reports. Its \
+    code is stable, so scripts and alerts can rely on it. Each code links to its fix in \
+    [Troubleshooting](../operate/troubleshooting.md). \
+    [Monitoring](../operate/monitoring.md#check-the-status) explains the severities.";
+
+#[test]
+fn conditions_page_is_up_to_date() {
+    let guide = read(GUIDE);
+    let severities: BTreeMap<&str, &str> = conditions::ALL.iter().copied().collect();
+
+    let mut rows = Vec::new();
+    for (code, severity) in severities {
+        let link = format!("[`{code}`](../operate/troubleshooting.md#{code})");
+        let meaning = rebase_links(&first_sentence_of_entry(&guide, code));
+        rows.push([link, severity.to_owned(), meaning]);
+    }
+
+    let blocks = [
+        "# Condition codes".to_owned(),
+        INTRODUCTION.to_owned(),
+        table(["Code", "Severity", "Meaning"], rows),
+    ];
+    assert_page("conditions", &format!("src/client/rpc/conditions.rs and {GUIDE}"), &blocks);
+}
+
+fn first_sentence_of_entry(guide: &str, code: &str) -> String {
+    let Some((_, entry)) = guide.split_once(&format!("### `{code}`\n\n")) else {
+        panic!("{GUIDE} has no entry for {code}");
+    };
+    let paragraph = entry.split("\n\n").next().unwrap().replace('\n', " ");
+    sentence(paragraph.split(". ").next().unwrap())
+}
+
+/// Makes the links in a text from the guide work in `docs/reference/`.
+fn rebase_links(text: &str) -> String {
+    text.replace("](#", "](troubleshooting.md#")
+        .replace("](", "](../operate/")
+        .replace("../operate/../", "../")
+}

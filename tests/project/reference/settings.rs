@@ -1,0 +1,118 @@
+//! Generates `docs/reference/settings.md` from the server's table of settings, `KEYS`.
+
+use solder_server::config::{Handling, KEYS, Key, KeySpec};
+
+use super::assert_page;
+use super::markdown::{code, code_list, from_plain_text, sentence, table};
+
+const INTRODUCTION: &str = "These are the settings of `solder serve`. The first column has each \
+    setting's flag, environment variable and config file key. \
+    [Configuration](../operate/configuration.md) explains their precedence and the formats of \
+    values. The config file also has tables for [devices](../use/devices.md#settings) and \
+    [services](../use/services.md).\n\n\
+    A [board profile](../operate/configuration.md#board-profiles) can change the defaults that are \
+    marked \"(profile)\". A flag without a value is a Boolean: `--no-mdns` turns it on, and \
+    `--no-mdns=false` turns it off.";
+
+const IGNORED_INTRODUCTION: &str = "Solder accepts these settings, so that a configuration for \
+    etcd works. It ignores them and logs a warning.";
+
+const REJECTED_INTRODUCTION: &str = "Solder does not start if one of these settings has a value \
+    other than the accepted values.";
+
+#[test]
+fn settings_page_is_up_to_date() {
+    let mut blocks = vec!["# Settings reference".to_owned(), INTRODUCTION.to_owned()];
+
+    let rows = supported_settings().map(|(key, spec)| (spec.group, setting_row(key, spec)));
+    for (group, rows) in group_by_key(rows) {
+        blocks.push(format!("## {group}"));
+        blocks.push(table(["Setting", "Default", "Description"], rows));
+    }
+
+    blocks.extend([
+        "## Ignored etcd settings".to_owned(),
+        IGNORED_INTRODUCTION.to_owned(),
+        ignored_table(),
+        "## Rejected etcd settings".to_owned(),
+        REJECTED_INTRODUCTION.to_owned(),
+        rejected_table(),
+    ]);
+    assert_page("settings", "src/config/keys.rs", &blocks);
+}
+
+/// Returns whether a section of `--help` with this title lists settings.
+pub(super) fn is_settings_group(title: &str) -> bool {
+    supported_settings().any(|(_, spec)| spec.group == title)
+}
+
+fn supported_settings() -> impl Iterator<Item = (&'static Key, &'static KeySpec)> {
+    KEYS.iter().filter_map(|key| match &key.handling {
+        Handling::Supported(spec) => Some((key, spec)),
+        _ => None,
+    })
+}
+
+fn setting_row(key: &Key, spec: &KeySpec) -> [String; 3] {
+    let Key { name, alias, switch, .. } = key;
+    let flag = if *switch { format!("--{name}") } else { format!("--{name} {}", spec.value_name) };
+    let names = [code(&flag), code(&Key::env_name(name)), code(name)].join("<br>");
+    // The help text describes a default that depends on the machine or on other settings.
+    let (help, default) = match spec.help.split_once("; default: ") {
+        Some((help, default)) if spec.default.is_empty() => (help, from_plain_text(default)),
+        _ => (spec.help, code(spec.default)),
+    };
+    let profile = if spec.in_profiles { " (profile)" } else { "" };
+    let alias = alias.map(|alias| format!(" Alias: `{alias}`.")).unwrap_or_default();
+    [names, format!("{default}{profile}"), sentence(&from_plain_text(help)) + &alias]
+}
+
+/// Settings that are ignored for the same reason share a row.
+fn ignored_table() -> String {
+    let mut flags_by_reason = Vec::new();
+    for key in KEYS {
+        if let Handling::Ignored(reason) = key.handling {
+            flags_by_reason.push((reason, format!("--{}", key.name)));
+        }
+    }
+
+    let mut rows = Vec::new();
+    for (reason, flags) in group_by_key(flags_by_reason) {
+        rows.push([code_list(flags), format_reason(reason)]);
+    }
+    table(["Flags", "Reason"], rows)
+}
+
+/// Settings with the same reason and the same accepted values share a row.
+fn rejected_table() -> String {
+    let mut flags_by_rule = Vec::new();
+    for key in KEYS {
+        if let Handling::Rejected { unless, because } = key.handling {
+            flags_by_rule.push(((because, unless), format!("--{}", key.name)));
+        }
+    }
+
+    let mut rows = Vec::new();
+    for ((reason, accepted), flags) in group_by_key(flags_by_rule) {
+        let accepted = accepted.iter().map(|value| if value.is_empty() { "\"\"" } else { *value });
+        rows.push([code_list(flags), code_list(accepted), format_reason(reason)]);
+    }
+    table(["Flags", "Accepted values", "Reason"], rows)
+}
+
+fn format_reason(reason: &str) -> String {
+    let capitalized = reason[..1].to_uppercase() + &reason[1..];
+    sentence(&from_plain_text(&capitalized))
+}
+
+/// Groups values by key, in order of first appearance.
+fn group_by_key<K: PartialEq, V>(pairs: impl IntoIterator<Item = (K, V)>) -> Vec<(K, Vec<V>)> {
+    let mut groups: Vec<(K, Vec<V>)> = Vec::new();
+    for (key, value) in pairs {
+        match groups.iter_mut().find(|(other, _)| *other == key) {
+            Some((_, values)) => values.push(value),
+            None => groups.push((key, vec![value])),
+        }
+    }
+    groups
+}
