@@ -1,221 +1,266 @@
-//! A headless Chromium, driven by the DevTools protocol over two pipes: one JSON message, then a
-//! zero byte.
-
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
-use std::time::Duration;
+//! A browser tab that a test drives with CSS selectors and JavaScript expressions.
 
 use serde_json::{Value, json};
-use test_support::skip;
-use test_support::wait::until_ok;
+use test_support::{Server, wait};
 
-/// Much longer than any step takes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
+use super::chromium::{Chromium, PoolEntry};
 
-const NAMES: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
+// Screen widths in CSS pixels.
+pub(super) const TINY_PHONE: u32 = 320;
+pub(super) const SMALL_PHONE: u32 = 360;
+pub(super) const PHONE: u32 = 390;
+pub(super) const DESKTOP: u32 = 1280;
 
-/// Starting Chromium costs more than most tests, so they take turns with a few processes.
-static POOL: [Mutex<Option<Chromium>>; 4] = [const { Mutex::new(None) }; 4];
+/// The accessibility roles of the elements that a user can operate.
+const CONTROL_ROLES: [&str; 8] =
+    ["button", "switch", "link", "textbox", "searchbox", "slider", "dialog", "DisclosureTriangle"];
 
-/// It exits when its input is closed, at the latest when the tests end.
-struct Chromium {
-    _child: Child,
-    input: ChildStdin,
-    output: BufReader<ChildStdout>,
-    last: u64,
+/// A key on the keyboard.
+pub(super) struct Key {
+    name: &'static str,
+    code: u32,
+    /// The text that the key types, if any.
+    text: &'static str,
 }
 
-/// A page in a private window, which shares no cookies, storage or cache with other tests.
-pub(crate) struct Browser {
-    chromium: MutexGuard<'static, Option<Chromium>>,
+impl Key {
+    pub(super) const TAB: Key = Key { name: "Tab", code: 9, text: "" };
+    pub(super) const ENTER: Key = Key { name: "Enter", code: 13, text: "\r" };
+    pub(super) const ESCAPE: Key = Key { name: "Escape", code: 27, text: "" };
+    pub(super) const SPACE: Key = Key { name: " ", code: 32, text: " " };
+}
+
+/// A control, as a screen reader announces it.
+#[derive(Debug)]
+pub(super) struct Control {
+    pub(super) role: String,
+    pub(super) name: String,
+}
+
+/// Returns the JavaScript expression for the first element that matches a CSS selector.
+pub(super) fn element(selector: &str) -> String {
+    format!("document.querySelector({selector:?})")
+}
+
+/// Returns the JavaScript expression for an array of all elements that match a CSS selector.
+pub(super) fn elements(selector: &str) -> String {
+    format!("[...document.querySelectorAll({selector:?})]")
+}
+
+/// A tab in a private window, which shares no cookies, storage or cache with other tests.
+pub(super) struct Browser {
+    chromium: PoolEntry,
+    /// The DevTools id of the window.
     context: Value,
+    /// The DevTools id of the connection to the tab.
     session: Option<String>,
-    /// Errors that the page itself has caused.
-    pub(crate) errors: Vec<String>,
+    /// Uncaught exceptions, and violations of the content security policy.
+    errors: Vec<String>,
 }
 
-fn find() -> Option<PathBuf> {
-    let folders = std::env::var_os("PATH")?;
-    let mut places =
-        std::env::split_paths(&folders).flat_map(|folder| NAMES.map(|name| folder.join(name)));
-    places.find(|place| place.is_file())
-}
-
-impl Chromium {
-    fn start(program: &Path) -> Chromium {
-        let profile = tempfile::tempdir().expect("a directory").keep();
-        let mut command = Command::new("sh");
-        // Chromium reads from descriptor 3 and writes to 4. The shell removes the profile
-        // afterwards.
-        command.args(["-c", "\"$@\" 3<&0 4>&1; rm -rf \"$0\""]).arg(&profile).arg(program).args([
-            "--headless=new",
-            "--remote-debugging-pipe",
-            // Its sandbox does not start as root, and the only pages are those of the test.
-            "--no-sandbox",
-            "--disable-gpu",
-            "--disable-dev-shm-usage",
-            "--no-first-run",
-            "--no-proxy-server",
-            "--disable-background-networking",
-            "--disable-component-update",
-            "--disable-extensions",
-            "--disable-sync",
-            // A cluster's CA is unknown to every new browser.
-            "--ignore-certificate-errors",
-        ]);
-        command.arg(format!("--user-data-dir={}", profile.display())).arg("about:blank");
-        let mut child = command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("a shell");
-        let input = child.stdin.take().expect("an input");
-        let output = BufReader::new(child.stdout.take().expect("an output"));
-        Chromium { _child: child, input, output, last: 0 }
-    }
-}
-
-fn lock_unused_browser() -> MutexGuard<'static, Option<Chromium>> {
-    let lock = |entry: &'static Mutex<_>| match entry.try_lock() {
-        Err(TryLockError::WouldBlock) => None,
-        Err(TryLockError::Poisoned(error)) => Some(PoisonError::into_inner(error)),
-        Ok(guard) => Some(guard),
-    };
-    until_ok(10 * TIMEOUT, || POOL.iter().find_map(lock).ok_or("all browsers are in use"))
-}
-
+/// The DevTools protocol.
 impl Browser {
-    /// `None`: there is no Chromium here, and the test says that it is skipped.
-    pub(crate) fn start() -> Option<Browser> {
-        let Some(program) = find() else {
-            skip::missing("the program chromium");
-            return None;
-        };
-        let mut chromium = lock_unused_browser();
-        chromium.get_or_insert_with(|| Chromium::start(&program));
+    /// Opens an empty tab. If Chromium is not installed, skips the test and returns `None`.
+    pub(super) fn start() -> Option<Browser> {
+        let chromium = Chromium::acquire()?;
         let mut browser =
             Browser { chromium, context: Value::Null, session: None, errors: Vec::new() };
-        browser.context =
-            browser.call("Target.createBrowserContext", json!({}))["browserContextId"].take();
-        let page = json!({"url": "about:blank", "browserContextId": browser.context});
-        let target = browser.call("Target.createTarget", page);
-        let attached = browser.call(
-            "Target.attachToTarget",
-            json!({"targetId": target["targetId"], "flatten": true}),
-        );
+
+        let window = browser.call("Target.createBrowserContext", json!({}));
+        browser.context = window["browserContextId"].clone();
+        let params = json!({"url": "about:blank", "browserContextId": browser.context});
+        let tab = browser.call("Target.createTarget", params);
+        let params = json!({"targetId": tab["targetId"], "flatten": true});
+        let attached = browser.call("Target.attachToTarget", params);
         browser.session = attached["sessionId"].as_str().map(str::to_owned);
-        for domain in ["Page.enable", "Runtime.enable", "Log.enable", "Accessibility.enable"] {
-            browser.call(domain, json!({}));
+
+        for method in ["Page.enable", "Runtime.enable", "Log.enable", "Accessibility.enable"] {
+            browser.call(method, json!({}));
         }
         Some(browser)
     }
 
-    pub(crate) fn call(&mut self, method: &str, params: Value) -> Value {
-        let chromium = self.chromium.as_mut().expect("it was started");
-        chromium.last += 1;
-        let mut message = json!({"id": chromium.last, "method": method, "params": params});
-        if let Some(session) = &self.session {
-            message["sessionId"] = json!(session);
-        }
-        chromium.input.write_all(format!("{message}\0").as_bytes()).expect("the browser reads");
+    /// Calls a method of the DevTools protocol, and returns its result.
+    pub(super) fn call(&mut self, method: &str, params: Value) -> Value {
+        let chromium = self.chromium.as_mut().unwrap();
+        let id = chromium.send(self.session.as_deref(), method, params);
         loop {
-            let mut answer = Vec::new();
-            chromium.output.read_until(0, &mut answer).expect("the browser answers");
-            assert_eq!(answer.pop(), Some(0), "the browser has ended");
-            let answer: Value = serde_json::from_slice(&answer).expect("JSON");
-            match answer["method"].as_str() {
-                // A late event from the page of an earlier test.
-                Some(_) if answer["sessionId"].as_str() != self.session.as_deref() => {}
-                Some("Runtime.exceptionThrown") => self.errors.push(answer["params"].to_string()),
-                // Refusals by the content policy, too.
-                Some("Log.entryAdded") if answer["params"]["entry"]["source"] != "network" => {
-                    self.errors.push(answer["params"].to_string());
-                }
-                _ if answer["id"] == chromium.last => {
-                    assert_eq!(answer["error"], Value::Null, "{method}");
-                    return answer["result"].clone();
-                }
-                _ => {}
+            let mut message = chromium.receive();
+            if message["id"] == id {
+                assert_eq!(message["error"], Value::Null, "{method}");
+                return message["result"].take();
+            }
+
+            // The tab of an earlier test may still send events.
+            let is_from_this_tab = message["sessionId"].as_str() == self.session.as_deref();
+            if is_from_this_tab && is_error_event(&message) {
+                self.errors.push(message["params"].to_string());
             }
         }
     }
 
-    /// The value of an expression in the page.
-    pub(crate) fn value(&mut self, expression: &str) -> Value {
-        let asked = json!({"expression": expression, "awaitPromise": true, "returnByValue": true});
-        let answer = self.call("Runtime.evaluate", asked);
-        assert_eq!(answer["exceptionDetails"], Value::Null, "{expression}");
-        answer["result"]["value"].clone()
+    /// Evaluates JavaScript in the page, and returns the result. A promise is awaited.
+    #[track_caller]
+    pub(super) fn eval(&mut self, script: &str) -> Value {
+        let params = json!({"expression": script, "awaitPromise": true, "returnByValue": true});
+        let response = self.call("Runtime.evaluate", params);
+        assert_eq!(response["exceptionDetails"], Value::Null, "{script}");
+        response["result"]["value"].clone()
+    }
+}
+
+/// Actions.
+impl Browser {
+    /// Opens a section of the server's web UI: `home`, `boards`, `services` or `keys`. With an empty
+    /// name, the web UI chooses the section.
+    pub(super) fn open(&mut self, server: &Server, section: &str) {
+        self.open_url(&format!("http://{}/#{section}", server.address()));
     }
 
-    /// Waits until an expression is true. Until then it may throw, because an element is missing.
-    pub(crate) fn until(&mut self, expression: &str) {
-        let guarded = format!("try {{ Boolean({expression}) }} catch (error) {{ String(error) }}");
-        until_ok(TIMEOUT, || match self.value(&guarded) {
-            Value::Bool(true) => Ok(()),
-            // A page that is still loading has no body.
-            result => Err((expression, result, self.value("document.body?.innerText"))),
+    pub(super) fn open_url(&mut self, url: &str) {
+        self.call("Page.navigate", json!({"url": url}));
+        self.wait_until(
+            "document.readyState === 'complete' && location.protocol.startsWith('http')",
+        );
+    }
+
+    /// Switches to another section without loading the page again, and does not wait for it.
+    pub(super) fn go_to(&mut self, section: &str) {
+        self.eval(&format!("location.hash = '{section}'"));
+    }
+
+    /// Emulates a screen of this width. A narrow screen is a mobile device.
+    pub(super) fn set_width(&mut self, width: u32) {
+        self.set_size(width, 844);
+    }
+
+    pub(super) fn set_size(&mut self, width: u32, height: u32) {
+        let params = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600});
+        self.call("Emulation.setDeviceMetricsOverride", params);
+    }
+
+    /// Sets the system's color scheme to `light` or `dark`.
+    pub(super) fn set_color_scheme(&mut self, scheme: &str) {
+        let feature = json!({"name": "prefers-color-scheme", "value": scheme});
+        self.call("Emulation.setEmulatedMedia", json!({"features": [feature]}));
+    }
+
+    /// Waits for an element, and clicks it.
+    #[track_caller]
+    pub(super) fn click(&mut self, selector: &str) {
+        self.wait_until(&format!("({}.click(), true)", element(selector)));
+    }
+
+    #[track_caller]
+    pub(super) fn focus(&mut self, selector: &str) {
+        self.eval(&format!("{}.focus()", element(selector)));
+    }
+
+    pub(super) fn press(&mut self, key: Key) {
+        let mut event =
+            json!({"key": key.name, "code": key.name, "windowsVirtualKeyCode": key.code});
+        event["type"] = json!("keyUp");
+        let key_up = event.clone();
+
+        event["type"] = json!("keyDown");
+        if !key.text.is_empty() {
+            event["text"] = json!(key.text);
+        }
+        self.call("Input.dispatchKeyEvent", event);
+        self.call("Input.dispatchKeyEvent", key_up);
+    }
+}
+
+/// Waiting and inspecting.
+impl Browser {
+    /// Waits until a JavaScript expression is truthy. Until then it may throw, for example because
+    /// an element does not exist yet.
+    #[track_caller]
+    pub(super) fn wait_until(&mut self, condition: &str) {
+        let script = format!("try {{ Boolean({condition}) }} catch (error) {{ String(error) }}");
+        wait::until_ok(wait::TIMEOUT, || {
+            let result = self.eval(&script);
+            if result == true {
+                return Ok(());
+            }
+            let page = self.eval("document.body?.innerText");
+            Err(format!("{condition} is {result}. The page shows: {page}"))
         });
     }
 
-    pub(crate) fn open(&mut self, url: &str) {
-        self.call("Page.navigate", json!({"url": url}));
-        self.until("document.readyState === 'complete' && location.protocol.startsWith('http')");
+    #[track_caller]
+    pub(super) fn wait_for(&mut self, selector: &str) {
+        self.wait_until(&element(selector));
     }
 
-    /// Sets the window's width and the system's colour scheme.
-    pub(crate) fn set_screen(&mut self, width: u32, is_dark: bool) {
-        let size =
-            json!({"width": width, "height": 844, "deviceScaleFactor": 1, "mobile": width < 600});
-        self.call("Emulation.setDeviceMetricsOverride", size);
-        let colours = json!({"name": "prefers-color-scheme", "value": if is_dark { "dark" } else { "light" }});
-        self.call("Emulation.setEmulatedMedia", json!({"features": [colours]}));
+    #[track_caller]
+    pub(super) fn wait_for_count(&mut self, selector: &str, count: usize) {
+        self.wait_until(&format!("{}.length === {count}", elements(selector)));
     }
 
-    /// Presses a key as a keyboard does it.
-    pub(crate) fn press(&mut self, key: &str, code: u32, text: &str) {
-        for kind in ["keyDown", "keyUp"] {
-            let mut event =
-                json!({"type": kind, "key": key, "code": key, "windowsVirtualKeyCode": code});
-            if kind == "keyDown" && !text.is_empty() {
-                event["text"] = json!(text);
+    /// Waits until the text of an element contains `part`, and returns the whole text.
+    #[track_caller]
+    pub(super) fn wait_for_text(&mut self, selector: &str, part: &str) -> String {
+        wait::until_ok(wait::TIMEOUT, || {
+            let text = self.eval(&format!("{}?.innerText", element(selector)));
+            match text.as_str() {
+                Some(text) if !text.is_empty() && text.contains(part) => Ok(text.to_owned()),
+                _ => Err(format!("{selector} has the text {text}, without {part:?}")),
             }
-            self.call("Input.dispatchKeyEvent", event);
-        }
+        })
     }
 
-    /// What a screen reader can use, as role and name.
-    pub(crate) fn controls(&mut self) -> Vec<(String, String)> {
-        const ROLES: [&str; 8] = [
-            "button",
-            "switch",
-            "link",
-            "textbox",
-            "searchbox",
-            "slider",
-            "dialog",
-            "DisclosureTriangle",
-        ];
+    /// Waits until an element has any text, and returns it.
+    #[track_caller]
+    pub(super) fn text(&mut self, selector: &str) -> String {
+        self.wait_for_text(selector, "")
+    }
+
+    pub(super) fn count(&mut self, selector: &str) -> u64 {
+        self.eval(&format!("{}.length", elements(selector))).as_u64().unwrap()
+    }
+
+    pub(super) fn has_focus(&mut self, selector: &str) -> bool {
+        self.eval(&format!("document.activeElement === {}", element(selector))) == true
+    }
+
+    /// Returns the controls in the accessibility tree.
+    pub(super) fn controls(&mut self) -> Vec<Control> {
         let tree = self.call("Accessibility.getFullAXTree", json!({}));
-        let nodes =
-            tree["nodes"].as_array().expect("nodes").iter().filter(|node| node["ignored"] != true);
-        let text = |value: &Value| value["value"].as_str().unwrap_or_default().trim().to_owned();
-        let controls = nodes.map(|node| (text(&node["role"]), text(&node["name"])));
-        controls.filter(|(role, _)| ROLES.contains(&&**role)).collect()
+        let mut controls = Vec::new();
+        for node in tree["nodes"].as_array().unwrap() {
+            let role = node["role"]["value"].as_str().unwrap_or_default();
+            let name = node["name"]["value"].as_str().unwrap_or_default();
+            if node["ignored"] != true && CONTROL_ROLES.contains(&role) {
+                controls.push(Control { role: role.to_owned(), name: name.trim().to_owned() });
+            }
+        }
+        controls
+    }
+
+    #[track_caller]
+    pub(super) fn assert_no_errors(&self) {
+        assert!(self.errors.is_empty(), "the page has caused errors: {:#?}", self.errors);
     }
 }
 
 impl Drop for Browser {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            // The browser may be the cause of the failure, so the next test starts another one.
+            // Chromium may be the cause of the failure, so the next test starts a new process.
             *self.chromium = None;
         } else {
             self.session = None;
             self.call("Target.disposeBrowserContext", json!({"browserContextId": self.context}));
         }
+    }
+}
+
+/// Failed requests do not count, because tests cause them on purpose.
+fn is_error_event(message: &Value) -> bool {
+    match message["method"].as_str() {
+        Some("Runtime.exceptionThrown") => true,
+        Some("Log.entryAdded") => message["params"]["entry"]["source"] != "network",
+        _ => false,
     }
 }

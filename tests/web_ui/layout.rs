@@ -1,249 +1,157 @@
-//! How the web UI displays unusual names and cluster states, and how it behaves as a wall display.
+//! Tests that the web UI fits on phones and desktops, and that its controls are accessible.
 
 use serde_json::json;
-use test_support::cluster::Cluster;
+use test_support::Server;
 use test_support::server::free_address;
-use test_support::wait::until;
 
-use super::{Browser, LAMP, MARKUP, Server, board, call, hall, put, report, row, url};
+use super::browser::{Browser, DESKTOP, PHONE, SMALL_PHONE, TINY_PHONE, element, elements};
+use super::fixtures::{KITCHEN_LAMP, put, start_as_kitchen, start_kitchen, thermometer_config};
 
-const ADD_BOARD: &str = "[...document.querySelectorAll('main button')].some(button => button.innerText === 'Add a board')";
+/// How many pixels of the page are beyond the right edge of the screen.
+const OVERFLOW: &str =
+    "document.documentElement.scrollWidth - document.documentElement.clientWidth";
+
+/// The HTML of each visible control that is smaller than 44 by 44 pixels, the usual minimum for
+/// touch. A switch enlarges its touch area with an `::after` element.
+const SMALL_CONTROLS: &str = "
+    [...document.querySelectorAll('nav a, main a, main button, main input, main summary')]
+        .filter(control => control.offsetWidth)
+        .filter(control => {
+            const after = getComputedStyle(control, '::after');
+            const touchHeight = after.position === 'absolute' ? parseFloat(after.height) : 0;
+            return control.offsetWidth < 44 || Math.max(control.offsetHeight, touchHeight) < 44;
+        })
+        .map(control => control.outerHTML)";
+
+/// Switches to a section, and waits for a device, board, service or key.
+fn show_section(browser: &mut Browser, section: &str) {
+    browser.go_to(section);
+    browser.wait_for("main .row, main .board, main .list li, main .tree li");
+}
 
 #[test]
-fn a_long_sensor_name_leaves_the_value_visible_on_a_phone() {
+fn every_section_fits_the_screen_and_names_its_controls() {
     let Some(mut browser) = Browser::start() else { return };
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let [degrees, config] = ["degrees", "solder.toml"].map(|name| folder.path().join(name));
-    std::fs::write(&degrees, "21").expect("free space");
-    std::fs::write(&config, format!("[devices.temp]\nsensor = {degrees:?}\nunit = '°C'\n"))
-        .expect("free space");
-    let server = board(&["--name=kitchen", &format!("--config-file={}", config.display())]);
-    browser.set_screen(320, false);
-    browser.open(&url(&server, ""));
+    let server = start_kitchen();
+    put(&server, &"long".repeat(60), &"value ".repeat(100));
+    let service = json!({"addresses": ["127.0.0.1"], "port": free_address().port()});
+    put(&server, "services/web/kitchen", &service.to_string());
+    browser.open(&server, "");
+
+    for (width, scheme) in
+        [(DESKTOP, "light"), (PHONE, "light"), (PHONE, "dark"), (DESKTOP, "dark")]
+    {
+        browser.set_width(width);
+        browser.set_color_scheme(scheme);
+        for section in ["home", "boards", "services", "keys"] {
+            show_section(&mut browser, section);
+            assert_eq!(browser.eval(OVERFLOW), 0, "{section} at {width} px");
+
+            // Four of the controls are the tabs.
+            let controls = browser.controls();
+            assert!(controls.len() > 4, "{section}: {controls:?}");
+            for control in controls {
+                assert!(!control.name.is_empty(), "{section}: a {} has no name", control.role);
+            }
+        }
+    }
+    browser.assert_no_errors();
+}
+
+#[test]
+fn phone_has_large_touch_targets_and_fits_text_of_twice_the_size() {
+    let Some(mut browser) = Browser::start() else { return };
+    let server = start_kitchen();
+    put(&server, "a/b", "value");
+    let port = free_address().port();
+    let long_error = format!("http://localhost:{port}/{}: connection refused", "health".repeat(9));
+    let service = json!({"port": port, "healthy": false, "error": long_error});
+    put(&server, "services/web/kitchen", &service.to_string());
+    browser.set_width(PHONE);
+    browser.open(&server, "");
+
+    for font_px in [16, 32] {
+        browser.call("Page.setFontSizes", json!({"fontSizes": {"standard": font_px}}));
+        browser.wait_until(&format!(
+            "getComputedStyle(document.documentElement).fontSize === '{font_px}px'"
+        ));
+
+        // 612f is the key prefix `a/` in hexadecimal.
+        for section in ["boards", "services", "keys", "keys/612f", "home"] {
+            show_section(&mut browser, section);
+            assert_eq!(browser.eval(OVERFLOW), 0, "{section} with {font_px} px text");
+            assert_eq!(browser.eval(SMALL_CONTROLS), json!([]), "{section} with {font_px} px text");
+        }
+
+        browser.wait_for(KITCHEN_LAMP);
+        let name = format!("{}.closest('li').querySelector('.name')", element(KITCHEN_LAMP));
+        let name_height = browser.eval(&format!("{name}.offsetHeight")).as_u64().unwrap();
+        assert!(name_height < 2 * font_px, "the lamp's name has more than one line");
+    }
+    browser.assert_no_errors();
+}
+
+#[test]
+fn long_sensor_name_leaves_the_value_visible_on_a_phone() {
+    let Some(mut browser) = Browser::start() else { return };
+    let server = Server::new();
+    let config = thermometer_config(&server, "temp", "21");
+    let server = start_as_kitchen(server.config(&config));
+    browser.set_width(TINY_PHONE);
+    browser.open(&server, "");
+
+    let is_value_visible = format!(
+        "{{
+            const box = selector => document.querySelector(selector).getBoundingClientRect();
+            const row = box('.sensor');
+            const name = box('.sensor .name');
+            const unit = box('.sensor .number small');
+            name.right <= unit.left && unit.right <= row.right && row.right <= {TINY_PHONE}
+        }}"
+    );
     for name in [
         "Wohnzimmerfussbodenheizungsvorlauftemperatur",
         "Temperature behind the old freezer in the cellar",
     ] {
         put(&server, "devices/kitchen/temp/label", name);
-        browser
-            .until(&format!("{}?.querySelector('.number')?.innerText.startsWith('21')", row(name)));
-        let is_visible = "(() => {
-            const [row, name, value] = ['.sensor', '.sensor .name', '.sensor .number small']
-                .map(selector => document.querySelector(selector).getBoundingClientRect());
-            return value.right <= row.right && row.right <= 320 && name.right <= value.left;
-        })()";
-        assert_eq!(browser.value(is_visible), true, "{name}");
+        browser.wait_for_text(".sensor .name", name);
+        browser.wait_for_text(".sensor .number", "21");
+        assert_eq!(browser.eval(&is_value_visible), true, "{name}");
     }
 }
 
+// A favourite device is shown as a tile. A phone has the tiles at the top of the page, and a desktop
+// has each tile in its room.
+const TILE_AT_TOP: &str = "main > .tiles .tile";
+const TILE_IN_ROOM: &str = ".room .tile";
+
 #[test]
-fn a_room_with_only_favourites_has_no_empty_heading() {
+fn phone_hides_a_room_that_has_only_favourites() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = board(&["--name=kitchen"]);
+    let server = start_kitchen();
     put(&server, "devices/kitchen/GPIO17/label", r#"{"room":"Garden","favourite":true}"#);
-    let rooms =
-        "[...document.querySelectorAll('.room h3')].map(heading => heading.innerText).join()";
-    browser.set_screen(390, false);
-    browser.open(&url(&server, ""));
-    browser
-        .until(&format!("document.querySelector('main > .tiles .tile') && {rooms} === 'Kitchen'"));
-    // A wide screen shows the tile in its room.
-    browser.set_screen(1280, false);
-    browser
-        .until(&format!("document.querySelector('.room .tile') && {rooms} === 'Garden,Kitchen'"));
+    let rooms = format!("{}.map(heading => heading.innerText).join()", elements(".room h3"));
+
+    browser.set_width(PHONE);
+    browser.open(&server, "");
+    browser.wait_until(&format!("{} && {rooms} === 'Kitchen'", element(TILE_AT_TOP)));
+
+    browser.set_width(DESKTOP);
+    browser.wait_until(&format!("{} && {rooms} === 'Garden,Kitchen'", element(TILE_IN_ROOM)));
 }
 
 #[test]
-fn a_room_counts_only_the_devices_that_it_lists() {
+fn room_summary_counts_only_the_devices_shown_in_the_room() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = board(&["--name=kitchen"]);
+    let server = start_kitchen();
     put(&server, "devices/kitchen/GPIO17/label", r#"{"favourite":true}"#);
     put(&server, "devices/kitchen/GPIO17/set", "on");
-    let count = "document.querySelector('.room summary .muted')?.textContent";
-    browser.set_screen(1280, false);
-    browser.open(&url(&server, ""));
-    browser.until(&format!("document.querySelector('.room .tile') && {count} === '1 on'"));
-    browser.set_screen(360, false);
-    browser.until(&format!("document.querySelector('main > .tiles .tile') && {count} === ''"));
-}
+    let summary = format!("{}.textContent", element(".room summary .muted"));
 
-#[test]
-fn an_invalid_command_names_the_valid_commands() {
-    let server = board(&["--name=kitchen"]);
-    let response = call(&server, "PUT", "/devices/kitchen/GPIO17?command=onn", "");
-    let expected =
-        "is not a valid level. Use on, off or a percentage such as 40%, or auto, toggle or pulse";
-    assert!(response.status == 400 && response.text().contains(expected), "{}", response.text());
-}
+    browser.set_width(DESKTOP);
+    browser.open(&server, "");
+    browser.wait_until(&format!("{} && {summary} === '1 on'", element(TILE_IN_ROOM)));
 
-#[test]
-fn a_key_of_500_characters_leaves_space_for_its_value() {
-    let Some(mut browser) = Browser::start() else { return };
-    let server = Server::new().started();
-    let key = "0123456789".repeat(50);
-    put(&server, &key, "hello");
-    browser.set_screen(390, false);
-    browser.open(&url(&server, "keys"));
-    browser.until("document.querySelector('.tree .key')?.offsetHeight < 100");
-    browser.value("document.querySelector('.tree .key').click()");
-    browser.until("document.querySelector('dialog textarea')?.value === 'hello'");
-    assert_eq!(browser.value("document.querySelector('dialog h2').offsetHeight < 100"), true);
-    let save =
-        "document.querySelector('dialog .main').getBoundingClientRect().bottom < innerHeight";
-    assert_eq!(browser.value(save), true, "Save is visible without scrolling");
-    browser.value("document.querySelector('dialog summary').click()");
-    assert_eq!(browser.value("document.querySelector('dialog .copy code').innerText"), json!(key));
-}
-
-#[test]
-fn right_to_left_names_keep_their_direction() {
-    let Some(mut browser) = Browser::start() else { return };
-    let server = Server::new().started();
-    hall(&server, &["lamp"]);
-    report(&server, "lamp", "unknown", "no line");
-    put(&server, "devices/hall/lamp/label", r#"{"name":"מנורה 2!","room":"مطبخ"}"#);
-    put(&server, "מפתח!", "ערך!");
-    let assert_rtl = |browser: &mut Browser, selectors: &[&str]| {
-        for selector in selectors {
-            let element = format!("document.querySelector({selector:?})");
-            browser.until(&format!("{element} && getComputedStyle({element}).direction === 'rtl'"));
-        }
-    };
-    browser.open(&url(&server, ""));
-    assert_rtl(&mut browser, &[".row .name", ".room h3", "#status a bdi"]);
-    assert_eq!(
-        browser.value("getComputedStyle(document.querySelector('.row .subtitle')).direction"),
-        "ltr"
-    );
-    browser.value("document.querySelector('.row .caption').click()");
-    assert_rtl(&mut browser, &["dialog h2", "dialog header bdi"]);
-    browser.value("document.querySelector('dialog').close(); location.hash = 'keys'");
-    assert_rtl(&mut browser, &[".tree button .name", ".tree button .value"]);
-}
-
-#[test]
-fn adding_a_board_is_not_offered_without_a_quorum() {
-    let Some(mut browser) = Browser::start() else { return };
-    let server = Server::new().args(["--name=kitchen"]).started();
-    browser.open(&url(&server, "boards"));
-    browser.until(ADD_BOARD);
-    // A second voter that never starts takes the quorum away.
-    let voter = json!({"peerURLs": [format!("http://{}", free_address())]});
-    let response = call(&server, "POST", "/v3/cluster/member/add", &voter.to_string());
-    assert_eq!(response.status, 200, "{}", response.text());
-    browser.until("document.querySelector('.condition[data-code=no-quorum][data-severity=error]')");
-    assert_eq!(browser.value(ADD_BOARD), false);
-    browser.value("location.hash = 'home'");
-    browser.until("document.querySelector('.welcome')");
-    assert_eq!(browser.value(ADD_BOARD), false);
-
-    // The condition has a title and a severity, and a tap copies a command from its advice.
-    browser.value("location.hash = 'boards'");
-    let condition = "document.querySelector('.condition[data-code=no-quorum]')";
-    browser
-        .until(&format!("/^No quorum\\s*Error$/.test({condition}?.querySelector('h3').innerText)"));
-    assert_eq!(browser.value(&format!("{condition}.innerText.includes('`')")), false);
-    browser.value("navigator.clipboard.writeText = async text => { window.copied = text }; 0");
-    let command = browser.value(&format!("{condition}.querySelector('.command code').innerText"));
-    browser.value(&format!("{condition}.querySelector('.command').click()"));
-    assert_eq!(browser.value("window.copied"), command);
-    assert_eq!(browser.errors, [""; 0]);
-}
-
-#[test]
-fn a_board_without_a_quorum_explains_it_briefly() {
-    let mut cluster = Cluster::with_voters(3);
-    let address = free_address();
-    cluster.put(0, "services/music/m0", &address.to_string());
-    cluster.put(0, "demo/cut-off", "");
-    cluster.kill(1);
-    cluster.kill(2);
-    let server = cluster.server(0);
-    let service = format!(r#""details":"cannot connect to {address}. This board is cut off"#);
-    until("the overview has the conditions", || {
-        let overview = call(server, "GET", "/page/overview", "");
-        overview.text().contains(&service) && overview.text().contains(r#""details":"offline"#)
-    });
-
-    let Some(mut browser) = Browser::start() else { return };
-    browser.set_screen(360, false);
-    browser.open(&url(server, "boards"));
-    browser.until("/until you start m1 or m2\\./.test(document.body.textContent)");
-    let condition = "document.querySelector('.condition[data-code=no-quorum]')";
-    browser.until(&format!("{condition}?.querySelector('details')?.open === false"));
-    assert_eq!(
-        browser.value(&format!("{condition}.querySelectorAll('p').length")),
-        1,
-        "only the fix"
-    );
-    assert_eq!(
-        browser.value("document.querySelector('.demo').querySelectorAll('button').length"),
-        0
-    );
-    assert_eq!(browser.value("document.body.innerText.includes('version unknown')"), false);
-    assert_eq!(browser.errors, [""; 0]);
-}
-
-#[test]
-fn the_message_of_a_failed_task_is_plain_text() {
-    let Some(mut browser) = Browser::start() else { return };
-    let server = Server::new().started();
-    let message = format!("run `reboot` {MARKUP}");
-    put(&server, "solder/trouble/hall/render site.conf", &message);
-    browser.open(&url(&server, "boards"));
-    let condition = "document.querySelector('.condition[data-code=task-failed]')";
-    browser.until(&format!("{condition}?.querySelector('p').innerText === {message:?}"));
-    assert_eq!(browser.value(&format!("{condition}.querySelectorAll('code, img').length")), 0);
-}
-
-#[test]
-fn a_board_shows_its_address_and_version() {
-    let Some(mut browser) = Browser::start() else { return };
-    let server = Server::new().args(["--name=kitchen"]).started();
-    let members = call(&server, "POST", "/v3/cluster/member/list", "{}");
-    let members: serde_json::Value = serde_json::from_str(members.text()).expect("JSON");
-    let peer_url = members["members"][0]["peerURLs"][0].as_str().expect("a URL");
-    let host =
-        peer_url.split_once("//").and_then(|(_, rest)| rest.rsplit_once(':')).expect("a host").0;
-    browser.open(&url(&server, "boards"));
-    let expected = format!("{host} · version {}", env!("CARGO_PKG_VERSION"));
-    browser.until(&format!("document.querySelector('.board')?.innerText.includes({expected:?})"));
-    browser.value("document.querySelector('.board .caption').click()");
-    browser.until(&format!("document.querySelector('dialog')?.innerText.includes({peer_url:?})"));
-}
-
-/// Imitates an installed app in Safari, which grants a wake lock only after a user gesture.
-const SAFARI_APP: &str = "
-    const realMatchMedia = matchMedia;
-    window.matchMedia = query => query.includes('display-mode') ? { matches: true } : realMatchMedia(query);
-    window.locks = [];
-    addEventListener('pointerdown', () => { window.hasGesture = true }, true);
-    navigator.wakeLock.request = async () => {
-        if (!window.hasGesture) throw new DOMException('no gesture', 'NotAllowedError');
-        locks.push({ released: false });
-        return locks.at(-1);
-    };";
-
-#[test]
-fn a_tap_requests_the_wake_lock() {
-    let Some(mut browser) = Browser::start() else { return };
-    let server = board(&["--name=kitchen"]);
-    browser.call("Page.addScriptToEvaluateOnNewDocument", json!({"source": SAFARI_APP}));
-    browser.set_screen(1280, false);
-    browser.open(&url(&server, ""));
-    browser.until(LAMP);
-    assert_eq!(browser.value("locks.length"), 0);
-    let tap = |browser: &mut Browser| {
-        for kind in ["mousePressed", "mouseReleased"] {
-            let event =
-                json!({"type": kind, "x": 900, "y": 700, "button": "left", "clickCount": 1});
-            browser.call("Input.dispatchMouseEvent", event);
-        }
-        browser.value("locks.length")
-    };
-    assert_eq!(tap(&mut browser), 1);
-    assert_eq!(tap(&mut browser), 1, "the lock is still held");
-    browser.value("locks[0].released = true");
-    assert_eq!(tap(&mut browser), 2);
-    assert_eq!(browser.errors, [""; 0]);
+    browser.set_width(SMALL_PHONE);
+    browser.wait_until(&format!("{} && {summary} === ''", element(TILE_AT_TOP)));
 }

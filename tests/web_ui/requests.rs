@@ -1,300 +1,206 @@
-//! What the page asks of its board, without a browser.
+//! Tests the endpoints that the web UI reads and changes data with, without a browser.
+
+use std::fs;
 
 use serde_json::{Value, json};
-use test_support::http::{Connection, Request, Response, Stream};
-use test_support::server::Server;
+use test_support::http::{Connection, Request, Stream};
+use test_support::{Cli, Server, golden, skip, wait};
 
-use super::{board, call, path, put};
+use super::client::WebUiClient;
+use super::fixtures::{delete, json_body, post, put, send, start_kitchen};
 
-/// As a browser sends it: with the cookie that it has, and the token of its page.
-struct Page<'a> {
-    server: &'a Server,
-    headers: Vec<(String, String)>,
+/// The web UI's requests have keys in hexadecimal.
+fn hex(key: &str) -> String {
+    key.bytes().map(|byte| format!("{byte:02x}")).collect()
 }
 
-impl Page<'_> {
-    fn open<'a>(server: &'a Server, cookie: &str) -> Page<'a> {
-        let headers = match cookie {
-            "" => Vec::new(),
-            cookie => vec![("Cookie".to_owned(), cookie.to_owned())],
-        };
-        let connection = Connection::open(server.address()).expect("it listens");
-        let request = Request { headers: &headers, ..Request::get("/page/events") };
-        let mut events = Stream::open(connection, &request).expect("a stream");
-        let hello = loop {
-            let line = events.message().expect("an open stream").expect("an open stream");
-            if let Some(data) = line.strip_prefix(b"data: ") {
-                break data.to_vec();
-            }
-        };
-        let hello: Value = serde_json::from_slice(&hello).expect("JSON");
-        let token = hello["token"].as_str().expect("a token").to_owned();
-        let mut headers = headers;
-        headers.push(("Solder-Token".to_owned(), token));
-        Page { server, headers }
-    }
-
-    fn ask(&self, method: &str, path: &str, body: &Value) -> Response {
-        let body = body.to_string();
-        let body = (method == "POST").then_some(body.as_bytes());
-        let request = Request { method, path, headers: &self.headers, body };
-        Connection::open(self.server.address())
-            .and_then(|mut connection| connection.call(&request))
-            .expect("an answer")
-    }
-
-    fn get(&self, path: &str) -> Value {
-        json_of(&self.ask("GET", path, &Value::Null))
-    }
-
-    fn post(&self, path: &str, body: &Value) -> Value {
-        json_of(&self.ask("POST", path, body))
-    }
+#[derive(Debug, PartialEq)]
+struct StateChange {
+    state: String,
+    cause: String,
 }
 
-fn json_of(answer: &Response) -> Value {
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    serde_json::from_slice(&answer.body).expect("JSON")
-}
-
-fn hex(text: &str) -> String {
-    text.bytes().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// The states of the lamp, the oldest first, each with its cause.
-fn changes(page: &Page<'_>) -> Vec<String> {
-    let told = page.get("/page/past?device=kitchen/GPIO17");
-    let changes = told["changes"].as_array().expect("a list");
-    let text =
-        |change: &Value| format!("{} {}", change[1].as_str().unwrap(), change[2].as_str().unwrap());
-    changes.iter().map(text).collect()
+/// Returns the history of the kitchen's lamp, oldest change first.
+fn lamp_history(server: &Server) -> Vec<StateChange> {
+    let response = WebUiClient::open(server).get_json("/page/past?device=kitchen/GPIO17");
+    let mut history = Vec::new();
+    // Each change is `[time, state, cause]`.
+    for change in response["changes"].as_array().unwrap() {
+        let state = change[1].as_str().unwrap().to_owned();
+        let cause = change[2].as_str().unwrap().to_owned();
+        history.push(StateChange { state, cause });
+    }
+    history
 }
 
 #[test]
-fn a_device_keeps_its_history_across_a_restart() {
-    let mut server = board(&["--name=kitchen"]);
+fn device_history_survives_a_restart() {
+    let mut server = start_kitchen();
     for level in ["on", "off"] {
-        let answer = call(&server, "PUT", "/devices/kitchen/GPIO17", level);
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        // Changes of the same moment are one for people.
-        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
-        while !changes(&Page::open(&server, "")).last().is_some_and(|last| last.starts_with(level))
-        {
-            assert!(
-                std::time::Instant::now() < deadline,
-                "{:?}",
-                changes(&Page::open(&server, ""))
-            );
-        }
+        let response = send(&server, "PUT", "/devices/kitchen/GPIO17", level);
+        assert_eq!(response.status, 200, "{}", response.text());
+
+        // The history would merge two changes at the same moment, so wait for each.
+        wait::until("the history has the change", || {
+            lamp_history(&server).last().is_some_and(|change| change.state == level)
+        });
     }
-    let before = changes(&Page::open(&server, ""));
-    assert!(
-        before.ends_with(&["on a client on kitchen".into(), "off a client on kitchen".into()]),
-        "{before:?}"
-    );
+
+    let history = lamp_history(&server);
+    let [.., on, off] = &history[..] else { panic!("{history:?}") };
+    assert_eq!([&on.state, &off.state], ["on", "off"]);
+    assert_eq!(on.cause, off.cause);
+    golden::assert_message("cause", &on.cause);
+
     assert!(server.terminate().success());
     server.start();
-    assert_eq!(changes(&Page::open(&server, "")), before, "the start has changed nothing");
-    let page = Page::open(&server, "");
-    assert_eq!(page.ask("GET", "/page/past?device=attic/lamp", &Value::Null).status, 503);
-    assert_eq!(page.ask("GET", "/page/past?device=lamp", &Value::Null).status, 400);
+    assert_eq!(lamp_history(&server), history);
+
+    // The device must have a valid name, and its board must be reachable.
+    let client = WebUiClient::open(&server);
+    assert_eq!(client.get("/page/past?device=lamp").status, 400);
+    assert_eq!(client.get("/page/past?device=attic/lamp").status, 503);
+}
+
+/// Writes the label key of the kitchen's lamp, and returns the label that the device API reports.
+fn set_lamp_label(server: &Server, value: &str) -> Value {
+    let client = WebUiClient::open(server);
+    let key = hex("devices/kitchen/GPIO17/label");
+    let revision =
+        client.get_json(&format!("/page/key?key={key}"))["revision"].as_i64().unwrap_or(0);
+    client.post_json("/page/change", &json!({"key": key, "revision": revision, "value": value}));
+
+    json_body(&send(server, "GET", "/devices/kitchen/GPIO17", ""))["label"].take()
 }
 
 #[test]
-fn people_name_a_device() {
-    let server = board(&["--name=kitchen"]);
-    let page = Page::open(&server, "");
-    let label = |value: &str| {
-        let key = hex("devices/kitchen/GPIO17/label");
-        let revision = page.get(&format!("/page/key?key={key}"))["revision"].as_i64().unwrap_or(0);
-        page.post("/page/change", &json!({"key": key, "revision": revision, "value": value}));
-        let state = call(&server, "GET", "/devices/kitchen/GPIO17", "").text().to_owned();
-        serde_json::from_str::<Value>(&state).expect("JSON")["label"].clone()
-    };
-    let whole =
+fn device_label_is_json_or_a_plain_name() {
+    let server = start_kitchen();
+
+    let label =
         json!({"name": "Ceiling light", "room": "Kitchen", "picture": "lamp", "favourite": true});
-    assert_eq!(label(&whole.to_string()), whole);
-    assert_eq!(label("Ceiling light"), json!({"name": "Ceiling light"}), "as people type it");
-    assert_eq!(label("{}"), Value::Null);
+    assert_eq!(set_lamp_label(&server, &label.to_string()), label);
+    assert_eq!(set_lamp_label(&server, "Ceiling light"), json!({"name": "Ceiling light"}));
+    assert_eq!(set_lamp_label(&server, "{}"), Value::Null);
 }
 
 #[test]
-fn deleted_keys_are_found_and_brought_back() {
+fn invalid_device_command_lists_the_valid_commands() {
+    let server = start_kitchen();
+
+    let response = send(&server, "PUT", "/devices/kitchen/GPIO17?command=onn", "");
+
+    assert_eq!(response.status, 400);
+    golden::assert_message("response", response.text());
+}
+
+#[test]
+fn deleted_keys_and_their_values_are_available_until_compaction() {
     let server = Server::new().started();
-    for (key, value) in [("a/kept", "1"), ("a/gone", "2"), ("a/again", "3"), ("b/gone", "4")] {
-        put(&server, key, value);
+    put(&server, "a/kept", "1");
+    put(&server, "a/deleted", "2");
+    put(&server, "a/recreated", "3");
+    put(&server, "b/deleted", "4");
+    for key in ["a/deleted", "a/recreated", "b/deleted"] {
+        delete(&server, key);
     }
-    for key in ["a/gone", "a/again", "b/gone"] {
-        assert_eq!(call(&server, "DELETE", &path(key), "").status, 200);
-    }
-    put(&server, "a/again", "5");
-    let page = Page::open(&server, "");
-    let gone = page.get(&format!("/page/gone?below={}", hex("a/")));
-    let entries = gone["entries"].as_array().expect("a list");
-    assert_eq!((entries.len(), &entries[0]["text"]), (1, &json!("gone")), "{gone}");
-    let deleted = &entries[0]["deleted"];
-    let past = page.get(&format!("/page/history?key={}&before={deleted}", hex("a/gone")));
-    assert_eq!(past["versions"][0]["value"], "2", "{past}");
-    // What was compacted is gone for good.
-    let revision = deleted.as_i64().expect("a revision") + 1;
-    assert_eq!(
-        call(&server, "POST", "/v3/kv/compaction", &format!(r#"{{"revision":"{revision}"}}"#))
-            .status,
-        200
-    );
-    assert_eq!(page.get(&format!("/page/gone?below={}", hex("a/")))["entries"], json!([]));
+    put(&server, "a/recreated", "5");
+
+    // Only one key with the prefix `a/` is still deleted.
+    let client = WebUiClient::open(&server);
+    let list_path = format!("/page/gone?below={}", hex("a/"));
+    let list = client.get_json(&list_path);
+    let [entry] = &list["entries"].as_array().unwrap()[..] else { panic!("{list}") };
+    assert_eq!(entry["text"], "deleted");
+
+    let deleted_at = entry["deleted"].as_i64().unwrap();
+    let history =
+        client.get_json(&format!("/page/history?key={}&before={deleted_at}", hex("a/deleted")));
+    assert_eq!(history["versions"][0]["value"], "2", "{history}");
+
+    post(&server, "/v3/kv/compaction", &json!({"revision": (deleted_at + 1).to_string()}));
+    assert_eq!(client.get_json(&list_path)["entries"], json!([]));
 }
 
-/// The page can make each call of the API, with the rights of its browser, and no other page can.
-#[test]
-fn calls_need_the_token_of_the_page() {
-    let server = Server::new().started();
-    let page = Page::open(&server, "");
-    let made = page.post("/page/v3/kv/put", &json!({"key": "YQ==", "value": "MQ=="}));
-    assert_eq!(made["header"]["revision"], "2", "{made}");
-    let stranger = Page { server: &server, headers: Vec::new() };
-    assert_eq!(stranger.ask("POST", "/page/v3/kv/put", &json!({"key": "YQ=="})).status, 403);
-    assert_eq!(page.ask("POST", "/page/v3/kv/nothing", &json!({})).status, 404);
-}
-
-/// Enables authentication, with the user `root` and the password `r`.
-fn enable_users(server: &Server) {
-    for (path, body) in [
-        ("/v3/auth/user/add", r#"{"name":"root","password":"r"}"#),
-        ("/v3/auth/role/add", r#"{"name":"root"}"#),
-        ("/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#),
-        ("/v3/auth/enable", "{}"),
-    ] {
-        let answer = call(server, "POST", path, body);
-        assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    }
-}
-
-/// Logs in, and returns the `Set-Cookie` header and a client that sends the cookie.
-fn log_in<'a>(server: &'a Server, credentials: &Value) -> (String, Page<'a>) {
-    let response = Page { server, headers: Vec::new() }.ask("POST", "/page/login", credentials);
-    let set_cookie = response.header("set-cookie").unwrap_or_else(|| panic!("{}", response.text()));
-    (set_cookie.to_owned(), Page::open(server, set_cookie.split(';').next().expect("a pair")))
-}
-
-/// Returns the `Set-Cookie` header of a response, without waiting for its body.
-fn set_cookie_of(page: &Page<'_>, path: &str) -> Option<String> {
-    let mut connection = Connection::open(page.server.address()).expect("a connection");
-    connection
-        .write_request(&Request { headers: &page.headers, ..Request::get(path) })
-        .expect("a request");
-    let (_, headers) = connection.read_head().expect("a response");
-    headers
-        .into_iter()
-        .find(|(name, _)| name.eq_ignore_ascii_case("set-cookie"))
-        .map(|(_, value)| value)
+fn key_age(server: &Server, key: &str) -> Value {
+    WebUiClient::open(server).get_json(&format!("/page/key?key={}", hex(key)))["age"].take()
 }
 
 #[test]
-fn the_cookie_of_a_user_is_renewed_while_it_is_in_use() {
-    let server = Server::new().args(["--bcrypt-cost=4"]).started();
-    assert_eq!(set_cookie_of(&Page::open(&server, ""), "/page/events"), None);
-    enable_users(&server);
-    let (original, page) = log_in(&server, &json!({"user": "root", "password": "r"}));
-    assert!(original.contains(&format!("Max-Age={};", 400 * 86_400)), "{original}");
-    for path in ["/page/events", "/page/onward"] {
-        assert_eq!(set_cookie_of(&page, path).as_ref(), Some(&original), "{path}");
-    }
+fn key_has_an_age_only_if_it_was_written_since_the_server_started() {
+    let mut server = start_kitchen();
+
+    // The server estimates ages from periodic samples of its revision. This request makes it take
+    // the first sample now.
+    put(&server, "heating", "20");
+    key_age(&server, "heating");
+
+    put(&server, "heating", "21");
+    assert!(key_age(&server, "heating").is_u64());
+
+    assert!(server.terminate().success());
+    server.start();
+    assert_eq!(key_age(&server, "heating"), Value::Null);
 }
 
 #[test]
-fn renewing_a_cookie_does_not_extend_its_access_token() {
-    let server = Server::new().args(["--bcrypt-cost=4"]).started();
-    // With users enabled, the web UI checks cookies over plain HTTP too.
-    enable_users(&server);
-    let (_, root) = log_in(&server, &json!({"user": "root", "password": "r"}));
-    let token = root.post("/page/v3/cluster/access", &json!({"name": "guest", "TTL": 3600}));
-    let (_, code) =
-        token["page"].as_str().and_then(|url| url.split_once('#')).expect("a login code");
-    let (original, guest) = log_in(&server, &json!({"code": code}));
-    let remaining_s = || -> u64 {
-        let tokens = root.post("/page/v3/cluster/access/list", &json!({}));
-        tokens["accesses"][0]["TTL"].as_str().and_then(|ttl| ttl.parse().ok()).expect("a TTL")
-    };
-    std::thread::sleep(std::time::Duration::from_secs(2));
-    let before_s = remaining_s();
-    for path in ["/page/events", "/page/onward"] {
-        assert_eq!(set_cookie_of(&guest, path).as_ref(), Some(&original), "{path}");
-    }
-    assert!(before_s < 3600 && remaining_s() <= before_s, "{before_s} s");
-    root.post("/page/v3/cluster/access/revoke", &json!({"name": "guest"}));
-    assert_eq!(set_cookie_of(&guest, "/page/events"), None);
-}
-
-#[test]
-fn a_user_signs_in_by_name_and_password() {
-    let server = Server::new().args(["--bcrypt-cost=4"]).started();
-    enable_users(&server);
-    let stranger = Page { server: &server, headers: Vec::new() };
-    assert_eq!(stranger.ask("GET", "/page/keys", &Value::Null).status, 401);
-    let wrong = stranger.ask("POST", "/page/login", &json!({"user": "root", "password": "x"}));
-    assert!(wrong.status != 200 && wrong.header("set-cookie").is_none(), "{wrong:?}");
-    let right = stranger.ask("POST", "/page/login", &json!({"user": "root", "password": "r"}));
-    let cookie = right.header("set-cookie").expect("a cookie").to_owned();
-    assert!(
-        cookie.contains("HttpOnly; SameSite=Strict") && cookie.contains("Path=/page/"),
-        "{cookie}"
-    );
-    let cookie = cookie.split(';').next().expect("a pair").to_owned();
-    let page = Page::open(&server, &cookie);
-    assert_eq!(page.get("/page/keys")["entries"], json!([]));
-    // The cookie is for the page alone.
-    let headers = vec![("Cookie".to_owned(), cookie)];
-    assert_eq!(Page { server: &server, headers }.ask("GET", "/kv/a", &Value::Null).status, 401);
-}
-
-#[test]
-fn a_backup_is_a_snapshot() {
+fn backup_downloads_a_valid_snapshot() {
     let server = Server::new().started();
     put(&server, "greeting", "hello");
-    let answer = Page::open(&server, "").ask("GET", "/page/backup", &Value::Null);
-    assert_eq!(answer.status, 200);
-    let disposition = answer.header("content-disposition").expect("a name");
-    assert!(
-        disposition.starts_with("attachment; filename=\"solder-") && disposition.ends_with(".db\"")
-    );
-    let dir = tempfile::tempdir().expect("a directory");
-    let file = dir.path().join("backup.db");
-    std::fs::write(&file, &answer.body).expect("free space");
-    let status = std::process::Command::new(test_support::program::server_binary())
-        .args(["snapshot", "status"])
-        .arg(&file)
-        .output()
-        .expect("it runs");
-    assert!(status.status.success(), "{}", String::from_utf8_lossy(&status.stderr));
+
+    let response = WebUiClient::open(&server).get("/page/backup");
+
+    assert_eq!(response.status, 200);
+    let disposition = response.header("content-disposition").unwrap();
+    assert!(disposition.starts_with("attachment; filename=\"solder-"), "{disposition}");
+    assert!(disposition.ends_with(".db\""), "{disposition}");
+
+    fs::write(server.path("backup.db"), &response.body).unwrap();
+    Cli::new().current_dir(server.dir()).ok("snapshot status backup.db");
 }
 
 #[test]
-fn a_code_has_rows_of_modules() {
+fn qr_code_is_a_square_of_bits() {
     let server = Server::new().started();
-    let page = Page::open(&server, "");
-    let code = page.post("/page/qr", &json!({"text": "http://10.0.0.7:2379/"}));
-    let rows = code["rows"].as_array().expect("rows");
-    let is_row = |row: &Value| row.as_str().is_some_and(|row| row.len() == rows.len());
-    assert!(rows.len() >= 21 && rows.iter().all(is_row), "{code}");
-    assert!(
-        rows[0].as_str().unwrap().starts_with("11111110"),
-        "a corner that cameras look for: {code}"
-    );
+
+    let code =
+        WebUiClient::open(&server).post_json("/page/qr", &json!({"text": "http://10.0.0.7:2379/"}));
+
+    // The smallest QR code has 21 rows, and each code has a finder pattern in its top left corner.
+    let rows: Vec<String> = serde_json::from_value(code["rows"].clone()).unwrap();
+    assert!(rows.len() >= 21, "{code}");
+    assert!(rows.iter().all(|row| row.len() == rows.len()), "{code}");
+    assert!(rows[0].starts_with("11111110"), "{code}");
+}
+
+/// Opens an event stream for all sections of the web UI, and waits for the list of boards.
+fn open_event_stream(server: &Server) -> Stream {
+    let request = Request::get("/page/events?show=boards,devices,services&keys=");
+    let mut stream = Stream::open(Connection::open(server.address()).unwrap(), &request).unwrap();
+    loop {
+        let line = stream.message().unwrap().unwrap();
+        if line.starts_with(b"event: boards") {
+            return stream;
+        }
+    }
 }
 
 #[test]
-fn a_key_has_a_time_unless_it_is_older_than_the_process() {
-    let mut server = board(&["--name=kitchen"]);
-    let age = |server: &Server| {
-        Page::open(server, "").get(&format!("/page/key?key={}", hex("heating")))["age"].clone()
+fn event_streams_use_little_memory() {
+    /// More open browsers than most homes have.
+    const STREAMS: u64 = 10;
+
+    // The first stream allocates memory that all streams share.
+    let server = start_kitchen();
+    drop(open_event_stream(&server));
+    let Some(before) = server.usage().anonymous_bytes() else {
+        return skip::unsupported("the kernel does not report private memory");
     };
-    // The first look notes where the store is, as the first tick does.
-    put(&server, "heating", "20");
-    age(&server);
-    put(&server, "heating", "21");
-    assert!(age(&server).is_u64());
-    assert!(server.terminate().success());
-    server.start();
-    assert_eq!(age(&server), Value::Null);
+
+    let _streams: Vec<Stream> = (0..STREAMS).map(|_| open_event_stream(&server)).collect();
+
+    let after = server.usage().anonymous_bytes().unwrap();
+    let bytes_per_stream = after.saturating_sub(before) / STREAMS;
+    println!("{bytes_per_stream} bytes per stream");
+    assert!(bytes_per_stream < 100_000);
 }

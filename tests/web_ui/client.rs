@@ -1,0 +1,82 @@
+//! An HTTP client that sends requests as the web UI's JavaScript does.
+
+use std::net::SocketAddr;
+
+use serde_json::Value;
+use test_support::Server;
+use test_support::http::{Connection, Request, Response, Stream};
+
+use super::fixtures::json_body;
+
+/// Sends the same headers with each request: a session cookie, a CSRF token, both or neither.
+pub(super) struct WebUiClient {
+    address: SocketAddr,
+    headers: Vec<(String, String)>,
+}
+
+impl WebUiClient {
+    /// Acts as an open web UI that is not logged in: it has a CSRF token, but no cookie.
+    pub(super) fn open(server: &Server) -> WebUiClient {
+        WebUiClient::without_headers(server).with_csrf_token()
+    }
+
+    pub(super) fn without_headers(server: &Server) -> WebUiClient {
+        WebUiClient { address: server.address(), headers: Vec::new() }
+    }
+
+    pub(super) fn with_header(mut self, name: &str, value: &str) -> WebUiClient {
+        self.headers.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// Reads the CSRF token from the first event of the event stream.
+    pub(super) fn with_csrf_token(self) -> WebUiClient {
+        let mut events = Stream::open(self.connect(), &self.request("/page/events")).unwrap();
+        loop {
+            let line = events.message().unwrap().unwrap();
+            if let Some(data) = line.strip_prefix(b"data: ") {
+                let event: Value = serde_json::from_slice(data).unwrap();
+                return self.with_header("Solder-Token", event["token"].as_str().unwrap());
+            }
+        }
+    }
+
+    pub(super) fn get(&self, path: &str) -> Response {
+        self.connect().call(&self.request(path)).unwrap()
+    }
+
+    pub(super) fn post(&self, path: &str, body: &Value) -> Response {
+        let body = body.to_string();
+        let request = Request { headers: &self.headers, ..Request::post(path, body.as_bytes()) };
+        self.connect().call(&request).unwrap()
+    }
+
+    /// Sends a GET request that must succeed.
+    #[track_caller]
+    pub(super) fn get_json(&self, path: &str) -> Value {
+        json_body(&self.get(path))
+    }
+
+    /// Sends a POST request that must succeed.
+    #[track_caller]
+    pub(super) fn post_json(&self, path: &str, body: &Value) -> Value {
+        json_body(&self.post(path, body))
+    }
+
+    /// Returns the `Set-Cookie` header of the response to a GET request. This does not read the
+    /// body, which may be an endless stream.
+    pub(super) fn get_set_cookie(&self, path: &str) -> Option<String> {
+        let mut connection = self.connect();
+        connection.write_request(&self.request(path)).unwrap();
+        let (_status, headers) = connection.read_head().unwrap();
+        headers.into_iter().find(|(name, _)| name == "set-cookie").map(|(_, value)| value)
+    }
+
+    fn connect(&self) -> Connection {
+        Connection::open(self.address).unwrap()
+    }
+
+    fn request<'a>(&'a self, path: &'a str) -> Request<'a> {
+        Request { headers: &self.headers, ..Request::get(path) }
+    }
+}

@@ -1,0 +1,143 @@
+//! Tests how the web UI reports the cluster's health: in the status line at the top of every
+//! section, and in the headline and the conditions of the Boards section.
+//!
+//! A condition is a problem with a stable code, such as `no-quorum`. `/page/overview` returns the
+//! data that the web UI shows.
+
+use serde_json::{Value, json};
+use test_support::server::free_address;
+use test_support::{Cluster, Server, golden, wait};
+
+use super::browser::{Browser, SMALL_PHONE, element, elements};
+use super::fixtures::{add_failed_hall_blinds, json_body, post, put, send, start_kitchen};
+
+const STATUS_LINE: &str = "#status";
+const HEADLINE: &str = "main .intro h2";
+const NO_QUORUM: &str = ".condition[data-code=no-quorum]";
+
+fn overview(server: &Server) -> Value {
+    json_body(&send(server, "GET", "/page/overview", ""))
+}
+
+/// Returns the JavaScript expression for an element's text.
+fn text_of(selector: &str) -> String {
+    format!("{}.innerText", element(selector))
+}
+
+#[test]
+fn cluster_is_shown_as_healthy_only_without_problems() {
+    let Some(mut browser) = Browser::start() else { return };
+    let server = start_kitchen();
+    browser.open(&server, "boards");
+    for selector in [STATUS_LINE, HEADLINE] {
+        browser.wait_until(&format!("{}.startsWith('Healthy')", text_of(selector)));
+    }
+
+    // Schedule a device that does not exist. The status line has no specific message for this.
+    put(&server, "devices/attic/lamp/schedule", "18:00 to 23:00");
+
+    for selector in [STATUS_LINE, HEADLINE] {
+        browser.wait_until(&format!("!{}.includes('Healthy')", text_of(selector)));
+    }
+    assert_eq!(overview(&server)["isHealthy"], false);
+    browser.assert_no_errors();
+}
+
+/// Next to a problem, "1 board may fail" would read like a prediction.
+#[test]
+fn failed_device_replaces_the_fault_tolerance_in_the_headline() {
+    let Some(mut browser) = Browser::start() else { return };
+    let cluster = Cluster::with_voters(3);
+    let server = cluster.server(0);
+    browser.open(server, "boards");
+    browser.wait_for_text(HEADLINE, "Healthy: 1 board may fail");
+
+    add_failed_hall_blinds(server);
+
+    golden::assert_message("headline", &browser.wait_for_text(HEADLINE, "attention: 3 of 3"));
+    browser.wait_until(&format!("{}.startsWith('Blinds on hall failed')", text_of(STATUS_LINE)));
+    assert!(!browser.text("body").contains("may fail"));
+    golden::assert_message("summary", overview(server)["summary"].as_str().unwrap());
+    browser.assert_no_errors();
+}
+
+#[test]
+fn failed_task_is_shown_with_its_error_and_board() {
+    let Some(mut browser) = Browser::start() else { return };
+    let server = start_kitchen();
+    add_failed_hall_blinds(&server);
+    put(&server, "solder/trouble/hall/render site.conf", "the check fails");
+
+    browser.open(&server, "boards");
+
+    browser.wait_for_text("body", "1 task failed");
+    golden::assert_message("condition", &browser.text(".condition[data-code=task-failed]"));
+}
+
+#[test]
+fn lost_quorum_is_shown_as_an_error_and_prevents_adding_a_board() {
+    let Some(mut browser) = Browser::start() else { return };
+    let server = Server::new().args("--name=kitchen").started();
+    let can_add_board =
+        format!("{}.some(button => button.innerText === 'Add a board')", elements("main button"));
+    browser.open(&server, "boards");
+    browser.wait_until(&can_add_board);
+
+    // Add a second voter that never starts.
+    let voter = json!({"peerURLs": [format!("http://{}", free_address())]});
+    post(&server, "/v3/cluster/member/add", &voter);
+    browser.wait_for(&format!("{NO_QUORUM}[data-severity=error]"));
+
+    assert_eq!(browser.eval(&can_add_board), false);
+    browser.go_to("home");
+    browser.wait_for(".welcome");
+    assert_eq!(browser.eval(&can_add_board), false);
+
+    // The condition has a title and a severity, and its backticks have become code.
+    browser.go_to("boards");
+    golden::assert_message("title", &browser.text(&format!("{NO_QUORUM} h3")));
+    assert!(!browser.text(NO_QUORUM).contains('`'));
+
+    // A click copies a command from the advice.
+    browser.eval("navigator.clipboard.writeText = async text => { window.copied = text }");
+    let command = browser.eval(&text_of(&format!("{NO_QUORUM} .command code")));
+    browser.click(&format!("{NO_QUORUM} .command"));
+    assert_eq!(browser.eval("window.copied"), command);
+    browser.assert_no_errors();
+}
+
+#[test]
+fn board_without_a_quorum_shows_only_the_fix() {
+    // The board m0 has a service that is down, and is part of a demo. Then it loses the quorum.
+    let mut cluster = Cluster::with_voters(3);
+    let service_address = free_address();
+    cluster.put("m0", "services/music/m0", &service_address.to_string());
+    cluster.put("m0", "demo/cut-off", "");
+    cluster.kill("m1");
+    cluster.kill("m2");
+
+    // It still reports the service and the offline boards, from its own observations.
+    let server = cluster.server("m0");
+    let service_down =
+        format!(r#""details":"cannot connect to {service_address}. This board is cut off"#);
+    let board_offline = r#""details":"offline"#;
+    wait::until("the overview has both conditions", || {
+        let response = send(server, "GET", "/page/overview", "");
+        response.text().contains(&service_down) && response.text().contains(board_offline)
+    });
+
+    let Some(mut browser) = Browser::start() else { return };
+    browser.set_width(SMALL_PHONE);
+    browser.open(server, "boards");
+    browser.wait_until("document.body.textContent.includes('start m1 or m2.')");
+
+    // The fix is the only paragraph, and the explanation is collapsed.
+    browser.wait_for(&format!("{NO_QUORUM} details:not([open])"));
+    assert_eq!(browser.count(&format!("{NO_QUORUM} p")), 1);
+
+    // The demo's buttons would need a quorum. The offline boards have no notes about their version.
+    assert_eq!(browser.count(".demo"), 1);
+    assert_eq!(browser.count(".demo button"), 0);
+    assert!(!browser.text("body").contains("version unknown"));
+    browser.assert_no_errors();
+}

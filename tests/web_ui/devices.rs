@@ -1,0 +1,141 @@
+//! Tests the device list in the web UI's Home section: switching, and devices that fail, disappear
+//! or become unreachable.
+//!
+//! `kitchen` is a real board with simulated GPIO lines. `hall` is a fake board that exists only as
+//! keys, so nothing executes its commands.
+
+use test_support::{Server, assert_contains, golden};
+
+use super::browser::{Browser, Key, element, elements};
+use super::fixtures::{
+    KITCHEN_LAMP, add_failed_hall_blinds, add_hall_outputs, delete, fail_hall_lamp, get,
+    list_devices, put, start_kitchen, wait_for_value,
+};
+
+const HALL_LAMP: &str = "[role=switch][aria-label='Lamp, Hall']";
+
+#[test]
+fn lamp_can_be_switched_with_the_keyboard() {
+    let Some(mut browser) = Browser::start() else { return };
+    let server = start_kitchen();
+    browser.open(&server, "");
+    browser.wait_for(&format!("{KITCHEN_LAMP}[aria-checked=false]"));
+
+    for _ in 0..20 {
+        browser.press(Key::TAB);
+        if browser.has_focus(KITCHEN_LAMP) {
+            break;
+        }
+    }
+    browser.press(Key::SPACE);
+
+    // The switch is busy until the board confirms the new level, which it then stores.
+    let lamp = element(KITCHEN_LAMP);
+    browser.wait_until(&format!("{lamp}.ariaChecked === 'true' && !{lamp}.ariaBusy"));
+    wait_for_value(&server, "devices/kitchen/GPIO17", "on");
+    assert!(browser.has_focus(KITCHEN_LAMP));
+
+    // A change by another client appears without a reload.
+    put(&server, "devices/kitchen/GPIO17/set", "off");
+    browser.wait_for(&format!("{KITCHEN_LAMP}[aria-checked=false]"));
+    browser.assert_no_errors();
+}
+
+#[test]
+fn devices_are_marked_as_outdated_while_the_server_is_unreachable() {
+    let Some(mut browser) = Browser::start() else { return };
+    let mut server = start_kitchen();
+    browser.open(&server, "");
+    browser.wait_for(&format!("{KITCHEN_LAMP}[aria-checked=false]"));
+
+    server.kill();
+    browser.wait_for_text("#notice", "kitchen is unreachable");
+    browser.wait_for(&format!("li[data-appearance=outdated] {KITCHEN_LAMP}:disabled"));
+
+    // The sections still show their last state.
+    browser.go_to("boards");
+    browser.wait_for("main .board");
+    browser.wait_for_count("main .row", 0);
+    browser.go_to("home");
+    browser.wait_for(&format!("{KITCHEN_LAMP}[aria-checked=false]"));
+
+    server.start();
+    browser.wait_for(&format!("{KITCHEN_LAMP}:enabled"));
+    browser.wait_until(&format!("{}.innerText === ''", element("#notice")));
+}
+
+#[test]
+fn pending_command_survives_a_reload_and_can_be_cancelled() {
+    let Some(mut browser) = Browser::start() else { return };
+    let server = Server::new().args("--name=kitchen").started();
+    add_hall_outputs(&server, &["lamp"]);
+    browser.open(&server, "");
+    browser.wait_for(&format!("{HALL_LAMP}[aria-checked=true]"));
+
+    // This key expires when a board goes offline. A command then waits for the board.
+    delete(&server, "devices/hall/lamp/info");
+    browser.wait_for(".row[data-appearance=outdated]");
+    browser.click(HALL_LAMP);
+    golden::assert_message("row", &browser.wait_for_text(".row", "Cancel"));
+    assert_eq!(get(&server, "devices/hall/lamp/set").as_deref(), Some("off"));
+
+    // A URL without a fragment loads the page again.
+    browser.open_url(&format!("http://{}/", server.address()));
+    browser.wait_for_text(".row", "Cancel");
+
+    let buttons = elements(".row button");
+    browser.eval(&format!("{buttons}.find(button => button.innerText === 'Cancel').click()"));
+    browser.wait_until(&format!("!{}?.innerText.includes('Cancel')", element(".row")));
+    assert_eq!(get(&server, "devices/hall/lamp/set"), None);
+    browser.assert_no_errors();
+}
+
+#[test]
+fn removed_device_disappears_even_if_it_has_the_focus() {
+    let Some(mut browser) = Browser::start() else { return };
+    let server = Server::new().started();
+    add_hall_outputs(&server, &["fan", "lamp"]);
+    browser.open(&server, "");
+    browser.wait_for_count(".row [role=switch]", 2);
+    browser.focus(HALL_LAMP);
+
+    list_devices(&server, "hall", &["fan"], "GPIO17");
+
+    browser.wait_for_count(".row", 1);
+    assert_eq!(browser.text(".row .name"), "Fan");
+    browser.assert_no_errors();
+}
+
+#[test]
+fn failed_device_shows_its_error_instead_of_a_switch() {
+    let Some(mut browser) = Browser::start() else { return };
+    let server = Server::new().started();
+    add_hall_outputs(&server, &["lamp"]);
+    browser.open(&server, "");
+    browser.wait_for(&format!("{HALL_LAMP}[aria-checked=true]"));
+    browser.focus(HALL_LAMP);
+
+    let error = "the line is used by lircd";
+    fail_hall_lamp(&server, error);
+
+    // The focus moves from the switch to the button that replaces it.
+    browser.wait_for_text(".row", error);
+    assert_eq!(browser.count(HALL_LAMP), 0);
+    assert_eq!(browser.eval("document.activeElement.innerText"), "Retry");
+    browser.assert_no_errors();
+}
+
+#[test]
+fn device_with_a_failed_program_is_shown_as_failed_although_its_state_is_known() {
+    let Some(mut browser) = Browser::start() else { return };
+    let server = start_kitchen();
+    add_failed_hall_blinds(&server);
+
+    browser.open(&server, "");
+    golden::assert_message("row", &browser.wait_for_text("[data-appearance=failed]", "no motor"));
+
+    // `solder status` agrees. Its exit status does not matter here.
+    let status = server.cli().run("status").stdout;
+    assert_contains(&status, "hall/blinds");
+    assert_contains(&status, "no motor");
+}

@@ -1,0 +1,75 @@
+//! Tests the dialog that edits a key, in the web UI's Keys section.
+
+use test_support::{Server, golden};
+
+use super::browser::{Browser, Key, PHONE, element};
+use super::fixtures::{get, put};
+
+const EDITOR: &str = "dialog textarea";
+const SAVE_BUTTON: &str = "dialog .main";
+const ERROR: &str = "dialog .error";
+
+/// Opens the dialog of the only key, and waits until it shows this value.
+fn open_editor(browser: &mut Browser, value: &str) {
+    browser.click(".tree .key");
+    browser.wait_until(&format!("{}.value === {value:?}", element(EDITOR)));
+}
+
+fn type_value(browser: &mut Browser, value: &str) {
+    browser.eval(&format!("{}.value = {value:?}", element(EDITOR)));
+}
+
+#[test]
+fn saving_does_not_overwrite_a_change_by_another_client() {
+    let Some(mut browser) = Browser::start() else { return };
+    let server = Server::new().started();
+    put(&server, "greeting", "hello");
+    browser.open(&server, "keys");
+    // The board's name appears once the event stream has started. The keys can appear earlier.
+    browser.wait_for(".identity");
+
+    // The dialog warns as soon as another client changes the key.
+    open_editor(&mut browser, "hello");
+    type_value(&mut browser, "mine");
+    put(&server, "greeting", "theirs");
+    let warning = browser.text(ERROR);
+    golden::assert_message("warning", &warning);
+
+    // Saving fails, and an error replaces the warning.
+    browser.click(SAVE_BUTTON);
+    browser.wait_until(&format!("!['', {warning:?}].includes({}.innerText)", element(ERROR)));
+    assert_eq!(get(&server, "greeting").as_deref(), Some("theirs"));
+
+    // Saving works in a new dialog, which starts from the other client's value.
+    browser.press(Key::ESCAPE);
+    browser.wait_for_count("dialog", 0);
+    browser.wait_for_text(".tree .value", "theirs");
+    open_editor(&mut browser, "theirs");
+    type_value(&mut browser, "mine");
+    browser.click(SAVE_BUTTON);
+    assert_eq!(browser.wait_for_text(".tree .value", "mine"), "mine");
+    browser.assert_no_errors();
+}
+
+#[test]
+fn long_key_is_shortened_so_that_its_dialog_fits_on_a_phone() {
+    let Some(mut browser) = Browser::start() else { return };
+    let server = Server::new().started();
+    let key = "0123456789".repeat(50);
+    put(&server, &key, "hello");
+    browser.set_width(PHONE);
+    browser.open(&server, "keys");
+
+    // The key takes only a few lines, in the list and in the dialog's title.
+    browser.wait_until(&format!("{}.offsetHeight < 100", element(".tree .key")));
+    open_editor(&mut browser, "hello");
+    assert_eq!(browser.eval(&format!("{}.offsetHeight < 100", element("dialog h2"))), true);
+
+    let is_save_visible =
+        format!("{}.getBoundingClientRect().bottom < innerHeight", element(SAVE_BUTTON));
+    assert_eq!(browser.eval(&is_save_visible), true);
+
+    // The details have the whole key.
+    browser.click("dialog summary");
+    assert_eq!(browser.text("dialog .copy code"), key);
+}

@@ -1,0 +1,113 @@
+//! Tests how an output's dialog shows what decides its level. From the highest priority down:
+//!
+//! 1. A limit keeps the output off unless all of its conditions are met.
+//! 2. An override is a manual command or a timer.
+//! 3. Rules, such as thermostats and schedules, apply otherwise.
+
+use test_support::{Server, golden};
+
+use super::{DeviceDialog, HEATER, THERMOSTAT, TOP_DIALOG};
+use crate::web_ui::browser::Browser;
+use crate::web_ui::fixtures::{MARKUP, add_hall_outputs, put, wait_for_value};
+
+/// The selected one of the buttons On, Off and Auto.
+const SELECTED_MODE: &str = "[aria-pressed=true]";
+
+/// Waits until the dialog highlights this priority, and the heater has this level.
+#[track_caller]
+fn wait_for_decision(dialog: &mut DeviceDialog, priority: &str, level: &str) {
+    dialog.wait_for_text("tr[aria-current] th", priority);
+    wait_for_value(&dialog.server, HEATER, level);
+}
+
+#[test]
+fn on_and_off_override_the_rules_until_auto_is_selected() {
+    let Some(mut dialog) = DeviceDialog::open_heater() else { return };
+    // The room is at 19 °C, so this thermostat switches the heater on.
+    dialog.put(THERMOSTAT, "below 20 until 21");
+    wait_for_decision(&mut dialog, "Rules", "on");
+
+    for (button, level) in [("On", "on"), ("Off", "off")] {
+        dialog.tap(button);
+        wait_for_decision(&mut dialog, "Override", level);
+        dialog.wait_for_text(SELECTED_MODE, button);
+        dialog.wait_for_text(".panel", "Until the next command");
+        assert_eq!(dialog.browser.eval("document.activeElement.innerText"), button);
+    }
+    dialog.wait_for_text(".automations", "This rule wants off at 21 °C");
+
+    dialog.tap("Auto");
+    wait_for_decision(&mut dialog, "Rules", "on");
+    dialog.wait_for_text(SELECTED_MODE, "Auto");
+}
+
+#[test]
+fn timer_shows_when_it_ends() {
+    let Some(mut dialog) = DeviceDialog::open_heater() else { return };
+
+    for level in ["on", "off"] {
+        dialog.tap("Start a timer");
+        dialog.fill("Switch", level);
+        dialog.fill("For", "3");
+        dialog.fill("Unit", "h");
+        dialog.tap("Start");
+
+        wait_for_decision(&mut dialog, "Override", level);
+        dialog
+            .browser
+            .wait_until(&format!("/Until (today|tomorrow) at \\d/.test({TOP_DIALOG}.innerText)"));
+    }
+}
+
+#[test]
+fn limit_shows_each_condition_and_rejects_commands() {
+    let Some(mut dialog) = DeviceDialog::open_heater() else { return };
+    dialog.put("devices/house/window/label", MARKUP);
+    dialog.put(THERMOSTAT, "below 20 until 21");
+
+    // The first condition is met, the second is not, and the third has an unknown device.
+    let limit = "while house/window off while house/room below 15 until 16 while attic/hatch off";
+    dialog.put("devices/house/heater/limit", limit);
+
+    wait_for_decision(&mut dialog, "Limit", "off");
+    dialog.wait_for_text("td", &format!("{MARKUP} is closed: met"));
+    dialog.wait_for_text("td", "Room is below 15 °C (until 16 °C): not met");
+    dialog.wait_for_text("td", "attic/hatch is off: unknown");
+    dialog.wait_for_text("[data-code=limit-broken]", "attic");
+    assert_eq!(dialog.browser.eval(&format!("{TOP_DIALOG}.scrollWidth <= innerWidth")), true);
+
+    dialog.tap("On");
+    golden::assert_message("command", &dialog.error());
+    dialog.wait_for_text(SELECTED_MODE, "Auto");
+
+    dialog.tap("Start a timer");
+    dialog.fill("For", "5");
+    dialog.tap("Start");
+    golden::assert_message("timer", &dialog.form_error());
+}
+
+#[test]
+fn dialog_describes_a_device_by_its_kind_and_class() {
+    let Some(mut dialog) = DeviceDialog::open_heater() else { return };
+    dialog.wait_for_text(".panel", "Off");
+
+    dialog.switch_to("house/window");
+    dialog.wait_for_text(".panel", "Closed");
+
+    dialog.switch_to("house/holiday");
+    dialog.wait_for_text("p", "Virtual switch");
+}
+
+#[test]
+fn older_board_has_no_priority_controls_and_a_warning_about_its_limit() {
+    let Some(browser) = Browser::start() else { return };
+    let server = Server::new().started();
+    // The fake board `hall` reports no priorities, like an older version.
+    add_hall_outputs(&server, &["lamp"]);
+    put(&server, "devices/hall/lamp/limit", "while 06:00 to 22:00");
+
+    let mut dialog = DeviceDialog::open(browser, server, "hall/lamp");
+
+    golden::assert_message("warning", &dialog.error());
+    assert_eq!(dialog.browser.count(".override button, .rule-actions button"), 0);
+}
