@@ -9,7 +9,9 @@ use std::{env, fs};
 use tempfile::TempDir;
 use test_support::cli::Output;
 use test_support::server::free_address;
-use test_support::{Process, Server, assert_contains, failure, golden, program, random, repo_path};
+use test_support::{
+    Process, Server, assert_contains, failure, golden, program, random, repo_path, wait,
+};
 
 use super::files::{files_with_extension, read};
 
@@ -43,23 +45,25 @@ fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
 #[test]
 fn failed_test_prints_its_server_log_and_repeat_command() {
     const FIRST_LOG_LINE: &str = "first line of the log";
-    const SERVER_NAME: &str = "server-of-failing-test";
 
     if is_child() {
         // Start with a long log, so that the printed end of it differs from the whole.
-        let server = Server::new().args(["--name", SERVER_NAME]);
+        let server = Server::new();
         let old_log = format!("{FIRST_LOG_LINE}\n{}", "filler\n".repeat(100));
-        fs::write(server.path("server.log"), old_log).unwrap();
+        fs::write(server.path("server.log"), &old_log).unwrap();
 
         let server = server.started();
-        server.wait_for_log(SERVER_NAME);
+        wait::until("the server has logged a line", || server.log().len() > old_log.len());
+        println!("<line>{}</line>", server.log()[old_log.len()..].lines().next().unwrap());
         panic!("failing with seed <{}>", random::seed());
     }
 
     let report = run_failing_child().stdout;
+    let server_line = between(&report, "<line>", "</line>");
 
     // The report has the end of the log.
-    assert_contains(&report, SERVER_NAME);
+    let (_, printed_log) = report.split_once("Log of the server").unwrap();
+    assert_contains(printed_log, server_line);
     assert!(!report.contains(FIRST_LOG_LINE), "{report}");
 
     // It names a file with the whole log.
@@ -67,7 +71,7 @@ fn failed_test_prints_its_server_log_and_repeat_command() {
     let saved_log = read(log_path);
     fs::remove_file(log_path).unwrap();
     assert!(saved_log.starts_with(FIRST_LOG_LINE), "{saved_log}");
-    assert_contains(&saved_log, SERVER_NAME);
+    assert_contains(&saved_log, server_line);
 
     // It has the command that repeats the test.
     let seed = between(&report, "failing with seed <", ">");
@@ -130,11 +134,15 @@ fn every_golden_message_belongs_to_an_existing_test() {
 
     let mut stale = Vec::new();
     for path in golden_files {
-        assert!(path.with_extension("rs").exists(), "{} has no Rust file", path.display());
-
         // A helper may check a message for the tests in other files of its directory.
         let sources = files_with_extension(path.parent().unwrap(), "rs");
         let code: String = sources.iter().map(read).collect();
+
+        // A file that the code names is for `golden::assert_file`, and has no headings.
+        if code.contains(&format!("{}\"", path.file_name().unwrap().display())) {
+            continue;
+        }
+        assert!(path.with_extension("rs").exists(), "{} has no Rust file", path.display());
 
         // A heading is `TEST: LABEL`. The lines of its message are indented.
         let messages = read(&path);

@@ -9,7 +9,7 @@ use test_support::{Server, assert_contains, golden, wait};
 use super::{DeviceDialog, THERMOSTAT, TOP_DIALOG};
 use crate::web_ui::browser::{Browser, elements};
 use crate::web_ui::fixtures::{
-    KITCHEN_LAMP, MARKUP, get, start_as_kitchen, thermometer_config, wait_for_value,
+    KITCHEN_LAMP, MARKUP, get, put, start_as_kitchen, thermometer_config, wait_for_value,
 };
 
 const SCHEDULE: &str = "devices/house/heater/schedule";
@@ -119,13 +119,12 @@ fn open_lamp_with_two_rules() -> Option<DeviceDialog> {
     let browser = Browser::start()?;
     let server = Server::new().args("--trust-clock");
     let config = thermometer_config(&server, "temp", "19");
-    let dialog =
-        DeviceDialog::open(browser, start_as_kitchen(server.config(&config)), "kitchen/GPIO17");
+    let server = start_as_kitchen(server.config(&config));
 
-    dialog.put(LAMP_THERMOSTAT, "below 20 until 21 min-off 1ms while kitchen/GPIO27 off");
-    dialog.put(LAMP_SCHEDULE, "paused 18:00 to 23:00 on mon-fri");
-    dialog.put("devices/kitchen/temp/label", MARKUP);
-    Some(dialog)
+    put(&server, LAMP_THERMOSTAT, "below 20 until 21 min-off 1ms while kitchen/GPIO27 off");
+    put(&server, LAMP_SCHEDULE, "paused 18:00 to 23:00 on mon-fri");
+    put(&server, "devices/kitchen/temp/label", MARKUP);
+    Some(DeviceDialog::open(browser, server, "kitchen/GPIO17"))
 }
 
 #[test]
