@@ -82,7 +82,7 @@ fn failed_test_prints_its_server_log_and_repeat_command() {
     );
 }
 
-/// Returns a message with blank and indented lines, whose directory and port differ in each call.
+/// Returns a message with empty and indented lines, whose directory and port differ in each call.
 fn sample_message(problem: &str) -> String {
     let dir = TempDir::new().unwrap();
     let dir = dir.path().display();

@@ -121,9 +121,9 @@ fn long_sensor_name_leaves_the_value_visible_on_a_phone() {
 }
 
 // A favourite device is shown as a tile. A phone has the tiles at the top of the page, and a desktop
-// has each tile in its room.
+// has them in the list of rooms.
 const TILE_AT_TOP: &str = "main > .tiles .tile";
-const TILE_IN_ROOM: &str = ".room .tile";
+const TILE_IN_LIST: &str = ".room .tile";
 
 #[test]
 fn phone_hides_a_room_that_has_only_favourites() {
@@ -137,7 +137,7 @@ fn phone_hides_a_room_that_has_only_favourites() {
     browser.wait_until(&format!("{} && {rooms} === 'Kitchen'", element(TILE_AT_TOP)));
 
     browser.set_width(DESKTOP);
-    browser.wait_until(&format!("{} && {rooms} === 'Garden,Kitchen'", element(TILE_IN_ROOM)));
+    browser.wait_until(&format!("{} && {rooms} === 'Garden,Kitchen'", element(TILE_IN_LIST)));
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn room_summary_counts_only_the_devices_shown_in_the_room() {
 
     browser.set_width(DESKTOP);
     browser.open(&server, "");
-    browser.wait_until(&format!("{} && {summary} === '1 on'", element(TILE_IN_ROOM)));
+    browser.wait_until(&format!("{} && {summary} === '1 on'", element(TILE_IN_LIST)));
 
     browser.set_width(SMALL_PHONE);
     browser.wait_until(&format!("{} && {summary} === ''", element(TILE_AT_TOP)));

@@ -1,5 +1,5 @@
 //! Formats the Markdown of the reference pages. A block is a paragraph, heading, table or piece of
-//! code, without the blank lines around it.
+//! code, without the empty lines around it.
 
 pub(super) fn table<const N: usize>(
     header: [&str; N],
@@ -67,7 +67,7 @@ pub(super) fn sentence(text: &str) -> String {
     if text.is_empty() || text.ends_with(['.', ':']) { text.to_owned() } else { format!("{text}.") }
 }
 
-/// Converts lines of plain text to blocks. Blank lines separate blocks, and indented lines are code.
+/// Converts lines of plain text to blocks. Empty lines separate blocks, and indented lines are code.
 pub(super) fn paragraphs(lines: &[String]) -> Vec<String> {
     let mut blocks = Vec::new();
     for paragraph in lines.split(|line| line.trim().is_empty()) {

@@ -150,7 +150,7 @@ fn join_frames() -> Vec<(&'static str, JoinFrame)> {
     ]
 }
 
-/// Stands in for a key or a certificate, which a frame carries without parsing it.
+/// A placeholder for a key or a certificate, which a frame carries without parsing it.
 fn fake_der(length: usize) -> Bytes {
     Bytes::from(vec![0x30; length])
 }
