@@ -27,18 +27,14 @@ status_says() { soon "$2" "$1" cat /boot/firmware/solder-status.txt; }
 build_image() {
     local root=$machines/fbimage
     "$host" up fbimage 200 >/dev/null
-    mkdir -p "$root"/{root/debs/partial,etc/cloud/cloud.cfg.d,boot/firmware}
+    mkdir -p "$root"/{etc/cloud/cloud.cfg.d,boot/firmware}
     # With only these data sources, cloud-init never contacts a metadata service.
     cat >"$root/etc/cloud/cloud.cfg.d/99_card.cfg" <<END
 datasource_list: [NoCloud, None]
 datasource: {NoCloud: {seedfrom: "file:///boot/firmware/"}}
 network: {config: disabled}
 END
-    apt-get -qq -y -o Dir::State::status="$root/var/lib/dpkg/status" -o Dir::Cache::archives="$root/root/debs" \
-        -o Dir::Cache::pkgcache= -o APT::Sandbox::User=root --download-only --no-install-recommends install cloud-init
-    on fbimage sh -c 'DEBIAN_FRONTEND=noninteractive apt-get -qy -o Dir::Cache::archives=/root/debs --no-install-recommends \
-        -o DPkg::Options::=--force-unsafe-io install /root/debs/*.deb && rm -r /root/debs' >"$root/root/apt.log" 2>&1 ||
-        fail "cannot install cloud-init: $(tail "$root/root/apt.log")"
+    install_from_debian fbimage cloud-init
     # debian-host configures the network only after the boot, but a board that is joining needs it to finish booting.
     cat >"$root/etc/systemd/system/lan.service" <<'END'
 [Service]

@@ -40,3 +40,16 @@ soon() {
 }
 
 install() { on "$1" apt-get install -qy /root/solder.deb >/dev/null 2>&1 || fail "the package is not installed on $1"; }
+
+# install_from_debian MACHINE PACKAGE...: installs Debian's packages. Machines have no internet access, so the host downloads them.
+install_from_debian() {
+    local machine=$1 root
+    shift
+    root=${DEBIAN_HOST_DIR:-${cache_home:?}/debian-host}/$machine
+    mkdir -p "$root/root/debs/partial"
+    apt-get -qq -y -o Dir::State::status="$root/var/lib/dpkg/status" -o Dir::Cache::archives="$root/root/debs" \
+        -o Dir::Cache::pkgcache= -o APT::Sandbox::User=root --download-only --no-install-recommends install "$@"
+    on "$machine" sh -c 'DEBIAN_FRONTEND=noninteractive apt-get -qy -o Dir::Cache::archives=/root/debs --no-install-recommends \
+        -o DPkg::Options::=--force-unsafe-io install /root/debs/*.deb && rm -r /root/debs' >"$root/root/apt.log" 2>&1 ||
+        fail "cannot install $* on $machine: $(tail "$root/root/apt.log")"
+}

@@ -11,24 +11,8 @@ source "$(dirname "$0")/../tools/common.sh"
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
-host=tests/tools/debian-host
+source tests/system/machines.sh
 boards=(kitchen hall attic)
-
-say() { printf '%4ds  %s\n' "$SECONDS" "$*"; }
-fail() {
-    say "FAILED: $*"
-    for board in "${boards[@]}"; do
-        echo "== $board"
-        "$host" exec "$board" -- journalctl -u solder --no-pager -n 20 || true
-    done
-    exit 1
-}
-
-on() {
-    local machine=$1
-    shift
-    "$host" exec "$machine" -- "$@"
-}
 
 # Repeats a command until it succeeds, and prints how long it took.
 took() {
@@ -50,8 +34,10 @@ page() { on "$1" curl -sS --max-time 3 http://web.local:8080/ | grep -q "$2"; }
 for machine in "${boards[@]}" laptop; do "$host" up "$machine" >/dev/null; done
 for board in "${boards[@]}"; do
     "$host" push "$board" "$package" /root/solder.deb
-    on "$board" apt-get install -qy /root/solder.deb >/dev/null 2>&1 || fail "the package is not installed on $board"
+    install "$board"
 done
+install_from_debian laptop python3-requests
+install_from_debian attic bind9-dnsutils
 url=$(on kitchen solder invite 2>/dev/null | tail -n 1)
 for board in hall attic; do
     on "$board" sh -c "echo '$url' | solder join -" >/dev/null || fail "$board does not join"
@@ -80,16 +66,8 @@ for machine in attic laptop; do
     took "$machine opens the page of one by curl" page "$machine" 'kitchen\|hall'
     took "$machine resolves the name by getent" on "$machine" getent hosts web.local
 done
-if on laptop python3 -c 'import requests' 2>/dev/null; then
-    took "laptop opens the page by Python" on laptop python3 -c 'import requests; requests.get("http://web.local:8080/", timeout=3).raise_for_status()'
-else
-    skip "python3-requests is not installed on the laptop"
-fi
-if on attic which dig >/dev/null 2>&1; then
-    took "attic resolves the name by dig" on attic sh -c 'dig +short @127.0.0.1 -p 8600 web.solder.internal | grep -q 10.88'
-else
-    skip "dig is not installed on the boards"
-fi
+took "laptop opens the page by Python" on laptop python3 -c 'import requests; requests.get("http://web.local:8080/", timeout=3).raise_for_status()'
+took "attic resolves the name by dig" on attic sh -c 'dig +short @127.0.0.1 -p 8600 web.solder.internal | grep -q 10.88'
 
 on attic sh -c 'echo SOLDER_DNS=127.0.0.1:8600,10.88.0.3:53 >>/etc/default/solder && systemctl restart solder' ||
     fail "the packaged unit cannot use port 53"
