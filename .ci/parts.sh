@@ -232,7 +232,7 @@ arm_test() (
 )
 
 part_arm_build() {
-    step arm_test --no-run --lib --test core --test simulation --test control --test config --test server --test integration
+    step arm_test --no-run --lib --test core --test simulation --test control --test settings --test server --test integration
 }
 
 # The two WAL tests reopen a log once for each of its bytes. An emulated year takes minutes.
@@ -248,7 +248,7 @@ part_arm_core() {
 part_arm_servers() {
     # Some unit tests start programs. The emulator's fork is not safe while other threads are busy.
     step arm_test --lib -- --test-threads=1
-    step arm_test --test config
+    step arm_test --test settings
     step arm_test --test server -- join_simulation::
     step arm_test --test integration -- config:: project::fuzz:: storage::wal_files::
 }

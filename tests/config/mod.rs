@@ -1,8 +1,7 @@
-//! Solder's settings. The tests in `resolve` call the config parser in this process. The others
-//! run the `solder` binary, or check the files that the package installs.
+//! Settings as the `solder` binary uses them, and the config files that the package installs.
+//! `tests/settings` tests the parser itself.
 
 mod as_etcd;
 mod check_config;
 mod package;
-mod resolve;
 mod systemd_notify;

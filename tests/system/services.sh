@@ -46,7 +46,7 @@ say "three boards have joined by URL"
 
 # A server of pages that needs nothing: systemd starts the script for each connection.
 files=$(mktemp -d)
-trap 'rm -rf "$files"' EXIT
+trap 'rm -rf "$files"; "$host" rm "${boards[@]}" laptop >/dev/null' EXIT
 printf '[Socket]\nListenStream=8080\nAccept=yes\n' >"$files/web.socket"
 printf '[Service]\nExecStart=/bin/sh /root/page\nStandardInput=socket\n' >"$files/web@.service"
 cat >"$files/page" <<'PAGE'
@@ -101,5 +101,4 @@ if on kitchen which dig >/dev/null 2>&1; then
     # shellcheck disable=SC2016 # the machine's shell expands this
     took "and its DNS names itself alone" on kitchen sh -c '[ "$(dig +short @127.0.0.1 -p 8600 web.solder.internal)" = 10.88.0.1 ]'
 fi
-"$host" rm "${boards[@]}" laptop >/dev/null
 say "passed"

@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use solder_config::{Flags, Settings};
 use solder_node::board::AutoCompaction;
-use solder_server::config::{self, Flags, Settings};
 use test_support::{assert_contains, golden, repo_path};
 
 use super::{ConfigFile, host, report_for, resolve, settings_for};
@@ -112,7 +112,7 @@ fn the_discovery_url_may_be_in_a_file_or_quoted_and_its_secret_is_not_reported()
 /// Returns the settings of a standalone discovery service.
 fn discovery_settings(flags: &[(&'static str, &str)], variables: &str) -> Settings {
     let flags = flags.iter().map(|(name, value)| (*name, Some(value.to_string())));
-    config::resolve(&Flags::for_discovery(flags), &host(variables)).unwrap()
+    solder_config::resolve(&Flags::for_discovery(flags), &host(variables)).unwrap()
 }
 
 #[test]

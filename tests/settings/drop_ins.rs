@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::{chown, symlink};
 
 use rustix::fs::{CWD, FileType, Mode, mknodat};
-use solder_server::config::{ConfigError, DropIn, Flags, Sources};
+use solder_config::{ConfigError, DropIn, Flags, Sources};
 use tempfile::TempDir;
 use test_support::{golden, skip};
 

@@ -1,13 +1,13 @@
 //! The report that `solder check-config` prints: every setting, with its value and its source.
 
-use solder_server::config::{self, DiskSpace, Flags, HostInfo};
+use solder_config::{DiskSpace, Flags, HostInfo};
 use test_support::golden;
 
 use super::{ConfigFile, flags, host};
 
 #[test]
 fn lists_all_settings_and_their_sources() {
-    let defaults = config::check(&Flags::default(), &host("")).unwrap();
+    let defaults = solder_config::check(&Flags::default(), &host("")).unwrap();
 
     // The second report has settings from a file, variables, flags, a profile and the disk's size.
     let file = ConfigFile::new(
@@ -19,13 +19,13 @@ fn lists_all_settings_and_their_sources() {
         disk_space: |_| Some(DiskSpace { free_bytes: 500 << 20, database_bytes: 0 }),
         ..host(variables)
     };
-    let customized = config::check(&flags(&line), &small_disk).unwrap();
+    let customized = solder_config::check(&flags(&line), &small_disk).unwrap();
 
     let transcript = format!(
         "$ solder check-config\n{defaults}\n$ {variables} solder check-config {line}\n{customized}"
     );
     golden::assert_file(
-        "tests/config/resolve/checked.golden",
+        "tests/settings/checked.golden",
         &transcript.replace(&file.path(), "FILE"),
         "If the change is intended, run the test with UPDATE_GOLDENFILES=1.",
     );

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use solder_server::config::{HostInfo, Settings};
+use solder_config::{HostInfo, Settings};
 use tempfile::TempDir;
 use test_support::{assert_contains, golden};
 

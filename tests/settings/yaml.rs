@@ -1,6 +1,6 @@
 //! etcd's YAML config file. Most tests compare a file with the flags that mean the same.
 
-use solder_server::config::{self, Settings};
+use solder_config::Settings;
 use test_support::golden;
 
 use super::{ConfigFile, settings_for};
@@ -106,6 +106,6 @@ fn errors_name_the_line() {
 
 #[test]
 fn an_edited_file_is_still_yaml() {
-    let edited = config::with_setting(b"---\ncors:\n  - http://a\n", "name", "b").unwrap();
+    let edited = solder_config::with_setting(b"---\ncors:\n  - http://a\n", "name", "b").unwrap();
     assert_same_as_flags(&edited, "--cors http://a --name b");
 }

@@ -1,5 +1,5 @@
-//! Tests of `config::resolve`, which turns flags, environment variables, config files and board
-//! profiles into `Settings`. They run in this process, on a fake host: see [`host`].
+//! Tests of `solder_config::resolve`, which turns flags, environment variables, config files and
+//! board profiles into `Settings`. They run in this process, on a fake host: see [`host`].
 
 mod check_report;
 mod data_dir;
@@ -18,7 +18,7 @@ use std::ffi::OsString;
 use std::fs;
 
 use clap::Parser;
-use solder_server::config::{self, DiskSpace, Flags, HostInfo, Settings};
+use solder_config::{DiskSpace, Flags, HostInfo, Settings};
 use tempfile::TempDir;
 
 #[derive(Parser)]
@@ -30,7 +30,7 @@ struct CommandLine {
 /// Parses the flags of `solder serve`. The line is split at spaces, and quotes are kept.
 fn flags(line: &str) -> Flags {
     let words = ["solder", "serve"].into_iter().chain(line.split_whitespace());
-    let mut words = config::normalize_args(words.map(OsString::from));
+    let mut words = solder_config::normalize_args(words.map(OsString::from));
     // `normalize_args` needs the subcommand, but `CommandLine` has none.
     words.remove(1);
     CommandLine::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}")).flags
@@ -59,7 +59,7 @@ fn host(variables: &str) -> HostInfo {
 
 /// Returns the settings for these flags, or the error message.
 fn resolve(line: &str, host: &HostInfo) -> Result<Settings, String> {
-    config::resolve(&flags(line), host).map_err(|error| error.to_string())
+    solder_config::resolve(&flags(line), host).map_err(|error| error.to_string())
 }
 
 /// Returns the settings for valid flags, without any environment variables.
@@ -74,7 +74,7 @@ fn error_for(line: &str) -> String {
 
 /// Returns what `solder check-config` prints for valid flags.
 fn report_for(line: &str) -> String {
-    config::check(&flags(line), &host("")).unwrap_or_else(|error| panic!("{line}: {error}"))
+    solder_config::check(&flags(line), &host("")).unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 
 /// A file called `solder.toml` in a temporary directory.

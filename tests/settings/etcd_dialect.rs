@@ -4,13 +4,13 @@
 
 use std::path::Path;
 
-use solder_server::config::{self, Dialect, Settings};
+use solder_config::{Dialect, Settings};
 use test_support::golden;
 
 use super::{ConfigFile, flags, host, resolve};
 
 fn as_etcd(line: &str, variables: &str) -> Settings {
-    config::resolve(&flags(line).with_dialect(Dialect::Etcd), &host(variables)).unwrap()
+    solder_config::resolve(&flags(line).with_dialect(Dialect::Etcd), &host(variables)).unwrap()
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn only_membership_storage_and_security_variables_count_as_dropped() {
 fn reports_all_rejected_settings_together() {
     let host = host("ETCD_WAL_DIR=w ETCD_ENABLE_V2=true");
 
-    let error = config::resolve(&flags("").with_dialect(Dialect::Etcd), &host).unwrap_err();
+    let error = solder_config::resolve(&flags("").with_dialect(Dialect::Etcd), &host).unwrap_err();
 
     golden::assert_message("error", &error.to_string());
 }

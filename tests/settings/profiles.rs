@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use solder_config::{DiskSpace, HostInfo, Profile, Settings};
 use solder_node::board::AutoCompaction;
-use solder_server::config::{self, DiskSpace, HostInfo, Profile, Settings};
 use test_support::golden;
 
 use super::{ConfigFile, error_for, flags, host, resolve, settings_for};
@@ -36,7 +36,7 @@ fn built_in_profiles_have_the_recorded_settings() {
     }
 
     let advice = "If the change is intended, run the test with UPDATE_GOLDENFILES=1.";
-    golden::assert_file("tests/config/resolve/boards.golden", &summary, advice);
+    golden::assert_file("tests/settings/boards.golden", &summary, advice);
 }
 
 /// Formats the settings that a profile affects.
@@ -57,7 +57,7 @@ fn the_report_for_each_profile_is_an_equivalent_config_file() {
         for word_bits in [32, 64] {
             let host = host_with_word_bits(word_bits);
             let line = format!("--board {name}");
-            let report = config::check(&flags(&line), &host).unwrap();
+            let report = solder_config::check(&flags(&line), &host).unwrap();
 
             let from_report = resolve(&ConfigFile::new(&report).flag(), &host).unwrap();
 
