@@ -119,7 +119,6 @@ fn a_returning_board_ignores_withdrawn_and_canceled_commands() {
 }
 
 #[test]
-#[ignore = "`gpio cancel` does not find a pending command for a line that was never used"]
 fn cancels_a_pending_command_for_an_unused_line() {
     let Some(mut cluster) = start_simulated_cluster() else { return };
     let cli = cli_for(&cluster, &[1, 2]);
