@@ -35,13 +35,7 @@ fn put(server: &Server, path: &str, body: &str) {
 
 #[track_caller]
 fn get(server: &Server, path: &str) -> Value {
-    parse(&send(server, "GET", path, ""))
-}
-
-#[track_caller]
-fn parse(response: &Response) -> Value {
-    assert_eq!(response.status, 200, "{}", response.text());
-    serde_json::from_slice(&response.body).unwrap()
+    send(server, "GET", path, "").ok_json()
 }
 
 fn index(response: &Response) -> u64 {
@@ -108,12 +102,12 @@ fn a_blocking_query_wakes_only_when_its_result_changes() {
     put(&server, "/kv/unrelated", "1");
     put(&server, "/v1/agent/check/pass/service:job", "");
     let passed = checks.receive();
-    assert_eq!(parse(&passed)[0]["Status"], "passing");
+    assert_eq!(passed.ok_json()[0]["Status"], "passing");
     assert!(index(&passed) > first_index);
 
     // The query for names has ignored both writes, and wakes only for a new service.
     put(&server, REGISTER, r#"{"Name": "web"}"#);
-    assert_eq!(parse(&names.receive()), json!({"job": [], "web": []}));
+    assert_eq!(names.receive().ok_json(), json!({"job": [], "web": []}));
 
     // Without a change, a query times out and returns the same index.
     let expiring = format!("/v1/health/checks/job?index={}&wait=10ms", index(&passed));
@@ -132,7 +126,7 @@ fn removing_the_last_instance_raises_the_index() {
     assert_eq!(send(&server, "DELETE", "/kv/services/web/nas", "").status, 200);
 
     let response = waiter.receive();
-    assert_eq!(parse(&response), json!([]));
+    assert_eq!(response.ok_json(), json!([]));
     assert!(index(&response) > first_index);
 }
 
@@ -159,7 +153,7 @@ fn a_large_result_is_sent_in_small_chunks() {
 
     let response = send(&server, "GET", "/v1/health/service/web", "");
 
-    assert_eq!(parse(&response).as_array().map(Vec::len), Some(50));
+    assert_eq!(response.ok_json().as_array().map(Vec::len), Some(50));
     assert!(response.chunks.len() > 1, "{:?}", response.chunks);
     assert!(response.chunks.iter().all(|&bytes| bytes < 8192), "{:?}", response.chunks);
     assert_eq!(get(&server, "/v1/catalog/node/nas-7")["Services"]["web"]["Port"], 80);

@@ -9,7 +9,7 @@ use test_support::server::free_address;
 use test_support::{Cli, Server, assert_contains};
 
 use super::help_text::Help;
-use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_PARSE_ERROR, etcdctl, fails_with};
+use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_PARSE_ERROR, etcdctl};
 
 struct Operation {
     /// What command groups call the operation.
@@ -80,7 +80,7 @@ fn top_level_commands_have_no_aliases() {
     assert_message("ls", Help::of("ls").text.lines().next().unwrap());
 
     for command in ["add -h", "list -h"] {
-        assert_message(command, &fails_with(&Cli::new(), EXIT_PARSE_ERROR, command));
+        assert_message(command, &Cli::new().fails_with(EXIT_PARSE_ERROR, command));
     }
 }
 
@@ -101,10 +101,10 @@ fn etcdctl_mode_has_no_aliases() {
 fn a_wrong_verb_gets_a_tip() {
     let cli = Cli::new().endpoint(free_address());
 
-    assert_contains(&fails_with(&cli, EXIT_PARSE_ERROR, "rm foo"), "'solder del'");
-    assert_contains(&fails_with(&cli, EXIT_PARSE_ERROR, "list"), "'solder ls'");
+    assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, "rm foo"), "'solder del'");
+    assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, "list"), "'solder ls'");
     if cfg!(feature = "gpio") {
-        assert_contains(&fails_with(&cli, EXIT_PARSE_ERROR, "device add foo"), "--line");
+        assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, "device add foo"), "--line");
     }
 }
 
@@ -129,7 +129,7 @@ fn invitations_are_managed_with_verbs_or_flags() {
     }
 
     // A limit before the verb is an error, so that it cannot be ignored silently.
-    fails_with(&cli, EXIT_BAD_ARGUMENTS, "invite --uses 1 add");
+    cli.fails_with(EXIT_BAD_ARGUMENTS, "invite --uses 1 add");
 
     cli.ok(["invite", "rm", &limited]);
     cli.ok(["invite", "--revoke", &unlimited]);

@@ -7,7 +7,7 @@ use test_support::golden::assert_message;
 use test_support::server::free_address;
 use test_support::{Cli, Server, assert_contains};
 
-use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_PARSE_ERROR, fails_with};
+use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_PARSE_ERROR};
 
 #[test]
 fn a_value_may_begin_with_a_dash() {
@@ -31,7 +31,7 @@ fn a_misspelled_flag_is_a_value_only_after_two_dashes() {
     let cli = server.cli();
 
     for flag in ["--prevkv", "-x"] {
-        assert_message(flag, &fails_with(&cli, EXIT_PARSE_ERROR, ["put", "temp", flag]));
+        assert_message(flag, &cli.fails_with(EXIT_PARSE_ERROR, ["put", "temp", flag]));
     }
 
     cli.ok("put temp -- --prevkv");
@@ -160,7 +160,7 @@ fn rejects_invalid_numbers_and_durations() {
         ("invite --uses -1", EXIT_PARSE_ERROR),
         ("cluster set --size many", EXIT_PARSE_ERROR),
     ] {
-        assert_message(command, &fails_with(&cli, status, command));
+        assert_message(command, &cli.fails_with(status, command));
     }
 }
 
@@ -204,7 +204,7 @@ fn explains_etcdctl_flags_that_solder_lacks() {
         ("--auth-jwt-token x get k", "solder login"),
         ("get k --bogus", "--bogus"),
     ] {
-        assert_contains(&fails_with(&cli, EXIT_PARSE_ERROR, command), advice);
+        assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, command), advice);
     }
 }
 
@@ -226,7 +226,7 @@ fn join_without_an_invite_url_suggests_discovery() {
 
     let discovery_url =
         format!("<http://{}/0123456789abcdef0123456789abcdef#short>", free_address());
-    assert_contains(&fails_with(&cli, EXIT_PARSE_ERROR, ["join", &discovery_url]), advice);
+    assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, ["join", &discovery_url]), advice);
 
     let output = cli.run("join");
     assert!(!output.is_success(), "{output:?}");
@@ -238,7 +238,7 @@ fn join_without_an_invite_url_suggests_discovery() {
 fn rejects_an_empty_prefix_for_an_access_token() {
     let server = Server::new().started();
 
-    let stderr = fails_with(&server.cli(), EXIT_BAD_ARGUMENTS, "access new phone --prefix ''");
+    let stderr = server.cli().fails_with(EXIT_BAD_ARGUMENTS, "access new phone --prefix ''");
 
     assert_message("error", &stderr);
 }

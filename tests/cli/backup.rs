@@ -10,7 +10,7 @@ use test_support::process::open_terminal;
 use test_support::server::free_address;
 use test_support::{Cli, Cluster, Server, assert_contains, wait};
 
-use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_PARSE_ERROR, fails_with};
+use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_PARSE_ERROR};
 use super::scripted::{Reply, Scripted};
 
 /// Starts a server with one key, so that its revision is 2.
@@ -53,10 +53,10 @@ fn backup_requires_a_file_in_an_existing_directory() {
     let server = Server::new().started();
     let cli = server.cli().current_dir(server.dir());
 
-    fails_with(&cli, EXIT_PARSE_ERROR, "backup");
+    cli.fails_with(EXIT_PARSE_ERROR, "backup");
 
     // The error names the user's file, and not the temporary file next to it.
-    let stderr = fails_with(&cli, 5, "backup missing/x.db");
+    let stderr = cli.fails_with(5, "backup missing/x.db");
     assert_contains(&stderr, "/x.db (");
 }
 
@@ -70,7 +70,7 @@ fn backup_skips_an_unreachable_endpoint() {
 
     // As in etcdctl, `snapshot save` accepts only one endpoint.
     let save = format!("snapshot save backup.db --endpoints={endpoints}");
-    fails_with(&cli, EXIT_BAD_ARGUMENTS, save);
+    cli.fails_with(EXIT_BAD_ARGUMENTS, save);
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn backup_to_standard_output_rejects_a_terminal_a_full_disk_and_the_ca() {
     let output = cli.command("backup -").stdout(full_disk).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
 
-    fails_with(&cli, EXIT_BAD_ARGUMENTS, "backup - --with-authority");
+    cli.fails_with(EXIT_BAD_ARGUMENTS, "backup - --with-authority");
 }
 
 #[test]

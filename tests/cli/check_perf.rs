@@ -5,7 +5,8 @@ use test_support::golden::assert_message;
 use test_support::server::free_address;
 use test_support::{Cli, Cluster, Server, assert_contains, wait};
 
-use super::helpers::{EXIT_PARSE_ERROR, current_revision, fails_with};
+use super::helpers::EXIT_PARSE_ERROR;
+use super::inspect::current_revision;
 use super::scripted::{Reply, Scripted};
 use super::trace::cluster_with_disk_hold;
 
@@ -200,6 +201,6 @@ fn similar_commands_get_advice() {
     let cli = Cli::new().endpoint(free_address());
 
     for command in ["check config", "check-conf", "check datascale", "check perf --load=s"] {
-        assert_message(command, &fails_with(&cli, EXIT_PARSE_ERROR, command));
+        assert_message(command, &cli.fails_with(EXIT_PARSE_ERROR, command));
     }
 }

@@ -6,9 +6,10 @@ use std::path::Path;
 
 use tempfile::TempDir;
 use test_support::fault::SmallDisk;
+use test_support::files::file_names;
 use test_support::{Server, assert_contains, golden};
 
-use super::inspect::{file_names, revision};
+use super::inspect::current_revision;
 
 const MIB: u64 = 1 << 20;
 
@@ -65,7 +66,7 @@ fn offline_defrag_shrinks_the_database_of_a_stopped_server() {
     write_4_mb(&server);
     cli.ok("put kept 1");
     cli.ok("del k00 k40");
-    cli.ok(format!("compaction --physical {}", revision(&cli)));
+    cli.ok(format!("compaction --physical {}", current_revision(&cli)));
 
     let stderr = cli.fails(offline_defrag(&data_dir));
     golden::assert_message("server is running", &without_numbers(&stderr, &data_dir));

@@ -4,10 +4,10 @@
 use serde_json::json;
 use tempfile::TempDir;
 use test_support::cli::Output;
-use test_support::http::{Connection, Request};
 use test_support::{Cli, Server, assert_contains, skip};
 
-use super::helpers::{etcdctl, status_condition};
+use super::helpers::etcdctl;
+use super::inspect::status_condition;
 use super::scripted::{Reply, Scripted};
 
 const BLOCK_BYTES: u64 = 4096;
@@ -17,12 +17,7 @@ const WEAR_TEXT: &str = "written to the card: 7 bytes a day";
 
 /// Reads the metric. The server omits it if the data directory is not on a disk.
 fn written_bytes(server: &Server) -> Option<u64> {
-    let mut connection = Connection::open(server.address()).unwrap();
-    let metrics = connection.call(&Request::get("/metrics")).unwrap();
-
-    let mut lines = metrics.text().lines();
-    let value = lines.find_map(|line| line.strip_prefix("solder_disk_written_bytes_total "))?;
-    Some(value.parse().unwrap())
+    server.metric("solder_disk_written_bytes_total").map(|bytes| bytes as u64)
 }
 
 /// Some kernels count whole folios of the page cache, which would give a much larger number.

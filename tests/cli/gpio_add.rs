@@ -6,10 +6,9 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 
 use serde_json::json;
 use solder_server::config::device_keys;
+use test_support::files::file_names;
 use test_support::server::free_address;
 use test_support::{Service, assert_contains, assert_fields, golden, wait};
-
-use super::inspect::file_names;
 
 /// A command, and the file that it writes.
 const ADD_LAMP: &str = "gpio add lamp --line GPIO17 --output";

@@ -1,9 +1,7 @@
 //! Small additions to [`Cli`] and [`Process`] that several test files use.
 
 use std::path::Path;
-use std::process::Stdio;
 
-use test_support::cli::Args;
 use test_support::{Cli, Process, program};
 
 /// The exit status when the argument parser rejects a command line.
@@ -11,15 +9,6 @@ pub(super) const EXIT_PARSE_ERROR: i32 = 2;
 
 /// The exit status when a command rejects arguments that the parser accepted, as in etcdctl.
 pub(super) const EXIT_BAD_ARGUMENTS: i32 = 128;
-
-/// Runs a command that must exit with `status` and no result. Returns its standard error.
-#[track_caller]
-pub(super) fn fails_with(cli: &Cli, status: i32, args: impl Args) -> String {
-    let output = cli.run(args);
-    assert_eq!(output.code, Some(status), "{output:?}");
-    assert_eq!(output.stdout, "", "{output:?}");
-    output.stderr
-}
 
 /// Runs `solder` under the name `etcdctl`, in which it imitates etcdctl. The link is put in `dir`.
 pub(super) fn etcdctl(dir: &Path) -> Cli {
@@ -29,28 +18,6 @@ pub(super) fn etcdctl(dir: &Path) -> Cli {
 /// Returns the path of the binary, for a shell script that calls `solder` itself.
 pub(super) fn solder_path() -> String {
     program::solder().display().to_string()
-}
-
-/// Returns the store's current revision.
-#[track_caller]
-pub(super) fn current_revision(cli: &Cli) -> i64 {
-    cli.json("get any-key")["header"]["revision"].as_i64().unwrap()
-}
-
-/// Returns the details of the condition with this code, if `solder status` reports it.
-#[track_caller]
-pub(super) fn status_condition(cli: &Cli, code: &str) -> Option<String> {
-    let status = cli.run("status -w json").json();
-    let conditions = status["conditions"].as_array().unwrap();
-    let condition = conditions.iter().find(|condition| condition["code"] == code)?;
-    Some(condition["details"].as_str().unwrap().to_owned())
-}
-
-/// Starts a command whose standard input stays open until [`Process::close_stdin`].
-pub(super) fn spawn_with_open_stdin(cli: &Cli, args: impl Args) -> Process {
-    let mut command = cli.command(args);
-    command.stdin(Stdio::piped());
-    Process::spawn(command)
 }
 
 /// Waits until the process has printed `N` lines, and returns its first `N` lines.

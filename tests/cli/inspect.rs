@@ -1,15 +1,11 @@
-//! Reads the state of a server or a directory, for assertions.
-
-use std::fs;
-use std::path::Path;
+//! Reads the state of a server, for assertions.
 
 use serde_json::Value;
-use test_support::http::{Connection, Request};
-use test_support::{Cli, Server};
+use test_support::Cli;
 
 /// Returns the current revision of the store.
 #[track_caller]
-pub(super) fn revision(cli: &Cli) -> i64 {
+pub(super) fn current_revision(cli: &Cli) -> i64 {
     cli.json("get any-key")["header"]["revision"].as_i64().unwrap()
 }
 
@@ -26,27 +22,14 @@ pub(super) fn find_condition<'a>(status: &'a Value, code: &str) -> Option<&'a Va
     conditions.iter().find(|condition| condition["code"] == code)
 }
 
-/// Returns the value of a Prometheus metric that has no labels.
+/// Returns the details of the condition with this code, if `solder status` reports it. Unlike
+/// [`status`], this panics if the command prints no conditions.
 #[track_caller]
-pub(super) fn metric(server: &Server, name: &str) -> f64 {
-    let mut connection = Connection::open(server.address()).unwrap();
-    let response = connection.call(&Request::get("/metrics")).unwrap();
-    let page = response.text();
-
-    let prefix = format!("{name} ");
-    let value = page.lines().find_map(|line| line.strip_prefix(&prefix));
-    value.unwrap_or_else(|| panic!("{name} is not in:\n{page}")).parse().unwrap()
-}
-
-/// Returns the sorted names of the entries in a directory.
-#[track_caller]
-pub(super) fn file_names(dir: &Path) -> Vec<String> {
-    let mut names = Vec::new();
-    for entry in fs::read_dir(dir).unwrap() {
-        names.push(entry.unwrap().file_name().into_string().unwrap());
-    }
-    names.sort();
-    names
+pub(super) fn status_condition(cli: &Cli, code: &str) -> Option<String> {
+    let status = cli.run("status -w json").json();
+    assert!(status["conditions"].is_array(), "{status}");
+    let condition = find_condition(&status, code)?;
+    Some(condition["details"].as_str().unwrap().to_owned())
 }
 
 /// Returns the first line that contains `part`. Use it to check one line of a message whose other

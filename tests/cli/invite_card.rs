@@ -10,10 +10,10 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 use test_support::cli::Output;
+use test_support::files::file_names;
 use test_support::{Cli, Server, assert_contains, golden, skip};
 
 use super::access::start_kitchen;
-use super::inspect::file_names;
 use super::scripted::{Reply, Scripted};
 
 /// The name and the content of each file.

@@ -7,10 +7,9 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
+use test_support::files::file_names;
 use test_support::server::free_address;
 use test_support::{Server, Service, assert_contains, golden};
-
-use super::inspect::file_names;
 
 /// States that `systemctl show` reports.
 const RUNNING: &str = "ActiveState=active\nSubState=running\n";

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use test_support::golden::assert_message;
 use test_support::{Server, assert_contains};
 
-use super::helpers::current_revision;
+use super::inspect::current_revision;
 
 #[test]
 fn a_conditional_write_applies_only_if_its_condition_holds() {

@@ -10,8 +10,6 @@ use serde_json::json;
 use test_support::client::number;
 use test_support::{Client, Server, wait};
 
-use super::inspect::metric;
-
 /// Longer than `--flush-interval=1s`, so any pending change reaches the disk within this time.
 const FLUSH_TIME: Duration = Duration::from_millis(1500);
 
@@ -62,7 +60,9 @@ fn file_states(dir: &Path) -> BTreeMap<PathBuf, FileState> {
 
 /// Waits for a whole flush interval without a write. A new server can need several flushes.
 fn wait_until_disk_is_idle(server: &Server) {
-    wait::until("nothing is pending", || metric(server, "solder_store_pending_bytes") == 0.0);
+    wait::until("nothing is pending", || {
+        server.metric("solder_store_pending_bytes").unwrap() == 0.0
+    });
     wait::until("the server has stopped writing", || {
         let before = file_states(&server.data_dir());
         thread::sleep(FLUSH_TIME);

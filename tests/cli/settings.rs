@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use test_support::{Server, assert_contains, golden, wait};
 
-use super::inspect::{line_containing, metric};
+use super::inspect::line_containing;
 
 /// Identifies the log line about a slow request.
 const SLOW_REQUEST_MARKER: &str = "slow request: ";
@@ -48,7 +48,7 @@ fn slow_requests_are_all_counted_but_logged_at_most_every_ten_seconds() {
     let lines = server.log().matches(SLOW_REQUEST_MARKER).count() as u64;
     let lines_max = 1 + start.elapsed().as_secs().div_ceil(10);
     assert!((1..=lines_max).contains(&lines), "{lines} lines");
-    assert!(metric(&server, "solder_slow_requests_total") >= 200.0);
+    assert!(server.metric("solder_slow_requests_total").unwrap() >= 200.0);
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn a_hardware_profile_changes_the_defaults() {
     let server = Server::new().args("--board=rpi-zero-w").started();
 
     server.cli().ok("put k 1");
-    assert_eq!(metric(&server, "etcd_server_quota_backend_bytes"), f64::from(QUOTA_BYTES));
+    assert_eq!(server.metric("etcd_server_quota_backend_bytes").unwrap(), f64::from(QUOTA_BYTES));
 
     // `check-config` names the profile as the origin of each value.
     let config = server.cli().ok("check-config --board=rpi-zero-w");

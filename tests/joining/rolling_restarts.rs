@@ -1,11 +1,10 @@
 //! A clean restart of each voter in turn fails no request of a learner's clients, and applies no
 //! write twice. `LEARNERS=17 ROUNDS=10` is for a long run.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use test_support::random::{env_number, rounds};
-use test_support::{Client, Cluster};
+use test_support::{Client, Cluster, StopFlag};
 
 use super::fixture::loopback;
 
@@ -17,18 +16,18 @@ fn a_learner_fails_no_request_while_the_voters_restart() {
     let learners = env_number("LEARNERS").unwrap_or(2);
     let mut cluster = loopback::form_cluster(VOTERS, "");
     loopback::add_learners(&mut cluster, learners, "");
-    let is_done = &AtomicBool::new(false);
+    let stop = &StopFlag::default();
 
     // The scope fails the test if any of its threads panics.
     thread::scope(|scope| {
         for writer in 0..WRITERS {
             let client = cluster.client(VOTERS + writer % learners);
-            scope.spawn(move || write_and_verify(client, &format!("key{writer}"), is_done));
+            scope.spawn(move || write_and_verify(client, &format!("key{writer}"), stop));
         }
 
         // A separate thread, so that the writers also stop if a restart fails.
         let result = scope.spawn(|| restart_voters(&mut cluster)).join();
-        is_done.store(true, Ordering::Relaxed);
+        stop.set();
         result.expect("all voters have restarted");
     });
 }
@@ -46,12 +45,12 @@ fn restart_voters(cluster: &mut Cluster) {
     }
 }
 
-/// Writes a key and reads it back until `is_done`. A key's version counts the puts that were
+/// Writes a key and reads it back until `stop` is set. A key's version counts the puts that were
 /// applied, so a lost or repeated put shows in the next read.
-fn write_and_verify(mut client: Client, key: &str, is_done: &AtomicBool) {
+fn write_and_verify(mut client: Client, key: &str, stop: &StopFlag) {
     let mut puts = 0;
 
-    while !is_done.load(Ordering::Relaxed) {
+    while !stop.is_set() {
         client.put(key.as_bytes(), b"value").expect("every put succeeds");
         puts += 1;
 

@@ -1,6 +1,5 @@
 //! Tests of `solder-node`. Members run in this process, with real threads, files and sockets.
 
 mod engine;
-mod files;
 mod peer;
 mod runtime;

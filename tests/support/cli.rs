@@ -191,10 +191,16 @@ impl Cli {
     /// Runs a command that must exit with status 1 and no result. Returns its standard error.
     #[track_caller]
     pub fn fails(&self, args: impl Args) -> String {
+        self.fails_with(1, args)
+    }
+
+    /// Like [`Cli::fails`], for another exit status.
+    #[track_caller]
+    pub fn fails_with(&self, status: i32, args: impl Args) -> String {
         let output = self.run(args);
         assert!(
-            output.code == Some(1) && output.stdout.is_empty(),
-            "expected an error: {output:?}"
+            output.code == Some(status) && output.stdout.is_empty(),
+            "expected an error with status {status}: {output:?}"
         );
         output.stderr
     }
@@ -244,15 +250,20 @@ impl Cli {
 
     /// Starts a command that keeps running.
     pub fn spawn(&self, args: impl Args) -> Process {
-        let mut command = self.command(args);
         let Some(input) = &self.stdin else {
-            return Process::spawn(command);
+            return Process::spawn(self.command(args));
         };
 
-        command.stdin(Stdio::piped());
-        let mut process = Process::spawn(command);
+        let mut process = self.spawn_with_open_stdin(args);
         process.write_and_close_stdin(input.clone());
         process
+    }
+
+    /// Starts a command whose standard input stays open until [`Process::close_stdin`].
+    pub fn spawn_with_open_stdin(&self, args: impl Args) -> Process {
+        let mut command = self.command(args);
+        command.stdin(Stdio::piped());
+        Process::spawn(command)
     }
 
     /// Starts a command whose standard streams are a terminal.

@@ -17,6 +17,8 @@
 //! | Run a command | [`Cli`], and [`Process`] for one that keeps running |
 //! | Send requests | [`Client`], [`watch::ResumingWatch`], and [`http`] for raw requests |
 //! | Wait for a condition | [`wait`] |
+//! | Stop background threads | [`StopFlag`] |
+//! | List, copy or inspect files | [`files`] |
 //! | Inject a fault | [`fault`] |
 //! | Check the wording of a message | [`golden`] |
 //! | Choose seeds and rounds | [`random`] |
@@ -36,6 +38,7 @@ pub mod client;
 pub mod cluster;
 pub mod failure;
 pub mod fault;
+pub mod files;
 pub mod golden;
 pub mod http;
 pub mod openapi;
@@ -48,6 +51,7 @@ pub mod service;
 mod setup;
 pub mod sim_disk;
 pub mod skip;
+pub mod stop_flag;
 pub mod usage;
 pub mod wait;
 pub mod wal;
@@ -62,6 +66,7 @@ pub use process::Process;
 use serde_json::Value;
 pub use server::Server;
 pub use service::Service;
+pub use stop_flag::StopFlag;
 
 /// Returns the absolute path of a file in the repository.
 pub fn repo_path(path: impl AsRef<Path>) -> PathBuf {

@@ -13,6 +13,13 @@ struct Family<'a> {
     bucket: Option<(f64, f64)>,
 }
 
+/// Returns the value of a series, which is a metric's name with its labels.
+#[track_caller]
+pub fn value(page: &str, series: &str) -> Option<f64> {
+    let value = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '))?;
+    Some(value.parse().expect("a number"))
+}
+
 /// Panics at the first invalid line.
 pub fn check(page: &str) {
     assert!(page.ends_with('\n'), "the last line has its end");

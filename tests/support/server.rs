@@ -19,7 +19,7 @@ use crate::client::Client;
 use crate::http::{Connection, Request};
 use crate::usage::Usage;
 use crate::wait::{TIMEOUT, until, until_ok};
-use crate::{failure, program};
+use crate::{failure, program, prometheus};
 
 /// A start usually takes well under a second. An emulator or a long WAL can need much more.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
@@ -327,6 +327,14 @@ impl Server {
     /// Returns whether the server reports that it can read and write. Alarms are ignored.
     pub fn is_healthy(&self) -> bool {
         is_healthy(self.address)
+    }
+
+    /// Returns the value of a Prometheus metric that has no labels, if the server reports it.
+    #[track_caller]
+    pub fn metric(&self, name: &str) -> Option<f64> {
+        let mut connection = Connection::open(self.address).expect("the server is running");
+        let response = connection.call(&Request::get("/metrics")).expect("a response");
+        prometheus::value(response.text(), name)
     }
 
     /// Returns the conditions with this code that the server has detected locally. Repeats the

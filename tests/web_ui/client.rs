@@ -6,8 +6,6 @@ use serde_json::Value;
 use test_support::Server;
 use test_support::http::{Connection, Request, Response, Stream};
 
-use super::fixtures::json_body;
-
 /// Sends the same headers with each request: a session cookie, a CSRF token, both or neither.
 pub(super) struct WebUiClient {
     address: SocketAddr,
@@ -54,13 +52,13 @@ impl WebUiClient {
     /// Sends a GET request that must succeed.
     #[track_caller]
     pub(super) fn get_json(&self, path: &str) -> Value {
-        json_body(&self.get(path))
+        self.get(path).ok_json()
     }
 
     /// Sends a POST request that must succeed.
     #[track_caller]
     pub(super) fn post_json(&self, path: &str, body: &Value) -> Value {
-        json_body(&self.post(path, body))
+        self.post(path, body).ok_json()
     }
 
     /// Returns the `Set-Cookie` header of the response to a GET request. This does not read the

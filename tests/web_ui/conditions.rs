@@ -9,14 +9,14 @@ use test_support::server::free_address;
 use test_support::{Cluster, Server, golden, wait};
 
 use super::browser::{Browser, SMALL_PHONE, element, elements};
-use super::fixtures::{add_failed_hall_blinds, json_body, post, put, send, start_kitchen};
+use super::fixtures::{add_failed_hall_blinds, post, put, send, start_kitchen};
 
 const STATUS_LINE: &str = "#status";
 const HEADLINE: &str = "main .intro h2";
 const NO_QUORUM: &str = ".condition[data-code=no-quorum]";
 
 fn overview(server: &Server) -> Value {
-    json_body(&send(server, "GET", "/page/overview", ""))
+    send(server, "GET", "/page/overview", "").ok_json()
 }
 
 /// Returns the JavaScript expression for an element's text.

@@ -106,16 +106,9 @@ pub(super) fn send(server: &Server, method: &str, path: &str, body: &str) -> Res
     Connection::open(server.address()).unwrap().call(&request).unwrap()
 }
 
-/// Returns the JSON of a response, which must be successful.
-#[track_caller]
-pub(super) fn json_body(response: &Response) -> Value {
-    assert_eq!(response.status, 200, "{}", response.text());
-    serde_json::from_slice(&response.body).unwrap()
-}
-
 #[track_caller]
 pub(super) fn post(server: &Server, path: &str, body: &Value) -> Value {
-    json_body(&send(server, "POST", path, &body.to_string()))
+    send(server, "POST", path, &body.to_string()).ok_json()
 }
 
 #[track_caller]

@@ -7,7 +7,7 @@ use test_support::http::{Connection, Request, Stream};
 use test_support::{Cli, Server, golden, skip, wait};
 
 use super::client::WebUiClient;
-use super::fixtures::{delete, json_body, post, put, send, start_kitchen};
+use super::fixtures::{delete, post, put, send, start_kitchen};
 
 /// The web UI's requests have keys in hexadecimal.
 fn hex(key: &str) -> String {
@@ -70,7 +70,7 @@ fn set_lamp_label(server: &Server, value: &str) -> Value {
         client.get_json(&format!("/page/key?key={key}"))["revision"].as_i64().unwrap_or(0);
     client.post_json("/page/change", &json!({"key": key, "revision": revision, "value": value}));
 
-    json_body(&send(server, "GET", "/devices/kitchen/GPIO17", ""))["label"].take()
+    send(server, "GET", "/devices/kitchen/GPIO17", "").ok_json()["label"].take()
 }
 
 #[test]

@@ -2,13 +2,12 @@
 
 use std::env;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use test_support::program::is_etcd;
 use test_support::usage::Usage;
-use test_support::{Client, Server};
+use test_support::{Client, Server, StopFlag};
 
 /// This is not a performance target. It only shows that the client is served at all, however busy
 /// the machine is.
@@ -18,7 +17,7 @@ const P99_LATENCY_MAX: Duration = Duration::from_secs(20);
 ///
 /// The memory is the process's anonymous memory (`RssAnon`), which the kernel cannot reclaim.
 pub(super) struct Monitor {
-    should_stop: Arc<AtomicBool>,
+    should_stop: Arc<StopFlag>,
     client_thread: JoinHandle<Vec<Duration>>,
     memory_thread: JoinHandle<u64>,
     initial_bytes: u64,
@@ -26,7 +25,7 @@ pub(super) struct Monitor {
 
 impl Monitor {
     pub(super) fn start(server: &Server) -> Monitor {
-        let should_stop = Arc::new(AtomicBool::new(false));
+        let should_stop = Arc::new(StopFlag::default());
         let usage = server.usage();
         let initial_bytes = usage.anonymous_bytes().unwrap();
 
@@ -42,7 +41,7 @@ impl Monitor {
 
     /// Stops measuring, and checks the memory and the latency. Returns the peak memory in bytes.
     pub(super) fn finish(self, workload: &str, limit_bytes: u64) -> u64 {
-        self.should_stop.store(true, Ordering::Relaxed);
+        self.should_stop.set();
         let peak_bytes = self.memory_thread.join().expect("the server has exited");
         let mut latencies = self.client_thread.join().expect("the normal client has failed");
 
@@ -75,9 +74,9 @@ fn limits_apply() -> bool {
 }
 
 /// Repeats a put and a get, at least once. Returns the average latency of each such pair.
-fn measure_latencies(mut client: Client, should_stop: &AtomicBool) -> Vec<Duration> {
+fn measure_latencies(mut client: Client, should_stop: &StopFlag) -> Vec<Duration> {
     let mut latencies = Vec::new();
-    while latencies.is_empty() || !should_stop.load(Ordering::Relaxed) {
+    while latencies.is_empty() || !should_stop.is_set() {
         let value = latencies.len().to_string().into_bytes();
 
         let start = Instant::now();
@@ -90,9 +89,9 @@ fn measure_latencies(mut client: Client, should_stop: &AtomicBool) -> Vec<Durati
     latencies
 }
 
-fn measure_peak_memory(usage: &Usage, should_stop: &AtomicBool) -> u64 {
+fn measure_peak_memory(usage: &Usage, should_stop: &StopFlag) -> u64 {
     let mut peak_bytes = 0;
-    while !should_stop.load(Ordering::Relaxed) {
+    while !should_stop.is_set() {
         peak_bytes = peak_bytes.max(usage.anonymous_bytes().expect("the server has exited"));
         thread::sleep(Duration::from_millis(5));
     }

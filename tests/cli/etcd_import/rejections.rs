@@ -5,10 +5,10 @@ use std::fs;
 use std::path::Path;
 
 use tempfile::{NamedTempFile, TempDir};
+use test_support::files::file_names;
 use test_support::{assert_contains, golden};
 
 use super::{Etcd, import, import_args, offline_cli, sample};
-use crate::cli::inspect::file_names;
 
 /// A snapshot is a bbolt database with pages of this size, followed by its SHA-256 hash.
 const PAGE_BYTES: usize = 4096;

@@ -2,13 +2,12 @@
 //!
 //! An import writes its keys in order, in transactions of 128 keys.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use serde_json::json;
 use test_support::client::b64;
 use test_support::wait::{self, TIMEOUT};
-use test_support::{Cli, Client, Server, assert_contains, assert_fields};
+use test_support::{Cli, Client, Server, StopFlag, assert_contains, assert_fields};
 
 use super::{Changes, export_file, import, numbered_entries, stored_keys, stored_value};
 use crate::cli::scripted::{Reply, Scripted};
@@ -21,13 +20,13 @@ const WRITES_MAX: usize = 20_000;
 /// Runs `test` while another thread keeps calling `write` with a growing number. The first write
 /// is complete before `test` starts.
 fn while_writing<T>(server: &Server, write: fn(&mut Client, usize), test: impl FnOnce() -> T) -> T {
-    let is_done = AtomicBool::new(false);
+    let stop = StopFlag::default();
     let mut client = server.client();
     write(&mut client, 0);
 
     let keep_writing = || {
         for round in 1..WRITES_MAX {
-            if is_done.load(Ordering::Relaxed) {
+            if stop.is_set() {
                 break;
             }
             write(&mut client, round);
@@ -36,7 +35,7 @@ fn while_writing<T>(server: &Server, write: fn(&mut Client, usize), test: impl F
     thread::scope(|scope| {
         scope.spawn(keep_writing);
         let result = test();
-        is_done.store(true, Ordering::Relaxed);
+        stop.set();
         result
     })
 }

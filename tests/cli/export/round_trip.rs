@@ -9,7 +9,7 @@ use test_support::{Server, assert_contains, repo_path};
 use super::{
     Changes, Keys, NO_CHANGES, export_file, import, numbered_entries, stored_keys, stored_value,
 };
-use crate::cli::inspect::revision;
+use crate::cli::inspect::current_revision;
 
 /// Pieces of keys and values that quoting, line endings or encodings could damage.
 const PIECES: [&[u8]; 20] = [
@@ -191,7 +191,7 @@ fn imports_only_differences_within_the_prefix() {
         cli.ok(["put", key, "old"]);
     }
     let file = export_file("a/", &[("a/added", "new"), ("a/changed", "new"), ("a/same", "old")]);
-    let revision_before = revision(&cli);
+    let revision_before = current_revision(&cli);
 
     let dry_run = import(&cli, &file, "--prune --dry-run");
     let expected = json!([
@@ -200,12 +200,12 @@ fn imports_only_differences_within_the_prefix() {
         { "action": "delete", "key": "a/extra", "weakens_limit": false },
     ]);
     assert_eq!(dry_run.report["changes"], expected);
-    assert_eq!(revision(&cli), revision_before);
+    assert_eq!(current_revision(&cli), revision_before);
 
     // The first import is one transaction, and the second writes nothing.
     import(&cli, &file, "").assert_changes(Changes { created: 1, updated: 1, deleted: 0 });
     import(&cli, &file, "").assert_changes(NO_CHANGES);
-    assert_eq!(revision(&cli), revision_before + 1);
+    assert_eq!(current_revision(&cli), revision_before + 1);
 
     import(&cli, &file, "--prune").assert_changes(Changes { deleted: 1, ..NO_CHANGES });
     let remaining: Vec<Vec<u8>> = stored_keys(&server, "a").into_keys().collect();

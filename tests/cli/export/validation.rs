@@ -7,7 +7,7 @@ use super::{
     Changes, NO_CHANGES, empty_export_file, export_file, import, numbered_entries, stored_keys,
 };
 use crate::cli::access::{create_token, start_kitchen};
-use crate::cli::inspect::revision;
+use crate::cli::inspect::current_revision;
 
 #[test]
 fn a_truncated_file_prunes_nothing() {
@@ -16,7 +16,7 @@ fn a_truncated_file_prunes_nothing() {
     // This value looks like the line that ends a complete file.
     cli.ok(["put", "a", "1\n[end]\n"]);
     cli.ok("put b 2");
-    let revision_before = revision(&cli);
+    let revision_before = current_revision(&cli);
 
     for format in ["simple", "json"] {
         let exported = cli.ok(["export", "-w", format]);
@@ -29,7 +29,7 @@ fn a_truncated_file_prunes_nothing() {
             import(&cli, &complete[..length], "--prune").assert_error("invalid-input");
         }
     }
-    assert_eq!(revision(&cli), revision_before);
+    assert_eq!(current_revision(&cli), revision_before);
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn an_empty_file_cannot_prune_the_whole_store() {
 fn one_invalid_entry_rejects_the_file_and_names_its_line() {
     let server = Server::new().started();
     let cli = server.cli();
-    let revision_before = revision(&cli);
+    let revision_before = current_revision(&cli);
     // The valid entries are on lines 4 to 203, and need more than one transaction.
     let valid = export_file("d", &numbered_entries("data/", 200));
     let long_key = format!("{:?} = '1'", "d".repeat(1025));
@@ -71,14 +71,14 @@ fn one_invalid_entry_rejects_the_file_and_names_its_line() {
         let result = import(&cli, file, "--allow-missing-devices");
         assert_contains(result.assert_error("invalid-input"), "line 204: ");
     }
-    assert_eq!(revision(&cli), revision_before);
+    assert_eq!(current_revision(&cli), revision_before);
 }
 
 #[test]
 fn rejects_a_file_with_an_invalid_structure() {
     let server = Server::new().started();
     let cli = server.cli();
-    let revision_before = revision(&cli);
+    let revision_before = current_revision(&cli);
     let valid = export_file("d", &numbered_entries("data/", 200));
 
     let unknown_format = valid.replace("format = 1", "format = 2");
@@ -101,7 +101,7 @@ fn rejects_a_file_with_an_invalid_structure() {
     ] {
         import(&cli, file, "").assert_error("invalid-input");
     }
-    assert_eq!(revision(&cli), revision_before);
+    assert_eq!(current_revision(&cli), revision_before);
 }
 
 #[test]

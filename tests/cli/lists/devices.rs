@@ -7,7 +7,7 @@ use test_support::golden::assert_message;
 use test_support::{Cli, Server, assert_contains};
 
 use super::{ListSize, board_of_each_row, list_size, wait_for_list_size};
-use crate::cli::helpers::{EXIT_BAD_ARGUMENTS, fails_with};
+use crate::cli::helpers::EXIT_BAD_ARGUMENTS;
 
 /// Starts the board `hall` with simulated lines, and waits until it has published its two devices.
 fn server_with_lamp_and_button() -> Server {
@@ -132,11 +132,11 @@ fn only_a_malformed_device_name_is_a_usage_error() {
     let cli = server.cli();
 
     // These names lack the board.
-    fails_with(&cli, EXIT_BAD_ARGUMENTS, "gpio get lamp");
-    fails_with(&cli, EXIT_BAD_ARGUMENTS, "gpio wires remove button hall/lamp");
+    cli.fails_with(EXIT_BAD_ARGUMENTS, "gpio get lamp");
+    cli.fails_with(EXIT_BAD_ARGUMENTS, "gpio wires remove button hall/lamp");
 
     // This name is well-formed, but the device does not exist.
-    fails_with(&cli, 1, "gpio get shed/lamp");
+    cli.fails("gpio get shed/lamp");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use test_support::golden::assert_message;
 use test_support::{Cli, Server, assert_contains, wait};
 
 use super::help_text::Help;
-use super::helpers::{etcdctl, fails_with};
+use super::helpers::etcdctl;
 
 struct ListCase {
     list: &'static str,
@@ -134,7 +134,7 @@ fn etcdctl_mode_rejects_the_tables_that_etcdctl_lacks() {
 
     for group in ["lease", "alarm", "user", "role"] {
         let command = format!("{group} list -w table --endpoints {}", server.address());
-        fails_with(&etcdctl, EXIT_UNSUPPORTED_FEATURE, command);
+        etcdctl.fails_with(EXIT_UNSUPPORTED_FEATURE, command);
     }
 }
 

@@ -8,7 +8,7 @@ use test_support::Server;
 use test_support::golden::assert_message;
 
 use super::{assert_clean_exit, wait_for_contenders};
-use crate::cli::helpers::{EXIT_BAD_ARGUMENTS, etcdctl, fails_with, first_lines};
+use crate::cli::helpers::{EXIT_BAD_ARGUMENTS, etcdctl, first_lines};
 
 #[test]
 fn the_next_candidate_leads_when_the_leader_resigns() {
@@ -68,6 +68,6 @@ fn requires_a_name_and_either_a_proposal_or_listen() {
     let server = Server::new().started();
 
     for command in ["elect", "elect door", "elect -l door hall"] {
-        assert_message(command, &fails_with(&server.cli(), EXIT_BAD_ARGUMENTS, command));
+        assert_message(command, &server.cli().fails_with(EXIT_BAD_ARGUMENTS, command));
     }
 }

@@ -10,7 +10,7 @@ use test_support::golden::assert_message;
 use test_support::{Cli, Cluster, Server, assert_contains};
 
 use super::{HeldLock, assert_clean_exit, wait_for_contenders};
-use crate::cli::helpers::{EXIT_BAD_ARGUMENTS, etcdctl, fails_with, first_lines, solder_path};
+use crate::cli::helpers::{EXIT_BAD_ARGUMENTS, etcdctl, first_lines, solder_path};
 
 /// Returns the keys of all contenders for the lock `door`.
 fn contender_keys(cli: &Cli) -> Vec<String> {
@@ -63,7 +63,7 @@ fn exits_with_the_status_of_the_command() {
         ("lock door /no/program", 1),
         ("lock", EXIT_BAD_ARGUMENTS),
     ] {
-        assert_message(command, &fails_with(&cli, status, command));
+        assert_message(command, &cli.fails_with(status, command));
     }
 
     assert!(contender_keys(&cli).is_empty());
@@ -209,7 +209,7 @@ fn put_if_locked_fails_after_the_lock_is_lost() {
 fn put_if_locked_requires_a_lock() {
     let server = Server::new().started();
 
-    let stderr = fails_with(&server.cli(), EXIT_BAD_ARGUMENTS, "put --if-locked k 3");
+    let stderr = server.cli().fails_with(EXIT_BAD_ARGUMENTS, "put --if-locked k 3");
 
     assert_contains(&stderr, "SOLDER_LOCK_KEY");
 }

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use test_support::client::{CallError, b64};
 use test_support::{Client, Process, Server};
 
-use super::inspect::revision;
+use super::inspect::current_revision;
 
 fn url(server: &Server) -> String {
     format!("http://{}", server.address())
@@ -79,5 +79,5 @@ fn compact(server: &Server) {
     // The extra write moves the compaction past the last change below `s/`.
     let cli = server.cli();
     cli.ok("put elsewhere ''");
-    cli.ok(format!("compaction {}", revision(&cli)));
+    cli.ok(format!("compaction {}", current_revision(&cli)));
 }

@@ -12,12 +12,13 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 use test_support::fault::{CRASH_AT, SmallDisk};
+use test_support::files::file_names;
 use test_support::{Cli, Service, golden, repo_path, skip};
 
 use super::{
     join_fresh, restore, save_backup, start_board, start_cluster, value_of, wait_for_condition,
 };
-use crate::cli::inspect::{file_names, line_containing};
+use crate::cli::inspect::line_containing;
 
 /// The user ID that these tests use for the service's user.
 const NOBODY: u32 = 65534;

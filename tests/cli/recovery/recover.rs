@@ -6,7 +6,7 @@ use test_support::{Service, assert_contains, golden};
 use super::{
     invite, start_board, start_cluster, value_of, wait_for_condition, wait_for_healthy_status,
 };
-use crate::cli::inspect::{line_containing, revision};
+use crate::cli::inspect::{current_revision, line_containing};
 
 /// Runs `solder recover --yes`, which must succeed. Returns the notes on its standard error.
 #[track_caller]
@@ -54,7 +54,7 @@ fn the_learner_of_two_boards_continues_and_the_voter_rejoins() {
     hall.cli().ok("put k v");
     hall.cli().ok("put devices/kitchen/pump/set on");
     hall.cli().ok("put devices/kitchen/fan/set off");
-    let old_revision = revision(&hall.cli());
+    let old_revision = current_revision(&hall.cli());
 
     kitchen.systemctl("stop");
     wait_for_condition(&hall, "no-quorum");
@@ -72,7 +72,7 @@ fn the_learner_of_two_boards_continues_and_the_voter_rejoins() {
     assert_eq!(hall.cli().ok("get --prefix devices/"), "devices/kitchen/fan/set\noff\n");
 
     // The revision jumps ahead of any write that only kitchen has, and the history is compacted.
-    assert!(revision(&hall.cli()) > old_revision + 1_000_000);
+    assert!(current_revision(&hall.cli()) > old_revision + 1_000_000);
     assert_eq!(hall.cli().error_code(format!("get k --rev={old_revision}")), "out-of-range");
 
     // The old voter is a quorum on its own, so there are two clusters when it restarts.
@@ -83,7 +83,7 @@ fn the_learner_of_two_boards_continues_and_the_voter_rejoins() {
     let url = invite(&hall);
     assert_contains(&kitchen.cli().fails(["join", &url]), "--fresh");
     kitchen.cli().ok(["join", "--fresh", &url]);
-    assert_eq!(revision(&kitchen.cli()), revision(&hall.cli()));
+    assert_eq!(current_revision(&kitchen.cli()), current_revision(&hall.cli()));
     wait_for_healthy_status(&hall);
     wait_for_healthy_status(&kitchen);
 }

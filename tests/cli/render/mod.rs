@@ -10,7 +10,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use tempfile::TempDir;
-use test_support::{Cli, Server};
+use test_support::{Cli, Server, files};
 
 /// A server named `kitchen`, and a directory in which commands run. The template is the file
 /// `in.j2` in that directory.
@@ -70,10 +70,6 @@ impl RenderFixture {
 
     /// Returns the sorted names of all files in the directory.
     fn file_names(&self) -> Vec<String> {
-        let entries = fs::read_dir(&self.dir).unwrap();
-        let mut names: Vec<String> =
-            entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
-        names.sort();
-        names
+        files::file_names(self.dir.path())
     }
 }

@@ -11,7 +11,8 @@ use test_support::golden::assert_message;
 use test_support::{assert_contains, skip, wait};
 
 use super::RenderFixture;
-use crate::cli::helpers::{status_condition, wait_for_stderr};
+use crate::cli::helpers::wait_for_stderr;
+use crate::cli::inspect::status_condition;
 
 /// Renders `out` for a fake program. A reload copies `out` to `loaded`, or fails if the file
 /// `broken` exists.

@@ -9,7 +9,8 @@ use test_support::server::free_address;
 use test_support::{Cli, Server, assert_contains, wait};
 
 use super::start_hall;
-use crate::cli::helpers::{EXIT_BAD_ARGUMENTS, fails_with, status_condition};
+use crate::cli::helpers::EXIT_BAD_ARGUMENTS;
+use crate::cli::inspect::status_condition;
 
 /// Waits until `service resolve ARGS` prints endpoints with exactly these ports.
 #[track_caller]
@@ -145,7 +146,7 @@ fn resolve_with_wait_fails_after_its_timeout_or_for_an_invalid_name() {
     assert_contains(&cli.fails("service resolve web --wait 1s"), "1s");
     assert_eq!(cli.error_code("service resolve web --wait 1s"), "timeout");
 
-    let stderr = fails_with(&cli, EXIT_BAD_ARGUMENTS, "service resolve 'a b' --wait");
+    let stderr = cli.fails_with(EXIT_BAD_ARGUMENTS, "service resolve 'a b' --wait");
     assert_message("invalid name", &stderr);
 }
 
@@ -169,7 +170,7 @@ fn drain_rejects_a_missing_or_unknown_target() {
     let cli = server.cli();
     cli.ok("service add web --check=off --port=81");
 
-    assert_contains(&fails_with(&cli, EXIT_BAD_ARGUMENTS, "service drain"), "--board");
+    assert_contains(&cli.fails_with(EXIT_BAD_ARGUMENTS, "service drain"), "--board");
     assert_contains(&cli.fails("service drain wbe"), "wbe");
     assert_contains(&cli.fails("service drain --board=attic"), "attic");
 }

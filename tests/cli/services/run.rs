@@ -4,7 +4,6 @@ use test_support::golden::assert_message;
 use test_support::wait;
 
 use super::start_hall;
-use crate::cli::helpers::spawn_with_open_stdin;
 
 #[test]
 fn registers_the_service_until_the_command_exits() {
@@ -13,7 +12,7 @@ fn registers_the_service_until_the_command_exits() {
 
     // The command runs until its standard input is closed.
     let command = "service run job --port 4711 -- sh -c 'read line; exit 3'";
-    let mut run = spawn_with_open_stdin(&cli, command);
+    let mut run = cli.spawn_with_open_stdin(command);
     cli.wait_for("service resolve job", |endpoints| endpoints.ends_with(":4711\n"));
 
     run.close_stdin();
@@ -40,7 +39,7 @@ fn does_not_replace_or_remove_an_existing_service_of_the_same_name() {
     let cli = server.cli();
     cli.ok("service add web --port 4711 --check off");
 
-    let mut run = spawn_with_open_stdin(&cli, "service run web --port 4712 -- cat");
+    let mut run = cli.spawn_with_open_stdin("service run web --port 4712 -- cat");
     let stderr = run.wait_for_stderr(|stderr| stderr.contains('\n'));
     assert_message("warning", stderr.lines().next().unwrap());
 

@@ -8,7 +8,6 @@ mod slowest_stage;
 mod timeline;
 
 use test_support::fault::Hold;
-use test_support::http::{Connection, Request};
 use test_support::{Cluster, wait};
 
 /// Precedes the name of the stage, in a trace and in the log.
@@ -39,16 +38,9 @@ fn stopped_cluster() -> Cluster {
 /// Waits until at least `count` requests are waiting for Raft at `member`.
 #[track_caller]
 fn wait_for_pending_proposals(cluster: &Cluster, member: &str, count: usize) {
-    wait::until("the proposals are pending", || pending_proposals(cluster, member) >= count);
-}
-
-fn pending_proposals(cluster: &Cluster, member: &str) -> usize {
-    let mut connection = Connection::open(cluster.address(member)).unwrap();
-    let metrics = connection.call(&Request::get("/metrics")).unwrap();
-
-    let mut lines = metrics.text().lines();
-    let value = lines.find_map(|line| line.strip_prefix("etcd_server_proposals_pending "));
-    value.unwrap().parse().unwrap()
+    wait::until("the proposals are pending", || {
+        cluster.server(member).metric("etcd_server_proposals_pending").unwrap() >= count as f64
+    });
 }
 
 /// Asserts that the trace contains these texts in this order.

@@ -8,7 +8,8 @@ use test_support::golden::assert_message;
 use test_support::{Server, repo_path, wait};
 
 use super::{assert_script_output, spawn_watch};
-use crate::cli::helpers::{current_revision, solder_path, wait_for_stderr};
+use crate::cli::helpers::{solder_path, wait_for_stderr};
+use crate::cli::inspect::current_revision;
 
 #[test]
 fn sets_the_variables_of_etcdctl() {

@@ -9,7 +9,8 @@ use solder_client::rpc::WatchCreateRequest;
 use test_support::Server;
 
 use super::{assert_script_output, spawn_watch};
-use crate::cli::helpers::{current_revision, first_lines, wait_for_stderr};
+use crate::cli::helpers::{first_lines, wait_for_stderr};
+use crate::cli::inspect::current_revision;
 
 /// Part of the warning that a watch prints when the cluster's history is no longer the one it knew.
 const RESTORE_WARNING: &str = "the cluster was restored or replaced";

@@ -6,11 +6,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use test_support::wait::TIMEOUT;
-use test_support::{Client, Cluster};
+use test_support::{Client, Cluster, StopFlag};
 
 use super::rotated;
 use crate::storage::history::failover::FailoverClient;
-use crate::storage::history::stop_flag::StopFlag;
 
 const WRITERS: usize = 4;
 

@@ -87,6 +87,7 @@ fn cluster_survives_a_slow_disk_on_the_leader() {
         for stall_ms in [50, 400, 2000] {
             cluster.move_leader_to(FAULTY);
             disk.stall_during(Duration::from_millis(stall_ms), || {
+                // Let the workload run while the disk stalls.
                 thread::sleep(Duration::from_secs(2));
                 wait_for_write(&cluster.addresses_but(FAULTY));
             });

@@ -10,9 +10,8 @@ use std::thread;
 use std::time::Duration;
 
 use tempfile::TempDir;
+use test_support::StopFlag;
 use test_support::skip;
-
-use crate::storage::history::stop_flag::StopFlag;
 
 const SIZE_BYTES: u64 = 256 << 20;
 

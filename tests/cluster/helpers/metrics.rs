@@ -36,8 +36,7 @@ impl Metrics {
     }
 
     pub(crate) fn value(&self, series: &str) -> Option<f64> {
-        let prefix = format!("{series} ");
-        self.text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok())
+        prometheus::value(&self.text, series)
     }
 
     pub(crate) fn lines_starting_with(&self, prefix: &str) -> Vec<&str> {

@@ -7,12 +7,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use test_support::program::skip_on_etcd;
-use test_support::{Cli, Client, Cluster, assert_contains, golden, wait};
+use test_support::{Cli, Client, Cluster, StopFlag, assert_contains, golden, wait};
 
 const VERSION_VARIABLE: &str = "SOLDER_TEST_LEVEL";
 const CURRENT_VERSION: &str = "2";
@@ -25,25 +24,25 @@ const WRITERS: usize = 4;
 
 /// Threads that keep writing to all members. Each thread has its own keys.
 struct WriteLoad {
-    should_stop: Arc<AtomicBool>,
+    stop: Arc<StopFlag>,
     writers: Vec<JoinHandle<BTreeMap<String, String>>>,
 }
 
 impl WriteLoad {
     fn start(cluster: &Cluster) -> WriteLoad {
-        let should_stop = Arc::new(AtomicBool::new(false));
+        let stop = Arc::new(StopFlag::default());
         let mut writers = Vec::new();
         for writer in 0..WRITERS {
             let addresses = cluster.addresses();
-            let should_stop = should_stop.clone();
-            writers.push(thread::spawn(move || write_keys(&addresses, writer, &should_stop)));
+            let stop = stop.clone();
+            writers.push(thread::spawn(move || write_keys(&addresses, writer, &stop)));
         }
-        WriteLoad { should_stop, writers }
+        WriteLoad { stop, writers }
     }
 
     /// Stops the writers, and checks that the cluster has every acknowledged write.
     fn stop_and_verify(mut self, cluster: &Cluster) {
-        self.should_stop.store(true, Ordering::Relaxed);
+        self.stop.set();
         for writer in self.writers.drain(..) {
             let acknowledged = writer.join().unwrap();
             assert!(!acknowledged.is_empty(), "a writer made no progress");
@@ -57,7 +56,7 @@ impl WriteLoad {
 impl Drop for WriteLoad {
     /// Stops the writers if the test fails.
     fn drop(&mut self) {
-        self.should_stop.store(true, Ordering::Relaxed);
+        self.stop.set();
     }
 }
 
@@ -66,11 +65,11 @@ impl Drop for WriteLoad {
 fn write_keys(
     addresses: &[SocketAddr],
     writer: usize,
-    should_stop: &AtomicBool,
+    stop: &StopFlag,
 ) -> BTreeMap<String, String> {
     let mut acknowledged = BTreeMap::new();
     let mut count = 0;
-    while !should_stop.load(Ordering::Relaxed) {
+    while !stop.is_set() {
         let key = format!("k{writer}.{}", count % 50);
         let value = count.to_string();
         let mut client = Client::new(addresses[(writer + count) % addresses.len()]);

@@ -11,6 +11,7 @@ use std::{fs, io};
 
 use fastrand::Rng;
 use solder_core::snapshot::{SnapshotError, clean_up_unfinished, restore};
+use test_support::files::file_names;
 use test_support::golden;
 
 use super::fixture::{
@@ -104,7 +105,7 @@ fn restores_into_an_empty_mount_point() {
     file.restore().unwrap();
 
     assert_eq!(fs::metadata(&file.data_dir).unwrap().ino(), inode);
-    assert_eq!(list_dir(&file.data_dir), ["db", "lost+found", "member.toml", "wal"]);
+    assert_eq!(file_names(&file.data_dir), ["db", "lost+found", "member.toml", "wal"]);
     assert_eq!(open_store(&file.data_dir).store.cluster(), NEW_CLUSTER);
 }
 
@@ -116,7 +117,7 @@ fn failed_restore_leaves_a_mount_point_unchanged() {
 
     file.restore().unwrap_err();
 
-    assert_eq!(list_dir(&file.data_dir), ["lost+found"]);
+    assert_eq!(file_names(&file.data_dir), ["lost+found"]);
 }
 
 #[test]
@@ -140,7 +141,7 @@ fn interrupted_restore_can_be_repeated() {
 
     fs::remove_file(unrelated).unwrap();
     file.restore().unwrap();
-    assert_eq!(list_dir(&file.data_dir), ["db", "member.toml", "wal"]);
+    assert_eq!(file_names(&file.data_dir), ["db", "member.toml", "wal"]);
 }
 
 #[test]
@@ -160,14 +161,4 @@ fn cleans_up_after_a_restore_that_had_moved_all_files() {
 
 fn sample_file() -> SnapshotFile {
     SnapshotFile::of(&sample_store().store)
-}
-
-/// Returns the sorted names of the files in a directory.
-fn list_dir(dir: &Path) -> Vec<String> {
-    let mut names = Vec::new();
-    for entry in fs::read_dir(dir).unwrap() {
-        names.push(entry.unwrap().file_name().into_string().unwrap());
-    }
-    names.sort();
-    names
 }

@@ -9,6 +9,7 @@ use solder_base::types::{DeleteOutcome, Error, KeyRange, KeyRev, LeaseId, Outcom
 use solder_core::store::{
     Lmdb, LmdbOptions, Options, ReadError, Store, StoreError, Table, Transaction,
 };
+use test_support::files::permissions;
 use test_support::{assert_contains, golden, program};
 
 use super::commands::{delete_range, grant_lease, put, put_with_lease, revoke_lease};
@@ -155,25 +156,24 @@ fn other_users_cannot_read_the_database() {
     let parent = temp_dir();
     let dir = parent.path().join("db");
     let data_file = dir.join("data.mdb");
-    let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
 
     let mut fixture = StoreFixture::on_lmdb(&dir, &LMDB_OPTIONS);
-    assert_eq!(mode(&dir), 0o700);
-    assert_eq!(mode(&data_file), 0o600);
+    assert_eq!(permissions(&dir), 0o700);
+    assert_eq!(permissions(&data_file), 0o600);
 
     // Defragmentation replaces the file with this copy.
     fixture.put("key", "value");
     fixture.flush();
     fixture.backend.make_copy().unwrap();
-    assert_eq!(mode(&dir.join("data.mdb.copy")), 0o600);
+    assert_eq!(permissions(&dir.join("data.mdb.copy")), 0o600);
     drop(fixture);
 
     // Opening a database tightens loose permissions.
     fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)).unwrap();
     fs::set_permissions(&data_file, fs::Permissions::from_mode(0o644)).unwrap();
     StoreFixture::on_lmdb(&dir, &LMDB_OPTIONS);
-    assert_eq!(mode(&dir), 0o700);
-    assert_eq!(mode(&data_file), 0o600);
+    assert_eq!(permissions(&dir), 0o700);
+    assert_eq!(permissions(&data_file), 0o600);
 }
 
 #[test]

@@ -2,10 +2,10 @@
 //! tests lose voters or whole clusters, with and without a backup of that key.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Instant;
 
+use test_support::files::permissions;
 use test_support::{assert_contains, wait};
 
 use crate::joining::fixture::{InviteUrl, LanFixture, Voters, assert_wording};
@@ -171,7 +171,7 @@ fn a_snapshot_includes_the_ca_key_only_on_request() {
 
     let output = combined_output(&lan, &save_with_key_of(&lan, 0, &snapshot));
     assert_wording("saved", output.lines().find(|line| line.contains(&ca_backup)).unwrap());
-    assert_eq!(fs::metadata(&ca_backup).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(permissions(ca_backup.as_ref()), 0o600);
     let ca_key = fs::read_to_string(lan.tls_dir(0).join("ca.key")).unwrap();
     assert!(fs::read_to_string(&ca_backup).unwrap().contains(ca_key.trim()));
     let status = combined_output(&lan, &format!("snapshot status {snapshot}"));

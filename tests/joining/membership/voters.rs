@@ -152,6 +152,7 @@ fn replicas_are_never_promoted() {
     lan.join(1, &url);
     lan.join(2, &url);
 
+    // Any other learner would be promoted within this time.
     thread::sleep(STABILIZATION_TIME + Duration::from_secs(2));
 
     lan.assert_one_cluster(Voters(1));

@@ -10,10 +10,10 @@ use solder_base::types::{ClusterId, NodeId};
 use solder_node::board::{Bootstrap, OpenError, Options};
 use solder_node::startup;
 use tempfile::{TempDir, tempdir};
+use test_support::files::{file_names, permissions};
 use test_support::golden;
 
 use super::fixture::{get, options, put, with_member};
-use crate::files::{file_names, permissions};
 use crate::runtime::run;
 
 /// Returns the error from opening `dir`, and checks that it fits on one line.

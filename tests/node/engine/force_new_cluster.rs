@@ -8,11 +8,11 @@ use solder_base::types::{ClusterId, LeaseId, NodeId};
 use solder_node::board::{Bootstrap, InitialCluster, Options};
 use solder_node::startup;
 use tempfile::{TempDir, tempdir};
+use test_support::files::copy_dir;
 use test_support::golden;
 use test_support::wait::until_async;
 
 use super::fixture::{Role, add_absent_member, get, options, put, spawn_put, with_member};
-use crate::files::copy_dir;
 use crate::runtime::sleep_ms;
 
 fn forced_options(dir: impl AsRef<Path>) -> Options {

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 
 use solder_base::types::NodeId;
 use solder_node::peer::CaBackup;
+use test_support::files::permissions;
 use test_support::golden;
 
 use super::fixture::{CLUSTER, ClusterKeys, open_identity};
-use crate::files::permissions;
 
 /// Backs up the founder's CA, and returns the path of the file.
 fn write_backup(keys: &ClusterKeys) -> PathBuf {

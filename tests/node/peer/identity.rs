@@ -20,10 +20,10 @@ use rustls::server::WebPkiClientVerifier;
 use solder_base::types::NodeId;
 use solder_node::peer::{IdentityError, TlsIdentity, Validity};
 use tempfile::tempdir;
+use test_support::files::{file_names, permissions};
 use test_support::{assert_contains, golden};
 
 use super::fixture::{ClusterKeys, open_identity};
-use crate::files::{file_names, permissions};
 
 const FOUNDER_FILES: [&str; 4] = ["ca.crt", "ca.key", "member.crt", "member.key"];
 

@@ -8,11 +8,11 @@ use std::fs;
 use std::path::Path;
 
 use solder_node::peer::{MemberAddress, Options, PeerRejection};
+use test_support::files::copy_dir;
 
 use super::fixture::{
     ClusterKeys, PeerNode, authenticate, clock_in_1970, clock_in_2090, member_with_key,
 };
-use crate::files::copy_dir;
 use crate::runtime::run;
 
 /// Closes the node's connections, and then sets its member table. The next connection to node 2

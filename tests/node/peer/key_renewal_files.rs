@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use solder_base::types::Bytes;
 use solder_node::peer::{IdentityError, TlsIdentity};
 use tempfile::{TempDir, tempdir};
+use test_support::files::copy_dir;
 use test_support::golden;
 
 use super::fixture::{ClusterKeys, open_identity};
-use crate::files::copy_dir;
 
 /// The state of a key directory after a crash during a renewal.
 #[derive(Debug)]

@@ -13,6 +13,7 @@ use test_support::server::free_address;
 use test_support::{Cli, Process, assert_contains, program, repo_path, skip, wait};
 
 use super::{Page, all_pages};
+use crate::devices::commands::without_delay_note;
 use crate::project::files::read;
 
 /// A server that gets only the arguments in the documentation, unlike a `test_support::Server`.
@@ -146,10 +147,4 @@ fn code_blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
         blocks.push(block.trim_end());
     }
     blocks
-}
-
-/// Removes the note that a command prints if the cluster needs more than 500 ms to confirm it. On a
-/// busy machine, that can happen at any time.
-fn without_delay_note(stdout: &str) -> String {
-    stdout.replace(". Applied locally: the cluster has not confirmed it yet", "")
 }

@@ -21,7 +21,7 @@ pub(super) struct JsonResponse {
 
 impl From<Response> for JsonResponse {
     fn from(response: Response) -> JsonResponse {
-        JsonResponse { status: response.status, body: json_body(&response) }
+        JsonResponse { status: response.status, body: response.json() }
     }
 }
 
@@ -108,8 +108,7 @@ impl ApiFixture {
     pub(super) fn metric(&self, name: &str) -> Option<f64> {
         let metrics = self.send_ok("GET", "/metrics", "");
         prometheus::check(&metrics);
-        let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
-        Some(value.parse().unwrap())
+        prometheus::value(&metrics, name)
     }
 
     pub(super) fn wait_for_watch_streams(&self, count: u32) {
@@ -169,11 +168,6 @@ impl ApiFixture {
         let (secret, _) = fragment.split_once('.').unwrap();
         format!("{}.{secret}", request["name"].as_str().unwrap())
     }
-}
-
-#[track_caller]
-pub(super) fn json_body(response: &Response) -> Value {
-    serde_json::from_slice(&response.body).expect(response.text())
 }
 
 /// Returns the items of a list. etcd's JSON omits a list that is empty.

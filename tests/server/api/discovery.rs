@@ -13,7 +13,7 @@ use solder_server::api::{self, DiscoveryOptions};
 use test_support::golden;
 use test_support::http::Response;
 
-use super::client::{items, json_body};
+use super::client::items;
 use super::fixture::ApiFixture;
 
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded";
@@ -64,7 +64,7 @@ fn poll_path(token: &str, index: u64) -> String {
 
 fn v2_body(response: &Response) -> Value {
     assert_eq!(response.header("content-type"), Some("application/json"));
-    json_body(response)
+    response.json()
 }
 
 #[track_caller]

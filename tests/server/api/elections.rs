@@ -8,7 +8,7 @@ use test_support::client::b64;
 use test_support::http::Connection;
 use test_support::{golden, wait};
 
-use super::client::{decode_text, json_body};
+use super::client::decode_text;
 use super::locks::{enqueue, server_with_leases};
 
 const CAMPAIGN: &str = "/v3/election/campaign";
@@ -35,7 +35,7 @@ fn a_campaign_fails_when_its_lease_is_revoked() {
 
     let response = candidate.receive();
     assert_eq!(response.status, 500);
-    assert_eq!(json_body(&response)["message"], "election: not leader");
+    assert_eq!(response.json()["message"], "election: not leader");
     golden::assert_message("response", response.text());
 }
 

@@ -6,7 +6,6 @@ use solder_server::api;
 use test_support::client::b64;
 use test_support::{assert_contains, prometheus};
 
-use super::client::json_body;
 use super::fixture::ApiFixture;
 
 #[test]
@@ -56,7 +55,7 @@ fn rejects_get_as_unimplemented() {
     let response = server.get("/v3/kv/range");
 
     assert_eq!(response.status, 501);
-    assert_eq!(json_body(&response)["code"], 12);
+    assert_eq!(response.json()["code"], 12);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use test_support::client::b64;
 use test_support::http::Response;
 
-use super::client::{int64, items, json_body, prefix_range, with_fields};
+use super::client::{int64, items, prefix_range, with_fields};
 use super::fixture::ApiFixture;
 
 const KEY_COUNT: usize = 3000;
@@ -49,7 +49,7 @@ fn a_large_range_is_chunked_and_a_small_range_has_a_content_length() {
     let large = client.send("POST", "/v3/kv/range", &[], prefix_range("k").to_string().as_bytes());
     assert_many_chunks(&large);
     assert!(large.chunks.iter().all(|&bytes| bytes < 300_000), "{:?}", large.chunks);
-    let body = json_body(&large);
+    let body = large.json();
     assert_has_all_keys(&body["kvs"]);
     assert_eq!(int64(&body["count"]), KEY_COUNT as i64);
 
@@ -57,7 +57,7 @@ fn a_large_range_is_chunked_and_a_small_range_has_a_content_length() {
     let request = with_fields(prefix_range("k"), json!({"limit": 2}));
     let small = client.send("POST", "/v3/kv/range", &[], request.to_string().as_bytes());
     assert!(small.header("content-length").is_some());
-    let body = json_body(&small);
+    let body = small.json();
     assert_eq!(items(&body["kvs"]).len(), 2);
     assert_eq!(body["more"], true);
 }
@@ -74,7 +74,7 @@ fn a_large_transaction_response_is_chunked() {
     let response = server.send("POST", "/v3/kv/txn", &[], txn.to_string());
 
     assert_many_chunks(&response);
-    let results = &json_body(&response)["responses"];
+    let results = &response.json()["responses"];
     assert_has_all_keys(&results[0]["response_range"]["kvs"]);
     assert_has_all_keys(&results[1]["response_delete_range"]["prev_kvs"]);
     assert_eq!(int64(&results[1]["response_delete_range"]["deleted"]), KEY_COUNT as i64);
@@ -89,7 +89,7 @@ fn the_previous_values_of_a_large_delete_are_chunked() {
         server.send("POST", "/v3/kv/deleterange", &[], delete_all_with_prev_kv().to_string());
 
     assert_many_chunks(&response);
-    assert_has_all_keys(&json_body(&response)["prev_kvs"]);
+    assert_has_all_keys(&response.json()["prev_kvs"]);
 }
 
 #[test]

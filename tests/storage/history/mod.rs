@@ -8,7 +8,6 @@
 
 pub(crate) mod client;
 pub(crate) mod failover;
-pub(crate) mod stop_flag;
 
 use std::thread;
 use std::time::Duration;
@@ -17,10 +16,9 @@ use solder_base::types::{KeyRev, Revision};
 use test_support::checkers::event_log::{Event, EventLog, INITIAL_REVISION};
 use test_support::checkers::linearizability;
 use test_support::watch::{Change, ResumingWatch};
-use test_support::{Server, random};
+use test_support::{Server, StopFlag, random};
 
 use self::client::{HistoryClient, KEY_PREFIX, KEYS, Recorder};
-use self::stop_flag::StopFlag;
 
 const CLIENTS: u64 = 6;
 

@@ -11,6 +11,7 @@ use std::path::Path;
 use solder_base::types::EntryId;
 use solder_core::wal::{Disk, Record, Slot, WalDirectory, WalError};
 use test_support::fault::SmallDisk;
+use test_support::files::permissions;
 use test_support::wal::{BLOCK, Model, entry, members, open, options, write_and_sync};
 
 use super::fixture::{SEGMENT_BYTES, WalFiles, read_files, sample_content};
@@ -151,22 +152,18 @@ fn only_the_owner_can_read_the_wal() {
     let segment = files.path("00.seg");
 
     WalDirectory::open(&dir).unwrap().allocate(Slot(0), BLOCK as u64).unwrap();
-    assert_eq!(mode(&dir), 0o700);
-    assert_eq!(mode(&segment), 0o600);
+    assert_eq!(permissions(&dir), 0o700);
+    assert_eq!(permissions(&segment), 0o600);
 
     // Older versions created files with these modes. A reader leaves them as they are.
     fs::set_permissions(&dir, Permissions::from_mode(0o755)).unwrap();
     fs::set_permissions(&segment, Permissions::from_mode(0o644)).unwrap();
     WalDirectory::open_read_only(&dir).unwrap().list().unwrap();
-    assert_eq!(mode(&dir), 0o755);
-    assert_eq!(mode(&segment), 0o644);
+    assert_eq!(permissions(&dir), 0o755);
+    assert_eq!(permissions(&segment), 0o644);
 
     // A writer corrects them.
     WalDirectory::open(&dir).unwrap().list().unwrap();
-    assert_eq!(mode(&dir), 0o700);
-    assert_eq!(mode(&segment), 0o600);
-}
-
-fn mode(path: &Path) -> u32 {
-    fs::metadata(path).unwrap().permissions().mode() & 0o777
+    assert_eq!(permissions(&dir), 0o700);
+    assert_eq!(permissions(&segment), 0o600);
 }

@@ -1,4 +1,4 @@
-//! A small blocking HTTP/1.1 client with problem these tests need.
+//! A small blocking HTTP/1.1 client with only what these tests need.
 //!
 //! It panics if a response of Solder contradicts the OpenAPI description: see
 //! [`crate::openapi`].
@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use rustix::net::sockopt::set_socket_recv_buffer_size;
 use rustix::net::{self, AddressFamily, SocketType};
+use serde_json::Value;
 
 pub use self::raw::raw_header;
 pub use self::stream::Stream;
@@ -259,6 +260,19 @@ impl Response {
 
     pub fn text(&self) -> &str {
         std::str::from_utf8(&self.body).unwrap_or("<not UTF-8>")
+    }
+
+    /// Parses the body, whatever the status.
+    #[track_caller]
+    pub fn json(&self) -> Value {
+        serde_json::from_slice(&self.body).expect(self.text())
+    }
+
+    /// Parses the body of a response that must have status 200.
+    #[track_caller]
+    pub fn ok_json(&self) -> Value {
+        assert_eq!(self.status, 200, "{}", self.text());
+        self.json()
     }
 
     fn framing(&self) -> io::Result<Framing> {

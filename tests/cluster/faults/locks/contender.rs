@@ -12,10 +12,10 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use test_support::StopFlag;
 use test_support::client::{CallError, Client, b64, number, revision, unb64};
 
 use crate::storage::history::failover::FailoverClient;
-use crate::storage::history::stop_flag::StopFlag;
 
 pub(super) const LOCK_NAME: &str = "door";
 

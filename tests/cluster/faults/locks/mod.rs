@@ -15,12 +15,11 @@ use tempfile::NamedTempFile;
 use test_support::client::{b64, prefix_end};
 use test_support::skip::print_uncaptured;
 use test_support::wait::TIMEOUT;
-use test_support::{Cli, Client, Cluster, random};
+use test_support::{Cli, Client, Cluster, StopFlag, random};
 
 use self::contender::{Contender, Grant, LOCK_NAME, Observations, WRITE_PREFIX};
 use super::nemesis::{Fault, Nemesis};
 use super::{FAST_ELECTIONS, start_cluster};
-use crate::storage::history::stop_flag::StopFlag;
 
 const CLIENTS: u64 = 5;
 

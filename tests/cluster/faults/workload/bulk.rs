@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use serde_json::{Value, json};
+use test_support::StopFlag;
 use test_support::client::{b64, prefix_end};
 
 use crate::storage::history::failover::FailoverClient;
-use crate::storage::history::stop_flag::StopFlag;
 
 const KEY_PREFIX: &str = "b/";
 const KEY_COUNT: usize = 100;

@@ -9,11 +9,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use test_support::StopFlag;
 use test_support::client::{CallError, Client, b64, number};
 use test_support::wait::{self, TIMEOUT};
 
 use crate::storage::history::failover::FailoverClient;
-use crate::storage::history::stop_flag::StopFlag;
 
 const KEY_PREFIX: &str = "l/";
 

@@ -19,17 +19,16 @@ use std::thread;
 use std::time::Duration;
 
 use solder_base::types::{KeyRev, Revision};
-use test_support::Cluster;
 use test_support::checkers::event_log::{Event, EventLog, INITIAL_REVISION};
 use test_support::checkers::linearizability;
 use test_support::skip::print_uncaptured;
 use test_support::wait::TIMEOUT;
 use test_support::watch::{Change, ResumingWatch};
+use test_support::{Cluster, StopFlag};
 
 use self::leases::LeaseClient;
 use super::rotated;
 use crate::storage::history::client::{HistoryClient, KEYS, Recorder};
-use crate::storage::history::stop_flag::StopFlag;
 
 /// Parts of the etcd error messages that a lagging, leaderless, overloaded or full member may send.
 const ALLOWED_ERRORS: &[&str] =

@@ -6,7 +6,7 @@ use solder_server::api;
 use test_support::client::b64;
 use test_support::http::Response;
 
-use crate::api::client::{json_body, prefix_range, with_fields};
+use crate::api::client::{prefix_range, with_fields};
 use crate::api::fixture::ApiFixture;
 
 /// The password of every user.
@@ -77,6 +77,6 @@ impl ApiFixture {
     pub(super) fn call_as(&self, credential: &str, path: &str, body: Value) -> Value {
         let response = self.send_as(credential, "POST", path, &body.to_string());
         assert_eq!(response.status, 200, "{path}: {}", response.text());
-        json_body(&response)
+        response.json()
     }
 }

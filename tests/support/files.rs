@@ -1,4 +1,4 @@
-//! File helpers for tests of data directories and key directories.
+//! Lists, copies and inspects files.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,7 +6,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 /// Copies a directory recursively.
-pub(crate) fn copy_dir(from: &Path, to: &Path) {
+#[track_caller]
+pub fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for name in file_names(from) {
         let source = from.join(&name);
@@ -19,7 +20,8 @@ pub(crate) fn copy_dir(from: &Path, to: &Path) {
 }
 
 /// Returns the sorted names of the entries in a directory.
-pub(crate) fn file_names(dir: &Path) -> Vec<String> {
+#[track_caller]
+pub fn file_names(dir: &Path) -> Vec<String> {
     let mut names = BTreeSet::new();
     for entry in fs::read_dir(dir).unwrap() {
         names.insert(entry.unwrap().file_name().into_string().unwrap());
@@ -28,6 +30,7 @@ pub(crate) fn file_names(dir: &Path) -> Vec<String> {
 }
 
 /// Returns the permission bits, such as `0o600`.
-pub(crate) fn permissions(path: &Path) -> u32 {
+#[track_caller]
+pub fn permissions(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
 }
