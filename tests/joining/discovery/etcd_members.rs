@@ -169,6 +169,7 @@ fn etcd_and_solder_use_one_service_at_the_same_time() {
         let flags = etcd_flags(&format!("e{machine}"), etcd_url, client, lan.peer_address(machine));
         let cli = lan.cli(machine).program(&etcd).current_dir(lan.dir(machine));
         etcd_processes.push(cli.spawn(flags));
+        // Let this pair of members start before the next pair.
         thread::sleep(Duration::from_millis(200));
     }
 
