@@ -3,6 +3,9 @@
 //!
 //! A test that needs a failure runs itself again in a child process. `IS_CHILD` is set there, and
 //! makes the test take the branch that fails.
+//!
+//! `golden::assert_message(label, text)` compares a text with the message that `harness.golden`
+//! records for the current test and that label.
 
 use std::{env, fs};
 

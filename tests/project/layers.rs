@@ -91,6 +91,7 @@ fn layers_import_only_lower_layers() {
         assert!(!dependencies.is_empty(), "found no imports between the modules of src/{dir}");
 
         for Dependency { from, to } in dependencies {
+            // A module may import only from a strictly lower layer.
             if height(layers, &from) <= height(layers, &to) {
                 violations.push(format!("src/{dir}/{from} imports {to}"));
             }

@@ -1,4 +1,7 @@
 //! Checks the scripts and file lists of the Debian packages, without building or installing one.
+//!
+//! dpkg runs `postinst` after it installs a package, `prerm` before it removes or replaces the
+//! package, and `postrm` afterwards. The unit is `systemd/solder.service`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -30,6 +33,7 @@ fn scripts_have_valid_syntax_and_exit_on_errors() {
         assert!(text.contains("\nset -e"), "{} lacks `set -e`", path.display());
         scripts += 1;
     }
+    // Files without a known `#!` line are skipped, so check that no script was missed.
     assert_eq!(scripts, 7);
 }
 
@@ -132,7 +136,9 @@ fn untagged_commit_sorts_before_or_after_the_release() {
     assert!(without_tags.starts_with("1.2.3~git"), "{without_tags}");
 }
 
-/// Returns whether `prerm` warns about this setting of a service before a downgrade.
+/// Returns whether `prerm` warns about this setting of a service before a downgrade. A service is a
+/// table in Solder's config file. The function `new_service_settings` reads the output of
+/// `check-config`, which `config` imitates, and prints the settings that need version 0.3.0.
 fn downgrade_warns_about(service: &str, setting: &str) -> bool {
     let config =
         format!("name = \"hall\"\n[service.\"{service}\"]\n{setting} # solder.toml line 3\n");
@@ -144,6 +150,8 @@ fn downgrade_warns_about(service: &str, setting: &str) -> bool {
     !shell.ok(["-c", script, prerm.to_str().unwrap()]).is_empty()
 }
 
+/// Older versions reject punctuation in tags, a host name as the address, a comma in a `meta`
+/// value, DNS checks, and the setting `name`.
 #[test]
 fn downgrade_warns_about_service_settings_that_older_versions_reject() {
     for setting in [

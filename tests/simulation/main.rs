@@ -12,6 +12,12 @@
 //! A passing run proves little if nothing happened in it. The tests guard against that in two ways.
 //! With enough seeds, they require that each kind of fault occurred often. They also enable
 //! deliberate bugs in Solder's code, which the simulator must find.
+//!
+//! A `Config` sets a run's cluster size, workload and faults. `simulator::run` returns an error if
+//! a guarantee was broken, and otherwise counts of what happened. The lower bounds on those counts
+//! only detect a simulator that has stopped reaching a situation. They are not limits of Solder.
+//! Without `THOROUGH=1`, `random::seed_range` and `random::seeds` use only the first third of their
+//! range.
 
 mod checker_tests;
 mod simulator;
@@ -48,6 +54,7 @@ fn guarantees_hold_when_members_relay_entries() {
 
     let seed_count = seeds.count();
     if seed_count >= 100 {
+        // The simulator checks each tick that a real server would sleep through.
         assert!(total.idle_ticks > 10_000, "{total:?}");
     }
     if seed_count >= 500 {
@@ -59,6 +66,8 @@ fn guarantees_hold_when_members_relay_entries() {
     }
 }
 
+/// Autopilot is the part of Solder that chooses the voters. Nodes behind NAT cannot reach each
+/// other, so it must replace a voter that has no connection to another voter.
 #[test]
 fn autopilot_chooses_connected_voters_behind_nat() {
     let seeds = random::seed_range(0..40);

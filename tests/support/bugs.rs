@@ -1,4 +1,8 @@
 //! The deliberate bugs that the cluster simulator must find.
+//!
+//! A deliberate bug is a wrong line in Solder's code that only a test can switch on.
+//! `src/base/types/bugs.rs` describes each bug. `tests/simulation/main.rs` enables the bugs in this
+//! list one at a time, and requires a run to fail.
 
 use solder_base::types::Bug;
 

@@ -143,6 +143,7 @@ impl Client {
             self.range(&json!({"key": b64(prefix), "range_end": end, "limit": PAGE_KEYS}))?;
         while all.more {
             let mut next = all.kvs.last().expect("a page with `more` is not empty").key.clone();
+            // Appending a zero byte gives the first possible key after the last key of the page.
             next.push(0);
             let revision = all.revision.to_string();
             let page = self.range(

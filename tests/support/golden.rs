@@ -1,7 +1,8 @@
 //! Compares output with golden files, so that a change of wording is a diff to review and not a
 //! test to edit. `UPDATE_GOLDENFILES=1` rewrites the files.
 //!
-//! The messages that `join.rs` checks are in `join.golden`, each under its test and label:
+//! Each source file has its own golden file. For example, the messages that a file `join.rs` checks
+//! are in `join.golden`, each under its test and label:
 //!
 //! ```text
 //! rejects_invalid_urls: no token
@@ -51,6 +52,7 @@ pub fn assert_file(path: impl AsRef<Path>, actual: &str, advice: &str) {
     if should_update() {
         return write(&repo_path(path), actual);
     }
+    // Without an update, the comparison is the same as for a released file.
     assert_released_file(path, actual, advice);
 }
 
@@ -83,6 +85,7 @@ fn diff(expected: &str, actual: &str) -> String {
 /// the loopback address.
 fn redact(text: &str) -> String {
     let temp_prefix = env::temp_dir().join(".tmp").display().to_string();
+    // The `tempfile` crate names a directory `.tmp` plus six random characters.
     let text = replace_runs(text, &temp_prefix, 6, char::is_ascii_alphanumeric, "<tmp>");
     replace_runs(&text, "127.0.0.1:", 5, char::is_ascii_digit, "127.0.0.1:<port>")
 }
@@ -130,7 +133,8 @@ fn read_messages(path: &Path) -> BTreeMap<String, String> {
 }
 
 fn update_message(path: &Path, test: &str, heading: &str, message: String) {
-    // The lock also keeps two tests from rewriting one file at the same time.
+    // This set records the tests whose old messages have been deleted, which must happen only once
+    // per test. Its lock also keeps two tests from rewriting one file at the same time.
     static UPDATED_TESTS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let mut updated_tests = UPDATED_TESTS.lock().unwrap_or_else(PoisonError::into_inner);
 

@@ -4,6 +4,10 @@
 //! The check is stricter than the published schemas in one respect: it rejects fields that are not
 //! described. The description itself allows them, so that generated clients keep working when a
 //! later version adds a field.
+//!
+//! The description uses three extensions. `x-optional-body` marks a response that may be empty,
+//! `x-multi-segment` marks a path parameter that may contain slashes, and `x-stream: lines` marks a
+//! body with one JSON document in each line.
 
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex};
@@ -124,6 +128,7 @@ fn header<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a str> {
         .map(|(_, value)| value.as_str())
 }
 
+/// Returns whether `path` fits a template with one parameter, such as `/kv/{key}`.
 fn matches_template(template: &str, item: &Value, path: &str) -> bool {
     let Some((before, rest)) = template.split_once('{') else { return false };
     let after = rest.split_once('}').expect("a closing brace").1;
@@ -159,6 +164,7 @@ impl ExpectedBody {
         }
     }
 
+    /// Returns whether to check this body: see `LARGE_BYTES`.
     fn is_sampled(self, body: &[u8]) -> bool {
         static LARGE_BODIES: Mutex<BTreeMap<&str, usize>> = Mutex::new(BTreeMap::new());
         body.len() <= LARGE_BYTES || {

@@ -9,7 +9,7 @@ struct Family<'a> {
     name: &'a str,
     kind: &'a str,
     samples: BTreeSet<String>,
-    /// The previous bucket of a histogram.
+    /// The upper bound and the count of the previous bucket of a histogram.
     bucket: Option<(f64, f64)>,
 }
 
@@ -41,6 +41,7 @@ pub fn check(page: &str) {
         }
     }
     family.end();
+    // A server exports many more metrics. This only rejects a page that is nearly empty.
     assert!(seen.len() > 10, "{} metrics", seen.len());
 }
 

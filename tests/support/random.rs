@@ -42,8 +42,8 @@ pub fn seed() -> u64 {
     seed
 }
 
-/// Returns the seeds that the environment selects. By default, that is the first third of
-/// `thorough`.
+/// Returns the seeds that the environment selects. `thorough` is the range for `THOROUGH=1`. By
+/// default, only its first third is used.
 pub fn seed_range(thorough: Range<u64>) -> Range<u64> {
     if let Some(seed) = env_number::<u64>("SEED") {
         return seed..seed + 1;

@@ -1,4 +1,9 @@
 //! One server in a separate process.
+//!
+//! The server is `solder serve`, or the program that `SOLDER_UNDER_TEST` names, such as etcd. By
+//! default, it has a free port on the loopback address and a temporary directory, and its long
+//! waits are shortened by `SPEEDUP`. A condition is a problem or state that `solder status`
+//! reports, identified by a code.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};

@@ -1,4 +1,9 @@
 //! A board on which Solder runs as a systemd service. The script `systemctl` simulates systemd.
+//!
+//! A board is a machine that runs one Solder server. The script is `tests/support/systemctl`, and
+//! commands find it first in their `PATH`. It runs a real server, and keeps its state in the
+//! service's directory: `pid` has the server's process ID or 0, and `restarts` and `polls` get one
+//! line for each call. The files `state`, `broken` and `retrying` make it simulate failures.
 
 use std::fs;
 use std::net::SocketAddr;

@@ -1,5 +1,7 @@
 //! Helpers for tests of the write-ahead log (WAL): small WALs, sample records, and a model of what
 //! a WAL should contain.
+//!
+//! A WAL consists of files, the segments. Each write adds one batch of records to a segment.
 
 use std::fmt;
 

@@ -93,6 +93,8 @@ fn console_examples_print_the_documented_output() {
                 continue;
             }
 
+            // On a busy machine, a GPIO command may add a note that the cluster has not confirmed
+            // it.
             let actual = without_delay_note(&server.run(command));
             assert_eq!(actual.trim_end(), output.trim_end(), "{}: {command}", page.path.display());
         }

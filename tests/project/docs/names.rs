@@ -1,5 +1,8 @@
 //! Checks that the identifiers, flags, error messages and condition codes in the documentation
 //! exist in the code.
+//!
+//! A condition is a problem or state that `solder status` reports. A code span is text between
+//! backticks in a Markdown page.
 
 use std::collections::BTreeSet;
 
@@ -80,6 +83,7 @@ fn code_without_comments() -> String {
     for dir in [".ci", ".github", "packaging"] {
         paths.extend(all_files(dir));
     }
+    // This file lists names that the code does not define.
     paths.retain(|path| !path.ends_with(file!()));
 
     let mut code = String::new();

@@ -1,4 +1,6 @@
 //! Makes inputs that are almost valid, by applying a few random edits to a file of the corpus.
+//!
+//! The corpus is the set of sample inputs of one fuzz target, in `fuzz/corpus/`.
 
 /// Byte sequences that often cause errors in parsers, for all formats.
 const DICTIONARY: [&[u8]; 30] = [

@@ -1,4 +1,8 @@
 //! Generates `docs/reference/commands.md` from the `--help` of every command.
+//!
+//! The test fails if the page in the repository differs, and `UPDATE_GOLDENFILES=1` rewrites the
+//! page. `Help::of` runs the real binary and parses its help. A block is one Markdown paragraph,
+//! heading or table.
 
 use tempfile::TempDir;
 use test_support::Cli;

@@ -1,5 +1,8 @@
 //! Generates `docs/reference/conditions.md` from the list of condition codes, and from their
 //! entries in the troubleshooting guide.
+//!
+//! `assert_page` fails if the page in the repository differs, and `UPDATE_GOLDENFILES=1` rewrites
+//! the page.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,9 @@
 //!
 //! No server exports every metric, so the page is generated from the source code, where each metric
 //! is one row of the `metrics!` macro: `gauge "name" = value, "Help.";`.
+//!
+//! `assert_page` fails if the page in the repository differs, and `UPDATE_GOLDENFILES=1` rewrites
+//! the page. A condition is a problem or state that `solder status` reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -205,7 +208,9 @@ fn labels_match_a_running_cluster() {
     });
 }
 
-/// Starts a cluster with devices, a service, a singleton and a failed promotion.
+/// Starts two voters, with everything that is needed for each labelled metric to have a sample:
+/// GPIO devices, a registered service, a singleton (a systemd unit that runs on one board at a
+/// time) and a failed promotion.
 fn start_cluster_with_labelled_metrics() -> Cluster {
     let mut cluster = Cluster::named(&["hall", "shed"]);
     let config = cluster.scratch.path().join("solder.toml");
@@ -220,6 +225,7 @@ fn start_cluster_with_labelled_metrics() -> Cluster {
     let promote = json!({ "ID": cluster.id("hall").to_string() });
     cluster.server("hall").client().call("/v3/cluster/member/promote", &promote).unwrap_err();
 
+    // These keys register the service `web` and the singleton `pump.service` for the board `hall`.
     cluster.put("hall", "services/web/hall", &free_address().to_string());
     cluster.put("hall", "singleton/.boards/pump.service/hall", "");
     cluster

@@ -1,4 +1,8 @@
 //! Generates `docs/reference/settings.md` from the server's table of settings, `KEYS`.
+//!
+//! `assert_page` fails if the page in the repository differs, and `UPDATE_GOLDENFILES=1` rewrites
+//! the page. Each `Key` is a setting that Solder supports, or a setting of etcd that Solder ignores
+//! or rejects. A switch is a flag without a value.
 
 use solder_server::config::{Handling, KEYS, Key, KeySpec};
 

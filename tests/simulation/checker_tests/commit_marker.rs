@@ -1,5 +1,9 @@
 //! Tests the checker that compares a member's commit index with the commit markers in its WAL.
 //! `EntryId::new` takes a term and an index.
+//!
+//! A commit marker is a WAL record which says that an entry is committed. After a restart, the
+//! member's commit index (the argument of `check_start`) must be at least the highest synced
+//! marker. The closure passed to `on_marker_synced` returns whether an entry is on the disk.
 
 use solder_base::types::{EntryId, Index};
 

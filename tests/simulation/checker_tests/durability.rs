@@ -1,5 +1,10 @@
 //! Tests the checker that requires votes and acknowledged entries to be on disk.
 //! `EntryId::new` takes a term and an index.
+//!
+//! The checker models one member's disk, and the `on_*_synced` calls update that model.
+//! `check_ack(entry, term)` checks a message, sent in `term`, that acknowledges the entry to the
+//! leader. A log start is a WAL record which says that the store has all entries up to the given
+//! entry.
 
 use solder_base::types::{EntryId, HardState, Index, NodeId, Term};
 

@@ -1,4 +1,8 @@
 //! Tests how the event log merges the events that different members report.
+//!
+//! The event log is the tests' record of every committed change to a key. The first report of a
+//! revision defines it, and later reports must be identical. Revision 1 is the empty store, so it
+//! has no events.
 
 use solder_base::types::{KeyRev, Revision};
 

@@ -1,4 +1,8 @@
 //! Tests the checker that requires a cluster to recover within a time limit after the last fault.
+//!
+//! `poll(now, members)` returns `Ok(true)` if the cluster has recovered, `Ok(false)` if it still
+//! has time, and an error after the deadline. `probe_acked` means that the member has acknowledged
+//! a write since the last fault. Times have no unit here.
 
 use solder_base::types::{Index, NodeId, Term};
 
@@ -26,6 +30,7 @@ fn assert_times_out(members: &[MemberStatus], anomaly: Anomaly, culprit: &str) {
 
     let result = deadline.poll(FAULTS_END + TIMEOUT + 1, members);
     assert_anomaly_about(result.clone(), anomaly, culprit);
+    // The message also includes the time since the last fault.
     assert_anomaly_about(result, anomaly, &(TIMEOUT + 1).to_string());
 }
 

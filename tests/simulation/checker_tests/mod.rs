@@ -1,4 +1,8 @@
 //! Tests that each checker accepts correct runs, and reports the right anomaly for incorrect ones.
+//!
+//! The checkers are in `test_support::checkers`. The simulator reports what a cluster did to them,
+//! and each checker verifies one guarantee. A `Violation` consists of an `Anomaly`, which names the
+//! broken rule, and a text with details.
 
 mod commit_marker;
 mod durability;

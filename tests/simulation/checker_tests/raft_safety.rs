@@ -2,6 +2,16 @@
 //!
 //! `3@2` means the entry with index 3 and term 2. The closure passed to `on_step` stands for the
 //! member's log: it returns whether the log has an entry.
+//!
+//! The cluster simulator normally makes these reports. The first member to commit an index defines
+//! its entry, and the checker compares all later reports with that entry.
+//!
+//! - `on_commit(member, term, entry)`: the member, which is in `term`, has committed its next
+//!   entry.
+//! - `on_start(member, index)`: the member has restarted, with the entries up to `index` applied.
+//! - `on_snapshot(member, index)`: the member has installed a snapshot that ends at `index`.
+//! - `on_apply(member, index, hash)`: the member's store has this hash after applying `index`.
+//! - `on_acknowledge(index)`: a client has received the response for that entry.
 
 use solder_base::types::{Bytes, Entry, EntryId, Index, NodeId, Payload, ProposalId, Term};
 
@@ -199,6 +209,7 @@ fn acknowledged_entries_must_be_committed_and_finally_applied() {
 
 #[test]
 fn counts_reports_about_evicted_entries() {
+    // This checker remembers only the last two committed entries.
     let mut checker = RaftSafetyChecker::with_capacity(2);
     for index in 1..=5 {
         checker.on_commit(A, Term(1), &entry(index, 1, "a")).unwrap();

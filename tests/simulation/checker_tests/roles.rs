@@ -1,4 +1,9 @@
 //! Tests the checker for automatic changes of the voters.
+//!
+//! Solder's autopilot promotes learners (members without a vote) to voters, and demotes voters.
+//! `check_quorum_kept` checks one such change. `RoleCounts::check` checks the final result, after
+//! the faults have stopped: `voters` includes the `dead_voters`, which never run again, and
+//! `voters_max` is the configured limit.
 
 use std::collections::BTreeSet;
 
@@ -41,6 +46,7 @@ fn dead_voter_must_be_replaced_if_there_is_a_learner() {
     RoleCounts { dead_voters: 1, learners: 0, ..SETTLED }.check().unwrap();
 }
 
+/// Learners are promoted in pairs, to keep the number of voters odd.
 #[test]
 fn two_learners_must_be_promoted_if_the_limit_allows() {
     assert_anomaly(RoleCounts { learners: 2, ..SETTLED }.check(), Anomaly::TooFewVoters);

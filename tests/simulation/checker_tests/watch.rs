@@ -5,6 +5,12 @@
 //! | Revision | 2 | 3 | 4       | 5 |
 //! |----------|---|---|---------|---|
 //! | Keys     | a | z | a, z, b | z |
+//!
+//! The event log is the record of all committed changes. A delivery is one message of a watch, and
+//! must consist of whole revisions. `on_progress` reports the server's claim that everything up to
+//! a revision has been delivered. `on_compacted(compacted, requested)` reports that the server
+//! canceled the watch because of a compaction; `requested` is the highest revision that any client
+//! asked to compact.
 
 use solder_base::types::{KeyRange, KeyRev, Revision};
 

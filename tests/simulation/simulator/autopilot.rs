@@ -3,6 +3,12 @@
 //! Once per second, the leader passes its view of the members to the real [`Autopilot`], and
 //! requests the promotion or demotion that it advises. The leader's view can be outdated. The
 //! simulator knows the true state of the nodes and the network, and checks each step against that.
+//!
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time. A
+//! learner is a member that receives the log, but does not vote. A step is one promotion of a
+//! learner, or one demotion of a voter. The view says which members the leader believes to be
+//! reachable and caught up. A relay is a member that forwards entries to learners (members without
+//! a vote) in place of the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -76,6 +82,7 @@ impl Simulation {
             voters_max: config.voters_max,
             replace_after: Duration::from_micros(config.replace_after),
             stabilization: Duration::from_secs(2),
+            // How long a member that has died may still appear reachable.
             detection_delay: Duration::from_secs(4),
             bugs: self.bugs,
         };
@@ -123,6 +130,8 @@ impl Simulation {
                 is_reachable: id == leader || is_reachable_follower,
                 is_caught_up: id == leader || (is_reachable_follower && raft.is_caught_up(id)),
                 unreachable_peers,
+                // The simulator does not model the remaining conditions for becoming a voter, so
+                // every member meets them.
                 is_replica: false,
                 hardware_id: Bytes::new(),
                 has_ca_key: true,
@@ -136,6 +145,7 @@ impl Simulation {
     fn seems_reachable(&self, leader: NodeId, id: NodeId) -> bool {
         let process = self.process(leader);
         let raft = process.raft();
+        // The leader tracks no progress for such a learner, and rarely hears from it directly.
         let is_served_by_relay = raft.is_responsive(id) && raft.progress_of(id).is_none();
 
         let mut timeout = CONTACT_TIMEOUT;

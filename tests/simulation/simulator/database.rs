@@ -1,4 +1,7 @@
 //! The database under a node's store. It survives crashes, and can be made to run out of space.
+//!
+//! This is part of the cluster simulator. Solder's store keeps its data in a `Backend`, which is
+//! LMDB on a real board. A simulated node usually gets an in-memory backend instead.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -57,7 +60,8 @@ impl Database {
                 Ok(Arc::new(FaultyBackend { inner: backend.clone(), is_full }))
             }
             Engine::Lmdb(dir) => {
-                // The stores are tiny, and the kernel would zero the default headroom in each run.
+                // The headroom is disk space that is preallocated beyond the data. The stores are
+                // tiny, and the kernel would zero the default headroom in each run.
                 let options = LmdbOptions {
                     map_bytes: 64 << 20,
                     headroom_bytes: 256 << 10,

@@ -33,6 +33,10 @@
 //! | [`recovery`] | The recovery phase and the final checks |
 //!
 //! Adding, removing or reordering a random draw changes the run that every seed produces.
+//!
+//! The replica is Solder's Raft core for one member, which does no I/O: it takes events and returns
+//! effects. A deliberate bug is a wrong line in Solder's code that a test can switch on, to prove
+//! that the checkers find it.
 
 #![allow(unreachable_pub, reason = "a test and a benchmark include this as a private module")]
 

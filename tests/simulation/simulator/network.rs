@@ -1,5 +1,9 @@
 //! The network between the nodes. It can be partitioned, and it drops, duplicates and delays
 //! messages at the rates in [`NetworkConfig`]. Random delays also reorder messages.
+//!
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
+//! Sending a message schedules its arrival as an event. A partition affects only the messages that
+//! are sent while it exists.
 
 use std::collections::{BTreeMap, BTreeSet};
 

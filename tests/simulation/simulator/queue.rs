@@ -1,4 +1,7 @@
 //! The events that drive a simulation, and the queue that orders them by virtual time.
+//!
+//! The simulator runs a whole cluster in one thread. It takes the earliest event, sets the clock to
+//! that event's time, and runs a handler, which may schedule more events.
 
 use std::collections::BTreeMap;
 
@@ -36,6 +39,7 @@ pub enum SimEvent {
         node: NodeId,
         peer: NodeId,
     },
+    /// The first message on a new connection arrives.
     Handshake(Handshake),
 
     /// A client sends its next request, unless it has sent another since the call `after_call`.
@@ -47,13 +51,16 @@ pub enum SimEvent {
     Request(Box<Request>),
     /// A response arrives at a client.
     Response(Box<ClientResponse>),
+    /// The simulated watch client with this index reads the next changes.
     PollWatcher(usize),
 
     Fault(Fault),
+    /// A fault that is aimed at one node, such as a new leader.
     TargetedFault {
         fault: Fault,
         target: NodeId,
     },
+    /// The scripted sequence of faults checks whether it can take its next step.
     PollScenario,
 }
 

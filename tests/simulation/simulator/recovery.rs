@@ -3,6 +3,10 @@
 //!
 //! The cluster has recovered when it has a leader, every member has acknowledged a new write (a
 //! probe) and has caught up, all watchers have caught up, and autopilot has chosen valid voters.
+//!
+//! A run is one simulation of a cluster, in virtual time. In its first phase, clients sent requests
+//! while faults were injected. Autopilot is the part of Solder that chooses which members are
+//! voters. The event log is the simulator's record of all committed changes.
 
 use solder_base::types::NodeId;
 use test_support::checkers::linearizability;
@@ -26,6 +30,7 @@ impl Simulation {
     pub fn run_recovery(&mut self) -> SimResult {
         self.repair_all_faults()?;
 
+        // Nodes behind NAT cannot reach each other. Give autopilot time to choose voters that can.
         if !self.network.behind_nat.is_empty() {
             self.run_until(self.now + RECOVERY_TIMEOUT / 2)?;
             self.check_voters_are_connected()?;
@@ -152,6 +157,7 @@ impl Simulation {
             }
         }
 
+        // The checker remembers a limited number of entries, and counts reports about older ones.
         match self.checkers.raft_safety.unchecked_reports() {
             0 => Ok(()),
             count => Err(format!("{count} entries were reported too late to be checked")),

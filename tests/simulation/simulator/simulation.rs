@@ -3,6 +3,11 @@
 //! The loop takes the earliest event from the queue, sets the clock to its time, and handles it.
 //! Handlers never block: anything that takes time schedules another event. The handlers are methods
 //! of [`Simulation`], and are defined in the module for their topic.
+//!
+//! A run simulates a whole cluster in one thread, from a seed. In the fault phase, clients send
+//! requests while faults are injected. In the recovery phase, the faults are repaired, and the
+//! cluster must recover. Checkers observe both phases, and a broken guarantee ends the run with an
+//! error.
 
 use std::collections::BTreeMap;
 
@@ -52,6 +57,7 @@ pub struct Simulation {
 
     pub workload: Workload,
     pub faults: FaultState,
+    /// The progress of the scripted sequence of faults, if the config has such a script.
     pub scenario: Option<ScenarioState>,
 
     pub checkers: Checkers,

@@ -1,5 +1,10 @@
 //! Prints every event of a run if the environment variable `TRACE` is set. Use it with `SEED`,
 //! because the output of parallel runs is interleaved.
+//!
+//! A run is one simulation of a cluster. The replica is Solder's Raft core for one member, which
+//! does no I/O: it takes events and returns effects. In the output, `<-` marks an event, and `->`
+//! marks an effect. "Rolled back" means that the node's storage was restored from an older backup.
+//! Such a node follows a leader only after it has confirmed that leader.
 
 use std::env;
 use std::sync::LazyLock;

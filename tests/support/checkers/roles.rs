@@ -2,6 +2,10 @@
 //!
 //! No change may cost the cluster its quorum, and the cluster must end up with a sensible number of
 //! voters.
+//!
+//! A learner is a member that receives the log, but does not vote. A quorum is a majority of the
+//! voters. The cluster simulator calls these checks with the true state of its nodes and its
+//! network.
 
 use std::collections::BTreeSet;
 

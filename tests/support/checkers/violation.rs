@@ -1,4 +1,7 @@
 //! The error that all checkers return.
+//!
+//! A checker verifies one of Solder's guarantees against a recording of a test run. The event log
+//! is the record of all committed changes. An indeterminate call is a call that got no response.
 
 use std::fmt;
 
@@ -72,8 +75,10 @@ pub enum Anomaly {
     RepeatedCompaction,
 
     // Event log.
+    /// Two reports of one revision have different events.
     DivergentRevision,
     RevisionGap,
+    /// The events within a revision are not numbered consecutively from 0.
     SubRevisionGap,
 
     // Watches.
@@ -82,6 +87,7 @@ pub enum Anomaly {
     /// A delivery is not exactly the next events of the event log.
     WrongEvents,
     MissedEvent,
+    /// A progress notification names a revision that does not exist yet.
     FutureProgress,
     /// A watch was canceled for a compaction that did not affect it.
     NeedlessCancel,
@@ -89,7 +95,9 @@ pub enum Anomaly {
     // Raft safety.
     TwoLeadersInTerm,
     LeaderLacksCommittedEntry,
+    /// Two different entries were committed at one index.
     DivergentEntry,
+    /// Two stores have different hashes after applying the same index.
     DivergentState,
     /// An entry was applied or acknowledged before it was committed.
     UncommittedEntry,
@@ -109,6 +117,7 @@ pub enum Anomaly {
     TermNotDurable,
     VoteNotDurable,
     ConflictingCommitMarkers,
+    /// A member restarted with a lower commit index than a marker in its WAL had recorded.
     CommitMarkerIgnored,
 
     // Liveness.
@@ -116,7 +125,7 @@ pub enum Anomaly {
     WriteNotAcknowledged,
     MemberLagging,
 
-    // Roles.
+    // Roles: the automatic choice of which members are voters.
     QuorumLost,
     EvenVoterCount,
     TooManyVoters,

@@ -3,6 +3,8 @@
 //! The checker tracks the next revision that one client should receive, and compares each delivery
 //! with the [`EventLog`]. The same checker stays in use when the client resumes its watch at
 //! another member.
+//!
+//! The event log is the record of all committed changes. A delivery is one message of the watch.
 
 use solder_base::types::{KeyRange, Revision};
 

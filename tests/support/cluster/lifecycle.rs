@@ -1,4 +1,9 @@
 //! Starts, stops and adds members.
+//!
+//! A `Cluster` is a set of real server processes, its `boards`. A `Member` argument selects a
+//! server by its name or its position, counted from 0. A member list becomes the flag
+//! `--initial-cluster`, and `more` holds additional flags. A learner is a member that receives the
+//! log, but does not vote.
 
 use std::fs;
 use std::path::Path;

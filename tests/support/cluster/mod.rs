@@ -1,5 +1,8 @@
 //! A cluster of servers in separate processes. Its members share the loopback interface, or each
 //! has its own network namespace.
+//!
+//! `setup` creates clusters, `lifecycle` starts and stops members, and `requests` sends requests to
+//! them. A board is one Solder server.
 
 mod lifecycle;
 mod requests;
@@ -25,9 +28,11 @@ pub struct Cluster {
     /// Flags that [`Cluster::configure`] gives to every member.
     pub flags: Vec<String>,
     names: Vec<String>,
+    /// The URL at which each member listens for the other members.
     peers: Vec<String>,
     binary: PathBuf,
     net: Option<Network>,
+    /// Holds each member's directory. Tests may add files to it.
     pub scratch: TempDir,
 }
 

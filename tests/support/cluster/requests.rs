@@ -1,4 +1,8 @@
 //! Sends requests to members, and waits for the cluster to reach a state.
+//!
+//! A `Cluster` is a set of real server processes, its `boards`. A `Member` argument selects a
+//! server by its name or its position, counted from 0. Methods that return a `usize` for a member
+//! return that position. Every wait fails the test after `TIMEOUT`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,6 +43,7 @@ impl Cluster {
 
     /// Returns whether the member serves a linearizable read now.
     pub fn can_read(&self, member: impl Member) -> bool {
+        // The key need not exist.
         self.client(member).with_timeout(STATUS_TIMEOUT).get(b"alive").is_ok()
     }
 

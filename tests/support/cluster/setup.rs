@@ -1,4 +1,9 @@
 //! Creates clusters, and sets the flags of their members.
+//!
+//! A `Cluster` is a set of real server processes, its `boards`. A `Member` argument selects a
+//! server by its name or its position, counted from 0. The servers share the loopback interface, or
+//! each has a network namespace, which needs root. A machine is such a namespace with its own host
+//! name.
 
 use std::fs;
 use std::os::unix::fs::symlink;

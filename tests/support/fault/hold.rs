@@ -1,5 +1,9 @@
 //! Blocks a server's thread at a named point in the code (`solder_base::types::hold`), so that a
 //! test can inspect or kill the server there.
+//!
+//! A test calls `new` before it starts the server, and `begin` to arm the hold. `wait` returns when
+//! the thread is blocked, and `release` lets the thread continue. Calling `begin` twice is
+//! harmless.
 
 use std::fs;
 use std::path::PathBuf;

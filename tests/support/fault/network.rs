@@ -10,6 +10,9 @@
 //! Each member has static entries for the others in its neighbour table, so ARP is not used. To cut
 //! a link, the sender's entry is changed to an unused MAC address. Packets in that direction are
 //! then lost silently, and the opposite direction still works.
+//!
+//! A member is a machine that runs one Solder server. `wire1` and `wire2` are the bridge's ends of
+//! the virtual cables.
 
 use std::fs::{self, File};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -1,4 +1,7 @@
 //! Methods for tests of the HTTP protocol itself. They panic on any I/O error.
+//!
+//! A `Connection` normally checks each response against Solder's OpenAPI description. Writing or
+//! reading raw bytes turns that check off (`is_checked`).
 
 use std::io::{BufRead, Read, Write};
 use std::time::Duration;

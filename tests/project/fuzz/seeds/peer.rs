@@ -1,5 +1,10 @@
 //! Seeds for the fuzz targets `peer_greeting` and `peer_frames`. A greeting is the first message on
 //! a connection between peers, and frames follow it.
+//!
+//! A seed is a valid input that the fuzzer starts its mutations from. `mod.rs` writes the seeds to
+//! `fuzz/corpus/`. IDs and other sample values are arbitrary. The seeds cover many kinds of
+//! message: Raft, snapshot transfer, certificates, and the exchange in which a new board joins a
+//! cluster.
 
 use solder_base::types::{
     Bytes, ClusterId, Command, EntryId, Index, KeyRev, MemberRow, NodeId, ProcessStart, ProposalId,
@@ -38,6 +43,7 @@ pub(super) fn seeds() -> Vec<Seed> {
 
 fn greetings() -> Vec<(&'static str, Greeting)> {
     let member = member_greeting();
+    // A board that has not joined yet has no IDs.
     let non_member = Greeting { cluster: ClusterId(0), from: NodeId(0), to: NodeId(0), ..member };
     let bulk = Greeting { purpose: Purpose::Bulk, ..member };
     let join = Greeting { purpose: Purpose::Join, ..non_member };

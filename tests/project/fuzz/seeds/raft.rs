@@ -2,6 +2,9 @@
 //!
 //! An input is one byte for the node's initial state, and then a list of steps.
 //! `fuzz/targets/raft.rs` defines their encoding.
+//!
+//! A seed is a valid input that the fuzzer starts its mutations from. `mod.rs` writes the seeds to
+//! `fuzz/corpus/`. IDs and other sample values are arbitrary.
 
 use solder_base::types::{
     Bytes, Entry, EntryId, Index, MembershipChange, NodeId, Payload, ProposalId, Term,
@@ -13,6 +16,9 @@ use super::Seed;
 const SENDER: NodeId = NodeId(2);
 const RECEIVER: NodeId = NodeId(1);
 
+/// The target decodes each byte as follows. The top two bits give the log three entries. The
+/// remainder modulo 5 selects the membership: 0 is one of three voters, and 3 is a learner (a
+/// member without a vote). Bit `0x08` starts an election, and bit `0x10` then wins it.
 const INITIAL_STATES: [(&str, u8); 4] =
     [("follower", 0xc3), ("candidate", 0xc8), ("leader", 0xdc), ("learner", 0xc1)];
 

@@ -1,5 +1,9 @@
 //! Seeds for the fuzz targets `command_decode` and `snapshot_stream`: encoded store commands, and a
 //! snapshot of a store that has applied them.
+//!
+//! A seed is a valid input that the fuzzer starts its mutations from. `mod.rs` writes the seeds to
+//! `fuzz/corpus/`. IDs and other sample values are arbitrary. `peer.rs` reuses `put` and `entries`
+//! for its Raft messages.
 
 use std::sync::Arc;
 
@@ -70,6 +74,7 @@ pub(super) fn entries(term: u64, first_index: u64) -> Vec<Entry> {
 
 fn snapshot() -> Vec<u8> {
     let dir = TempDir::new().unwrap();
+    // The store is tiny, so it needs no preallocated disk space (headroom).
     let options = LmdbOptions { map_bytes: 1 << 20, headroom_bytes: 0, ..LmdbOptions::default() };
     let lmdb = Arc::new(Lmdb::open(dir.path(), &options).unwrap());
     let mut store = Store::open(lmdb, Options::default()).unwrap();
@@ -78,10 +83,12 @@ fn snapshot() -> Vec<u8> {
     for entry in entries(1, 1) {
         store.apply_fully(&entry).unwrap();
     }
+    // `commands` returns seven commands, and each is one entry.
     assert_eq!(store.applied().index, Index(7));
 
     let mut cursor = SnapshotCursor::begin(&store, SnapshotScope::Full).unwrap();
     let mut bytes = Vec::new();
+    // The chunks are concatenated into one stream. 4096 is the chunk size in bytes.
     while let Some(chunk) = next_chunk(&store, &mut cursor, 4096).unwrap() {
         bytes.extend(chunk);
     }

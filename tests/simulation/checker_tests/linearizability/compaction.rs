@@ -2,6 +2,10 @@
 //!
 //! Each scenario is a sequence of calls on one key. The number in a response is the revision in its
 //! header. Compacting revision 3 discards revision 2, and keeps revision 3.
+//!
+//! `call(request, response)` adds a call after the previous calls. An `indeterminate` call gets no
+//! response. `created("a", 2)` is the key as its first put left it at revision 2, and
+//! `updated("b", 3)` is the key after a second put at revision 3.
 
 use super::scenario::*;
 use test_support::checkers::Anomaly::*;

@@ -2,6 +2,16 @@
 //!
 //! Each scenario is a sequence of calls on one key. The number in a response is the revision in its
 //! header. An indeterminate call is one that got no response, so it may have deleted the key.
+//!
+//! `call(request, response)` adds a call after the previous calls. `created("a", 2)` is the key as
+//! its first put left it at revision 2, and `updated("b", 3)` is the key after a second put at
+//! revision 3. `with_log` also gives the checker the event log, which lists every change that the
+//! store really made. An empty store is at revision 1. `cas(0, "b")` puts `b` if the key does not
+//! exist.
+//!
+//! The checker reports `UnexplainedDelete` or `UnexplainedPut` if no call can have made a necessary
+//! write, and `ImpossibleDelete` if no revision is free for the delete. A generation lasts from a
+//! key's creation to its deletion.
 
 use super::scenario::*;
 use test_support::checkers::Anomaly::*;

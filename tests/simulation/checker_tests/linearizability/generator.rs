@@ -3,6 +3,9 @@
 //! Each call gets a random invocation time, linearization point (the time at which it takes effect)
 //! and response time. A sequential model of the store then executes the calls in order of their
 //! linearization points. Some calls are rejected, and some get no response.
+//!
+//! The tests of the linearizability checker use these histories. The model also records every
+//! change in an event log, which the checker can take as a second input.
 
 use std::collections::BTreeMap;
 

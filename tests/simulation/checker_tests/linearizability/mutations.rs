@@ -2,6 +2,12 @@
 //!
 //! The linearizability checker must detect every mutation when it has the event log. Without the
 //! log, some bugs are visible only if a client happened to read the affected key.
+//!
+//! A history lists the clients' calls and responses. The event log lists every change that the
+//! store really made. An `Execution` holds a generated valid history (`calls`), and the model store
+//! that produced the history and the log. `random.rs` applies each mutation to thousands of
+//! executions. A call without a completion is indeterminate: it got no response, and may have taken
+//! effect.
 
 use fastrand::Rng;
 use solder_base::types::{Bytes, Revision};
@@ -94,6 +100,7 @@ fn false_rejection(Execution { calls, .. }: &mut Execution, rng: &mut Rng) -> Op
 
 /// A put is acknowledged, but never takes effect.
 fn lost_write(Execution { calls, store }: &mut Execution, rng: &mut Rng) -> Option<()> {
+    // A rejected put has had no effect, so it is enough to replace its response.
     let index = choose(calls, rng, |call| call.is_rejected() && matches!(call.op, Op::Put { .. }))?;
     let revision = Revision(rng.i64(INITIAL_REVISION.next().0..=store.revision.next().0));
     *response_mut(&mut calls[index]) = Response::Put { revision };
@@ -135,6 +142,7 @@ fn spurious_delete(execution: &mut Execution, rng: &mut Rng) -> Option<()> {
     let delete = Op::Delete { key: key.clone() };
     let has_indeterminate_delete =
         execution.calls.iter().any(|call| call.op == delete && call.completion.is_none());
+    // A delete without a response would be a valid explanation for the missing key.
     if has_indeterminate_delete || execution.store.get(&key).is_none() {
         return None;
     }

@@ -3,6 +3,10 @@
 //! The checker must accept every history of a correct store. After a mutation has injected a bug
 //! into the history, the checker must reject it: always if it has the event log, and at least at a
 //! given rate if it does not.
+//!
+//! A history lists the clients' calls and responses. The event log lists every change that the
+//! store really made. `Execution::generate` produces both from a model store. A mutation, such as a
+//! stale read or a lost write, returns `None` if the history has no call that it can change.
 
 use std::ops::Range;
 
@@ -49,6 +53,7 @@ fn assert_detected(mutation: &Mutation) {
         mutated += 1;
 
         let history = execution.history();
+        // A mutation may make the log itself invalid, which also counts as a detection.
         let log = execution.event_log();
         let with_log = log.and_then(|log| linearizability::check(&history, Some(&log)));
         assert!(with_log.is_err(), "{name}: seed {seed} is accepted with the event log");

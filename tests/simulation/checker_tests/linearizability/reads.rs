@@ -2,6 +2,13 @@
 //!
 //! Each scenario is a sequence of calls on one key. The number in a response is the revision in its
 //! header. An empty store is at revision 1.
+//!
+//! `call(request, response)` adds a call after the previous calls. `created("a", 2)` is the key as
+//! its first put left it at revision 2, and `updated("b", 3)` is the key after a second put at
+//! revision 3. `with_log` also gives the checker the event log, which lists every change that the
+//! store really made. `cas(2, "c")` puts `c` if the key was last modified at revision 2, and
+//! revision 0 means that the key must not exist. A serializable read may be stale. An indeterminate
+//! call got no response.
 
 use solder_base::types::Revision;
 
@@ -87,6 +94,8 @@ fn serializable_read_must_match_its_header_revision() {
     two_puts().call(get_serializable(), found(2, updated("b", 3))).assert_anomaly(WrongVersionRead);
 }
 
+/// In the first history, the read sees a put that has not begun yet. In the second history, a
+/// linearizable read returns an older revision than the serializable read before it.
 #[test]
 fn serializable_read_proves_that_its_revision_is_committed() {
     Scenario::new()

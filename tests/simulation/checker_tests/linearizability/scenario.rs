@@ -8,6 +8,10 @@
 //! ```
 //!
 //! Each call begins after the previous one has completed, unless `call_during` says otherwise.
+//!
+//! A history lists the clients' calls and responses. The optional event log lists every change that
+//! the store really made, and lets the checker detect more. An `Anomaly` names the rule that a
+//! history breaks.
 
 use std::ops::Range;
 
@@ -41,6 +45,7 @@ impl Scenario {
     /// Adds a call that is invoked at `times.start`, and completes at `times.end`.
     pub(super) fn call_during(&self, times: Range<u64>, op: Op, response: Response) -> Scenario {
         let mut next = self.clone();
+        // The start time also serves as the client's ID, which only appears in messages.
         let id = next.history.invoke(times.start, op, times.start);
         next.history.complete(id, response, times.end);
         next.now = self.now.max(times.end + 1);

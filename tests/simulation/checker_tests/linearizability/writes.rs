@@ -3,6 +3,12 @@
 //!
 //! Each scenario is a sequence of calls on one key. The number in a response is the revision in its
 //! header. An indeterminate call is one that got no response.
+//!
+//! `call(request, response)` adds a call after the previous calls. `created("a", 2)` is the key as
+//! its first put left it at revision 2, and `updated("b", 3)` is the key after a second put at
+//! revision 3. `with_log` also gives the checker the event log, which lists every change that the
+//! store really made. An empty store is at revision 1. `cas(2, "c")` puts `c` if the key was last
+//! modified at revision 2, and revision 0 means that the key must not exist.
 
 use solder_base::types::Revision;
 
@@ -21,6 +27,7 @@ fn two_puts() -> Scenario {
 
 #[test]
 fn rejects_lost_write() {
+    // Without the log, only a delete could explain the read, but the put has used revision 2.
     let missing = one_put().call(get(), not_found(2));
     missing.assert_anomaly(ImpossibleDelete);
     missing.with_log(&[put_event(2, "a")]).assert_anomaly(KeyNotFound);
@@ -123,6 +130,7 @@ fn concurrent_writes_may_take_effect_in_any_order() {
 fn cas_must_succeed_exactly_if_its_condition_holds() {
     two_puts().call(cas(3, "c"), cas_succeeded(4)).assert_valid();
     two_puts().call(cas(2, "c"), cas_succeeded(4)).assert_anomaly(WrongVersionRead);
+    // The key would have to be deleted between revisions 3 and 4.
     two_puts().call(cas(0, "c"), cas_succeeded(4)).assert_anomaly(ImpossibleDelete);
     two_puts().call(cas(3, "c"), cas_failed(3, updated("b", 3))).assert_anomaly(SpuriousCasFailure);
 }

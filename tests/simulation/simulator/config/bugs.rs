@@ -3,6 +3,12 @@
 //! Some bugs only cause harm when several conditions coincide, which is too rare in random configs
 //! for a quick test. Each function here changes a random config to make those conditions likely.
 //! Its comment describes the situation that exposes the bug.
+//!
+//! A deliberate bug is a wrong line in Solder's code that a test can switch on, to prove that the
+//! cluster simulator finds it. A `Config` describes one run of the cluster simulator. Each field of
+//! `faults` is the mean virtual time between two faults of that kind, or `None` to disable the
+//! kind. A `Scenario` is a scripted sequence of faults. A rollback replaces a node's storage with
+//! an older backup. Autopilot is the part of Solder that chooses which members are voters.
 
 use fastrand::Rng;
 use solder_base::types::Bug;
@@ -76,6 +82,7 @@ fn tune_for_overwrite_during_sync(config: &mut Config) {
     config.workload.value_bytes_max = 0;
     config.network.duplicate_per_mille = 400;
     config.disk.stall_max = 3 * SECOND;
+    // A brownout isolates the leader and slows its disk, and later crashes all nodes.
     config.faults.brownout = Some(2 * SECOND);
 }
 
@@ -124,6 +131,7 @@ fn tune_for_torn_writes(config: &mut Config) {
 /// An isolated leader appends entries, and crashes after the next leader has overwritten them.
 fn tune_for_crash_after_truncation(config: &mut Config) {
     config.voters = 3;
+    // Without handshakes, the leader assumes that a restarted follower still has the same log.
     config.network.handshakes = false;
     config.faults = FaultIntervals {
         partition: Some(SECOND),
@@ -156,6 +164,7 @@ fn tune_for_voter_replacement(config: &mut Config) {
     config.enable_autopilot(AutopilotConfig {
         voters_max: 3,
         spare_learners: 1,
+        // Longer than the leader's view of a voter can be out of date.
         replace_after: VIEW_AGE_MAX + SECOND,
     });
 }
@@ -192,6 +201,7 @@ fn tune_for_rollback_to_divergent_log(config: &mut Config) {
     config.workload.client_timeout = 300 * MILLI;
     config.workload.value_bytes_max = 0;
     config.network.delay_max = 120 * MILLI;
+    // Aim a fault at every new leader, and at every node whose log conflicts with the leader's.
     config.targeted_fault_per_mille = 1000;
     config.faults.partition = Some(3 * SECOND);
     config.faults.rollback = Some(20 * SECOND);

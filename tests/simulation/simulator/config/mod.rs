@@ -2,6 +2,10 @@
 //!
 //! This file defines the parameters. [`random`] draws them from a seed, [`presets`] has configs for
 //! specific features, and [`bugs`] has a config that is tuned for each deliberate bug.
+//!
+//! A run is one simulation of a cluster. Faults are injected during its fault phase, and then the
+//! cluster must recover. All times are virtual. A learner is a member that receives the log, but
+//! does not vote. A deliberate bug is a wrong line in Solder's code that a test can switch on.
 
 mod bugs;
 mod presets;
@@ -39,6 +43,7 @@ pub struct Config {
     pub faults: FaultIntervals,
     /// How often a fault is aimed at a new leader, or at a node whose log conflicts with it.
     pub targeted_fault_per_mille: u32,
+    /// A scripted sequence of faults, for a situation that is too rare to occur at random.
     pub scenario: Option<Scenario>,
 }
 

@@ -1,4 +1,9 @@
 //! Configs that exercise one feature each.
+//!
+//! A `Config` describes one run of the cluster simulator. Each field of `faults` is the mean
+//! virtual time between two faults of that kind, or `None` to disable the kind. A learner is a
+//! member that receives the log, but does not vote. Autopilot is the part of Solder that chooses
+//! which members are voters.
 
 use fastrand::Rng;
 use solder_base::types::NodeId;
@@ -28,6 +33,7 @@ impl Config {
             limits: Limits::GENEROUS,
             workload: WorkloadConfig {
                 clients,
+                // A client pauses for a uniformly random time between its requests.
                 think_time_max: 2 * think_time_mean,
                 client_timeout: 2 * SECOND,
                 keys: 16,
@@ -55,9 +61,11 @@ impl Config {
     pub fn with_relays(seed: u64) -> Config {
         let rng = &mut Rng::with_seed(seed);
         let mut config = Config::mixed(rng);
+        // With the learners that exist for autopilot, there are 3 to 5 learners in total.
         let spare_learners = config.autopilot.map_or(0, |autopilot| autopilot.spare_learners);
         config.voters = config.voters.min(3);
         config.relay_learners = rng.u64(3..=5) - spare_learners;
+        // Sometimes, one node acts as an older version that does not support relays.
         config.legacy_node = rng.one_in(4).then(|| NodeId(rng.u64(1..=6)));
         config.store.use_lmdb = false;
         config.fault_phase = rng.u64(10..20) * SECOND;

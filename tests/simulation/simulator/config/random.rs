@@ -4,6 +4,11 @@
 //! - A **swarm** config enables only a few kinds, at high rates, in a short run (Groce et al.,
 //!   "Swarm Testing", 2012). This finds bugs that other faults would mask. For example, a restart
 //!   after a storage backup makes the later rollback easy for Solder to detect.
+//!
+//! A `Config` describes one run of the cluster simulator. Each field of `faults` is the mean
+//! virtual time between two faults of that kind, or `None` to disable the kind. A rollback replaces
+//! a node's storage with an older backup. Autopilot is the part of Solder that chooses which
+//! members are voters. `rng.pick` chooses one element, so a repeated element is more likely.
 
 use fastrand::Rng;
 
@@ -54,6 +59,7 @@ impl Config {
         if rng.bool() && voters > 2 && !config.store.use_lmdb {
             config.faults.enable_rollbacks(rollback_interval);
         }
+        // No node, every node, or every second node flushes its store in one-page transactions.
         config.store.tiny_flush_modulus = rng.pick(&[None, None, Some(1), Some(2)]);
         config
     }
@@ -62,6 +68,7 @@ impl Config {
         self.voters = self.voters.clamp(2, 5);
         self.store.use_lmdb = false;
         self.fault_phase = rng.u64(6..14) * SECOND;
+        // Targeted faults hit a new leader, or a node whose log conflicts with the leader's log.
         self.targeted_fault_per_mille = rng.pick(&[500, 1000, 1000]);
         self.faults = FaultIntervals::swarm(rng, self.voters);
         if !rng.one_in(4) {

@@ -1,4 +1,8 @@
 //! Temporary disk faults: slow disks, failing syncs and full disks.
+//!
+//! The cluster simulator calls these methods when a fault is due. `target` is the node that the
+//! fault is aimed at. If it is `None`, `choose_victim` picks a node at random. Each node has a
+//! simulated disk for its WAL and a separate database, which fill up independently.
 
 use solder_base::types::NodeId;
 use solder_core::replica::Append;
@@ -22,6 +26,7 @@ impl Simulation {
         self.node_mut(victim).slow_disk_until = self.now + duration;
     }
 
+    /// The node crashes at its next sync. The crash also ends this fault.
     pub(super) fn fail_syncs(&mut self, target: Option<NodeId>) {
         let victim = self.choose_victim(target);
         self.set_wal_faults(victim, Faults { sync_fails: true, ..Faults::default() });

@@ -1,8 +1,15 @@
-//! Faults that change the set of members: lost disks, and the requests of a simulated operator.
+//! Faults that change the members or the leader: lost disks, and the membership changes and leader
+//! transfers that a simulated operator requests.
 //!
 //! The cluster must never lose its quorum permanently. So a second disk is only lost after the
 //! first lost voter has been replaced. In a run with lost disks, the operator also never removes or
 //! demotes a healthy member, and adds new members only as learners.
+//!
+//! The cluster simulator calls these methods when a fault is due. `target` is the node that the
+//! fault is aimed at. If it is `None`, `choose_victim` picks a node at random.
+//! `self.faults.membership` is the newest committed membership. A learner is a member that receives
+//! the log, but does not vote. Autopilot is the part of Solder that chooses which members are
+//! voters. An unchecked request is a request whose response the simulator ignores.
 
 use solder_base::types::{Bytes, Membership, MembershipChange, NodeId};
 use solder_core::replica::Event;
@@ -35,7 +42,8 @@ impl Simulation {
         }
     }
 
-    /// The operator removes a lost voter. Autopilot only demotes it to a learner.
+    /// Returns whether the cluster no longer counts on a lost voter: the operator has removed it,
+    /// or autopilot has demoted it to a learner.
     fn is_replaced(&self, id: NodeId) -> bool {
         let membership = &self.faults.membership;
         let is_demoted = self.config.autopilot.is_some() && !membership.voters.contains(&id);
@@ -65,6 +73,7 @@ impl Simulation {
             self.start_node(id)?;
         }
 
+        // This node only receives the request. It need not be the leader.
         let receiver = self.choose_victim(target);
         if !self.is_running(receiver) {
             return Ok(());
@@ -91,6 +100,8 @@ impl Simulation {
 
         let random_learner = membership.learners.iter().copied().find(|_| self.rng.bool());
         let disks_can_be_lost = self.config.faults.lost_disk.is_some();
+        // Of six draws, two add a learner, one adds a voter, one removes or demotes a member, and
+        // two promote a learner. A change that is not allowed now also becomes a promotion.
         match self.rng.u32(..6) {
             0 | 1 if can_grow => Some(MembershipChange::AddLearner(new_id)),
             2 if can_grow && !disks_can_be_lost => Some(MembershipChange::AddVoter(new_id)),

@@ -5,6 +5,10 @@
 //!
 //! Faults never exceed what Solder promises to tolerate. In particular, a quorum of voters is never
 //! lost permanently. [`membership`] and [`rollback`] describe their own limits.
+//!
+//! The fault phase is the first part of a simulated run. Afterwards, all faults are repaired, and
+//! the cluster must recover. The operator is a simulated administrator. A relay is a member that
+//! forwards entries to learners (members without a vote) in place of the leader.
 
 mod brownout;
 mod disk;

@@ -4,6 +4,12 @@
 //! Plain Raft does not tolerate that. Solder does, for one node at a time, provided that the other
 //! nodes are running and connected. So a backup is only restored into a healthy cluster, and most
 //! other faults are suppressed until the node has caught up again.
+//!
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time. A
+//! node detects its rollback from what its peers remember about it. After a restart, it follows a
+//! leader only once it has confirmed that leader (`is_leader_confirmed`). `self.faults.membership`
+//! is the newest committed membership. A relay is a member that forwards entries to learners
+//! (members without a vote) in place of the leader.
 
 use solder_base::types::{Index, NodeId};
 
@@ -34,7 +40,8 @@ struct RecoveringNode {
 }
 
 impl Simulation {
-    /// Handles `Fault::Rollback`.
+    /// Handles `Fault::Rollback`. Without a target, the calls alternate between making a backup and
+    /// restoring it. With a target, one call starts both steps.
     pub(super) fn advance_rollback(&mut self, target: Option<NodeId>) {
         match target {
             Some(target) => self.back_up_and_restore_soon(target),

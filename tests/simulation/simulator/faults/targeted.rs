@@ -3,6 +3,10 @@
 //! random times almost always miss them.
 //!
 //! A targeted fault is always of a kind that the run's config has enabled.
+//!
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time. A
+//! log is divergent if it ends with an entry that the leader will overwrite. A targeted
+//! `Fault::Rollback` backs up the node's storage, and restores that backup shortly afterwards.
 
 use solder_base::types::NodeId;
 use solder_core::raft;

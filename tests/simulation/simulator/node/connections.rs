@@ -5,6 +5,11 @@
 //! - A **handshake** is the first thing that arrives on a new connection. In it, the sender reports
 //!   what it remembers about the receiver. That lets the receiver detect that its own storage has
 //!   been rolled back.
+//!
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
+//! The replica is Solder's Raft core for one member, which does no I/O: it takes events and returns
+//! effects. A rollback replaces a node's storage with an older backup. A node's incarnation is a
+//! counter that increases with each start and crash.
 
 use solder_base::types::{NodeId, Term};
 use solder_core::raft::PeerMemory;
@@ -110,10 +115,13 @@ impl Simulation {
     /// receiver has restarted, or if one of the sender's two flags has changed.
     fn deliver_handshake(&mut self, from: NodeId, to: NodeId) -> SimResult {
         let receiver_start = self.process(to).start;
+        // The legacy node imitates an older version, in which only the leader sends entries.
         let supports_relays = self.config.legacy_node.is_none_or(|id| id != from && id != to);
 
         let sender = self.process_mut(from);
         let raft = sender.replica.node();
+        // The two flags: whether the sender sees the receiver as one of only two voters, and
+        // whether the sender's own storage is rolled back.
         let is_one_of_two = raft.two_voters().is_some_and(|voters| voters.contains(&to));
         let is_rolled_back = raft.is_rolled_back();
         let remembered = sender.peer_memories.entry(to).or_default();

@@ -1,4 +1,6 @@
 //! Reads everything in a store that clients can observe, so that two stores can be compared.
+//!
+//! At the end of a simulated run, all members must have equal contents.
 
 use std::error::Error;
 
@@ -7,6 +9,7 @@ use solder_core::store::{RangeCursor, RevRecord, SliceLimits, Store};
 
 type ReadResult<T> = Result<T, Box<dyn Error>>;
 
+/// The store returns a long result in slices. Their size does not affect the comparison.
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 1 << 20 };
 
 #[derive(Debug, PartialEq, Eq)]

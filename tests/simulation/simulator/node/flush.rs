@@ -4,6 +4,10 @@
 //! A flush has three steps, with random delays between them: the store creates a job, the thread
 //! writes the job to the database, and the store receives the result. The store keeps applying
 //! entries in the meantime.
+//!
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
+//! Each step is a scheduled `Task`. The replica is Solder's Raft core for one member, which does no
+//! I/O: it takes events and returns effects.
 
 use std::sync::Arc;
 
@@ -55,6 +59,8 @@ impl FlushThread {
 }
 
 impl Simulation {
+    /// Step 1. It also schedules the next flush. `durable` is the last index that the WAL has
+    /// synced.
     pub(super) fn start_flush(&mut self, id: NodeId) -> SimResult {
         self.schedule_task(id, self.config.disk.flush_interval, Task::StartFlush);
         self.report_database_space(id)?;

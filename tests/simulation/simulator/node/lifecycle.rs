@@ -1,5 +1,11 @@
 //! Creates, starts and crashes nodes. A start runs Solder's real recovery code on whatever the last
 //! crash left on the disk.
+//!
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
+//! The replica is Solder's Raft core for one member, which does no I/O: it takes events and returns
+//! effects. A `NodeProcess` holds the replica and everything else that a crash erases. A node's
+//! incarnation increases with each start and crash, which cancels the tasks that its previous
+//! process had scheduled.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -85,6 +91,9 @@ impl Simulation {
         Ok(())
     }
 
+    /// Checks that the store has only committed entries, and that the node has restored the commit
+    /// index that its WAL recorded. A node that is receiving a snapshot is exempt from the second
+    /// check.
     fn check_recovered_state(&mut self, id: NodeId, process: &NodeProcess) -> SimResult {
         self.checkers.raft_safety.on_start(id, process.store.applied().index)?;
         if process.raft().is_catching_up() {
@@ -114,8 +123,11 @@ impl Simulation {
         let hard_state = log.hard_state;
         let mut boot =
             boot::reconcile(&store, log).map_err(|gap| BootError::Fatal(gap.to_string()))?;
+        // Peers compare the history of starts in handshakes, to detect storage that was restored
+        // from a backup. An empty history turns that off.
         boot.restored.starts =
             if self.config.network.handshakes { starts } else { StartHistory::default() };
+        // The WAL is older than a snapshot in the store, so it restarts after that snapshot.
         if let Some(log_start) = boot.log_start {
             wal.write(&[Record::LogStart(log_start)], store.membership())?;
             wal.sync()?;
@@ -212,6 +224,7 @@ impl Simulation {
     }
 
     fn store_options(&self, id: NodeId) -> store::Options {
+        // Some nodes flush one page per transaction, so that crashes interrupt their flushes.
         let modulus = self.config.store.tiny_flush_modulus;
         let has_tiny_flushes = modulus.is_some_and(|modulus| id.0.is_multiple_of(modulus));
         store::Options {
@@ -221,6 +234,8 @@ impl Simulation {
         }
     }
 
+    /// The counts are small, so that a short run reaches them. A relay is a member that forwards
+    /// entries to learners, and the fanout is the number of learners that it serves.
     fn replica_options(&self, id: NodeId) -> replica::Options {
         let limits = self.config.limits;
         let timeouts = self.nodes[&id].timeouts;
@@ -242,7 +257,8 @@ impl Simulation {
                 relay_busy_entries: 2,
                 bugs: self.bugs,
             },
-            // Far below the real value, because a run lasts seconds instead of hours.
+            // The idle time after which the commit index is written to the WAL. It is far below the
+            // real value, because a run lasts seconds instead of hours.
             mark_idle_ticks: 20,
             request_timeout_ticks: timeouts.request_ticks,
             requests_max: 256,

@@ -13,6 +13,10 @@
 //!                appends, entries  v   |  completions
 //!                            wal, store <--> flush --> database
 //! ```
+//!
+//! The replica is Solder's Raft core for one member, which does no I/O: it takes events and returns
+//! effects. A completion is an event in which a thread reports finished work to the replica. A
+//! rollback replaces a node's storage with an older backup.
 
 mod connections;
 mod contents;
@@ -67,6 +71,7 @@ pub struct SimNode {
     /// If set, the node never starts again.
     pub is_disk_lost: bool,
 
+    /// The write that this node must acknowledge after the faults have ended.
     pub probe: Probe,
 }
 
@@ -84,6 +89,7 @@ pub struct Storage {
 pub struct NodeProcess {
     pub replica: Replica,
     pub store: Store,
+    /// Runs the part of Solder that chooses which members are voters.
     pub autopilot: AutopilotDriver,
     wal_thread: WalThread,
     store_thread: StoreThread,

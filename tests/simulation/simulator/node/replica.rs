@@ -1,5 +1,13 @@
 //! Passes events to a node's replica, executes the effects that it returns, and runs the safety
 //! checks after each event.
+//!
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
+//! The replica is Solder's Raft core for one member, which does no I/O: it takes events and returns
+//! effects. The effects go to the simulated network, and to the queues of the node's simulated WAL
+//! and store threads. An `Err` means that Solder broke a guarantee, and ends the run.
+//!
+//! A relay is a member that forwards entries to learners (members without a vote) in place of the
+//! leader. A rollback replaces a node's storage with an older backup.
 
 use solder_base::types::{EntryId, HardState, NodeId};
 use solder_core::raft::{Envelope, Message, Notice, RelayMessage};
@@ -108,6 +116,7 @@ impl Simulation {
         match notice {
             // Relays send only committed entries, which can never differ.
             Notice::SourceDiffers { .. } => return Err(format!("{id}: {notice:?}")),
+            // The node has detected that its storage was rolled back.
             Notice::StorageIsOld { .. } => self.stats.rollbacks_detected += 1,
             // The node has recovered from a rollback.
             Notice::StorageIsWhole { .. } => self.node_mut(id).storage.starts.reset(),
@@ -122,6 +131,7 @@ impl Simulation {
         process.check_is_durable(envelope).map_err(|violation| format!("{id} {violation}"))?;
 
         match &envelope.message {
+            // A leader sends this message to hand over its leadership.
             Message::TimeoutNow => {
                 let has_space = process.wal_thread.has_space && process.store_thread.has_space;
                 self.stats.handovers_by_full_leaders += u64::from(!has_space);
@@ -135,6 +145,7 @@ impl Simulation {
                 }
                 self.stats.entries_relayed += entries.len() as u64;
             }
+            // A learner asks to get its entries from the leader again.
             Message::Relay(RelayMessage::Position { is_fed: false, .. }) => {
                 self.stats.returns_to_leader += 1;
             }
@@ -174,6 +185,7 @@ impl NodeProcess {
     fn check_is_durable(&self, envelope: &Envelope) -> CheckResult {
         let durability = &self.wal_thread.durability;
         match envelope.message {
+            // A pre-vote promises nothing, so only a real vote must be on disk.
             Message::VoteResponse { pre: false, granted: true } => {
                 durability.check_vote(HardState { term: envelope.term, vote: Some(envelope.to) })
             }

@@ -1,5 +1,14 @@
 //! Simulates a node's store thread. It applies committed entries, and sends and receives snapshots
 //! (which Solder's code calls transfers). It runs one job at a time, each after a random delay.
+//!
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
+//! The replica is Solder's Raft core for one member, which does no I/O: it takes events and returns
+//! effects. It queues the jobs, and gets their results as completion events. The store keeps
+//! applied changes in memory until a flush writes them to the database, and stops applying while
+//! that memory is full.
+//!
+//! The checkers get the store's hash after each entry, which must be equal on all nodes. They also
+//! get every change to a key, in the event log.
 
 use std::collections::VecDeque;
 

@@ -3,6 +3,11 @@
 //! The thread writes all queued appends as one batch, and syncs the batch after a random delay. A
 //! crash during that delay can lose or tear the batch. After the sync, the thread tells the
 //! durability checker which records are on disk, and sends a completion to the replica.
+//!
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
+//! Each step of the thread is a scheduled `Task`, and runs Solder's real WAL code on a simulated
+//! disk. The replica is Solder's Raft core for one member, which does no I/O: it takes events and
+//! returns effects. A completion is the event that tells the replica that its appends are durable.
 
 use std::mem;
 
@@ -79,6 +84,7 @@ impl Simulation {
         Ok(())
     }
 
+    /// Returns the duration of a sync, which is much longer during `Fault::SlowDisk`.
     fn random_sync_latency(&mut self, id: NodeId) -> Micros {
         let disk = &self.config.disk;
         let latency = self.rng.u64(disk.sync_min..=disk.sync_max);
@@ -93,6 +99,7 @@ impl Simulation {
             self.restart_after_io_error(id);
             return Ok(());
         }
+        // The WAL keeps a spare segment file. If it cannot allocate that file, the disk is full.
         let has_space = thread.wal.ensure_spare().is_ok();
 
         self.record_synced(id, batch.records).map_err(|violation| format!("{id} {violation}"))?;
@@ -148,6 +155,8 @@ impl Simulation {
     }
 }
 
+/// Merges appends into one batch. The batch ends with the newest commit marker, a record which says
+/// that the entries up to some index are committed.
 fn build_batch(appends: &[Append]) -> Batch {
     let mut records = Vec::new();
     for append in appends {

@@ -9,6 +9,12 @@
 //!    from A's new term.
 //! 4. B and C restart. B wins the election, because its last entry has a higher term, and
 //!    overwrites the entry that A and C had.
+//!
+//! This is a scripted scenario for a simulated cluster of three voters, whose clients keep sending
+//! requests. The simulator calls `advance` every virtual millisecond, with the time `elapsed` in
+//! the current stage, and restarts the scenario if a stage takes too long. The scenario only
+//! creates the situation: the simulator's checkers detect any violation. `DRAIN_TIME` is long
+//! enough for all messages in flight to arrive.
 
 use solder_base::types::{Index, NodeId};
 use solder_core::raft::Role;

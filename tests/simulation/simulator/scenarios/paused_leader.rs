@@ -6,6 +6,11 @@
 //! 3. The followers respond to the heartbeats, elect a new leader, and commit writes.
 //! 4. The old leader resumes, and finds both the heartbeat responses and new reads waiting. It must
 //!    not serve those reads from its stale store.
+//!
+//! This is a scripted scenario for a simulated cluster of three voters, whose clients keep sending
+//! requests. The simulator calls `advance` every virtual millisecond, with the time `elapsed` in
+//! the current stage, and restarts the scenario if a stage takes too long. The scenario only
+//! creates the situation: the simulator's checkers detect any violation.
 
 use solder_base::types::NodeId;
 use solder_core::replica::Event;
@@ -27,6 +32,7 @@ pub enum Stage {
     Paused,
 }
 
+/// Makes the slow node's ticks four times as long as the other nodes' ticks.
 pub fn set_up(sim: &mut Simulation) {
     for node in sim.nodes.values_mut() {
         node.clock_slowdown_percent = if node.id == SLOW_NODE { 300 } else { 0 };

@@ -6,6 +6,13 @@
 //! 3. The victim is restored from the backup, and the leader is isolated instead.
 //! 4. The two followers now form a majority in which neither has those entries. The victim has
 //!    learned of its rollback from the leader's handshake, and must not vote.
+//!
+//! This is a scripted scenario for a simulated cluster of three voters, whose clients keep sending
+//! requests. The simulator calls `advance` every virtual millisecond, with the time `elapsed` in
+//! the current stage, and restarts the scenario if a stage takes too long. The scenario only
+//! creates the situation: the simulator's checkers detect any violation. A handshake is the first
+//! message on a connection, and says what the sender remembers about the receiver. `DRAIN_TIME` is
+//! long enough for all messages in flight to arrive.
 
 use solder_base::types::{Index, NodeId};
 use solder_core::raft::Role;

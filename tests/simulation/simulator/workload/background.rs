@@ -3,6 +3,10 @@
 //!
 //! They use separate keys (`x0` to `x4`, and `y`), and their responses are ignored. They are still
 //! checked, because all nodes must reach the same state, and watchers must see the same events.
+//!
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time. A
+//! quarter of the simulated clients' requests are accompanied by one of these writes, which goes
+//! directly to the node's Raft code.
 
 use fastrand::Rng;
 use solder_base::types::{
@@ -26,6 +30,8 @@ impl Simulation {
 }
 
 fn random_command(rng: &mut Rng) -> Command {
+    // There are few leases and keys, so that commands often affect each other. A command may name a
+    // lease that does not exist, and then all nodes must reject it.
     let lease = LeaseId(rng.i64(1..5));
     let key = Bytes::from(format!("x{}", rng.u32(..5)).as_str());
     // A large value makes a WAL batch span several blocks.

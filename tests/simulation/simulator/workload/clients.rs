@@ -3,6 +3,11 @@
 //! Every call and response is recorded in the history for the linearizability checker. Its
 //! timestamps are event counts, because several events can have the same virtual time. If a call
 //! times out, its result stays unknown, and the client continues with another node.
+//!
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
+//! Clients send requests only in the fault phase, the first part of a run. The think time is a
+//! client's pause between a response and its next request. A background write is an extra request
+//! on other keys, which is not recorded in the history.
 
 use solder_base::types::{Bytes, Revision};
 use test_support::checkers::history::{CallId, Op, ReadAt, Response};

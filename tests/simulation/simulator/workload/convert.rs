@@ -1,5 +1,9 @@
 //! Converts between the checkers' operations and responses, and Solder's commands and results. This
 //! replaces the API server, which the simulator does not run.
+//!
+//! `Op` and `Response` are the types in which the linearizability checker records a client's calls.
+//! The store's `receive_mark` is set while the store receives a snapshot, and its contents are
+//! incomplete during that time.
 
 use solder_base::types::{
     Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange,
@@ -90,6 +94,7 @@ pub fn read_key(store: &Store, key: &Bytes, at: ReadAt) -> SimResult<Option<Resp
         return Ok(None);
     }
     let revision = match at {
+        // As in etcd, revision 0 requests the latest revision.
         ReadAt::Latest => Revision(0),
         ReadAt::Revision(revision) => revision,
     };

@@ -6,6 +6,11 @@
 //! | [`watchers`] | Reads of the change history | Compared with the event log |
 //! | [`background`] | Leases, range deletes, transactions | All stores must be equal |
 //! | Probes | One put to each member in the recovery phase | It must be acknowledged |
+//!
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
+//! The replica is Solder's Raft core for one member, which does no I/O: it takes events and returns
+//! effects. The event log is the simulator's record of all committed changes. The recovery phase is
+//! the end of a run, after all faults have been repaired.
 
 mod background;
 mod clients;

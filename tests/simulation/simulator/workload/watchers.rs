@@ -3,6 +3,11 @@
 //! A watcher reads only a few events at a time, and sometimes switches to another node. Like a real
 //! watch, it delivers only complete revisions. A [`WatchChecker`] verifies that it gets each event
 //! exactly once and in order, unless the event has been compacted.
+//!
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
+//! The checker compares each delivery with the event log, the simulator's record of all committed
+//! changes. A revision can have several events: in a `KeyRev`, `main` is the revision, and `sub` is
+//! the position within it.
 
 use solder_base::types::{Error, KeyRange, KeyRev};
 use solder_core::store::{ReadError, SliceLimits, Store};
@@ -86,9 +91,11 @@ impl Simulation {
 
         let watcher = &mut self.workload.watchers[index];
         let Some(store) = readable_store(&self.nodes[&node]) else {
+            // The node is down or catching up, so try the next node at the next poll.
             watcher.endpoint += 1;
             return Ok(());
         };
+        // After a compaction, the checker has moved ahead of the cursor, which must follow.
         let skipped_compacted_revisions = watcher.cursor.main < watcher.checker.next_revision();
         if reconnects || skipped_compacted_revisions {
             watcher.resume();

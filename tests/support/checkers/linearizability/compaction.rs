@@ -5,6 +5,9 @@
 //!
 //! - A read *may* fail as compacted only if a compaction was requested before the read completed.
 //! - A linearizable read *must* fail if a compaction was acknowledged before the read began.
+//!
+//! The check reads the recorded calls and responses of all clients. A call without a completion got
+//! no response, and may still have taken effect. `bail!` returns a violation of the named kind.
 
 use solder_base::types::Revision;
 

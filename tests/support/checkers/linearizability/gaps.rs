@@ -16,6 +16,11 @@
 //! 2. The version after the gap belongs to a newer generation. A delete must have happened before
 //!    that generation's create revision.
 //! 3. A key's `version` field counts more puts in its generation than are known.
+//!
+//! The linearizability check reads the recorded calls and responses of all clients. Its optional
+//! second input, the event log, lists every change that the cluster committed. A known version is a
+//! put or a delete (a tombstone) whose revision some client saw. The inferred writes go into
+//! `HiddenWrites`, and a later step looks for calls without a response that can have made them.
 
 use std::collections::BTreeMap;
 

@@ -10,6 +10,10 @@
 //! This is a bipartite matching problem. A candidate that meets one deadline also meets all later
 //! deadlines, so by Hall's theorem, counting is enough: the n-th earliest deadline needs at least n
 //! candidates that can meet it.
+//!
+//! The check reads the recorded calls and responses of all clients. Step 1 has matched revisions
+//! with calls (`WriteIndex`), and step 3 has found the hidden writes. An indeterminate call is a
+//! call that got no response.
 
 use std::collections::{BTreeMap, BTreeSet};
 

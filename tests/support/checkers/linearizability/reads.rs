@@ -8,6 +8,12 @@
 //! Otherwise, a mismatch may be caused by a *hidden write*: one that took effect, but that no
 //! client saw. This step collects the hidden writes that the reads imply, and step 4 checks that
 //! they are possible.
+//!
+//! The linearizability check reads the recorded calls and responses of all clients. Its optional
+//! second input, the event log, lists every change that the cluster committed. Step 1 has built
+//! `WriteIndex`, which maps revisions to the calls that created them, and has the table of each
+//! key's known versions. `Gaps` collects the reads between two known versions: a hit found the key,
+//! and a miss did not.
 
 use solder_base::types::{Bytes, Revision};
 

@@ -3,6 +3,10 @@
 //! A call's *lower bound* is the highest revision that any client had received when the call was
 //! invoked. That revision was already committed, so a write must create a higher revision, and a
 //! linearizable read must see at least that revision.
+//!
+//! The linearizability check reads the recorded calls and responses of all clients. Its optional
+//! second input, the event log, lists every change that the cluster committed. Step 1 has built
+//! `WriteIndex`, which maps calls to the revisions that they created.
 
 use solder_base::types::Revision;
 

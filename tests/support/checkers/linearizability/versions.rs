@@ -2,6 +2,9 @@
 //!
 //! A table that is built from the event log is *complete*, and client observations must match it.
 //! Otherwise, the table starts empty and collects the versions that clients observed.
+//!
+//! The linearizability check reads the recorded calls and responses of all clients. Its optional
+//! second input, the event log, lists every change that the cluster committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,6 +8,9 @@
 //! - The event log, if there is one, has the value and revision of every put.
 //!
 //! The matching must be one-to-one, and must agree with every response.
+//!
+//! The linearizability check reads the recorded calls and responses of all clients. Its optional
+//! second input, the event log, lists every change that the cluster committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
