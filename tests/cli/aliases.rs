@@ -84,6 +84,7 @@ fn top_level_commands_have_no_aliases() {
     }
 }
 
+/// Solder imitates etcdctl when it is invoked by that name.
 #[test]
 fn etcdctl_mode_has_no_aliases() {
     let dir = TempDir::new().unwrap();
@@ -123,6 +124,8 @@ fn invitations_are_managed_with_verbs_or_flags() {
     let unlimited = invitation_id(&cli.ok("invite"));
 
     for command in ["invite list", "invite ls", "invite --list"] {
+        // A row has the ID, the role of new boards, the uses so far with their limit, and the
+        // remaining time, which is 24 hours by default.
         let list = cli.ok(command);
         assert_contains(&list, &format!("{limited}, auto, 0 of 2, "));
         assert_contains(&list, &format!("{unlimited}, auto, 0, 24 h"));

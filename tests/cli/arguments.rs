@@ -20,6 +20,8 @@ fn a_value_may_begin_with_a_dash() {
         assert_eq!(cli.ok("get temp --print-value-only"), format!("{value}\n"));
     }
 
+    // The input of `txn` has three sections, each ended by an empty line: the comparisons (none
+    // here), the requests on success, and the requests on failure (none here).
     server.cli().stdin("\nput temp -7\nput --lease 0 other -8 --prev-kv\n\n\n").ok("txn");
     assert_eq!(cli.ok("get temp"), "temp\n-7\n");
     assert_eq!(cli.ok("get other"), "other\n-8\n");
@@ -53,6 +55,7 @@ fn accepts_typographic_dashes_in_flags() {
 
     assert_eq!(cli.ok("del a —prefix"), "2\n");
     assert_eq!(server.cli().stdin("\ndel a —prefix\n\n\n").ok("txn"), "SUCCESS\n\n0\n");
+    // Only `b` is left. This command also has an en dash in a short flag.
     let remaining = cli.run("get '' --from-key –w json --count-only=no").json();
     assert_eq!(remaining["kvs"].as_array().unwrap().len(), 1);
 
@@ -189,6 +192,7 @@ fn errors_show_the_correct_form() {
 #[test]
 fn an_unknown_member_is_reported_before_an_invalid_url() {
     let server = Server::new().started();
+    // No member is called `none`, and the peer URL lacks its scheme.
     let command = format!("member update none --peer-urls {}", free_address());
 
     assert_eq!(server.cli().error_code(&command), "not-found");
@@ -208,6 +212,8 @@ fn explains_etcdctl_flags_that_solder_lacks() {
     }
 }
 
+/// A discovery URL, `http://HOST/TOKEN#SECRET`, lets new boards find each other and form a cluster.
+/// An invite URL, in contrast, adds a board to an existing cluster.
 #[test]
 fn serve_accepts_a_discovery_url_without_its_flag() {
     let cli = Cli::new().endpoint(free_address());

@@ -56,6 +56,7 @@ fn backup_requires_a_file_in_an_existing_directory() {
     cli.fails_with(EXIT_PARSE_ERROR, "backup");
 
     // The error names the user's file, and not the temporary file next to it.
+    // Status 5 is etcdctl's status for an interrupted operation.
     let stderr = cli.fails_with(5, "backup missing/x.db");
     assert_contains(&stderr, "/x.db (");
 }
@@ -134,11 +135,13 @@ fn backup_to_standard_output_rejects_a_terminal_a_full_disk_and_the_ca() {
     let output = cli.command("backup -").stdout(full_disk).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
 
+    // This flag saves the cluster's certificate authority (CA) next to the backup file.
     cli.fails_with(EXIT_BAD_ARGUMENTS, "backup - --with-authority");
 }
 
 #[test]
 fn a_truncated_transfer_fails() {
+    // A mock server announces 100 more bytes of the snapshot, and then ends its response.
     let first_chunk = json!({ "result": { "remaining_bytes": "100", "blob": "AAAA" } });
     let server = Scripted::new(vec![Reply::Whole(200, format!("{first_chunk}\n"))]);
 
@@ -187,6 +190,7 @@ fn a_backup_without_a_leader_succeeds_with_a_warning() {
         output.stderr.is_empty()
     });
 
+    // One of two voters is not a quorum.
     cluster.kill(1);
     wait::until("the member has no leader", || {
         cluster.status(0).is_some_and(|status| status.leader == 0)

@@ -22,6 +22,8 @@ fn lines_containing(report: &str, text: &str) -> String {
     report.split_inclusive('\n').filter(|line| line.contains(text)).collect()
 }
 
+/// Each case has a file in the style of INI, YAML, JSON or a shell, and the setting as it is
+/// printed.
 #[test]
 fn accepts_the_syntax_of_other_config_formats() {
     for (content, setting) in [
@@ -62,6 +64,7 @@ fn warns_about_a_lowercase_variable() {
     assert_message("warning", &lines_containing(&report, "SOLDER_NAME"));
 }
 
+/// Only `ETCD_NAME` has an equivalent, which is `SOLDER_NAME`.
 #[test]
 fn warns_only_about_etcd_variables_that_have_a_solder_equivalent() {
     let cli = Cli::new()

@@ -1,4 +1,8 @@
 //! `solder check perf`, which times a few puts and gets, and reports measurements of each board.
+//!
+//! The check writes one temporary key, which has a lease. In its JSON report, `through` is the
+//! board that received the requests, `sync_ms` is a board's time for a WAL sync during the check,
+//! and `rss_kb` is a board's memory use.
 
 use serde_json::{Value, json};
 use test_support::golden::assert_message;
@@ -89,6 +93,8 @@ fn reports_every_board_even_without_a_quorum() {
 
 #[test]
 fn earlier_syncs_do_not_hide_a_stalled_disk() {
+    // The fixture starts the three boards and writes a key, so each disk has already synced. After
+    // `begin`, the WAL syncs of `attic` block. `wait` returns when a sync is stuck.
     let (cluster, hold) = cluster_with_disk_hold("attic");
     hold.begin();
     cluster.put("hall", "stalls", "1");
@@ -103,7 +109,9 @@ fn earlier_syncs_do_not_hide_a_stalled_disk() {
 
 #[test]
 fn a_failed_put_does_not_hide_the_latency_of_earlier_puts() {
-    // The first body is valid as a member list, a lease grant and a put.
+    // The mock server sends its replies in order, whatever the request. `success` is valid as a
+    // member list, a lease grant and a put. Ten replies cover the check's setup and its first puts.
+    // The later requests fail.
     let success = json!({ "header": {}, "ID": "1", "TTL": "30" });
     let failure = json!({ "code": 7, "message": "etcdserver: permission denied" });
     let mut replies = vec![Reply::Whole(200, success.to_string()); 10];
@@ -147,11 +155,12 @@ fn writes_little_and_leaves_no_key_or_lease() {
 fn kill_running_check(server: &Server) -> Option<String> {
     let mut client = server.client();
     let mut check = server.cli().spawn("check perf");
-    // A check is too short for a poll with pauses.
+    // The check finishes so quickly that this loop must not sleep. Dropping the process kills it.
     while check.is_running() && client.prefix(KEY_PREFIX.as_bytes()).unwrap().kvs.is_empty() {}
     drop(check);
 
-    // The check may have revoked its lease just before it died. A write waits for that request.
+    // The check may have sent a request to revoke its lease just before it died. Writes are applied
+    // in order, so that request has taken effect when this dummy delete returns.
     client.delete(b"missing").unwrap();
     let keys = server.cli().ok("get '' --prefix --keys-only");
     keys.lines().next().map(str::to_owned)
@@ -196,6 +205,8 @@ fn reports_missing_permissions() {
     assert_eq!(cli.ok("lease list --user=root:r"), "found 0 leases\n");
 }
 
+/// Users may confuse `check perf` with `check-config`, or try a subcommand or flag of `etcdctl
+/// check` that Solder lacks.
 #[test]
 fn similar_commands_get_advice() {
     let cli = Cli::new().endpoint(free_address());

@@ -1,5 +1,5 @@
-//! What `solder demo` prints on a terminal. The tests in `tests/cluster` cover the cluster that it
-//! starts.
+//! What `solder demo` prints on a terminal. The demo runs a cluster on one machine, and prints
+//! instructions for trying it. The tests in `tests/cluster` cover the cluster itself.
 //!
 //! The demo puts `n1 | ` before each log line of the member `n1`, and `-- | ` before its own.
 
@@ -27,6 +27,8 @@ fn wait_for_instructions(demo: &Process) -> String {
     demo.wait_for_stdout(|output| failover_line(output).is_some())
 }
 
+/// A cluster needs three members to survive a failure, so a smaller demo must not suggest killing a
+/// member.
 #[test]
 fn a_small_demo_prints_no_log_and_promises_no_failover() {
     for size in [1, 2] {

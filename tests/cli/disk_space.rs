@@ -1,5 +1,9 @@
 //! `solder defrag` and `solder snapshot`, and how they and the server handle a full or read-only
 //! disk. Tests that mount a [`SmallDisk`] need root.
+//!
+//! A `SmallDisk` is a temporary file system. `fill(n)` writes the file `ballast` until only `n`
+//! bytes are free, and `free` deletes that file. An *offline* command works directly on the data
+//! directory of a stopped server, and an *online* command sends a request to a running server.
 
 use std::fs;
 use std::path::Path;

@@ -26,6 +26,7 @@ fn the_metric_counts_about_one_block_for_each_put() {
     const PUTS: u64 = 200;
     let server = Server::new().started();
     let Some(bytes_before) = written_bytes(&server) else {
+        // In that case, `solder status` must warn about the storage.
         assert!(status_condition(&server.cli(), "storage-unsafe").is_some());
         skip::unsupported("the temporary directory is in memory, so writes are not counted");
         return;
@@ -71,6 +72,7 @@ fn formats_for_people_show_the_wear_on_standard_error() {
     }
 }
 
+/// Solder imitates etcdctl when it is invoked by that name.
 #[test]
 fn formats_for_programs_and_etcdctl_mode_omit_the_wear() {
     let dir = TempDir::new().unwrap();

@@ -1,6 +1,11 @@
 //! How commands move to the next endpoint when one is unreachable or fails.
 //!
 //! The endpoints are mock servers with fixed replies, and addresses at which nothing listens.
+//!
+//! A `Scripted` server sends its replies in order, whatever the request. `Reply::Nothing` closes
+//! the connection without a response. `BrokenStream` sends its chunks and then closes the
+//! connection, and `OpenStream` keeps it open. The bodies are in etcd's JSON format, with keys in
+//! base64 (`aw==` is `k`).
 
 use std::net::SocketAddr;
 
@@ -83,6 +88,7 @@ fn does_not_retry_a_write_with_an_unknown_outcome() {
 fn a_definite_error_gets_no_advice_about_endpoints() {
     let message = "n3 did not respond within 5 s, so the command was withdrawn";
     let error = json!({ "error": message, "code": 4, "message": message });
+    // Any request that the command sends gets this error. Eight replies are more than it needs.
     let server = Scripted::new(vec![reply(504, error); 8]);
 
     let stderr = cli_with_endpoints(&[server.address, free_address()]).fails("gpio set n3/lamp on");
@@ -90,8 +96,9 @@ fn a_definite_error_gets_no_advice_about_endpoints() {
     assert_eq!(stderr, format!("Error: {message}\n"));
 }
 
-/// Both members advertise the same loopback client URL, which leads to `hall`. It is too old to
-/// relay a request to `shed`.
+/// Both members advertise the same loopback client URL, which leads to `hall`. When `hall` responds
+/// in place of `shed`, the command asks `hall` to relay the request, but `hall` is too old for
+/// that. The mock server replaces `PORT` with its own port.
 #[test]
 fn endpoint_status_does_not_attribute_a_response_to_another_member() {
     let member = |id: &str, name: &str| {
@@ -214,6 +221,7 @@ fn a_watch_resumes_in_the_middle_of_a_revision() {
 
 #[test]
 fn keep_alive_continues_at_another_endpoint_until_the_lease_expires() {
+    // Each renewal is one request. A response without a TTL means that the lease has expired.
     let renewed = Reply::BrokenStream(vec![stream_line(json!({ "ID": "7", "TTL": "3" }))]);
     let expired = Reply::BrokenStream(vec![stream_line(json!({ "ID": "7" }))]);
     let first = Scripted::new(vec![renewed.clone(), Reply::Nothing]);

@@ -1,5 +1,9 @@
 //! `solder gpio add` and `solder gpio remove`. They write or delete the drop-in config file
 //! `conf.d/NAME.toml`, and make systemd reload the service.
+//!
+//! A *device* is a named input, output or sensor of a board, and a *line* is a GPIO pin. A
+//! `Service` is a real server under a simulated systemd. Its directory holds the main config file
+//! `solder.toml` and `conf.d`. `start_count` includes the fixture's own start.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -53,7 +57,8 @@ fn adds_and_removes_devices_without_a_restart() {
     golden::assert_message("add button", &stdout);
     assert_eq!(cli.ok("gpio get kitchen/lamp"), "on\n");
 
-    // Removing a device lists the wires that still use it.
+    // A wire is a stored rule by which an input switches an output. Removing a device lists the
+    // wires that still use it.
     cli.ok("gpio wire kitchen/button kitchen/lamp --toggle");
     let output = cli.run("gpio rm button");
     assert!(output.is_success(), "{output:?}");
@@ -131,12 +136,14 @@ fn only_different_settings_need_replace() {
 #[test]
 fn a_rejected_command_writes_nothing() {
     let service = start_with_devices(LAMP_CONFIG);
+    // The command edits local files, so it must not be pointed at another server.
     let on_other_server = format!("gpio add fan --virtual --endpoints {}", free_address());
 
     for (label, command) in [
         ("line in use, by pin", "gpio add fan --line pin11"),
         ("line in use, by offset", "gpio add fan --line simulated:17"),
         ("unknown line", "gpio add fan --line GPIO99"),
+        // A failsafe is the level of an output while its board has no quorum.
         ("input with a failsafe", "gpio add fan --line GPIO5 --input --failsafe off"),
         ("other board", "gpio add hall/fan --virtual"),
         ("parent directory", "gpio add ../fan --virtual"),
@@ -187,7 +194,7 @@ fn does_not_remove_a_symlink() {
 fn a_failed_reload_undoes_the_change() {
     let service = start();
     service.cli().ok(ADD_LAMP);
-    // This also makes every reload fail.
+    // Until the next start, this makes every reload fail.
     service.fail_next_start();
 
     for command in ["gpio add fan --virtual", "gpio add lamp --virtual --replace", "gpio rm lamp"] {
@@ -203,6 +210,7 @@ fn removes_a_device_that_keeps_the_service_from_starting() {
     service.systemctl("stop");
     fs::create_dir(service.path("conf.d")).unwrap();
     service.write("conf.d/lamp.toml", &LAMP_CONFIG.replace("output", "outptu"));
+    // systemd now reports that the service is between two failed starts.
     service.fake_auto_restart();
 
     // The reload fails because no server is running, but the change is not undone.

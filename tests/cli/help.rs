@@ -32,6 +32,7 @@ fn the_main_help_groups_its_flags() {
     let help = Help::of("");
 
     assert_eq!(help.section("Client options").len(), CLIENT_OPTION_COUNT);
+    // These are `--help` and `--version`.
     assert_eq!(help.section("Options").len(), 2);
 }
 

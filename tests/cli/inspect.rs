@@ -1,4 +1,7 @@
 //! Reads the state of a server, for assertions.
+//!
+//! A *condition* is a problem or state that `solder status` reports. Each has a stable code, such
+//! as `no-quorum`.
 
 use serde_json::Value;
 use test_support::Cli;

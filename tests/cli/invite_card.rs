@@ -3,6 +3,12 @@
 //!
 //! These tests use a directory as the card's boot partition. `tests/system/first-boot.sh` boots
 //! real images.
+//!
+//! The command creates an *invitation*: a secret URL with which a board can join. It writes that
+//! URL to `solder.toml` on the card, as the setting `discovery`. With `--package`, it also copies
+//! the Debian package and an install script, and adds a *hook* that runs the script at the first
+//! boot. The hook is in cloud-init's `vendor-data` if the image has cloud-init, and otherwise in
+//! `firstrun.sh`, which the kernel command line in `cmdline.txt` starts.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -160,6 +166,7 @@ fn a_second_run_replaces_only_the_invitation() {
     // The only invitation left is the one on the card, and it is for one board.
     assert_eq!(card.invitations().len(), 1);
     let list = card.cli().ok("invite list");
+    // A row begins with the invitation's ID of 16 hex digits. "0 of 1" counts its uses.
     let invitation_id = &list[..16];
     assert_contains(&config, invitation_id);
     assert_contains(&list, "0 of 1");
@@ -168,6 +175,7 @@ fn a_second_run_replaces_only_the_invitation() {
 #[test]
 fn does_not_revoke_a_replaced_invitation_that_other_boards_may_use() {
     let card = CardFixture::new(&[]);
+    // Unlike an invitation made for a card, this one has no limit on its uses.
     let shared_url = card.cli().ok("invite");
     card.flash(&[("config.txt", ""), ("solder.toml", &format!("discovery = {shared_url}"))]);
 
@@ -237,6 +245,7 @@ fn rejects_invalid_flags() {
 #[test]
 fn rejects_a_package_for_another_architecture() {
     let card = CardFixture::new(&[]);
+    // On a Raspberry Pi, `kernel7.img` is a 32-bit kernel, and `kernel8.img` is a 64-bit kernel.
     let both_kernels: Files<'_> = &[("config.txt", ""), ("kernel7.img", ""), ("kernel8.img", "")];
 
     for (label, image, flags) in [
@@ -289,6 +298,8 @@ fn a_failed_revocation_is_reported_with_the_failed_write() {
     // A directory with the name of the temporary file makes the write fail.
     fs::create_dir(boot.path().join("solder.toml.new")).unwrap();
 
+    // The mock server sends these replies in order. After the failed write, the command tries to
+    // revoke its new invitation.
     let reply = |status, body: &str| Reply::Whole(status, body.to_owned());
     let member_list = reply(200, "{}");
     let invitation_list = reply(200, "{}");

@@ -3,6 +3,10 @@
 //!
 //! No real join happens here: `tests/joining` covers that. The fake systemd reports a fixed state,
 //! and an ordinary server responds at the service's address.
+//!
+//! An invite URL, `https://HOST/join/ID#SECRET.PIN`, lets a new board join a cluster. It is stored
+//! as the setting `discovery`. The service's directory holds `solder.toml` and the data directory
+//! `data`. `start_count` counts the restarts that the command has requested.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -137,6 +141,8 @@ fn rejects_an_unusable_url_without_restarting_the_service() {
     assert_eq!(service.start_count(), 0);
 }
 
+/// `--replace NAME` makes the new board take the place of an old member. A later join without the
+/// flag must clear that setting.
 #[test]
 fn replace_applies_to_one_join_only() {
     let fixture = JoinFixture::new(RUNNING);
@@ -152,6 +158,7 @@ fn replace_applies_to_one_join_only() {
     assert_contains(&fixture.config(), "\nreplace = \"\"\n");
 }
 
+/// `--fresh` lets a board that already has data join with an empty data directory.
 #[test]
 fn fresh_moves_the_old_data_to_a_backup() {
     let fixture = JoinFixture::new(RUNNING);

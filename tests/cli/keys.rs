@@ -1,5 +1,8 @@
 //! `put`, `get`, `del` and `ls` against a real server. `etcdctl.rs` covers the options that etcdctl
 //! also has, so these tests are mostly about Solder's additions.
+//!
+//! A new store is at revision 1, and each write adds one. `--if-rev` compares the revision at which
+//! the key was last changed.
 
 use std::process::Stdio;
 
@@ -72,10 +75,12 @@ fn a_key_that_ends_in_a_slash_hides_no_other_keys() {
 fn ls_reads_a_tree_of_several_pages() {
     let server = Server::new().started();
     let cli = server.cli();
-    // Three directories of 400 keys, so that a page ends inside a directory.
+    // `ls` reads 500 keys per request. With three directories of 400 keys, a page ends inside a
+    // directory.
     let keys: Vec<String> = (0..1200).map(|n| format!("/t/{:02}/{n:04}", n / 400)).collect();
     for batch in keys.chunks(100) {
         let puts: String = batch.iter().map(|key| format!("put {key} v\n")).collect();
+        // Empty lines end the comparisons, the success requests and the failure requests of `txn`.
         server.cli().stdin(format!("\n{puts}\n\n")).ok("txn");
     }
 
@@ -122,6 +127,7 @@ fn a_rejected_put_with_a_ttl_leaves_no_lease() {
 fn rejects_a_value_that_is_too_large() {
     let server = Server::new().started();
 
+    // By default, a request may have 1.5 MiB, which is printed as 1.6 MB.
     let stderr = server.cli().stdin("x".repeat(12_000_000)).fails("put k");
 
     // The server's error may arrive before the client has sent the whole request. Otherwise the

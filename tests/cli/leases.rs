@@ -1,5 +1,8 @@
 //! A server keeps the remaining time of leases in memory. So renewals do not wear the SD card, and
 //! a restart resets each lease to its full TTL.
+//!
+//! A write goes to the WAL immediately. It is *pending* in memory until the next *flush* moves it
+//! to the database file.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

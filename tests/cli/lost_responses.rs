@@ -100,6 +100,8 @@ fn lock_fails_over_whichever_response_is_lost() {
     // because each takes seconds. Each case has its own lock, which is named after the request.
     let mut cases = Vec::new();
     for path in ["/v3/kv/txn", "/v3/kv/range", "/v3/watch"] {
+        // The test holds the lock, so the command must wait. Its first endpoint is the proxy, and
+        // its second is the server itself.
         let held_lock = HeldLock::acquire(server.client(), path);
         let proxy = DroppingProxy::start(server.address(), path);
         let cli = Cli::new().endpoint(format!("{proxy},{}", server.address()));

@@ -1,6 +1,9 @@
 //! Long operations show a progress line on a terminal, and can be interrupted.
 //!
 //! A progress line begins with `\r`, so that each update overwrites the previous one.
+//!
+//! `join` and `restore` restart the board's systemd service, and wait for it. Here a `Service`
+//! simulates systemd, and `start_count` counts the restarts that a command has requested.
 
 use rustix::process::Signal;
 use test_support::{Cli, Server, Service, assert_contains, golden, wait};
@@ -75,7 +78,7 @@ fn storage_commands_print_only_their_result_to_a_pipe() {
 fn mirror_counts_the_keys_of_its_first_copy_only_on_a_terminal() {
     let source = Server::new().started();
     let target = Server::new().started();
-    // The mirror needs more than one page for these keys.
+    // The mirror's first page has at most 8 keys, so it needs several pages for these keys.
     for index in 0..20 {
         source.client().put(format!("k/{index}").as_bytes(), b"v").unwrap();
     }
@@ -98,6 +101,7 @@ fn counts_seconds_after_status(screen: &str) -> bool {
 fn join_shows_the_elapsed_time_below_its_messages() {
     let server = Server::new().started();
     let service = stuck_service(&server);
+    // This invite URL only has to be well-formed, because the service never starts.
     let secret = "0".repeat(32);
     let pin = "0".repeat(64);
     let url = format!("https://{}/join/0123456789abcdef#{secret}.{pin}", server.address());

@@ -3,6 +3,9 @@
 //!
 //! All tests use the queue `q`. It stores a job in `queues/q/jobs/ID`, the number of attempts in
 //! `queues/q/tries/ID`, and a job that has used up its attempts in `queues/q/failed/ID`.
+//!
+//! `queue take` is the worker. It holds its job with a lease whose duration is `--ttl`, and
+//! `--tries` is the number of attempts that a job gets. `queue retry` puts the failed jobs back.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -100,12 +103,14 @@ fn add_jobs_at_the_size_limits(server: &Server) -> usize {
         value.pop().unwrap();
     }
 
+    // Job 2 is slightly smaller. Job 3 is small, but its counter of attempts is as large.
     value.truncate(value.len() - 10);
     client.put(b"queues/q/jobs/2", &value).unwrap();
 
     client.put(b"queues/q/jobs/3", b"large counter").unwrap();
     client.put(b"queues/q/tries/3", &[b"9 ", value.as_slice()].concat()).unwrap();
 
+    // A key may have at most 1024 bytes.
     for key_bytes in [1022, 1023, 1024] {
         let key = format!("{JOB_PREFIX}{}", "x".repeat(key_bytes - JOB_PREFIX.len()));
         client.put(key.as_bytes(), b"long key").unwrap();

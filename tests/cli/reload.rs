@@ -1,7 +1,14 @@
 //! Tests that SIGHUP reloads the config file of a server that runs without a service manager.
 //!
-//! `board.calls(NAME)` lists the levels that the program of an output was called with. The first
-//! call is always "off", at startup. `tests/devices/reload.rs` tests changes to devices.
+//! The fixture starts the board `m0` with the given config. `PUMP` and `LAMP` each configure one
+//! output in two lines. Solder switches such an output by running a relay script, and
+//! `board.calls(NAME)` lists the levels that the script was called with. The first call is always
+//! "off", at startup. `block_relay` makes the script hang. `$DIR` in a config is the board's
+//! directory.
+//!
+//! `request_reload` replaces the whole config file and sends SIGHUP. `reload` also waits until the
+//! reload has succeeded. A *condition* is a problem that `solder status` reports.
+//! `tests/devices/reload.rs` tests changes to devices.
 
 use std::fs;
 use std::io::Read as _;
@@ -139,6 +146,7 @@ fn count_config_copies(server: &Server) -> usize {
 fn a_crash_switches_off_an_output_that_a_reload_has_added() {
     let Some(mut board) = ReloadFixture::start("") else { return };
     board.reload(LAMP);
+    // If the server crashes, its crash handler sets each output that has a failsafe to that level.
     board.reload(&format!("{PUMP}failsafe = 'off'\n"));
     board.switch_on("pump");
 
@@ -183,6 +191,8 @@ fn a_new_alert_program_continues_where_the_old_program_stopped() {
         "#!/bin/sh\n[ $SOLDER_ALERT_CODE != config-invalid ] || echo $SOLDER_ALERT_STATE >>$1\n";
     write_script(&board.server().path("notify"), script);
 
+    // Solder runs the `on-alert` program when a condition begins or ends. The invalid file that
+    // follows begins a condition, and the next valid file ends it.
     board.reload("on-alert = '$DIR/notify $DIR/old'");
     board.request_reload("[devices");
     wait::until("the alert is sent", || board.calls("old") == ["firing"]);

@@ -1,4 +1,7 @@
 //! Without arguments, `solder check-config` checks the config file of the systemd service.
+//!
+//! A `Service` is a temporary directory with a fake `systemctl`. `fake_state` sets the properties
+//! that `systemctl show` prints.
 
 use test_support::server::free_address;
 use test_support::{Cli, Service, assert_contains};

@@ -1,5 +1,8 @@
 //! Server settings whose effects a client can observe: automatic compaction, the slow request log,
 //! and the hardware profiles of `--board`.
+//!
+//! A hardware profile is a set of defaults for one model of board. `rpi-zero-w` is for the
+//! Raspberry Pi Zero W, and has lower limits.
 
 use std::time::{Duration, Instant};
 

@@ -26,6 +26,7 @@ const ERASE_LINE: &str = "\x1b[K";
 fn server_with_corrupt_snapshot(may_finish: Arc<AtomicBool>) -> Scripted {
     let mut chunks = Vec::new();
     for remaining_bytes in ["6000", "3000", "0"] {
+        // 4000 characters of base64 are 3000 bytes.
         let result = json!({ "remaining_bytes": remaining_bytes, "blob": "A".repeat(4000) });
         chunks.push(format!("{}\n", json!({ "result": result })));
     }

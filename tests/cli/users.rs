@@ -77,6 +77,7 @@ fn a_denied_request_names_the_missing_permission() {
         "put attic/lamp off",
         "get attic/ --prefix",
         "get '' --prefix",
+        // This is the range of keys from `attic` to `hall`.
         "get attic hall",
         "user list",
     ] {
@@ -98,6 +99,7 @@ fn a_denied_lease_revocation_does_not_reveal_the_keys() {
     assert!(!stderr.contains("hidden"), "{stderr}");
 }
 
+/// Alice cannot read all keys that `solder status` checks, so her status is marked as partial.
 #[test]
 fn status_reports_that_permissions_may_hide_problems() {
     let server = start_with_auth();
@@ -162,6 +164,7 @@ fn write_access_to_the_data_directory_can_reset_the_root_password() {
     server.wait_for_log(LOG_MARKER);
 }
 
+/// A token in the data directory's file `console` authorizes only a reset of root's password.
 #[test]
 fn the_console_token_does_not_authorize_other_requests() {
     let server = start_with_auth();

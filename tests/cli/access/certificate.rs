@@ -1,4 +1,8 @@
 //! The server's HTTPS certificate, which it issues when the first access token is created.
+//!
+//! An access token is a URL with which a remote client uses the server over HTTPS. The cluster's
+//! own certificate authority (CA) signs the certificate. `create_token` runs `solder access new`,
+//! waits until HTTPS works, and returns the URL. Its last argument holds extra flags.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -38,6 +42,7 @@ fn the_certificate_warning_clears_after_a_transient_error() {
     create_token(&server, "");
     let has_warning = || find_condition(&status(&server.cli()), "https-no-certificate").is_some();
 
+    // The running server notices that the CA's certificate is missing, and `solder status` warns.
     let ca = server.data_dir().join("tls/ca.crt");
     let moved_ca = ca.with_extension("moved");
     fs::rename(&ca, &moved_ca).unwrap();

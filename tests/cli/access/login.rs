@@ -1,4 +1,8 @@
 //! `solder login`, which stores an access token in the user's home directory.
+//!
+//! An access token is a URL, `https://HOST/access/NAME#SECRET.PIN`, with which a remote client uses
+//! a cluster. The pin identifies the cluster's certificate authority (CA). `create_token` creates a
+//! token called `guest`, and returns its URL.
 
 use std::io::Read as _;
 use std::net::{SocketAddr, TcpListener};
@@ -38,6 +42,7 @@ fn does_not_send_the_secret_to_a_removed_board() {
 
     laptop.clone().stdin(&url).ok("login");
     let login_file = home.path().join(".config/solder/login.toml");
+    // An ordinary command after the login stores the keys, so keep running one.
     wait::until("the login has stored the members' keys", || {
         laptop.ok("get a");
         fs::read_to_string(&login_file).unwrap().contains("keys")

@@ -1,4 +1,12 @@
 //! What the holder of an access token may do, and for how long.
+//!
+//! An access token is a URL with a secret, which a remote client uses as its endpoint.
+//! `create_token` creates the token `guest` with the given flags of `solder access new`, and
+//! returns that URL. `--prefix` restricts the token to the keys with that prefix.
+//!
+//! `start_kitchen` starts the board `kitchen` with simulated GPIO lines. Each line is a device,
+//! whose keys begin with `devices/kitchen/NAME`. A *wire* is a stored rule that makes an output
+//! follow an input.
 
 use test_support::server::free_address;
 use test_support::{Server, assert_contains, golden, wait};
@@ -94,6 +102,7 @@ fn a_token_cannot_fill_the_store() {
     let guest = server.cli().endpoint(create_token(&server, "--prefix d"));
     let guest_with_1_mib = guest.clone().stdin(vec![b'x'; 1 << 20]);
 
+    // Every put overwrites the same key, but the history keeps each version, so the store grows.
     let mut puts = (0..2 * QUOTA_MIB).map(|_| guest_with_1_mib.run("put diary"));
     let rejected = puts.find(|put| !put.is_success()).expect("a put is rejected");
     golden::assert_message("quota", &rejected.stderr);

@@ -2,6 +2,10 @@
 //! responses as etcd.
 //!
 //! A *history* is a random sequence of puts, deletes, transactions and lease revocations.
+//!
+//! `Etcd::start` returns `None`, which skips the test, unless the variable `ETCD` has the path of
+//! etcd. `import` runs `solder snapshot restore`, and returns a stopped Solder server with the
+//! data.
 
 use fastrand::Rng;
 use serde_json::{Value, json};
@@ -51,8 +55,9 @@ fn every_read_of_a_random_history_is_the_same_after_the_import() {
     }
 }
 
-/// `etcdutl --bump-revision` leaves an empty row at the new revision, and a compaction that has
-/// deleted nothing yet.
+/// `etcdutl snapshot restore --bump-revision` raises the revision by adding an empty row to the
+/// database. `--mark-compacted` records a compaction at that revision, but deletes nothing. Solder
+/// must keep the revision, and delete the old versions itself.
 #[test]
 fn a_bumped_revision_is_kept_and_its_compaction_is_finished() {
     const VALUE_BYTES: usize = 100_000;
@@ -61,10 +66,12 @@ fn a_bumped_revision_is_kept_and_its_compaction_is_finished() {
     for version in 0..10 {
         etcd.server.client().put(b"a", &[version; VALUE_BYTES]).unwrap();
     }
+    // etcdutl restores into this directory, and raises the revision from 11 to 111.
     let bumped = etcd.server.path("bumped");
     let flags = "--bump-revision=100 --mark-compacted";
     etcd.etcdutl().ok(import_args(&etcd.save_snapshot(), &bumped, flags));
 
+    // Unlike a snapshot, a database file in a data directory does not end with a hash.
     let solder = import(&bumped.join("member/snap/db"), "--skip-hash-check").started();
 
     let mut client = solder.client();
@@ -118,6 +125,8 @@ fn grant(client: &mut Client, lease: i64) {
 fn write_history(client: &mut Client, rng: &mut Rng) -> i64 {
     for _ in 0..WRITES_PER_HISTORY {
         let key = random_key(rng);
+        // Of 20 writes, about one revokes a lease, three delete a range, and four are transactions.
+        // The others are puts.
         match rng.u8(..20) {
             0 => {
                 let lease = LEASES[rng.usize(..LEASES.len())];

@@ -1,5 +1,9 @@
 //! An import of a damaged etcd snapshot, or of data that Solder cannot hold, fails with a clear
 //! error and creates no files.
+//!
+//! An import is `solder snapshot restore` with a snapshot that etcd has saved. `import` runs one
+//! that must succeed. `sample("3.5")` is a snapshot of etcd 3.5 in `tests/data/etcd`. The tests
+//! that call `Etcd::start` are skipped unless the variable `ETCD` has the path of etcd.
 
 use std::fs;
 use std::path::Path;

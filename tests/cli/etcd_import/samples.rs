@@ -2,6 +2,9 @@
 //!
 //! In each snapshot, authentication is on and the history is compacted at revision 3. The user
 //! `alice` may only read `app/`. `tests/data/README.md` lists all of the data.
+//!
+//! `sample` returns the snapshot of one etcd version. `import` runs `solder snapshot restore`, and
+//! returns a stopped server with the data.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};
@@ -40,12 +43,14 @@ fn keeps_the_history_and_users_of_each_etcd_version() {
 fn status_prints_what_etcdutl_prints() {
     let status = offline_cli().json(["snapshot", "status", sample("3.5").to_str().unwrap()]);
 
+    // These are the values that `etcdutl snapshot status` prints for this file.
     let expected = json!({"hash": 2093008000, "revision": 13, "totalKey": 25, "totalSize": 32768});
     assert_eq!(status, expected);
 }
 
 #[test]
 fn restore_replaces_the_data_of_the_service() {
+    // This is a server under a simulated systemd. `solder restore` restarts it with the new data.
     let service = Service::start();
 
     let stdout = service.cli().ok(["restore", sample("3.5").to_str().unwrap()]);

@@ -5,6 +5,13 @@
 //! - A *schedule* switches an output at certain times. Wires and schedules are *rules*.
 //! - A *limit* allows an output to be on only while its conditions hold. It is a safety feature.
 //! - A *label* is a device's display name.
+//!
+//! A wire's value is its mode, such as `follow`. The value of `devices/BOARD/DEVICE` itself is the
+//! device's current level. A *virtual* output has a level but no hardware.
+//!
+//! `import` runs `solder import` on a file, and returns its JSON report and error. `--prune` also
+//! deletes the keys below the file's prefix that the file lacks. `--allow-missing-devices` accepts
+//! keys for devices that no board has.
 
 use serde_json::{Value, json};
 use test_support::{Server, assert_contains, golden, wait};
@@ -22,7 +29,8 @@ const HEATER_TO_SWITCH: &str = "devices/home/switch/wire/home/heater";
 
 const ALLOW_MISSING: &str = "--allow-missing-devices";
 
-/// A limit with a condition of each kind: a level, a threshold, and a time of day.
+/// A limit with a condition of each kind: a level, a threshold, and a time of day. The threshold
+/// holds from when the reading falls below 28 until it reaches 30.
 const FULL_LIMIT: &str = "home/window off; bath/floor below 28 until 30; 22:00 to 06:00";
 
 /// Starts the board `home`, with the virtual outputs `heater`, `lamp`, `switch` and `window`.
@@ -176,7 +184,8 @@ fn checks_for_cycles_with_the_stored_wires_that_remain() {
 #[test]
 fn rejects_a_limit_for_a_board_that_would_ignore_it() {
     let server = start_with_devices();
-    // Pretend that there is a board `shed`, whose version does not support limits.
+    // Pretend that there is a board `shed`, whose version does not support limits. Each board
+    // publishes the version of its device protocol in `devices/BOARD`, and version 3 is too old.
     let description = stored_value(&server, "devices/home").unwrap();
     let mut description: Value = serde_json::from_str(&description).unwrap();
     description["protocol"] = json!(3);
@@ -188,6 +197,7 @@ fn rejects_a_limit_for_a_board_that_would_ignore_it() {
     golden::assert_message("error", result.assert_error("invalid-input"));
 }
 
+/// An access token that is restricted to a prefix may change wires and schedules, but not limits.
 #[test]
 fn a_token_for_a_prefix_imports_rules_but_no_limits() {
     let server = start_with_devices();
@@ -253,7 +263,8 @@ fn a_limit_is_added_before_its_rules_and_removed_after_them() {
     assert_eq!(removed.report["changes"][200]["key"], HEATER_LIMIT);
 }
 
-/// The first 128 wires could switch the output on when all 200 would not.
+/// With `all`, an output is on only while all of its wires say so. After the first transaction, the
+/// first 128 wires could switch the output on when all 200 would not.
 #[test]
 fn rejects_wires_combined_with_all_that_need_several_transactions() {
     let server = Server::new().started();

@@ -1,6 +1,11 @@
 //! Exports and imports while another client writes, and imports that stop halfway.
 //!
-//! An import writes its keys in order, in transactions of 128 keys.
+//! `solder export` prints keys as a file, and `solder import` applies such a file. An import first
+//! reads the current keys. Then it writes the differences in key order, in transactions of 128
+//! keys. A transaction fails if another client has changed one of its keys since the read.
+//!
+//! `numbered_entries("k/", n)` returns `n` keys from `k/0000` on. `import` returns the command's
+//! JSON report and error.
 
 use std::thread;
 
@@ -74,6 +79,7 @@ fn a_concurrent_write_stops_the_import_at_its_transaction() {
 
     // An import succeeds if no write happens to fall between its read and its last transaction.
     let try_to_conflict = || {
+        // Delete the keys of the previous attempt. The range excludes `k/0599`.
         cli.ok("del k/0000 k/0599");
         let result = import(&cli, &file, "");
         if result.error.is_null() { Err("the import met no conflict") } else { Ok(result) }
@@ -93,6 +99,7 @@ fn a_concurrent_write_stops_the_import_at_its_transaction() {
 
 #[test]
 fn the_keys_of_a_transaction_without_a_response_are_reported_as_uncertain() {
+    // The mock server sends these replies in order. The 300 keys need three transactions.
     let empty = Reply::Whole(200, json!({"header": {"revision": "1"}}).to_string());
     let applied = json!({"header": {"revision": "1"}, "succeeded": true});
     let server = Scripted::new(vec![

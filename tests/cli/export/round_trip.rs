@@ -1,4 +1,9 @@
 //! What an export contains, and that an import reproduces it exactly.
+//!
+//! `solder export` prints keys as TOML or JSON, and `solder import` applies such a file. With
+//! `--prune`, it also deletes the keys below the file's prefix that the file lacks. The helper
+//! `import` passes a file on standard input, and returns the JSON report. `export_file` builds a
+//! file from a prefix and entries.
 
 use std::fs;
 
@@ -76,6 +81,7 @@ fn any_bytes_survive_git_editors_and_json() {
         assert!(!line.contains(['\r', '\t']), "{line:?}");
     }
 
+    // A Windows editor may add a byte order mark and CRLF, and may save the file as UTF-16.
     let windows = format!("\u{feff}{}", toml.replace('\n', "\r\n"));
     let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let json = source.cli().ok("export k/ -w json");
@@ -194,6 +200,7 @@ fn imports_only_differences_within_the_prefix() {
     let revision_before = current_revision(&cli);
 
     let dry_run = import(&cli, &file, "--prune --dry-run");
+    // `weakens_limit` is about the safety limits of devices, so it is false for ordinary keys.
     let expected = json!([
         { "action": "create", "key": "a/added", "weakens_limit": false },
         { "action": "update", "key": "a/changed", "weakens_limit": false },

@@ -1,5 +1,10 @@
 //! `solder import` checks the whole file, the server's limits and the user's permissions before it
 //! writes anything.
+//!
+//! The file is TOML with a `format`, a `prefix`, a table `[keys]`, and the last line `[end]`.
+//! `export_file` builds one, with its first entry on line 4. `import` runs the command on a file,
+//! and returns the JSON report and error. `--prune` also deletes the keys below the prefix that the
+//! file lacks.
 
 use test_support::{Server, assert_contains, golden};
 
@@ -49,6 +54,7 @@ fn one_invalid_entry_rejects_the_file_and_names_its_line() {
     let revision_before = current_revision(&cli);
     // The valid entries are on lines 4 to 203, and need more than one transaction.
     let valid = export_file("d", &numbered_entries("data/", 200));
+    // By default, a key may have 1024 bytes, and a request 1.5 MiB.
     let long_key = format!("{:?} = '1'", "d".repeat(1025));
     let large_value = format!("'data/x' = '{}'", "x".repeat(1600 << 10));
 
@@ -60,6 +66,7 @@ fn one_invalid_entry_rejects_the_file_and_names_its_line() {
         r#"data.x = "dotted""#,
         r#""outside-the-prefix" = "1""#,
         r#""" = "1""#,
+        // These four keys configure a device, and their values are invalid for that purpose.
         r#""devices/hall/lamp/schedule" = "soon""#,
         r#""devices/hall/lamp/limit" = """#,
         r#""devices/hall/lamp/combine" = "most""#,
@@ -127,6 +134,7 @@ fn adapts_to_a_server_with_lower_limits() {
 fn an_access_token_works_within_its_prefix() {
     let server = start_kitchen();
     server.cli().ok("put hall/old 1");
+    // The URL of an access token serves as the endpoint, and restricts the client to `hall/`.
     let guest = server.cli().endpoint(create_token(&server, "--prefix hall/"));
 
     let hall = export_file("hall/", &numbered_entries("hall/", 200));
@@ -164,6 +172,8 @@ fn a_missing_permission_for_the_last_key_prevents_all_writes() {
     assert!(stored_keys(&server, "site/").is_empty());
 }
 
+/// Below `devices/BOARD/DEVICE/`, only known configuration keys can be imported. The first five
+/// keys are misspelled, incomplete or unknown. Only the board itself writes the last two.
 #[test]
 fn explains_why_a_device_key_cannot_be_imported() {
     let server = Server::new().started();

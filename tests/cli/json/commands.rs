@@ -2,6 +2,14 @@
 //!
 //! A new command needs a step here, or an exemption. The steps are constants so that
 //! `every_command_has_a_step_or_an_exemption` can compare them with the list of commands.
+//!
+//! A step must succeed and print only JSON. `Run` is a client command, which must also report a
+//! JSON error when it is repeated without a server. `Retry` is like `Run`, but is repeated until it
+//! succeeds. `Follow` keeps running, and is stopped after its first line. `Local` ignores
+//! `--endpoints`. `$NAME` is a variable that the test sets with `Script::set`.
+//!
+//! `start_board` starts a server under a simulated systemd, with extra lines for its config file.
+//! Steps run in order, and later steps use what earlier steps have created.
 
 use serde_json::json;
 use test_support::server::free_address;
@@ -145,6 +153,7 @@ const WAL_TOOLS: &[Step] =
 fn administrative_commands_print_json() {
     let service = start_board("kitchen", "");
     let mut script = Script::new(service.cli());
+    // This makes `boot` look like the boot partition of an SD card, for `invite --card`.
     script.write("boot/config.txt", "");
     script.set("$DATA", service.path("data").display());
 
@@ -183,6 +192,7 @@ fn join_and_recover_print_json() {
     script.set("$INVITE_URL", invite(&kitchen));
     assert_eq!(script.run(JOIN)["joined"], true);
 
+    // `recover` works only on a board whose cluster has lost its quorum.
     kitchen.systemctl("stop");
     wait_for_condition(&hall, "no-quorum");
     let result = script.run(RECOVER);
@@ -202,6 +212,7 @@ const MEMBERS: &[Step] = &[
 
 #[test]
 fn member_commands_print_json() {
+    // The members are called `m0` and `m1`. `m1` starts as a learner, which does not vote.
     let mut cluster = Cluster::with_voters(1);
     let (learner, _) = cluster.join_learner();
     let endpoints = format!("{},{}", cluster.address(0), cluster.address(learner));

@@ -1,5 +1,9 @@
 //! With JSON output, a failed command prints its error as JSON, with a code that scripts can match.
 //! These tests check the codes and exit statuses, and the cases in which errors stay text.
+//!
+//! `json_cli` sets `SOLDER_WRITE_OUT=json`, which has the effect of the flag `-w json`. Nothing
+//! listens at its default endpoint. `validated_error_code` checks that standard error is exactly
+//! one well-formed JSON error, and returns its code.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -32,6 +36,9 @@ fn codes_tell_failures_apart() {
     cli.ok("compaction 3");
     cli.ok("role add reader");
 
+    // The statuses follow etcdctl: 1 is a general error, 2 a bad connection, 3 invalid input, 5 an
+    // interruption, and 128 bad arguments. The argument parser also exits with 2, and `lock` passes
+    // on the status of its command.
     for (line, code, status) in [
         ("", "usage", 2),
         ("member", "usage", 2),

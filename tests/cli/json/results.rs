@@ -60,6 +60,7 @@ fn a_write_succeeds_with_any_output_format() {
     let server = Server::new().started();
     let cli = server.cli();
 
+    // A command must not fail merely because it has no output in one of these formats.
     for format in ["table", "fields"] {
         cli.ok(format!("put k v -w {format}"));
         cli.ok(format!("put log/ v --in-order -w {format}"));

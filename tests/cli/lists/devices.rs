@@ -1,6 +1,12 @@
 //! The lists of devices, wires and automations. `solder device` is an alias of `solder gpio`.
 //!
 //! A device is a GPIO line that has a name in the config file. All other lines are free lines.
+//!
+//! A *wire* is a rule by which an input switches an output. The *automations* are the wires and the
+//! schedules. On a terminal, `gpio list` only counts the free lines.
+//!
+//! `list_size(cli, command, pointer)` runs a list command in each format, and counts the table's
+//! rows and the JSON items at `pointer`. An empty pointer means the whole result.
 
 use serde_json::{Value, json};
 use test_support::golden::assert_message;
@@ -49,6 +55,7 @@ fn free_lines_follow_the_devices_and_are_only_counted_on_a_terminal() {
     let piped = cli.ok("gpio list");
     let names: Vec<&str> = piped.lines().skip(1).filter_map(|row| row.split(' ').next()).collect();
     assert_eq!(names[..2], ["hall/button", "hall/lamp"]);
+    // In JSON, `devices` has only the two devices. The table also has the free lines.
     let expected = ListSize { json_items: 2, table_rows: names.len() };
     assert_eq!(list_size(&cli, "gpio list", "/devices"), expected);
     let free_lines = piped.matches("hall/GPIO").count();
@@ -72,6 +79,8 @@ fn a_free_line_follows_the_devices_even_after_it_was_set() {
     assert!(list.find("hall/lamp ").unwrap() < list.find("hall/GPIO5 ").unwrap(), "{list}");
 }
 
+/// The list shows what caused each device's current value. Nothing has switched the lamp yet, so
+/// its cause is the startup.
 #[test]
 fn only_the_plain_list_shortens_the_cause_of_an_initial_value() {
     // The value that the API reports as the cause.

@@ -2,6 +2,10 @@
 //!
 //! A candidate that wins prints three lines: its key, its proposal and its fencing revision. An
 //! observer prints the key and the proposal of each leader.
+//!
+//! Each candidate, or *contender*, creates the key `NAME/LEASE_ID`, and the oldest key leads. The
+//! fencing revision is the revision at which that key was created. A new store is at revision 1, so
+//! the first candidate has 2, and the second has 3.
 
 use rustix::process::Signal;
 use test_support::Server;
@@ -51,6 +55,7 @@ fn a_leader_exits_when_it_cannot_renew_its_lease() {
     assert_message("error", &output.stderr);
 }
 
+/// Solder imitates etcdctl when it is invoked by that name.
 #[test]
 fn etcdctl_mode_omits_the_fencing_revision() {
     let server = Server::new().started();

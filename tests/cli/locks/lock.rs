@@ -2,6 +2,10 @@
 //!
 //! With a command, it holds the lock while the command runs. Without one, it prints its key
 //! (`NAME/LEASE_ID`) and its fencing revision, and holds the lock until it gets a signal.
+//!
+//! Each *contender*, whether it holds the lock or waits, creates such a key with its own lease. The
+//! oldest key holds the lock. The fencing revision is the revision at which that key was created,
+//! so it grows with each new holder.
 
 use std::time::{Duration, Instant};
 
@@ -37,6 +41,7 @@ fn runs_a_command_while_it_holds_the_lock() {
 
     let key = stdout.lines().next().unwrap().strip_prefix("ETCD_LOCK_KEY=").unwrap();
     assert!(key.starts_with("door/"), "{key}");
+    // A new store is at revision 1. The put of `k` is revision 2, and the lock's key is 3.
     let expected = format!(
         "ETCD_LOCK_KEY={key}\n\
          ETCD_LOCK_REV=3\n\
@@ -138,6 +143,7 @@ fn wait_includes_waiting_for_the_server_to_start() {
     assert_eq!(output.stdout, "held\n");
 }
 
+/// Solder imitates etcdctl when it is invoked by that name.
 #[test]
 fn etcdctl_mode_prints_an_empty_line_instead_of_the_fencing_revision() {
     let server = Server::new().started();
@@ -183,6 +189,7 @@ fn without_a_command_fails_when_the_lock_is_lost() {
     assert_message("error", &output.stderr);
 }
 
+/// `put --if-locked` writes only while the lock in `SOLDER_LOCK_KEY` is still held.
 #[test]
 fn put_if_locked_fails_after_the_lock_is_lost() {
     let server = Server::new().started();
@@ -237,6 +244,7 @@ fn a_waiter_fails_over_from_a_paused_member() {
     let cluster = Cluster::with_voters(3);
     let leader = cluster.leader();
     let follower = cluster.follower();
+    // The test itself holds the lock. The waiter connects to the follower, its first endpoint.
     let mut held_lock = HeldLock::acquire(cluster.client(leader), "door");
 
     let endpoints = format!("{},{}", cluster.address(follower), cluster.address(leader));

@@ -1,5 +1,14 @@
 //! A mirror copies every change exactly once, keeps transactions whole, and deletes no key that
 //! another client has written at the target.
+//!
+//! `solder mirror` copies a prefix from a *source* cluster to a *target* cluster. It first
+//! *compares* both sides and writes the differences. Then it follows the source's changes. It
+//! stores a *checkpoint* at the target, from which the next run replays the changes that it has
+//! missed.
+//!
+//! `spawn_mirror` starts a mirror of `s/` that prints JSON events, such as `compared` and `synced`.
+//! Dropping it kills it. `once` builds the command for a single run. `contents` lists the keys
+//! below `s/`, and `compact` deletes a server's whole history.
 
 use serde_json::json;
 use test_support::wait::{self, TIMEOUT};
@@ -58,6 +67,7 @@ fn resumes_from_its_checkpoint_and_compares_again_after_a_compaction() {
     let mirror = spawn_mirror(&source, &target);
     wait_for_value(&target, "s/c", "1");
     assert_eq!(contents(&target), "s/a=1 s/b=1 s/c=1 s/own=kept");
+    // Each of the updates and both later puts of `s/a` were copied exactly once.
     assert_eq!(target.client().get(b"s/a").unwrap().kvs[0].version, UPDATES + 2);
     assert!(mirror.terminate().is_success());
 
@@ -69,6 +79,7 @@ fn resumes_from_its_checkpoint_and_compares_again_after_a_compaction() {
     assert_fields(&wait_for_event(&mirror, "compared"), &json!({"written": 1, "deleted": 1}));
     assert_eq!(contents(&target), "s/b=2 s/c=1 s/own=kept");
 
+    // The comparison also warns about the key that only the target has.
     let stderr = mirror.wait_for_stderr(|text| text.contains("s/own") && text.ends_with('\n'));
     golden::assert_message("warning", line_containing(&stderr, "s/own"));
 }
@@ -143,6 +154,7 @@ fn an_access_token_for_the_prefix_is_enough_in_both_directions() {
     cli.ok("put s/out/a 1");
     remote.cli().ok("put s/in/b 2");
 
+    // The token is a URL for `remote`. With `--to`, that URL is the target instead of the source.
     cli.ok(["mirror", "--to", &token, "--once", "--prefix=s/out/"]);
     cli.ok(["mirror", &token, "--once", "--prefix=s/in/"]);
     assert_eq!(contents(&local), "s/in/b=2 s/out/a=1");

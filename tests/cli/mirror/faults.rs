@@ -1,5 +1,10 @@
 //! A mirror under crashes, partitions and a slow link. The source and the target each run in a
 //! separate network namespace, so these tests need root.
+//!
+//! `solder mirror` copies the prefix `s/` from the source cluster to the target cluster. After an
+//! interruption, it *replays* the changes that it has missed. If the source has compacted them, it
+//! *compares* all keys instead. `spawn_mirror` starts a mirror that keeps running, and prints
+//! `synced` when it has caught up. `once` builds the command for a single run.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -146,12 +151,14 @@ fn write_randomly(mut client: Client, prefix: &str, mut rng: Rng) {
                 let range = json!({"key": b64(b"s/"), "range_end": b64(dir.as_bytes())});
                 client.call("/v3/kv/deleterange", &range)
             }
+            // A batch is one transaction. The server allows at most 128 puts in it.
             1..4 => put_batch(&mut client, &dir, 128, &value, NO_LEASE),
             _ => put_batch(&mut client, &dir, 2, &value, NO_LEASE),
         };
     }
 }
 
+/// By default, each fault is injected once. The variable `ROUNDS` sets more rounds, and
 /// `ROUNDS=200` takes ten minutes.
 #[test]
 fn the_target_converges_after_kills_and_partitions_of_both_sides() {

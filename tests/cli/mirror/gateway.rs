@@ -1,4 +1,8 @@
 //! A mirror reaches etcd through etcd's JSON gateway. These tests imitate that gateway's failures.
+//!
+//! `solder mirror URL` copies keys from the cluster at that URL to the command's own endpoint. With
+//! `--to`, it copies in the other direction. With `--once`, it also copies the leases and renews
+//! them at the target, and then exits.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};

@@ -1,5 +1,9 @@
 //! `solder mirror --once` also copies leases, so that a whole store can move to a new cluster. It
 //! keeps the order in which leased keys were created, because that order decides a lock's holder.
+//!
+//! The mirror copies from a *source* cluster to a *target* cluster. `once(&source, flags)` builds
+//! that command, which the tests run against the target. Its JSON result counts the keys that it
+//! has `written` and `deleted`, and the `leases`. `contents` lists the keys below `s/`.
 
 use std::env;
 
@@ -125,6 +129,7 @@ fn a_lock_keeps_its_holder_and_its_queue_in_every_run() {
     // The holder unlocks and waits again, with the same key, value and lease.
     source.cli().ok("lease revoke 3");
     enqueue(&source, 3);
+    // To move the key to the end of the queue, the mirror deletes it and creates it again.
     assert_fields(&mirror(), &json!({"written": 1, "deleted": 1}));
     assert_eq!(lock_queue(&target), [1, 2, 3]);
 

@@ -3,6 +3,11 @@
 //!
 //! All servers here have the same settings, and so the same cluster ID. The mirror must tell them
 //! apart by their histories.
+//!
+//! `solder mirror` copies a prefix from a *source* cluster to a *target* cluster, where it stores a
+//! *checkpoint* with the source's last copied revision. `a.cli().ok(once(&b, flags))` copies once
+//! from `b` to `a`, or from `a` to `b` with `--to`. `--overwrite` lets a mirror replace keys that
+//! the target already has. `contents` lists the keys below `s/`.
 
 use std::fs;
 
@@ -60,7 +65,8 @@ fn a_source_with_a_new_sd_card_does_not_empty_the_only_copy() {
     fs::remove_dir_all(source.data_dir()).unwrap();
     source.start();
 
-    // Each round adds a revision at the source, until it is past the checkpoint.
+    // The emptied source starts at revision 1. `compact` writes one key and deletes the history, so
+    // the source's revision is first below, then at, and then past the checkpoint.
     for _ in 0..6 {
         assert_contains(&target.cli().fails(once(&source, "--prefix=s/")), "--overwrite");
         compact(&source);

@@ -1,5 +1,12 @@
 //! A restored board starts a new cluster. If the other boards still have a quorum, two clusters
 //! accept writes. All boards must report `cluster-split` until one side has joined the other.
+//!
+//! Each board is a real server under a simulated systemd, and `start_cluster` makes all three
+//! boards voters. `cluster-split` is a condition in `solder status`. `restore` runs `solder
+//! restore`, and returns its notes. `replace_sd_card` restarts a board without its data.
+//! `join_fresh(x, y)` makes `x` discard its data and join the cluster of `y`.
+//!
+//! A backup includes the cluster's certificate authority (CA) only with `--with-authority`.
 
 use test_support::{Service, golden};
 
@@ -64,6 +71,7 @@ fn restoring_the_same_backup_a_second_time_also_reports_the_split() {
     restore(a, &backup, "");
     join_fresh(b, a);
     join_fresh(c, a);
+    // A new board is a learner at first. Wait until all three are voters again.
     for board in &boards {
         wait_for_learner_count(board, 0);
     }

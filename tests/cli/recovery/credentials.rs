@@ -4,6 +4,13 @@
 //! that deleted users and revoked tokens stay invalid, and authentication stays on.
 //!
 //! `--with-authority` saves the cluster's CA next to a backup. Tokens work only with that CA.
+//!
+//! The CA is the cluster's certificate authority. A token lets a remote client connect, and `solder
+//! access` manages tokens. `restore --accesses` chooses which of the backup's tokens stay valid.
+//!
+//! Each board is a real server under a simulated systemd. `restore` runs `solder restore`, and
+//! returns the notes on its standard error. `erase_data` stops a board and empties its data
+//! directory. `replace_sd_card` also restarts it, as a new cluster with the same cluster ID.
 
 use std::fs;
 
@@ -265,6 +272,8 @@ fn static_members_with_different_users_do_not_form_one_cluster() {
         restore(board, &backup, "");
     }
 
+    // a and b have kept bob deleted, and form a quorum. c has revived him, so its cluster ID
+    // differs.
     assert_eq!(b.cli().retry("user list"), "");
     assert_ne!(cluster_id(b), cluster_id(c));
 }

@@ -5,6 +5,10 @@
 //! called `replace.*`, and keeps the old data in `solder.old-*`.
 //!
 //! These tests need root to mount file systems.
+//!
+//! `solder restore`, `solder recover` and `solder join --fresh` all replace the data. A `Service`
+//! is a real server under a simulated systemd, whose data directory is `data`. The last tests cover
+//! how the Debian package deletes the data in the same layouts.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown, symlink};
@@ -23,7 +27,10 @@ use crate::cli::inspect::line_containing;
 /// The user ID that these tests use for the service's user.
 const NOBODY: u32 = 65534;
 
-/// The crash points of a swap before its commit point, and from that point on.
+/// The crash points of a swap before its commit point, and from that point on. A crash point is a
+/// named place at which a command aborts if an environment variable names it. A swap moves the old
+/// files out, commits with one rename, and moves the new files in. The next start undoes an
+/// uncommitted swap, and completes a committed one.
 const UNCOMMITTED_STEPS: [&str; 6] = [
     "swap-filled",
     "swap-created",
@@ -195,6 +202,7 @@ fn a_crash_while_swapping_files_leaves_the_old_or_the_new_data() {
     restore(&service, &backup, "");
 
     assert_eq!(value_of(&service, "key"), "restored");
+    // Each committed swap has kept a copy of the old data, and so has the last restore.
     partition.assert_clean_with_backups(COMMITTED_STEPS.len() + 1);
 }
 
@@ -257,6 +265,7 @@ fn root_does_not_follow_links_in_the_data_directory() {
 
     let private = create_private_dir(&service);
     for name in ["replace.partial", "replace.old", "replace.new"] {
+        // These are the names of the swap's working directories.
         symlink(&private, data.join(name)).unwrap();
     }
     for (name, target) in [("services.toml", "file"), ("db/LOCK", "missing")] {

@@ -1,5 +1,10 @@
 //! `solder recover` turns one board of a cluster without a quorum into a new cluster. The other
 //! boards then rejoin with `solder join --fresh`.
+//!
+//! Each board is a real server under a simulated systemd. `start_cluster` keeps the number of
+//! voters odd, so the second of two boards is a *learner*, which has all data but does not vote.
+//! `wait_for_condition` waits until `solder status` reports that code. `data_backups` lists the
+//! copies of old data that commands have kept.
 
 use test_support::{Service, assert_contains, golden};
 
@@ -52,6 +57,7 @@ fn the_learner_of_two_boards_continues_and_the_voter_rejoins() {
     golden::assert_message("with a quorum", &error_of(&hall, "recover --yes"));
 
     hall.cli().ok("put k v");
+    // A `set` key is a command for an output. These outputs do not exist, so both stay pending.
     hall.cli().ok("put devices/kitchen/pump/set on");
     hall.cli().ok("put devices/kitchen/fan/set off");
     let old_revision = current_revision(&hall.cli());
@@ -136,6 +142,8 @@ fn only_the_chosen_access_tokens_survive() {
     kitchen.systemctl("stop");
     wait_for_condition(&hall, "no-quorum");
 
+    // `--accesses` names the access tokens that stay valid. The recovered cluster also gets a new
+    // certificate authority (CA).
     let notes = recover(&hall, "--accesses=laptop");
 
     golden::assert_message("kept token", line_containing(&notes, "valid: laptop"));

@@ -1,4 +1,8 @@
 //! `solder restore` on a single board. It keeps the old data, and rolls back if anything fails.
+//!
+//! A `Service` is a real server under a simulated systemd. Its own first start counts in
+//! `start_count`. `data_backups` lists the copies of the old data directory that a restore has
+//! kept.
 
 use std::fs;
 

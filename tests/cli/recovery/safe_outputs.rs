@@ -2,6 +2,14 @@
 //!
 //! After a restore, an output with a safety setting (`failsafe` or `longest-on`) is switched off.
 //! Any other output resumes its level from the backup.
+//!
+//! An output's *level* is `on` or `off`. `failsafe` is its level while the board has no quorum, and
+//! `longest-on` limits how long it stays on. The key `devices/BOARD/NAME` has a device's current
+//! value, and `devices/BOARD/NAME/set` has the last command for it.
+//!
+//! Each board is a real server under a simulated systemd. `restore` runs `solder restore`, which
+//! also starts the service. `join_fresh(x, y)` makes `x` discard its data and join the cluster of
+//! `y`.
 
 use std::fs;
 
@@ -35,6 +43,8 @@ impl Relays {
         for (name, settings) in [
             ("lamp", ""),
             ("pump", "failsafe = 'off'"),
+            // Solder normally does not run this output's script at startup. After a restore, it
+            // must.
             ("plug", "failsafe = 'off'\nrun-at-startup = false"),
             ("valve", "longest-on = '1h'"),
         ] {
@@ -111,6 +121,7 @@ fn a_restored_board_starts_safe_and_resumes_after_later_restarts() {
     let backup = save_backup(&shed, "backup", "");
     switch(&shed, &["lamp"], "off");
     shed.systemctl("stop");
+    // The board records its outputs' latest levels in this file: the lamp off, and the others on.
     let latest_levels = fs::read(shed.path("data/devices.live")).unwrap();
 
     relays.clear_history();
@@ -160,7 +171,8 @@ fn a_sensor_reading_in_the_backup_does_not_switch_an_output() {
     let tank = join_board(&shed, "tank", "[devices.level]\nsensor-command = '/bin/echo 15'\n");
     switch(&shed, &["lamp", "plug", "valve"], "on");
 
-    // In the backup, the tank's low level keeps the pump on.
+    // In the backup, the tank's low level keeps the pump on. The wire is a rule that switches the
+    // pump on below a reading of 20, and off at 30.
     wait_for_value(&shed, "devices/tank/level", "15");
     shed.cli().ok("gpio wire tank/level shed/pump --below 20 --until 30");
     wait_for_value(&shed, "devices/shed/pump", "on");

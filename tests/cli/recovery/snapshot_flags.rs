@@ -1,4 +1,7 @@
 //! `solder snapshot restore` takes etcdutl's flags, which name the new member and its cluster.
+//!
+//! It also takes `--board`, which selects a *hardware profile*: a set of defaults for one model of
+//! board.
 
 use std::fs;
 
@@ -24,7 +27,8 @@ fn restores_under_another_name_and_hardware_profile() {
          --initial-cluster=m1=http://{peer} --initial-cluster-token=t"
     ));
 
-    // The directory is named after the member, and has the profile's small WAL segments.
+    // The directory is named after the member. Its WAL segments have the profile's 2 MiB instead of
+    // the default 4 MiB.
     let restored = old.path("m1.solder");
     assert_eq!(fs::metadata(restored.join("wal/00.seg")).unwrap().len(), 2 << 20);
 
@@ -49,6 +53,7 @@ fn rejects_invalid_flags() {
         ("name is not in the cluster", without_m1.as_str()),
         ("peer URLs differ", mismatch.as_str()),
         ("invalid peer URL", "--initial-advertise-peer-urls=ten"),
+        // This is a misspelling of a real profile's name.
         ("unknown profile", "--board=rpi-zero2w"),
         ("separate WAL directory", "--wal-dir=x"),
     ] {

@@ -6,6 +6,10 @@
 //! fails the command and leaves the old file.
 //!
 //! `ROUNDS` sets the number of seeds. `ROUNDS=2000` takes a few minutes.
+//!
+//! `solder render` fills a Jinja template with keys from the store. The manual has three templates:
+//! for nginx, HAProxy and dnsmasq. `RenderFixture` starts a server, and runs commands in a
+//! temporary directory.
 
 use std::fs;
 

@@ -1,7 +1,12 @@
-//! How `solder render` replaces its output file.
+//! How `solder render TEMPLATE OUTPUT` replaces its output file. The command fills a Jinja template
+//! with keys from the store, and keeps following them unless it has `--once`.
 //!
 //! For each change, it writes the file, runs the `--check` command, and runs the `--reload`
 //! command. If either command fails, it restores the previous content.
+//!
+//! `RenderFixture` starts a server, and runs commands in a temporary directory. `with_template`
+//! writes the template `in.j2` there. `put` writes a key, and `write` and `read` access files. A
+//! missing file reads as an empty string.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
@@ -151,6 +156,7 @@ fn an_unchanged_file_is_neither_checked_nor_reloaded() {
 fn reloads_again_after_being_killed_during_a_reload() {
     let fixture = RenderFixture::with_template("new");
     fixture.write("out", "old");
+    // The reload command loads `new`, and then kills its parent, which is `solder render`.
     let killed =
         fixture.cli().run("render in.j2 out --once --reload 'cp out loaded; kill -9 $PPID'");
     assert!(!killed.is_success(), "{killed:?}");
@@ -199,6 +205,7 @@ fn overwrites_a_mount_point_in_place() {
     fixture.write("real", "old");
     fixture.write("out", "");
 
+    // A failed check and a read-only mount both leave the old content.
     for (mount_mode, check, expected) in
         [("rw", "false", "old"), ("ro", "true", "old"), ("rw", "true", "new")]
     {

@@ -1,4 +1,8 @@
 //! The functions and filters that `solder render` provides to templates, and their errors.
+//!
+//! `solder render` fills a Jinja template with data from the store. `RenderFixture` starts a server
+//! for the board `kitchen`. `put` writes a key, `render` returns a template's output, and
+//! `render_error` returns its error. The key `no` never exists.
 
 use std::thread;
 
@@ -121,6 +125,8 @@ fn quotes_values_for_each_file_format() {
     assert_renders(&fixture, &cases);
 }
 
+/// The key `services/SERVICE/BOARD` describes an instance of a service, as JSON or as
+/// `ADDRESS:PORT`. `self` is the local board, whose own settings override those in `settings/all/`.
 #[test]
 fn reads_healthy_instances_and_the_settings_of_its_board() {
     let fixture = RenderFixture::new();
@@ -175,8 +181,10 @@ fn errors_give_the_line_and_the_cause() {
         "\n{% if %}",
         "{{ '21,5' | float }}",
         "{{ 'inf' | int }}",
+        // The filter `json` encodes a value. Only the function `json` parses one.
         "{{ (get('object') | json).port }}",
         "{{ json(get('text')) }}",
+        // This template exceeds the limit on the work of one render.
         "{% for a in range(9999) %}{% for b in range(9999) %}{% endfor %}{% endfor %}",
     ] {
         assert_message(template, &fixture.render_error(template));

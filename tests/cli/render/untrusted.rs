@@ -3,6 +3,10 @@
 //! Any client can write keys. If a template prints `x={{ get('v') }}`, a line break in the value
 //! would add a line to a config file. `solder render` rejects that, unless the template quotes the
 //! value or clearly expects several lines.
+//!
+//! `RenderFixture` starts a server. `put` writes a key, which a Jinja template reads with `get`.
+//! `render` and `render_error` write the template to `in.j2`, and return its output or its error.
+//! The keys `services/SERVICE/BOARD` describe the instances that `services()` returns.
 
 use serde_json::json;
 use test_support::golden::assert_message;
@@ -161,6 +165,8 @@ fn invalid_instances_are_skipped_and_add_no_lines() {
         "{% for web in services('web') %}{{ web.board }};{% endfor %}{{ self.services | length }}",
     );
     fixture.put("services/web/valid", "10.0.0.1:80");
+    // The invalid instances have a line break or spaces in the board's name, a line break in a tag,
+    // a host name instead of an address, and a value that is not UTF-8.
     fixture.put("services/web/a\nadded", "10.0.0.2:80");
     fixture.put("services/web/a 10.0.0.9:22 #", "10.0.0.2:80");
     fixture.put("services/web/tagged", r#"{"addresses":["10.0.0.3"],"tags":["a\nadded"]}"#);

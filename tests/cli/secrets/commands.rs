@@ -1,5 +1,9 @@
 //! Help texts, errors and reports of commands must not show a secret from the command line, the
 //! environment or a config file. These tests need no server.
+//!
+//! The tests use `PASSWORD` and `TOKEN_SECRET` as the secrets, and `assert_no_secret` searches a
+//! text for both. `urls_with_passwords` returns URLs that contain `PASSWORD`, and that are
+//! malformed or hard to parse. Most commands here fail, and only their output matters.
 
 use std::fs;
 

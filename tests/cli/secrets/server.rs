@@ -1,5 +1,10 @@
 //! The health check of a service may need a secret, such as a token in its URL. The server must
 //! send that secret to the service, but must not show it in a key, a list, a response or its log.
+//!
+//! A *service* is a program that a board registers for discovery and checks periodically. Every
+//! secret here contains `PASSWORD`, which `assert_no_secret` searches for. The server is the board
+//! `hall`, so `file/hall` is its instance of the service `file`. The routes under `/v1/` imitate
+//! Consul's API.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener};

@@ -2,6 +2,11 @@
 //!
 //! Two tests use a simulated network. Its machine 0 is the board, at 10.77.0.1. Its machine 1 is
 //! another host, at 10.77.0.2.
+//!
+//! A *service* is a program that a board registers for discovery, in its config file or with `PUT
+//! /services/NAME`. The board here is `hall`. It publishes its *instance* of each service as JSON,
+//! and the `wait_` helpers wait for an instance such as `web/hall` and return that JSON. `interval`
+//! is in seconds. With a `heartbeat` check, the service must report its own health regularly.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -76,7 +81,8 @@ fn a_path_is_checked_at_the_address_that_clients_get() {
     });
 }
 
-/// Otherwise, any client could make the board probe other hosts.
+/// The setting `check-networks` lists the networks that a check from an HTTP request may connect
+/// to. Without that restriction, any client could make the board probe other hosts.
 #[test]
 fn a_request_can_check_only_the_networks_that_the_config_file_allows() {
     let Some(network) = Network::create(2) else { return };
@@ -146,6 +152,7 @@ fn only_the_first_output_of_a_failing_check_command_is_published() {
     if cfg!(feature = "gpio") {
         let command =
             format!("run-device - --config-file={}", server.path("solder.toml").display());
+        // The input is the server's request to run the check of the service `disk`.
         let response = server.cli().stdin("service/disk \n").run(command).stdout;
         assert!(response.starts_with("failed "), "{response}");
         assert_contains(&response, "DISK FULL");
@@ -156,6 +163,7 @@ fn only_the_first_output_of_a_failing_check_command_is_published() {
 fn a_long_error_is_truncated_to_fit_a_large_instance() {
     const INSTANCE_LIMIT_BYTES: usize = 4096;
     let server = start_hall();
+    // The published JSON of an instance has a size limit. A long tag uses up most of it.
     let definition =
         |tag_bytes| format!("check=heartbeat&interval=1h&tags={}", "x".repeat(tag_bytes));
 

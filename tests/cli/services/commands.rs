@@ -1,5 +1,10 @@
 //! The `solder service` commands that add, find, drain and remove instances, and how
 //! `solder status` reports services.
+//!
+//! An *instance* is one registration of a service on a board, with a port and a health check.
+//! `start_hall` starts the board `hall`. `service resolve` prints `ADDRESS:PORT` for each healthy
+//! instance. A *drain* hides instances from `resolve` without removing them. An instance with a
+//! `heartbeat` check reports its own health with `service pass` and `service fail`.
 
 use std::net::TcpListener;
 

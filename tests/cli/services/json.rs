@@ -1,4 +1,9 @@
 //! The JSON that the `solder service` commands print for scripts.
+//!
+//! An *instance* is one registration of a service on a board. Its ID is the service's name by
+//! default. `start_hall` starts the board `hall`. `resolve` returns the healthy instances, and a
+//! *drain* hides instances from it. `pass` and `fail` report the health of an instance with a
+//! `heartbeat` check. `assert_fields` compares only the fields of its second argument.
 
 use serde_json::{Value, json};
 use test_support::{Cli, Process, assert_fields};

@@ -1,4 +1,7 @@
 //! `solder service run NAME -- COMMAND`, which registers a service while a command runs.
+//!
+//! While a service is registered, `solder service resolve NAME` prints its `ADDRESS:PORT`.
+//! `start_hall` starts the server.
 
 use test_support::golden::assert_message;
 use test_support::wait;
@@ -24,6 +27,7 @@ fn registers_the_service_until_the_command_exits() {
 fn rejects_an_invalid_definition_before_the_command_starts() {
     let server = start_hall();
 
+    // These have an invalid port, an invalid name, and a check interval, which `run` does not use.
     for definition in ["job --port 99999", "'my job' --port 80", "job --interval 1m"] {
         let output = server.cli().run(format!("service run {definition} -- echo started"));
 

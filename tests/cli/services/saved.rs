@@ -1,5 +1,9 @@
 //! The file `services.toml` in the data directory. A server saves the services that clients have
 //! registered there, and registers them again after a restart.
+//!
+//! A client registers a service for discovery with `solder service add` or `PUT /services/NAME`.
+//! The server is the board `hall`, and publishes each instance as `SERVICE/hall`, followed by `/ID`
+//! if it has its own ID. A *condition* is a problem that `solder status` reports.
 
 use std::fs;
 use std::path::PathBuf;
@@ -113,6 +117,7 @@ fn a_file_of_a_newer_version_is_never_replaced() {
     assert_message("error", http_request(&server, "PUT", "/services/web", "").text());
     assert_eq!(http_request(&server, "PUT", "/services/web/pass", "").status, 404);
 
+    // A temporary service is never saved, so it can still be registered.
     http_put(&server, "/services/job", "temporary=true");
     assert_eq!(read_services_file(&server), newer);
 }

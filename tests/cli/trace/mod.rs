@@ -3,6 +3,9 @@
 //! With `--trace`, a command prints a timeline of its request on standard error: one line for each
 //! step with its time, and then the slowest stage. The times vary, so the tests look for the names
 //! of the steps. A server names the slowest stage in its log too.
+//!
+//! A *stage* is something that a request waits for, such as a WAL sync, another member, or an
+//! election.
 
 mod slowest_stage;
 mod timeline;

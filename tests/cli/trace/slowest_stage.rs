@@ -2,6 +2,15 @@
 //!
 //! Each test slows down one member's disk, or stops members. `hall` is the leader. Many tests kill
 //! `shed`, so that a write needs the disks of both `hall` and `attic`.
+//!
+//! `--trace` prints the steps of a request on standard error, and then its slowest *stage*: what it
+//! waited for longest. A server also logs a warning with the slowest stage of any request that
+//! takes more than 1.9 s.
+//!
+//! `cluster_with_disk_hold(NAME)` starts the three members, writes the key `first`, and returns a
+//! `Hold` on the disk of `NAME`. The disk works normally until `begin`, and then its WAL syncs
+//! block until `release`. A second `begin` has no effect. `wait` blocks until a sync is stuck, and
+//! `is_reached` tests that without blocking.
 
 use std::thread;
 use std::time::Duration;
@@ -17,7 +26,9 @@ use super::{
 /// How long a slow disk takes to sync. It is far above the delays of a busy machine.
 const SLOW_SYNC: Duration = Duration::from_secs(2);
 
-/// What precedes the slowest stage in the log's warning about a write, and about a read.
+/// What precedes the slowest stage in the log's warning about a write, and about a read. The
+/// warning about a write has a duration there, as in `... ms. Slowest stage: waiting for attic,
+/// ...`.
 const SLOW_WRITE_MARKER: &str = " ms. ";
 const SLOW_READ_MARKER: &str = "to return its first results. ";
 
@@ -119,8 +130,10 @@ fn a_follower_names_its_slow_disk_when_the_others_commit_without_it() {
     let (cluster, hold) = cluster_with_disk_hold("attic");
     hold.begin();
 
-    // The follower learns of the commit from the next heartbeat. If that arrives immediately, the
-    // wait is not the slowest stage, so try again.
+    // `hall` and `shed` commit the put while the sync of `attic` is stuck, so the trace has no step
+    // "synced". An idle leader tells a follower about a commit when that follower has synced, or
+    // else with the next heartbeat. So the time until that heartbeat is the fault of the disk. If
+    // the heartbeat happens to come immediately, another stage is the slowest, so try again.
     wait::until("a trace names the disk", || {
         let output = cluster.cli("attic").run("put k v --trace --command-timeout=60s");
         assert!(output.is_success() && !output.stderr.contains("synced"), "{output:?}");
@@ -148,6 +161,7 @@ fn cluster_with_paused_leader() -> Cluster {
     cluster.flags.push("--election-timeout=5000".to_owned());
 
     let cluster = cluster.bootstrap();
+    // Member 0 is `hall`.
     cluster.move_leader_to(0);
     cluster.put("attic", "first", "1");
     cluster.pause("hall");
@@ -174,6 +188,9 @@ fn a_read_during_an_election_does_not_blame_a_healthy_member() {
 
     for (member, get) in [("attic", attic_get), ("shed", shed_get)] {
         let trace = get.wait().stderr;
+        // The read waits first for the paused `hall`, and then for the election. The trace measures
+        // both, and either may be longer. The log has only an estimate, which counts both as
+        // waiting for a leader.
         let names_old_leader = trace.contains(&slowest("waiting for hall"));
         let names_election = trace.contains(&slowest("waiting for a leader"));
         assert!(names_old_leader || names_election, "{trace}");
@@ -215,6 +232,7 @@ fn a_timeout_names_the_missing_quorum_or_the_missing_leader() {
 
 #[test]
 fn a_slow_read_is_logged_even_without_a_trace() {
+    // The hold never begins. Without its followers, `hall` steps down and the read fails.
     let (mut cluster, _hold) = cluster_with_disk_hold("attic");
     cluster.kill("shed");
     cluster.kill("attic");

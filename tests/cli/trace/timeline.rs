@@ -1,5 +1,12 @@
 //! The timeline that `--trace` prints for each kind of request, and the cases in which there is no
 //! timeline. Tracing must never change the result of a command.
+//!
+//! A timeline lists the steps of a request on standard error, and ends with the slowest stage.
+//! `assert_steps` checks that texts appear in the given order.
+//!
+//! `cluster_with_disk_hold("attic")` starts `hall` (the leader), `attic` and `shed`, and writes the
+//! key `first`. Between `hold.begin()` and `hold.release()`, the WAL syncs of `attic` block. Tests
+//! that ignore the hold get a healthy cluster.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +45,8 @@ fn reads_and_transactions_have_a_timeline() {
     let leader = cluster.cli("hall");
     let follower = cluster.cli("attic");
 
-    // A linearizable read needs a quorum.
+    // A linearizable read needs a quorum. The leader's timeline ends by naming `shed` as a member
+    // that has not acknowledged. The follower's refers the user to the leader.
     assert_steps(
         &trace_of(&leader, "get first -w json"),
         &["acknowledged by attic", "read index ", " confirmed by a quorum", "answered", ": shed\n"],

@@ -1,5 +1,9 @@
 //! `solder watch KEY -- COMMAND` runs a command for each change, and describes the change in
 //! environment variables. With `--now`, it first runs the command for the keys that already exist.
+//!
+//! `spawn_watch` starts a watch whose command is a shell script. The scripts begin their lines with
+//! `>`, and `assert_script_output` compares only those lines, because the watch also prints each
+//! event. A new store is at revision 1, so `--rev=2` starts at the first put.
 
 use std::fs;
 
@@ -30,6 +34,7 @@ fn once_exits_after_the_first_command() {
     let server = Server::new().started();
     server.cli().ok("put a 1");
 
+    // `--splay` delays the command by a random time. `--once` must still wait for the command.
     let stdout = server.cli().ok("watch a --rev 2 --once --splay 10ms -- echo ran");
 
     assert_eq!(stdout, "PUT\na\n1\nran\n");
@@ -54,6 +59,7 @@ fn now_and_retry_repeat_a_failed_command_with_the_newest_value_of_each_key() {
         [ ! -e broken ] || exit $SOLDER_WATCH_VALUE
         echo $SOLDER_WATCH_VALUE >>$SOLDER_WATCH_KEY";
 
+    // `--now` implies `--retry`, so both watches behave the same.
     for flags in ["--now", "--retry --rev=1"] {
         let server = Server::new().started();
         let cli = server.cli().current_dir(server.dir());
@@ -76,6 +82,8 @@ fn now_and_retry_repeat_a_failed_command_with_the_newest_value_of_each_key() {
 #[test]
 fn now_reports_each_existing_key_once() {
     let server = Server::new().started();
+    // `--now` reads 8 keys per page, so these 21 keys need three pages. One transaction writes them
+    // all. Its input has empty sections for the comparisons and the failure requests.
     let keys: Vec<String> = (10..=30).map(|number| format!("lamps/{number}")).collect();
     let puts: String = keys.iter().map(|key| format!("put {key} on\n")).collect();
     server.cli().stdin(format!("\n{puts}put other on\n\n\n")).ok("txn");
@@ -100,6 +108,7 @@ fn now_reports_each_existing_key_once() {
 fn a_key_of_the_maximum_length_can_end_a_page() {
     let server = Server::new().started();
     let mut client = server.client();
+    // Each key has 4 + 1020 bytes. The first page of both commands has 8 of these 20 keys.
     for number in 10..30 {
         let key = format!("k/{number}{}", "x".repeat(1020));
         client.put(key.as_bytes(), b"").unwrap();
@@ -174,6 +183,7 @@ fn the_example_unit_switches_an_led() {
 
     let unit = fs::read_to_string(repo_path("systemd/lamp.service")).unwrap();
     let args = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/solder "));
+    // In a systemd unit, `$$` stands for `$`.
     let args = args
         .unwrap()
         .replace("$$", "$")

@@ -1,5 +1,13 @@
 //! A watch can run for years, so it must handle server restarts, compactions, and a cluster that is
 //! restored from a backup.
+//!
+//! `solder watch KEY -- COMMAND` runs a command for each change. With `--now`, it first runs the
+//! command for the existing keys. If it cannot replay the changes that it has missed, it reads the
+//! keys again and reports the differences.
+//!
+//! `spawn_watch` starts a watch whose command is a shell script. `assert_script_output` waits for
+//! the script's lines, which begin with `>`. A new store is at revision 1, so the first put is
+//! revision 2.
 
 use std::fs;
 
@@ -141,6 +149,7 @@ fn detects_a_restore_at_any_revision() {
 #[test]
 fn the_client_library_reports_a_failover_to_another_cluster() {
     let mut first = Server::new().started();
+    // Another token gives this server another cluster ID.
     let other_cluster = Server::new().args("--initial-cluster-token=other").started();
     let endpoints = vec![
         first.address().to_string().parse().unwrap(),
