@@ -4,6 +4,10 @@
 //! the word size, so there is one sample for 64-bit boards and one for 32-bit boards.
 //!
 //! `UPDATE_GOLDENFILES=1` creates a sample that is missing. It never overwrites one.
+//!
+//! The store keeps applied changes in memory until a *flush* writes them to its database. A flush
+//! also runs garbage collection (GC), which deletes compacted versions. The fixture's `crash`
+//! reopens the database. `2.0` is the first change of revision 2.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -36,6 +40,7 @@ fn reads_the_database_of_0_1_0() {
     let store = open(dir.path()).store;
 
     assert_eq!(store.cluster(), CLUSTER);
+    // The sample has nine entries of term 3. Five of them change keys, in revisions 2 to 6.
     assert_eq!(store.applied(), EntryId::new(3, 9));
     assert_eq!(store.revision(), Revision(6));
     assert_eq!(store.compacted(), Revision(2));
@@ -68,7 +73,8 @@ fn writes_to_and_compacts_the_database_of_0_1_0() {
     let dir = copy_sample(usize::BITS);
     let mut fixture = open(dir.path());
 
-    // The sample has versions 1 and 2 of the key. Each version's value is its number.
+    // The sample has versions 1 and 2 of the key, and ends at revision 6. So each new version N
+    // gets revision N + 4. Each version's value is its number. The alarm would reject puts.
     fixture.apply_ok(&clear_alarm(NodeId(1), AlarmKind::NoSpace));
     fixture.flush();
     for version in 3..300 {
@@ -79,7 +85,8 @@ fn writes_to_and_compacts_the_database_of_0_1_0() {
         assert_version_at(&fixture, Revision(revision), version);
     }
 
-    // GC has to delete versions in both the old and the new format.
+    // GC has to delete versions in both formats: the sample's index has one row for each version,
+    // and the new rows hold several versions.
     fixture.apply_ok(&compact(Revision(200)));
     fixture.flush();
     assert!(fixture.store.is_gc_done(Revision(200)));

@@ -58,6 +58,7 @@ fn retries_a_revocation_only_if_it_was_rejected() {
     assert_eq!(lessor.take_due(secs(2000)), []);
 }
 
+/// With the default options, the minimum TTL is 2 seconds.
 #[test]
 fn raises_a_short_ttl_to_the_minimum() {
     let lessor = leading_lessor();
@@ -67,6 +68,7 @@ fn raises_a_short_ttl_to_the_minimum() {
     assert_eq!(lessor.granted_ttl_s(3), 3);
 }
 
+/// The minimum is 1.5 election timeouts, rounded up to whole seconds.
 #[test]
 fn minimum_ttl_grows_with_the_election_timeout() {
     assert_eq!(lease::ttl_min_s(millis(100)), 1);
@@ -120,7 +122,8 @@ fn checkpoints_long_leases_in_batches() {
     // A is too short to need a checkpoint.
     assert_eq!(lessor.take_due(secs(300)), [revoke(A)]);
 
-    // B is due at 310 s. C is due soon enough to share that checkpoint, but D is not.
+    // B is due at 310 s. A checkpoint also takes the leases that are due in the next 60 s. That
+    // includes C (360 s), but not D (400 s).
     assert_eq!(lessor.deadline(), Some(secs(310)));
     let first = checkpoint(&[(B, 700), (C, 1750)]);
     assert_eq!(lessor.take_due(secs(310)), std::slice::from_ref(&first));
@@ -134,6 +137,8 @@ fn checkpoints_long_leases_in_batches() {
     assert_eq!(lessor.take_due(secs(611)), [checkpoint(&[(B, 399), (C, 1449)])]);
 }
 
+/// Otherwise, a new leader would resume from the stored 700 s, although the client was promised
+/// 1000 s. `NeedsCheckpoint` holds the TTL, and the command that must be applied before the reply.
 #[test]
 fn renewal_after_a_checkpoint_must_reset_the_stored_time() {
     let reduced = checkpoint(&[(A, 700)]);
@@ -149,7 +154,7 @@ fn renewal_after_a_checkpoint_must_reset_the_stored_time() {
     lessor.apply(&checkpointed(&reduced), secs(302));
     assert_eq!(lessor.keep_alive(A, secs(302)), needs_reset);
 
-    // After both resets are applied, renewals need no write again.
+    // Each of the two renewals returned a reset. Once both are applied, renewals need no write.
     lessor.apply(&checkpointed(&reset), secs(303));
     lessor.apply(&checkpointed(&reset), secs(303));
     assert_eq!(lessor.keep_alive(A, secs(304)), Renewal::Renewed(1000));
@@ -204,6 +209,7 @@ fn revokes_at_most_a_thousand_leases_per_second() {
 
 #[test]
 fn handles_the_maximum_number_of_leases() {
+    /// The most leases that a store accepts.
     const COUNT: i64 = 65_536;
     let ttl_s = |id: i64| 100 + id % 1000;
     let mut lessor = Lessor::new(Options::default());
@@ -241,7 +247,8 @@ fn derives_lease_changes_from_applied_commands() {
     assert_eq!(change(&revoke(A), Outcome::Rejected(Error::LeaseNotFound)), None);
 }
 
-/// Returns a lessor that became the leader at time zero.
+/// Returns a lessor that became the leader in `TERM` at time zero. Its commands carry `only_in:
+/// Some(TERM)`, so that the store rejects them in any other term.
 fn leading_lessor() -> Lessor {
     let mut lessor = Lessor::new(Options::default());
     lessor.promote(TERM, secs(0));

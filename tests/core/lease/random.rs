@@ -6,6 +6,10 @@
 //! - The lease must not be revoked before the time that was promised to its client.
 //! - Unless it is renewed, its revocation must be proposed soon after it expires. A restart may
 //!   only add the time that has passed since the last checkpoint of the lease's remaining time.
+//!
+//! The *lessor* tracks the remaining time of each lease on the leader. It has no clock and does no
+//! I/O: `take_due` returns the commands to propose to Raft. These are revocations of expired
+//! leases, and *checkpoints*, which store the remaining time so that it survives a restart.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -227,6 +231,7 @@ impl SimLeader {
             }
             Command::LeaseRevoke { id, only_in } => {
                 if self.leases.remove(&id).is_none() {
+                    // The lease is already gone, so the store would reject this revocation.
                     self.lessor.on_rejected(&proposal.command, self.now + secs(60));
                     return;
                 }

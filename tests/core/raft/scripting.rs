@@ -1,5 +1,8 @@
-//! Runs a directory of golden scripts, and parses the arguments of their commands. The Raft scripts
-//! and the watch scripts both use it.
+//! Runs a directory of golden scripts, and parses the arguments of their commands. The Raft, WAL
+//! and watch scripts all use it.
+//!
+//! A *golden script* is a text file of commands, each followed by its expected output. The
+//! `goldenscript` crate parses it, passes each command to a `Runner`, and compares the output.
 
 use std::collections::VecDeque;
 use std::error::Error;

@@ -3,6 +3,10 @@
 //! The node requests writes, and hands out committed entries. Both wait in queues until the test
 //! calls [`SimNode::sync`] or [`SimNode::apply`], so the test decides how slow the disk and the
 //! store are. To simulate a crash, keep only the [`Disk`] and start a new node from it.
+//!
+//! A Raft node does no I/O. It returns its work as a `Ready`: a write for the disk, messages to
+//! send, and committed entries to apply. Each write (`Persist`) has a *ticket*, a number with which
+//! the caller reports that the write is synced.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,7 @@
 //! A sample store, and helpers to save it as a snapshot and to restore that snapshot.
+//!
+//! A snapshot is a backup file of the whole store. Restoring it creates the data directory of a new
+//! cluster: the database in `db`, and a write-ahead log in `wal`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -134,6 +137,7 @@ pub(super) fn with_sha256(mut stream: Vec<u8>) -> Vec<u8> {
     stream
 }
 
+/// Restores as the sole voter of `NEW_CLUSTER`, with all optional features turned off.
 pub(super) fn restore_options() -> RestoreOptions {
     RestoreOptions {
         cluster: NEW_CLUSTER,

@@ -5,6 +5,10 @@
 //! ```
 //!
 //! `--skip-hash-check` ignores the final SHA-256. The rest of the file is still checked.
+//!
+//! `sample_store` is a small store in memory, with two keys, some history, two leases, a learner (a
+//! non-voting member) and an active NOSPACE alarm. `snapshot_bytes` returns its snapshot file, and
+//! `SnapshotFile` writes bytes to a temporary file.
 
 use std::fs;
 
@@ -33,6 +37,8 @@ fn writes_and_reads_the_format_of_version_0_1_0() {
     let file = SnapshotFile::with_bytes(&released);
     let summary = file.verify().unwrap();
     assert_eq!(summary.cluster, OLD_CLUSTER);
+    // These numbers follow from the 17 entries of term 3 in `fixture::apply_sample_entries`.
+    // `total_keys` counts the stored changes of keys, including old versions and deletions.
     assert_eq!(summary.applied, EntryId::new(3, 17));
     assert_eq!(summary.revision, Revision(11));
     assert_eq!(summary.compacted, Revision(7));
@@ -125,6 +131,7 @@ fn skipping_the_hash_check_accepts_a_missing_or_wrong_hash() {
 fn recognizes_a_newer_format() {
     const VERSION_OFFSET: usize = 8;
     let mut bytes = snapshot_bytes(&sample_store().store);
+    // The current format is version 1.
     bytes[VERSION_OFFSET] = 2;
     let file = SnapshotFile::with_bytes(&bytes);
 

@@ -2,6 +2,11 @@
 //!
 //! After a power loss, the newest entries are only in the write-ahead log (WAL). The snapshot may
 //! include them only if they are certain to be committed. Saving never modifies the directory.
+//!
+//! The store keeps applied changes in memory until a *flush* writes them to its database.
+//! `CrashedServer` imitates a power loss by applying entries without a flush, and writing them to a
+//! WAL. `golden::assert_message` compares a text with the section of that name in the `.golden`
+//! file next to this one.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -76,6 +81,8 @@ fn rejects_a_missing_directory() {
     assert!(!output.exists());
 }
 
+/// `receive_begin` starts to copy another member's store, and marks the database as incomplete
+/// until the copy ends. Index 1000 only has to be ahead of this store.
 #[test]
 fn rejects_a_store_that_is_catching_up() {
     let server = CrashedServer::with_other_voters(&[]);

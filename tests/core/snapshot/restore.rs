@@ -2,6 +2,12 @@
 //!
 //! A restore starts a new cluster. It keeps the keys, history, leases and users of the snapshot,
 //! replaces the cluster ID and the members, and creates an empty write-ahead log (WAL).
+//!
+//! `sample_store` is a small store in memory, with two keys, some history, two leases, a learner (a
+//! non-voting member) and an active NOSPACE alarm. Its entries have term 3. It ends at revision 11,
+//! and its key `a` has version 3, from revision 8. `SnapshotFile::of` saves a store to a temporary
+//! file. `restore` creates `file.data_dir` for the sole voter `NEW_MEMBER`, and adds a dummy
+//! `member.toml`.
 
 use std::fs;
 
@@ -65,6 +71,7 @@ fn restored_store_belongs_to_a_new_cluster() {
     assert_eq!(*store.membership(), Membership::from_voters([NEW_MEMBER]));
     assert_eq!(store.members().unwrap(), restore_options().members);
     assert_eq!(store.alarms().count(), 0);
+    // The store is not marked as an incomplete copy.
     assert_eq!(store.receive_mark(), None);
 }
 
@@ -204,6 +211,7 @@ fn bumps_the_revision_and_marks_it_compacted() {
     let mut restored = open_store(&file.data_dir);
     assert_eq!(restored.store.revision(), bumped);
     assert_eq!(restored.store.compacted(), bumped);
+    // Revision 20 is in the gap that the bump has skipped.
     let history = restored.store.history(KeyRev::new(20, 0), &KeyRange::all(), LIMITS);
     assert!(matches!(history, Err(ReadError::Refused(Error::Compacted(at))) if at == bumped));
 
@@ -238,6 +246,7 @@ fn rejects_a_revision_bump_that_overflows() {
 fn restores_an_empty_store() {
     let file = SnapshotFile::of(&empty_store().store);
     let summary = file.verify().unwrap();
+    // As in etcd, an empty store is at revision 1, and -1 means that it was never compacted.
     assert_eq!(summary.revision, Revision(1));
     assert_eq!(summary.compacted, Revision(-1));
     assert_eq!(summary.total_keys, 0);
@@ -267,6 +276,7 @@ fn restores_a_large_store() {
     let stream = read_chunks(&original.store, &mut cursor, usize::MAX, 32 << 10);
     let file = SnapshotFile::with_bytes(&with_sha256(stream));
 
+    // 3000 small keys, and six versions of the huge one.
     assert_eq!(file.restore().unwrap().records, 3006);
     assert_eq!(open_store(&file.data_dir).hash(), original.hash());
 }

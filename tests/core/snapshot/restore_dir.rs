@@ -4,6 +4,11 @@
 //! A restore builds the files in a *staging directory*, and then moves them into place. That is
 //! `data.partial` next to a new destination `data`, or `restore.partial` inside an existing one.
 //! The marker file `RESTORING` identifies a staging directory, and lists the files to be moved.
+//!
+//! The new files are built in the staging directory's subdirectory `made`. In these tests,
+//! `file.data_dir` is `data` and does not exist at first, and `file.staging_dir` is `data.partial`.
+//! A restored directory has the database `db`, the write-ahead log `wal`, and `member.toml`, which
+//! the caller's callback adds. `assert_nothing_restored` checks that neither directory exists.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -129,7 +134,7 @@ fn interrupted_restore_can_be_repeated() {
     fs::create_dir_all(file.data_dir.join("db")).unwrap();
     fs::write(staging_dir.join("RESTORING"), MARKER_CONTENT).unwrap();
 
-    // A server cannot use this directory.
+    // `clean_up_unfinished` returns false if the restore has to be run again.
     let is_complete = false;
     assert!(!clean_up_unfinished(&file.data_dir, is_complete));
 

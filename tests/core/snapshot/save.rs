@@ -2,6 +2,14 @@
 //!
 //! The store produces a snapshot as a stream of small chunks, and keeps working in between. The
 //! stream must still hold the state at the time when it began, or end with an error.
+//!
+//! `sample_store` is a small store in memory, with two keys, some history, two leases, a learner (a
+//! non-voting member) and an active NOSPACE alarm. `writable_sample_store` has no alarm.
+//! `snapshot_bytes` reads a whole snapshot without interruption.
+//!
+//! The store keeps applied changes in memory until a *flush* writes them to its database. A flush
+//! also runs garbage collection, which deletes compacted records unless a reader has *pinned* their
+//! revision.
 
 use solder_base::types::{EntryId, Error, KeyRange, KeyRev, RangeRequest, Revision};
 use solder_core::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
@@ -123,6 +131,7 @@ fn store_that_is_catching_up_rejects_snapshots_and_reads() {
 
     let store = &mut fixture.store;
     let base = TransferBase { applied: EntryId::new(3, 1000), ..TransferBase::default() };
+    // Start to copy another member's store, which is far ahead at index 1000.
     store.receive_begin(base).unwrap();
 
     // New reads fail.

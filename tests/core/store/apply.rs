@@ -1,5 +1,11 @@
 //! Tests the checks that the store makes when it applies an entry: limits on leases, alarms and
 //! users, stale authorization, and entries that it cannot decode.
+//!
+//! `StoreFixture` applies each command directly as the next log entry, without Raft, and flushes
+//! only when the test tells it to. `apply` returns the outcome, and `apply_ok` asserts that the
+//! command was not rejected. The store keeps applied changes in memory until a *flush* writes them
+//! to its database. An *alarm* (NOSPACE or CORRUPT) belongs to a member ID. `touched` is the alarm
+//! that a command raised or cleared.
 
 use solder_base::types::{
     AlarmKind, AuthChange, AuthError, Command, Error, LeaseId, NodeId, Outcome, Payload,
@@ -101,6 +107,7 @@ fn stops_at_an_entry_with_an_unknown_encoding() {
     assert!(fixture.store.start_flush(ALL_SYNCED).is_none(), "a failed entry must not be flushed");
 }
 
+/// Applies a put whose permissions were checked at this auth revision.
 fn put_authorized_at(fixture: &mut StoreFixture, auth_revision: u64) -> Outcome {
     let data = put("a", "").encode_authorized(auth_revision);
     fixture.apply_payload(Payload::Command { id: ProposalId::default(), data })

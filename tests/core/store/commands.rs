@@ -42,10 +42,12 @@ pub(crate) fn grant_lease(id: LeaseId, ttl_s: i64) -> Command {
     Command::LeaseGrant { id, ttl_s }
 }
 
+/// `only_in: None` makes the command valid in any Raft term.
 pub(crate) fn revoke_lease(id: LeaseId) -> Command {
     Command::LeaseRevoke { id, only_in: None }
 }
 
+/// Stores a lease's remaining time, so that a new leader does not restart it from its full TTL.
 pub(crate) fn checkpoint_lease(id: LeaseId, remaining_s: i64) -> Command {
     Command::LeaseCheckpoint { leases: vec![LeaseRemaining { id, remaining_s }], only_in: None }
 }

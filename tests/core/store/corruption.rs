@@ -2,6 +2,14 @@
 //!
 //! Each seed corrupts a few bytes of valid data, and then calls all reads and writes. The store may
 //! return errors, or accept data that is still well-formed. It must never panic.
+//!
+//! A *transfer* copies the store to a member that is too far behind to catch up from the Raft log.
+//! The sender's `pin_transfer` returns the *base* with which the receiver begins. The records
+//! follow in *slices*, and then a *tail* with the remaining state, such as leases. The receiver
+//! returns a *cursor*: the position in history up to which it has the records.
+//!
+//! The `Revs` table holds the records by revision, `Keys` indexes them by key, and `LeaseKeys`
+//! lists the keys of each lease.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,7 +33,7 @@ use super::commands::{
 };
 use super::fixture::{LATEST, StoreFixture, TableRow, sim_with_rows};
 
-/// The first 6000 seeds run by default.
+/// The first 6000 seeds run by default, and all of them with `THOROUGH=1`.
 const SEEDS: Range<u64> = 0..18_000;
 
 const READ_LIMITS: SliceLimits = SliceLimits { rows: 100, bytes: 1 << 16 };
@@ -126,6 +134,7 @@ fn sample_store() -> StoreFixture {
     fixture.apply_payload(membership_payload(MembershipChange::AddLearner(NodeId(2)), "info"));
 
     fixture.flush();
+    // Reopen the store, so that it has nothing cached in memory.
     fixture.crash();
     fixture
 }
@@ -205,6 +214,7 @@ fn assert_key_is_valid(row: &TableRow) {
     match row.table {
         Table::LeaseKeys => assert!(row.key.len() <= LEASE_ID_BYTES + limits::KEY_BYTES_MAX),
         Table::Keys => assert!(row.key.len() <= INDEX_KEY_BYTES_MAX),
+        // The row key starts with the big-endian revision, so this is its sign bit.
         Table::Revs => assert!(row.key[0] < 0x80, "negative revision in {row:?}"),
         _ => {}
     }

@@ -2,6 +2,11 @@
 //!
 //! A background job writes a compact copy of `data.mdb` to `data.mdb.copy`. The store then checks
 //! the copy and renames it over the original. No failure along the way may lose data.
+//!
+//! The store keeps applied changes in memory until a *flush* writes them to its database.
+//! `StoreFixture` applies each command directly as the next log entry, without Raft, and flushes
+//! only when the test tells it to. Its `hash` covers the store's history, so an equal hash means
+//! unchanged data. *Headroom* is disk space that the store preallocates beyond the end of the file.
 
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
@@ -184,6 +189,7 @@ fn rejects_a_stale_copy() {
     assert!(!copy_file(dir).exists());
 }
 
+/// `SmallDisk` is a tmpfs. The test is skipped if it cannot be mounted.
 #[test]
 fn checks_free_space_before_copying() {
     let Some(disk) = SmallDisk::mount(16 << 20) else { return };

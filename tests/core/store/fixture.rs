@@ -1,4 +1,8 @@
 //! The fixture that the tests of the store and of snapshots share, and helpers to read a store.
+//!
+//! The store keeps applied changes in memory until a *flush* writes them to its database. A flush
+//! also runs garbage collection, which deletes compacted records. The database (`Backend`) is LMDB
+//! or the in-memory `SimBackend`. A large read returns its result in *slices* of limited size.
 
 use std::fmt::Display;
 use std::panic::{self, AssertUnwindSafe};

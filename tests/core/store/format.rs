@@ -9,6 +9,11 @@
 //! hash HASH of 5, compacted 4        the hash at each revision, or an error
 //! revs KEY VALUE                     each row of each table, in hex
 //! ```
+//!
+//! The *state hash* is a checksum of all applied entries. In database format 1, each row of the
+//! `keys` table (the index by key) holds one version of a key. In format 2, a row may hold several.
+//! A *transfer* copies the store to a member that is too far behind to catch up from the Raft log.
+//! Its messages are a *base*, *slices* of records, and a *tail* with the remaining state.
 
 use std::fmt::Write;
 use std::fs;
@@ -96,6 +101,8 @@ fn format_1_database_accepts_new_writes() {
     assert_hashes_match(&fixture.store, &dump);
     let old = fixture.get_at("a", Revision(5)).unwrap();
     assert_eq!((old.version, old.value), (2, "2".into()));
+    // The sample ends with "a" deleted by the revocation of its lease, so its versions restart at
+    // 1.
     let latest = fixture.get("a").unwrap();
     assert_eq!((latest.version, latest.value), (100, "more".into()));
 }

@@ -1,6 +1,11 @@
 //! Tests garbage collection (GC), which deletes the records that a compaction has made unreachable.
 //! GC runs in bounded steps, as part of each flush. A reader or a transfer to another board can
 //! *pin* a revision, which GC then does not pass.
+//!
+//! The store keeps applied changes in memory until a *flush* writes them to its database. The
+//! fixture's `flush` repeats flush jobs until there is no work left, and `try_flush_once` runs one
+//! job. `is_gc_done(revision)` means that everything compacted at that revision is deleted.
+//! `is_gc_pending` means that another flush would advance GC.
 
 use solder_base::types::{KeyRange, KeyRev, Revision};
 use solder_core::store::{LmdbOptions, TransferId};
@@ -63,5 +68,6 @@ fn transfer_cannot_start_while_gc_is_running() {
 
     fixture.store.finish_flush(gc_job.run(&*fixture.backend)).unwrap();
     let base = fixture.store.pin_transfer(TransferId(1)).unwrap();
+    // `reach` is the position that GC has reached: the first change of the compacted revision.
     assert_eq!(base.reach, KeyRev::new(3, 0));
 }

@@ -3,6 +3,11 @@
 //! A flush is a series of transactions, and only the last one advances the applied index. An
 //! interrupted flush therefore leaves *orphan rows*: changes of entries that do not count as
 //! applied. Reads must never return orphan rows, and the store must delete them when it can.
+//!
+//! The store keeps applied changes in memory until a *flush* writes them to its database. A *pause*
+//! is the moment between two transactions of a flush. The fixture's `rows` returns the raw rows of
+//! the in-memory database, including orphan rows, and `crash` reopens the store. A *transfer*
+//! copies the store to a member that is too far behind to catch up from the Raft log.
 
 use std::fmt::Write;
 

@@ -1,5 +1,10 @@
 //! Tests the store on a real LMDB file: key sizes, concurrent flushes, locking, permissions, and
 //! files that are incompatible or corrupt. `lmdb_space` tests running out of space.
+//!
+//! The store keeps applied changes in memory until a *flush* writes them to its database.
+//! `StoreFixture` applies each command directly as the next log entry, without Raft, and flushes
+//! only when the test tells it to. A flush also deletes compacted records. The *map* is LMDB's
+//! memory map of the file, which the store enlarges as needed.
 
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
@@ -186,6 +191,7 @@ fn rejects_an_incompatible_layout() {
     let error = open_with_layout_row(&Layout { word_bits: 16, ..native }.encode());
     assert_contains(&error.to_string(), "16-bit words");
 
+    // This version reads formats 1 and 2.
     let error = open_with_layout_row(&Layout { format: 3, ..native }.encode());
     golden::assert_message("newer format", &error.to_string());
 
@@ -259,6 +265,7 @@ fn never_returns_a_corrupt_record() {
     let error = store.get(b"b", KeyRev::end_of(store.revision())).unwrap_err();
     assert!(matches!(error, ReadError::Store(StoreError::Corrupt { .. })), "{error}");
     assert_contains(&error.to_string(), "revision 3.0");
+    // Even a history read for another key fails, because it scans all records of revision 3.
     assert!(store.history(KeyRev::new(3, 0), &KeyRange::single("x"), LIMITS).is_err());
     assert!(store.transfer_slice(KeyRev::default(), 1 << 20).is_err());
     assert!(store.hash(&mut store.hash_at(LATEST).unwrap(), LIMITS).is_err());

@@ -3,6 +3,11 @@
 //! There are two limits: the disk, and LMDB's memory map, which doubles as needed up to
 //! `map_bytes_max`. The store also keeps *headroom*: space that it reserves beyond the pages in
 //! use, so that it can still flush the changes it has accepted.
+//!
+//! The store keeps applied changes in memory until a *flush* writes them to its database.
+//! `reserve_space` fails with `Full` if the headroom is not available. Each put here is one log
+//! entry and creates one key, so the applied index equals the number of keys. `SmallDisk` is a
+//! tmpfs. A test is skipped if it cannot be mounted.
 
 use std::fs;
 use std::path::Path;

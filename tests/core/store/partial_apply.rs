@@ -29,7 +29,8 @@ const LARGE_LIMIT_BYTES: u64 = 1 << 30;
 const SMALL_LIMIT_BYTES: u64 = 64 << 10;
 const PAUSES_MIN: u32 = 10;
 
-/// A part may exceed the limit by the minimum size of a part, plus the size of one change.
+/// A part may exceed the limit by the minimum size of a part (1/64 of the limit), plus the size of
+/// one change (at most 1000 bytes here).
 const OVERSHOOT_BYTES: u64 = SMALL_LIMIT_BYTES / 64 + 1000;
 
 #[test]
@@ -67,7 +68,8 @@ fn large_transaction_has_the_same_result_in_parts() {
 
     let outcome = apply_whole_and_in_parts(&Command::Txn(txn));
 
-    // The deletes overlap, and each counts only the keys that the earlier deletes have left.
+    // The deletes overlap, and each counts only the keys that the earlier deletes have left:
+    // 0..700, 700..1500, 1500..3000, and none. The puts create new keys beyond `KEYS`.
     let Outcome::Txn(TxnOutcome { parts: outer, .. }) = outcome else { panic!("{outcome:?}") };
     assert_eq!(deleted_count(&outer[0]), 700);
     assert_eq!(deleted_count(&outer[2]), 800);
@@ -76,7 +78,8 @@ fn large_transaction_has_the_same_result_in_parts() {
     assert_eq!(deleted_count(&inner[2]), 0);
 }
 
-/// With nested transactions, only the size of a command limits its number of puts.
+/// One transaction may have only 128 operations. Nesting avoids that limit: this command has 60
+/// transactions of 60 puts each.
 #[test]
 fn applies_thousands_of_puts_in_parts() {
     let mut txn = TxnRequest::default();
@@ -95,6 +98,7 @@ fn applies_thousands_of_puts_in_parts() {
 
 #[test]
 fn rejects_a_different_entry_while_one_is_partly_applied() {
+    // With a limit of one byte, even a delete of three keys pauses.
     let mut fixture = empty_store(1);
     for n in 0..3 {
         apply_in_parts(&mut fixture, &put(key(n), "value"), AtPause::Continue);
@@ -170,6 +174,7 @@ fn apply_in_parts(
 
 /// Checks that the latest revision has each change once and in order, and that `LEASE` has no keys.
 fn assert_command_is_complete(store: &Store) {
+    // `main` is the revision, and `sub` numbers the changes within it.
     let from = KeyRev { main: store.revision(), sub: 0 };
     let unlimited = SliceLimits { rows: u32::MAX, bytes: u64::MAX };
     let events = store.history(from, &KeyRange::all(), unlimited).unwrap().events;

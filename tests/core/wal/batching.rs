@@ -1,5 +1,10 @@
 //! Tests how many disk writes and syncs the WAL needs. It groups records into *batches*, each of
 //! which costs one write of whole blocks and one sync.
+//!
+//! The write-ahead log (WAL) runs on a simulated disk that counts operations. A block has 4096
+//! bytes, and a *segment* is one WAL file. `entry(term, index, bytes)` is a log entry with that
+//! much data. The fixture's `append` writes and syncs, and its `write` only writes. `ensure_spare`
+//! allocates the next file if none is ready.
 
 use solder_base::types::limits::COMMAND_BYTES_MAX;
 use solder_core::wal::{Options, Record};
@@ -60,11 +65,13 @@ fn large_write_is_split_into_batches() {
         entry(1, 4, 1),
     ]);
 
-    // No two neighbours fit into one batch, so there are four batches. The fifth write is the
-    // header of a new segment, which the largest record needs.
+    // A batch holds 1 MiB, or a single larger record. No two neighbours fit into one batch, so
+    // there are four batches. The fifth write is the header of a new segment: the largest record
+    // (1.5 MiB) does not fit into the rest of the first segment (2 MiB).
     let after = fixture.disk.counts();
     assert_eq!(after.writes - before.writes, 5);
     assert_eq!(after.syncs - before.syncs, 5);
+    // A restart with an empty store recovers all four entries.
     fixture.assert_recovers_model(0);
 }
 

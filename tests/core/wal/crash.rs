@@ -8,6 +8,11 @@
 //! - Unsynced records may be there, but only in whole batches and in order. A *batch* is the group
 //!   of records that one sync covers.
 //! - Nothing else may be there.
+//!
+//! The write-ahead log (WAL) is a series of files (*segments*), each with two copies of a header.
+//! `release` tells it which entries the store has saved, so that it can reuse their files, and
+//! `ensure_spare` allocates the next file. Besides entries, its records are the term and vote
+//! (`hard_state`), the commit index (`commit_mark`), and `LogStart`, which discards all entries.
 
 use std::iter;
 
@@ -45,6 +50,9 @@ fn simulation_covers_all_cases() {
     assert!(total.writes_per_file > SEEDS * 10, "{total:?}");
 }
 
+/// Each bug can be switched on in the WAL, to show that the simulation notices it: replaced entries
+/// return after a restart, a last batch with a wrong CRC is accepted, or a batch rewrites the last
+/// block of the previous batch.
 #[test]
 fn finds_every_deliberate_bug() {
     for bug in [Bug::TruncatedSuffixKept, Bug::TornBatchAccepted, Bug::BatchesShareBlock] {

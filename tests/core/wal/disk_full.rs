@@ -3,6 +3,12 @@
 //!
 //! The WAL allocates space in *segments*, which are files of a fixed size. `ensure_spare` allocates
 //! the next segment in advance.
+//!
+//! `entry(term, index, bytes)` is a log entry with that much data. Each write is padded to whole
+//! blocks of 4096 bytes. The fixture's `write` does not sync. Its `append` writes, syncs, and adds
+//! the records to a model of the expected content. The first argument of `recover`, `reopen` and
+//! `assert_recovers_model` is the last index that the store has applied. Recovery returns only
+//! later entries. `clear_faults` gives the disk unlimited space.
 
 use fastrand::Rng;
 use solder_base::types::{EntryId, Index};
@@ -90,8 +96,9 @@ fn write_that_does_not_fit_writes_nothing() {
     assert_eq!(recovered.entry_ids(), [EntryId::new(1, 2), EntryId::new(1, 3)]);
 }
 
-/// A commit mark records the commit index. Format 1 does not support marks, so they need a new
-/// segment. If there is no space for it, the WAL must leave out the marks and still write entries.
+/// A commit mark records the commit index. The older segment format 1 does not support marks, so
+/// they need a new segment in format 2. If there is no space for it, the WAL must leave out the
+/// marks and still write entries.
 #[test]
 fn format_1_segment_continues_without_commit_marks() {
     let space_for_one_segment = 6 * BLOCK;

@@ -1,4 +1,9 @@
 //! A write-ahead log (WAL) on a simulated disk, together with a model of what it should contain.
+//!
+//! The WAL is a series of files (*segments*), each of which starts with two copies of a header.
+//! Clones of a `SimDisk` share their files. A `Model` is the logical content of a WAL: its term,
+//! vote and entries. The last two arguments of `open` are the last index that the store has
+//! applied, and a random seed.
 
 use solder_core::wal::{Options, Record, Recovered, Wal, WalError};
 use test_support::sim_disk::{Faults, SimDisk};

@@ -2,6 +2,12 @@
 //!
 //! After a failed write or sync, the state of the disk is unknown. The WAL must then fail every
 //! call. The next process must recover only data that is durable, not data that is merely cached.
+//!
+//! The write-ahead log (WAL) runs on a simulated disk with a cache, which `disk.crash` loses in
+//! part or entirely, as in a power cut. `options(n)` selects WAL files (*segments*) of n blocks of
+//! 4096 bytes, of which two are headers. `entry(term, index, bytes)` is a log entry with that much
+//! data. The fixture's `write` does not sync. `recover(0)` opens the same disk as a new process
+//! with an empty store would.
 
 use fastrand::Rng;
 use solder_base::types::EntryId;

@@ -1,4 +1,10 @@
 //! Tests of WAL records that are larger than a segment (one WAL file) of the configured size.
+//!
+//! The write-ahead log (WAL) runs on a simulated disk. `entry(term, index, bytes)` is a log entry
+//! with that much data. The fixture's `write` does not sync. Its `append` writes, syncs, and adds
+//! the records to a model of the expected content. `reopen(0, seed)` and `assert_recovers_model(0)`
+//! restart with an empty store, so all entries must be recovered. `ensure_spare` allocates the next
+//! file, and `clear_faults` gives the disk unlimited space.
 
 use test_support::wal::{BLOCK, Model, entry, options};
 

@@ -3,6 +3,14 @@
 //! Each file holds one *segment*. A segment is *live* until the caller *releases* its entries,
 //! which means that the store has them. Then the file is a *spare*, which the WAL can overwrite.
 //! `Wal::segments` returns the number of live segments and the number of spares.
+//!
+//! `ensure_spare` allocates or deletes spares. The WAL keeps as many as the last release freed, but
+//! at least 2 and at most `SPARES_MAX`. The segment that is being written is always live.
+//!
+//! `entry(term, index, bytes)` is a log entry with that much data. The fixture's `append` writes,
+//! syncs, and adds the records to a model of the expected content. The first argument of `recover`,
+//! `reopen` and `assert_recovers_model` is the last index that the store has applied. Recovery
+//! returns only later entries.
 
 use fastrand::Rng;
 use solder_base::types::{EntryId, Index};

@@ -3,6 +3,12 @@
 //! A watch that starts at an old revision *replays* the history, which the hub reads from the store
 //! in *scans* of a few events each. A long replay must not starve a watch that is only a little
 //! behind. The tests measure delay by counting scans.
+//!
+//! The *hub* sends the store's changes to all watches of one server. A *stream* is a client's
+//! connection, and carries any number of watches. The store is a fake: `execute` runs a scan, and
+//! `deliver_report` passes its result to the hub. Watches at the same position share a scan. If a
+//! scan ends inside a revision, the message is sent in *fragments*, and the stream serves no other
+//! watch until that revision is complete.
 
 use solder_base::types::{KeyRange, Revision};
 use solder_core::watch::{HubPayload, Options, StreamId, WatchId, WatchRequest};

@@ -3,6 +3,11 @@
 //! In the server, the hub and the store run on different threads. The hub sends *scans*, which name
 //! the watched keys and may request a slice of history. The store sends *reports*: new events, scan
 //! results and compactions. Here both wait in queues, so a test decides when each arrives.
+//!
+//! The *hub* sends the store's changes to all watches of one server. A *stream* is a client's
+//! connection, and carries any number of watches. A *position* (`KeyRev`) identifies one change:
+//! its revision (`main`), and its number within that revision (`sub`). After a compaction, the
+//! store keeps old history *pinned* while watches that were up to date still need it.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -150,6 +155,8 @@ impl FakeStore {
         self.reports.push_back(Report::Compacted(revision));
     }
 
+    /// Executes a scan: updates the watched keys, releases the pinned history that the hub no
+    /// longer needs, and queues a report with the requested history.
     pub(super) fn execute(&mut self, scan: &Scan) {
         self.watched = scan.interest.clone();
 

@@ -1,5 +1,10 @@
 //! Formats the hub's messages and scans for the golden scripts and for failure messages. `script`
 //! explains the notation.
+//!
+//! The *hub* sends the store's changes to watches. It sends the store *scans*, which name the
+//! watched keys (the *interest*), may request a slice of history, and say which compacted history
+//! is still needed (`pinned_from`). `7.2 a=x` is an event: the third change of revision 7. A
+//! *fragment* is a message that ends inside a revision.
 
 use solder_base::types::{KeyRange, Revision};
 use solder_core::watch::{HubMessage, HubPayload, KeyInterest, Scan, ScanSlice};

@@ -1,5 +1,9 @@
 //! Limits the heap memory that the hub needs for each idle watcher, so that a small board can serve
 //! ten thousand of them. A counting allocator measures it.
+//!
+//! The *hub* sends the store's changes to all watches of one server. A *stream* is a client's
+//! connection, and carries any number of watches. The numbers in the assertions are budgets in
+//! bytes per watcher. A prefix watcher stores two keys: the start and the end of its range.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -55,6 +59,7 @@ struct Watchers {
 fn bytes_per_watcher(layout: Watchers, range: impl Fn(usize) -> KeyRange) -> usize {
     let count = layout.streams * layout.per_stream;
     let allocated_before = ALLOCATED_BYTES.get();
+    // The store is empty: it is at revision 1, and was never compacted.
     let mut hub = Hub::new(Options::default(), Revision(1), Revision(-1));
 
     for stream_number in 0..layout.streams {
@@ -66,7 +71,8 @@ fn bytes_per_watcher(layout: Watchers, range: impl Fn(usize) -> KeyRange) -> usi
         assert!(hub.next_message(stream).is_none());
     }
 
-    // The watchers become live once the store has responded to a scan.
+    // The hub asks the store for missed events in a scan. An empty response makes the watchers
+    // live, which means that they get new events directly from `publish`.
     let revision = Revision(2);
     hub.scan().unwrap();
     hub.on_scan_result(Ok(ScanSlice { events: Vec::new(), next: revision_start(revision) }));

@@ -4,6 +4,10 @@
 //! - Each acknowledged put is the event at its revision. A put without a response may have an event.
 //! - Each event comes from a different put. Values are unique, so a value identifies its put.
 //! - The store has the latest value of each key, and no other keys.
+//!
+//! The crash tests call the checker after each fault. Their clients only put, and one watch covers
+//! all of their keys, so each revision is exactly one put. The tests at the end check the checker
+//! itself.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,11 @@
 //! The server first uses up the space that it has reserved. Then it raises an alarm and rejects
 //! writes. It must keep serving reads, lose no acknowledged write, and accept writes again once
 //! there is space. The disk is a tmpfs, so these tests need root.
+//!
+//! Each writer puts unique values as fast as it can. `fixture.check` compares the puts since the
+//! last check with the store and with a watch that runs throughout. It fails if an acknowledged put
+//! is lost, or a rejected put took effect. `sleep_randomly` waits 100 to 600 ms. The suite can also
+//! run against a real etcd (`is_etcd`).
 
 use std::thread;
 use std::time::{Duration, Instant};

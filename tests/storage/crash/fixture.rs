@@ -1,4 +1,9 @@
 //! A server under write load, and the checks that the crash tests run after each fault.
+//!
+//! In each round, a test starts the writers, causes a fault, stops the writers, and passes their
+//! results to `check` while the server is running. Each writer is a client that puts unique values
+//! under `KEY_PREFIX`. `HistoryChecker` verifies that every acknowledged put has its watch event,
+//! and that the store has the latest values.
 
 use std::sync::Arc;
 use std::thread;
@@ -33,6 +38,7 @@ impl CrashFixture {
     /// Starts the server. Most values that the writers put have `value_bytes` bytes.
     pub(super) fn start(mut server: Server, value_bytes: usize) -> CrashFixture {
         server.start();
+        // The key does not exist. The read only fetches the store's current revision.
         let revision = server.client().get(b"x").unwrap().revision;
         CrashFixture {
             writers: (0..WRITERS).map(|id| Arc::new(Writer::new(id, value_bytes))).collect(),

@@ -17,6 +17,7 @@ use self::fixture::CrashFixture;
 
 const VALUE_BYTES: usize = 100;
 
+/// Returns `ROUNDS` if it is set. Otherwise there are 2 rounds, or 5 with `THOROUGH=1`.
 fn rounds() -> u64 {
     random::rounds(2, 5)
 }
@@ -24,6 +25,7 @@ fn rounds() -> u64 {
 #[test]
 fn acknowledged_writes_survive_sigkill() {
     let mut server = Server::new();
+    // The suite can also run against a real etcd, which does not have this flag.
     if !is_etcd() {
         // With frequent flushes to the database, some kills interrupt a flush.
         server = server.args("--flush-interval=50ms");
@@ -46,6 +48,8 @@ fn acknowledged_writes_survive_sigkill() {
         fixture.check(&results);
     }
 
+    // Guard against an empty test. `wait_for_progress` waits for 200 puts in each round, of which
+    // at most one per client is unacknowledged.
     assert!(acknowledged > 100 * rounds(), "only {acknowledged} puts were acknowledged");
 }
 

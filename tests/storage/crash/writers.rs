@@ -1,4 +1,8 @@
 //! Clients that put values as fast as they can, and record the result of each put.
+//!
+//! The crash tests run these clients during a fault, and then compare the recorded puts with the
+//! store. A put is acknowledged, rejected by the server, or without a response. In the last case it
+//! may or may not have taken effect.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

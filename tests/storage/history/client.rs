@@ -3,6 +3,11 @@
 //!
 //! A request that times out or loses its connection is *indeterminate*: it may still take effect.
 //! The history then has its invocation, but no response.
+//!
+//! Several clients share one `Recorder`. `Response::Rejected` tells the checker that a call
+//! certainly had no effect. `Op::Cas` is a compare-and-swap: a put that succeeds only if the key
+//! has the expected mod revision, where 0 means that the key must not exist. `watched_revision` is
+//! the last revision that the test's watches have received.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;

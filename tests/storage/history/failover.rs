@@ -1,4 +1,7 @@
 //! A client that knows several servers, and uses one at a time.
+//!
+//! It never switches by itself. The tests that record a history under faults call `fail_over` after
+//! a failed request.
 
 use std::net::SocketAddr;
 use std::thread;

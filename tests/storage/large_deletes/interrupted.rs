@@ -1,5 +1,11 @@
 //! Kills a server between two parts of a large delete. After a restart, the server must finish the
 //! delete, and clients must see a single atomic delete with one revision.
+//!
+//! The server applies a large delete in parts, and writes its progress to the database, to limit
+//! its memory use. A `Hold` stops the server at a named point in its code: `begin` arms it, also
+//! for later processes, `wait` blocks until the server is stopped there, and `release` disarms it.
+//! `spawn` starts the server without waiting until it is ready. `sample_key_counts` counts the keys
+//! repeatedly in the background.
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -42,6 +48,7 @@ fn delete_stays_atomic_across_repeated_kills() {
     hold.begin();
     let delete = delete_in_background(&server);
     let mut progress = Vec::new();
+    // Eight kills are too few for the delete to finish.
     for _ in 0..8 {
         hold.wait();
         server.kill();

@@ -13,7 +13,8 @@ pub(super) const PREFIX: &[u8] = b"big/";
 
 pub(super) const NO_LEASE: i64 = 0;
 
-/// Longer than the server's request timeout, because a delete continues after its request fails.
+/// How long the tests wait for a large delete. It is longer than the server's request timeout,
+/// because the delete continues after its request has timed out.
 pub(super) const DELETE_TIMEOUT: Duration = Duration::from_secs(120);
 
 const PUTS_PER_TRANSACTION: usize = 100;
@@ -57,6 +58,7 @@ pub(super) fn assert_delete_was_atomic(key_counts: &[usize], total_keys: usize) 
     let mut counts = key_counts.to_vec();
     counts.dedup();
 
+    // There are no counts if every read failed, for example because the server was restarting.
     let is_atomic =
         counts.is_empty() || counts == [total_keys] || counts == [0] || counts == [total_keys, 0];
     assert!(is_atomic, "of {total_keys} keys, the reads saw {counts:?}");

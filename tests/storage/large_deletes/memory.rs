@@ -1,4 +1,9 @@
 //! Tests that a server deletes 100,000 keys atomically, without holding all changes in memory.
+//!
+//! The server keeps at most `--pending-bytes-max` of changes in memory before it writes them to its
+//! database, so it applies the delete in parts. The test measures anonymous memory, which excludes
+//! the memory-mapped database file. A `Sampler` repeats a measurement in the background. The suite
+//! can also run against a real etcd, to which the memory limit does not apply.
 
 use std::env;
 use std::time::Duration;

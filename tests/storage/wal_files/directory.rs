@@ -2,6 +2,12 @@
 //!
 //! The WAL refers to a file by its number, the *slot*. Slot 3 is `03.seg`, and is called `03.new`
 //! until it has been filled with zeros.
+//!
+//! A file of the write-ahead log (WAL) has two header blocks, and then *batches*: records that were
+//! synced together, padded to blocks of 4096 bytes. `WalFiles::sample` writes four files with
+//! records, and the *spare* `04.seg`, which is allocated but unused. `ensure_spare` allocates such
+//! a file. `entry(term, index, bytes)` is a log entry with that much data. The last two arguments
+//! of `open` are the last index that the store has applied, and a random seed.
 
 use std::fs::{self, Permissions};
 use std::io::ErrorKind;
@@ -121,6 +127,7 @@ fn corrupt_byte_is_detected_or_harmless() {
     let mut harmless = 0;
 
     for name in ["00.seg", "01.seg", "02.seg", "03.seg"] {
+        // The step is a prime, so that it hits different offsets in each block.
         for offset in (0..SEGMENT_BYTES).step_by(1009) {
             files.corrupt(name, offset);
             match files.open() {

@@ -1,5 +1,11 @@
 //! Tests of the `solder wal` commands that only read: `dump`, `verify`, and `salvage` without
 //! `--give-up`. `fixture.rs` shows the layout of the sample WAL.
+//!
+//! The sample write-ahead log (WAL) has the files `00.seg` to `04.seg`. Each has two header blocks
+//! of 4096 bytes, and then *batches*: records that were synced together. `03.seg` holds only the
+//! last batch, and `04.seg` is unused. `cli` runs `solder` in the data directory.
+//! `golden::assert_message` compares a text with the section of that name in the `.golden` file
+//! next to this one.
 
 use std::{fs, thread};
 
@@ -17,6 +23,7 @@ fn dump_prints_each_record() {
 
     // The other lines describe segments and batches.
     let records: Vec<&str> = dump.lines().filter(|line| !line.starts_with('#')).collect();
+    // Two votes, nine entries, and seven records of the commit index.
     assert_eq!(records.len(), 18, "{dump}");
     golden::assert_message("first entry", records[1]);
 }
@@ -54,6 +61,7 @@ fn verify_accepts_a_torn_last_batch_but_no_earlier_damage() {
 
     files.corrupt("00.seg", IN_SECOND_BATCH);
     let stderr = files.cli().fails("wal verify .");
+    // The second batch starts after three blocks: two headers and the first batch.
     assert_contains(&stderr, "wal/00.seg at offset 12288");
     assert_eq!(stderr.lines().count(), 1, "{stderr}");
 }
@@ -62,6 +70,7 @@ fn verify_accepts_a_torn_last_batch_but_no_earlier_damage() {
 fn verify_does_not_mistake_concurrent_writes_for_damage() {
     const ENTRIES: u64 = 80;
     let mut files = WalFiles::empty();
+    // Files of six blocks are small, so the writer often switches to another file.
     files.options = options(6);
     let (mut wal, _) = files.open().unwrap();
 

@@ -2,6 +2,11 @@
 //! able to read them.
 //!
 //! `wal` has format 1. `wal-2` has format 2, which adds commit marks: records of the commit index.
+//!
+//! Both write-ahead logs (WALs) hold `sample_content`, which ends with entry 7 of term 2. The files
+//! `00.seg` to `03.seg` have the records, and `04.seg` is an unused *spare*. Next to each WAL, a
+//! `.dump` file has the output of that release's `solder wal dump`. `put` and `commit_mark` take a
+//! term and an index.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,5 +1,11 @@
 //! Tests of `solder wal salvage --give-up`, which repairs a damaged WAL by discarding everything
 //! from the damage on. `fixture.rs` shows the layout of the sample WAL.
+//!
+//! The sample write-ahead log (WAL) belongs to a sole voter. It has entries 1 to 6 of term 1, and
+//! then term 2 replaces entries 5 and 6 and adds entry 7. A *batch* is a group of records that were
+//! synced together. `01.seg` has one batch each for entries 3 to 5, and `03.seg` has entry 7. `cli`
+//! runs `solder` in the data directory. `golden::assert_message` compares a text with the section
+//! of that name in the `.golden` file next to this one.
 
 use std::fs::{self, File};
 use std::io;
@@ -118,6 +124,7 @@ fn fails_if_there_is_nothing_to_keep() {
     let files = WalFiles::empty();
     assert_salvage_fails(&files, "no files");
 
+    // The command also accepts a directory that holds the WAL files directly.
     fs::write(files.data_dir().join("00.seg"), "").unwrap();
     golden::assert_message("one empty file", &files.cli().fails("wal salvage ."));
 }

@@ -2,6 +2,9 @@
 //!
 //! A node would discard almost any purely random message because of its term or index. So the
 //! generators read the node's state, and choose most values close to it.
+//!
+//! The messages go to node 1, in a cluster of up to four voters (see `mod.rs`). Higher ids and id 0
+//! stand for unknown nodes. `u` is the source of random bytes.
 
 use arbtest::arbitrary::{Result, Unstructured};
 use solder_base::types::{
@@ -47,6 +50,7 @@ fn message(u: &mut Unstructured, node: &Node) -> Result<Message> {
     let last = node.last();
     let index = Index(near(u, last.index.0)?);
     let id = EntryId { term: Term(near(u, last.term.0)?), index };
+    // `pre` selects a pre-vote. `flag` is the other boolean field of a message, if it has one.
     let pre = u.arbitrary()?;
     let flag = u.arbitrary()?;
 
@@ -91,6 +95,8 @@ fn message(u: &mut Unstructured, node: &Node) -> Result<Message> {
     })
 }
 
+/// Generates a message of the protocol in which members pass committed entries on to learners
+/// (non-voting members). `number` identifies the leader's assignment of a learner to a sender.
 fn relay_message(u: &mut Unstructured, node: &Node, index: Index) -> Result<RelayMessage> {
     let number = near(u, 1)?;
     let other = NodeId(u.int_in_range(0..=6)?);

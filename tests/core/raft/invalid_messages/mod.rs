@@ -1,4 +1,9 @@
 //! A Raft node must not panic or use unbounded memory, even if its peers violate the protocol.
+//!
+//! Each test runs one real node, and makes up the messages of its peers. A Raft node does no I/O.
+//! It returns its work as a `Ready`: a write for the disk, messages to send, and committed entries
+//! to apply. `SimNode` queues the writes in `unsynced` until `sync`, and the entries until `apply`.
+//! `EntryId::new` takes a term and an index.
 
 mod generate;
 
@@ -44,6 +49,7 @@ fn does_not_commit_past_the_end_of_a_truncated_log() {
     receive(&mut node, Message::Heartbeat { commit: Index(3), round: 1 });
     stabilize(&mut node);
 
+    // The heartbeat commits index 3, which the log no longer has, so the node commits nothing.
     assert_eq!(node.raft.last(), EntryId::new(6, 1));
     assert_eq!(node.raft.status().commit, Index(0));
 }
@@ -51,6 +57,7 @@ fn does_not_commit_past_the_end_of_a_truncated_log() {
 /// A full disk may sync nothing for days, while the leader keeps resending its entries.
 #[test]
 fn limits_pending_writes_while_the_disk_is_blocked() {
+    /// The most unsynced writes that a node may have requested.
     const PENDING_WRITES_MAX: usize = 1024;
     let mut node = SimNode::start(options(), Disk::new(voters(2)), 1);
     let message = append(&[EntryId::new(LEADER_TERM, 1)]);

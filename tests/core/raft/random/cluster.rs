@@ -1,5 +1,13 @@
 //! Simulates a Raft cluster with random faults. Each step picks a running node and an action, and
 //! reports the effects to the safety checker. The seed determines the whole run.
+//!
+//! A Raft node does no I/O. It returns its work as a `Ready`: a write for the disk, messages to
+//! send, and committed entries to apply. `SimNode` queues writes and entries until a `Sync` or
+//! `Apply` action. A `Flush` saves the node's store (its state machine) to its disk. A crash keeps
+//! only the disk.
+//!
+//! A *catch-up* is Raft's snapshot transfer: the leader sends a copy of its store to a peer that
+//! needs entries which the leader no longer has. A *learner* is a member without a vote.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -276,6 +284,8 @@ impl RandomCluster {
         self.catch_ups.remove(&(from, to));
         if is_possible && self.rng.u32(..10) < 8 {
             let store = self.nodes[&from].store.clone();
+            // The leader must keep the entries that follow the copy, because the peer needs them
+            // next.
             self.node(from).raft.pin_log_for(to, store.applied().index);
             self.node(to).finish_catch_up(store);
         }
@@ -349,6 +359,7 @@ impl RandomCluster {
     }
 }
 
+/// Looks only at the newest entries, because few are added after the faults have stopped.
 fn has_recently_applied(node: &SimNode, request: ProposalId) -> bool {
     let mut recent = node.store.history.iter().rev().take(20);
     recent.any(|entry| matches!(entry.payload, Payload::Command { id, .. } if id == request))

@@ -6,9 +6,9 @@
 //! checked after every step (`safety`). At the end all faults stop, and the cluster must commit a
 //! new entry on every member.
 //!
-//! To show that the checks work, the `detects_*` tests each enable one deliberate bug in the node,
-//! and expect some seed to fail. `BUG=AckBeforeSync` skips all other bugs. Bugs that random runs
-//! rarely trigger have golden scripts instead (`tests/scripts/raft/*_bug_*`).
+//! To show that the checks work, the `finds_bug_*` tests each enable one deliberate bug in the
+//! node, and expect some seed to fail. `BUG=AckBeforeSync` skips all other bugs. Bugs that random
+//! runs rarely trigger have golden scripts instead (`tests/scripts/raft/*_bug_*`).
 
 mod cluster;
 mod safety;

@@ -45,6 +45,7 @@ impl SafetyChecker {
             return Ok(());
         }
 
+        // The leader has discarded the entries before this index, so their terms are unknown.
         let log_base = leader.status().before.index;
         for entry in self.applied.iter().rev().take(RECENT_ENTRIES) {
             let is_compacted = entry.index() < log_base;
@@ -81,6 +82,7 @@ impl SafetyChecker {
         Ok(())
     }
 
+    /// Records how much had been applied when a linearizable read began, for `check_read`.
     pub(super) fn begin_read(&mut self, id: ProposalId) {
         self.pending_reads.insert(id, Index(self.applied.len() as u64));
     }

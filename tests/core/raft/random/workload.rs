@@ -2,6 +2,8 @@
 //!
 //! The frequency of each action is itself random. So some runs have no crashes at all, and others
 //! have so many that the cluster barely makes progress.
+//!
+//! The simulator in `cluster` repeatedly picks a node, and asks the workload for the next action.
 
 use fastrand::Rng;
 use solder_base::types::{Bugs, NodeId};
@@ -10,12 +12,16 @@ use solder_core::raft::Options;
 /// One step of the simulation.
 #[derive(Clone, Copy)]
 pub(super) enum Action {
+    /// Delivers some of the messages in flight.
     Deliver,
     Tick,
+    /// Syncs some of the node's pending writes to its log.
     Sync,
+    /// Applies some committed entries to the node's store.
     Apply,
     /// A client proposes a command or reads.
     Request,
+    /// Saves the node's store to its disk.
     Flush,
     Crash,
     Restart,
@@ -23,6 +29,7 @@ pub(super) enum Action {
     Heal,
     /// A membership change or a leader transfer.
     Reconfigure,
+    /// Begins or ends the copy of a leader's store to a lagging peer.
     CatchUp,
 }
 

@@ -1,5 +1,9 @@
 //! A cluster for the relay tests. Messages arrive and writes are synced immediately, unless a test
 //! breaks a link or blocks a disk. Node 1 is always the leader.
+//!
+//! A *learner* is a member without a vote. To take load off the leader, it gets committed entries
+//! from another member, its *source*, which *feeds* it. The leader assigns the sources, but only
+//! among members that announced support for relaying in their connection handshake.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,6 +68,8 @@ impl RelayCluster {
         }
         assert_eq!(cluster.node(LEADER).role(), Role::Leader);
 
+        // New learners stay with the leader for two election timeouts. The remaining time lets the
+        // leader assign their sources, one level of the tree after the other.
         cluster.tick(5 * ELECTION_TICKS);
         cluster
     }
@@ -187,6 +193,8 @@ fn options(id: NodeId) -> Options {
         reads_max: 8,
         relay_fanout: FANOUT,
         relay_check_ticks: CHECK_TICKS,
+        // A tick with this many commits is busy. After several busy ticks, a large cluster relays
+        // entries only once per tick.
         relay_busy_entries: 5,
         bugs: Bugs::default(),
     }

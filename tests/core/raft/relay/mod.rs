@@ -3,6 +3,15 @@
 //! To take load off the leader, each learner gets its entries from another member, its *source*,
 //! which *feeds* it. The sources form a tree with the leader at the root. If anything goes wrong,
 //! the learner falls back to the leader. `tests/simulation` covers relaying under random faults.
+//!
+//! A *learner* is a member without a vote. `RelayCluster::start` numbers the voters from 1 and then
+//! the learners, elects node 1, and runs until all learners have their sources. Messages arrive
+//! immediately, and time passes only in `tick`. A source feeds at most `FANOUT` (8) learners.
+//! `depth` is the most hops from the leader to any member.
+//!
+//! The election timeout is `ELECTION_TICKS` (10). Every `CHECK_TICKS` (150), the leader makes a
+//! *periodic check*: it asks each learner that has a source for its commit index. Unless a comment
+//! names a deadline, a wait for a multiple of these times just lets the cluster settle.
 
 mod cluster;
 
@@ -30,6 +39,8 @@ fn leader_sends_to_only_two_peers_with_a_hundred_learners() {
 
         let from_leader = cluster.sent.iter().filter(|envelope| envelope.from.0 == LEADER);
         let receivers: BTreeSet<u64> = from_leader.map(|envelope| envelope.to.0).collect();
+        // With three voters, 2 and 3 are the followers. A sole voter feeds two learners in their
+        // place. These two feed 16 learners, which feed all others, so the depth is 3.
         assert_eq!(receivers, BTreeSet::from([2, 3]));
         assert_none_lagging(&cluster);
         assert_eq!(cluster.depth(), 3);
@@ -96,6 +107,8 @@ fn tree_becomes_shallow_again_when_a_source_returns() {
     assert_eq!(cluster.depth(), 3);
 
     cluster.heal();
+    // Healing does not simulate a reconnection, so report the handshake here. It makes the leader
+    // forget that node 2 failed as a source.
     let handshake = PeerMemory { relays: true, ..PeerMemory::NONE };
     cluster.node_mut(LEADER).on_handshake(NodeId(2), handshake);
     cluster.tick(2 * CHECK_TICKS);
@@ -119,7 +132,8 @@ fn leader_and_learner_both_notice_a_partition() {
     assert!(!cluster.node(LEADER).is_responsive(NodeId(5)));
     assert_eq!(cluster.node(5).leader(), None);
 
-    // The leader keeps the last known position of learner 4, which follows the two voters.
+    // The statuses list nodes 2, 3, 4 and 5. The leader still has one for learner 4, but it is
+    // older than a check interval, because the learner has not responded since.
     let statuses = cluster.node(LEADER).replication_statuses();
     assert!(statuses[2].age_ticks > CHECK_TICKS.into());
 }
@@ -199,6 +213,7 @@ fn learner_applies_immediately_and_writes_once_per_tick() {
     let mut cluster = RelayCluster::start(Size { voters: 3, learners: 1 });
 
     cluster.commit_entries(5);
+    // The five entries follow `FIRST_ENTRY`. `durable` is the last index synced to disk.
     assert_eq!(cluster.node(LEARNER).applied_index(), Index(6));
     assert_eq!(cluster.node(LEARNER).durable(), Index(1));
 
@@ -211,7 +226,9 @@ fn learner_applies_immediately_and_writes_once_per_tick() {
 fn sources_batch_entries_under_sustained_load_in_a_large_cluster() {
     let mut cluster = RelayCluster::start(Size { voters: 3, learners: 17 });
 
-    // From the fourth busy tick on, all learners get their entries only at the end of the tick.
+    // A cluster is large if it has more than `2 * FANOUT` (16) learners. With the fixture's
+    // options, a tick is busy if it commits at least 5 entries. From the fourth busy tick on, all
+    // learners get their entries only at the end of the tick.
     for _ in 0..3 {
         assert_eq!(count_delayed_in_tick(&mut cluster, 5), 0);
     }
@@ -222,6 +239,7 @@ fn sources_batch_entries_under_sustained_load_in_a_large_cluster() {
     assert_eq!(count_delayed_in_tick(&mut cluster, 5), 0);
 }
 
+/// 16 learners are one too few for the batching in the previous test.
 #[test]
 fn sources_never_batch_entries_in_a_small_cluster() {
     let mut cluster = RelayCluster::start(Size { voters: 3, learners: 16 });
@@ -235,7 +253,8 @@ fn sources_never_batch_entries_in_a_small_cluster() {
 fn source_relays_a_burst_that_exceeds_its_log_tail() {
     let mut cluster = RelayCluster::start(Size { voters: 2, learners: 2 });
 
-    // A node normally keeps only 100,000 bytes of applied entries.
+    // The log tail is the applied entries that a node keeps in memory for lagging peers. The
+    // fixture limits it to 100,000 bytes. The source must keep more until its learners have them.
     for _ in 0..4 {
         cluster.node_mut(LEADER).propose(ProposalId::default(), vec![0; 60_000].into());
     }
@@ -288,6 +307,7 @@ fn relay_entry_after(cluster: &mut RelayCluster, prev: EntryId) {
     let message = Message::Relay(RelayMessage::Entries {
         request,
         leader: NodeId(LEADER),
+        // The source claims that it has just heard from the leader.
         silent_ticks: 0,
         prev,
         entries: vec![empty_entry(EntryId { term, index: prev.index.next() })],

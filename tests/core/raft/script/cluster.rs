@@ -1,5 +1,11 @@
 //! The cluster that a golden script controls. It carries messages between the nodes, runs their
 //! disks and stores, and prints each event.
+//!
+//! A *golden script* is a text file of commands, each followed by its expected output. A Raft node
+//! does no I/O. It returns its work as a `Ready`: a write for the disk, messages to send, and
+//! committed entries to apply. The cluster does that work immediately, except on the nodes in
+//! `slow_disks` and `slow_stores`, where the script must call `sync` or `apply`. A *ticket* is the
+//! number of a write. A *catch-up* sends a copy of the leader's store to a lagging peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,8 @@
 //! Executes the commands of the Raft golden scripts. The parent module documents each command.
+//!
+//! A *golden script* is a text file of commands, each followed by its expected output. Each method
+//! takes its arguments from `Args`, in order. A `SimNode` is a real Raft node with a simulated disk
+//! and store (state machine).
 
 use std::collections::BTreeSet;
 
@@ -101,6 +105,8 @@ impl ScriptCluster {
         Ok(())
     }
 
+    /// Starts a node from the disk state in `args`. Unless it is `empty`, it has the same initial
+    /// members as the other nodes.
     fn replace_node(&mut self, args: &mut Args) -> ScriptResult {
         let id = next_id(args)?;
         let is_empty = args.flag("empty");
@@ -111,6 +117,7 @@ impl ScriptCluster {
         self.start_node(id, parse::disk(args, initial_members)?)
     }
 
+    /// Makes the node campaign immediately, as the target of a leader transfer does.
     fn elect(&mut self, id: NodeId) -> ScriptResult {
         let raft = self.raft(id)?;
         let term = raft.term();
@@ -184,6 +191,8 @@ impl ScriptCluster {
         Ok(())
     }
 
+    /// Simulates a new connection, on which `from` tells `to` what it remembers about `to`. A node
+    /// uses that to detect that its own disk has lost synced data.
     fn handshake(&mut self, args: &mut Args) -> ScriptResult {
         let from = next_id(args)?;
         let to = next_id(args)?;
@@ -260,6 +269,8 @@ impl ScriptCluster {
         Ok(())
     }
 
+    /// Installs a copy of the sender's store on the receiver (Raft's snapshot). `at=INDEX` selects
+    /// an earlier state of that store. The sender keeps the log entries that follow the copy.
     fn finish_catch_up(&mut self, args: &mut Args) -> ScriptResult {
         let from = next_id(args)?;
         let to = next_id(args)?;
@@ -310,6 +321,7 @@ fn describe_members(node: &SimNode) -> String {
     format!("n{} {}", node.raft.id(), format::membership(node.raft.membership()))
 }
 
+/// Lists the members that get entries despite a nearly full disk, because the quorum needs them.
 fn describe_needed_despite_full(node: &SimNode) -> String {
     let members = format::nodes(node.raft.needed_despite_full().iter());
     format!("n{} needed_despite_full={members}", node.raft.id())

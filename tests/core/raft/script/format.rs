@@ -1,5 +1,9 @@
 //! Formats messages, entries and node states for the scripts' output. The parent module explains
 //! the notation.
+//!
+//! A golden script compares this text with its recorded output. `n1@3` is node 1 in term 3, `7@3`
+//! is the entry with index 7 and term 3, and `#4` is a node's fourth disk write. `catching_up`
+//! means that a node is receiving a copy of the leader's store.
 
 use solder_base::types::{Entry, Membership, MembershipChange, NodeId, Payload, Term};
 use solder_core::raft::{Envelope, Message, PeerStatus, Persist, Role, Status};
@@ -121,6 +125,7 @@ fn membership_change(change: MembershipChange) -> String {
     }
 }
 
+/// Formats a disk write: its number, then any new term and vote, log restart, and entries.
 pub(super) fn write(persist: &Persist) -> String {
     let mut text = format!("#{}", persist.ticket.0);
     if let Some(hard_state) = persist.hard_state {

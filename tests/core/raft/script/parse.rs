@@ -1,4 +1,8 @@
 //! Converts the arguments of script commands to Raft's types. The parent module lists the commands.
+//!
+//! A *golden script* is a text file of commands, each followed by its expected output. For example,
+//! `node 2 term=3 log=1-1-3` starts node 2 with three entries of terms 1, 1 and 3. Node ids are
+//! hexadecimal, and the items of a list are separated by dashes.
 
 use solder_base::types::{
     Bugs, EntryId, HardState, Index, Membership, MembershipChange, NodeId, ProcessStart, Term,
@@ -83,6 +87,8 @@ pub(super) fn disk(args: &mut Args, initial_members: Membership) -> ScriptResult
     let term = Term(args.named_or("term", last_term)?);
     disk.hard_state = HardState { term, vote: named_id(args, "vote")? };
 
+    // A node stores a mark at each process start. Its peers remember the latest one, which lets the
+    // node detect that its disk has gone back to an older state.
     for mark in args.named_list("starts") {
         disk.starts.record_start(mark.parse()?);
     }
@@ -92,7 +98,9 @@ pub(super) fn disk(args: &mut Args, initial_members: Membership) -> ScriptResult
     Ok(disk)
 }
 
-/// Parses the contents of `handshake`.
+/// Parses the contents of `handshake`: what the sender remembers about the receiver. That is its
+/// latest process start, and the index that it acknowledged in `term`. `last` and `candidacy`
+/// describe the sender: the end of its log, and the last term in which it campaigned.
 pub(super) fn peer_memory(args: &mut Args) -> ScriptResult<PeerMemory> {
     let start = match args.named_list("start").as_slice() {
         [] => ProcessStart::default(),

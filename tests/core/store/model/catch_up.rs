@@ -7,6 +7,12 @@
 //!
 //! Each seed has two catch-ups. The first receiver is a sender in the second, which checks that a
 //! transferred store can be transferred again.
+//!
+//! The `Driver` creates random entries, keeps them in a log for replays, and applies them to a
+//! reference model. A `FaultyStore` is a real store whose flushes (writes of its in-memory changes
+//! to the database) may end in a power loss. A large entry is applied in parts, and the store may
+//! *pause* between them. `receive_mark` is set while a store is in the middle of receiving a
+//! transfer. `SenderBehind` means that the sender has less than the receiver already has.
 
 use solder_base::types::{AlarmKind, Bugs, Index, KeyRange, KeyRev, NodeId, Revision};
 use solder_core::store::{

@@ -2,6 +2,11 @@
 //!
 //! The store returns large results in *slices* of bounded size. The checks pick random slice limits
 //! and join the slices, because the limits must not affect the result.
+//!
+//! The *model test* (see `mod.rs`) applies the same random log entries to real stores and to a
+//! simple in-memory reference model, and compares the results. A *position* (`KeyRev`) identifies
+//! one change by its revision and its number within that revision. A large entry is applied in
+//! parts, and is *partly applied* in between.
 
 use solder_base::types::{
     Bytes, DeleteOutcome, Error, KeyRev, LeaseId, OpOutcome, Outcome, PutOutcome, RangeAt,

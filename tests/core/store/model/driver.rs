@@ -2,6 +2,10 @@
 //!
 //! The driver plays the role of Raft: it creates the entries, and keeps them in a log, from which a
 //! store catches up after a crash. `checks` adds the driver's methods that compare reads.
+//!
+//! The reference model is a simple in-memory implementation of the store. A `FaultyStore` is a real
+//! store whose background jobs may end in a power loss (`Power::Lost`), after which the caller must
+//! `crash` it. The *state hash* is a checksum of all applied entries.
 
 use solder_base::types::{
     Command, Entry, EntryId, Index, MembershipChange, Outcome, Payload, RoleChange, Term,
@@ -98,6 +102,8 @@ impl Driver {
             && let Some(change) = self.generator.membership_change(&self.model.membership)
         {
             let index = self.log.last_index().next();
+            // A promotion or demotion may carry its time and reason. The store must also accept one
+            // without them. The index serves as an arbitrary time.
             let changes_role =
                 matches!(change, MembershipChange::Promote(_) | MembershipChange::Demote(_));
             if changes_role && self.generator.one_in(2) {

@@ -1,4 +1,10 @@
 //! A store for the model test, with random limits and with background jobs that fail at random.
+//!
+//! The *model test* (see `mod.rs`) applies the same random log entries to real stores and to a
+//! simple in-memory reference model, and compares the results. The jobs must not affect those
+//! results. A *flush* writes the changes in memory to the database, but only for entries that the
+//! write-ahead log (WAL) has synced. A *defragmentation* replaces the database with a compact copy.
+//! `bugs` enables deliberate bugs, to show that the test finds them.
 
 use std::sync::Arc;
 

@@ -3,6 +3,9 @@
 //! Keys, leases and members come from small sets, so that commands often affect each other. Some
 //! requests are invalid on purpose, because the store must reject the same requests as the model.
 //! Where a method takes `latest`, that is the store's current revision.
+//!
+//! The *model test* (see `mod.rs`) applies the same random log entries to real stores and to a
+//! simple in-memory reference model, and compares the results.
 
 use fastrand::Rng;
 use solder_base::types::{
@@ -251,6 +254,9 @@ impl Generator {
         current.with_change(change).is_some().then_some(change)
     }
 
+    /// Returns a command that edits the row of a member, of the cluster's settings, or of the
+    /// users. Most field values are arbitrary, because the store only records them. `Autopilot`
+    /// sets how voters are chosen automatically.
     fn cluster_command(&mut self) -> Command {
         let member = self.member_id();
         match self.rng.u8(..9) {

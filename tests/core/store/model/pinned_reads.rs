@@ -3,6 +3,11 @@
 //!
 //! The reads *pin* their revision, so that garbage collection keeps the records they need. Each
 //! read must therefore return the state at the time when it started.
+//!
+//! The *model test* (see `mod.rs`) applies the same random log entries to real stores and to a
+//! simple in-memory reference model, and compares the results. The range is compared with the
+//! model. The model has no hash or snapshot, so their expected values are read from real stores,
+//! without interruption, when the reads start.
 
 use solder_base::types::RangeAt;
 use solder_core::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};

@@ -2,6 +2,11 @@
 //!
 //! Each round applies one entry, lets each store flush, defragment or crash, and then compares a
 //! random read with the model. The first store also serves slow reads that span many rounds.
+//!
+//! The model is a simple in-memory implementation of the store. The `Driver` applies each entry to
+//! the model and the stores, and compares the outcomes. It also keeps a log, from which a crashed
+//! store replays the changes that it had not flushed to its database. The slow reads *pin* their
+//! revision, so that garbage collection keeps the records they need.
 
 use solder_base::types::Bugs;
 

@@ -1,4 +1,8 @@
 //! Parses the arguments of a script command into requests. The parent module documents the syntax.
+//!
+//! A *golden script* is a text file of commands, each followed by its expected output. The store's
+//! commands follow etcd's requests, as in `put a 1 lease=7 prev_kv`, `range a z limit=2` or `txn
+//! "if version a = 1" "then delete a"`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::str::FromStr;
@@ -108,6 +112,7 @@ impl Arguments {
         Ok(KeyRange::new(self.bytes()?, self.bytes_or_empty()))
     }
 
+    /// The store returns a large result in slices. `slice=ROWS` sets the most rows in each.
     pub(super) fn slice_limits(&mut self) -> ScriptResult<SliceLimits> {
         Ok(SliceLimits { rows: self.named("slice")?.unwrap_or(LIMITS.rows), ..LIMITS })
     }

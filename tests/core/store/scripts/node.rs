@@ -1,4 +1,10 @@
 //! Executes the script commands that involve a single store. The parent module documents them.
+//!
+//! A *golden script* is a text file of commands, each followed by its expected output. The store
+//! keeps applied changes in memory until a *flush* writes them to its database. The database is in
+//! memory too (`sim`), and survives a `crash`. A command that exceeds the limit on unflushed bytes
+//! *pauses*, and `resume` applies its next part. A *pin* keeps garbage collection from deleting the
+//! history at a revision.
 
 use solder_base::types::{Command, Entry, Index, KeyRange, KeyRev, LeaseId, Revision, Term};
 use solder_core::store::{ApplyStatus, Fault, Options, PinId, SimBackend};

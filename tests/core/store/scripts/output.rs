@@ -1,5 +1,11 @@
 //! Reads from a store, and formats the results as script output. The parent module explains the
 //! notation. Except for `position`, each function returns whole lines.
+//!
+//! A *golden script* is a text file of commands, each followed by its expected output. In the
+//! output, the *position* `5.2` is the third change of revision 5, and `5.end` follows all changes
+//! of that revision. A *record* is one change of a key. The store returns a large result in
+//! *slices*. A *transfer* copies the store to a member that is too far behind to catch up from the
+//! Raft log.
 
 use std::fmt::Write;
 

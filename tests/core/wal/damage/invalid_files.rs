@@ -1,5 +1,11 @@
 //! Tests that the WAL rejects files that are truncated, missing, unreadable, or not its own.
 //! Each test changes a copy of the same sample WAL. A *slot* is the number of a WAL file.
+//!
+//! Each file of the write-ahead log (WAL) starts with two copies of a header, one block each. The
+//! sample's `used_slots` are the files with records, oldest first. Any other file is an unused
+//! *spare*. `sample.recover` opens a disk for a store that has applied the entries up to `APPLIED`.
+//! The last two arguments of `open` are the last index that the store has applied, and a random
+//! seed.
 
 use arbtest::arbitrary::{self, Unstructured};
 use solder_base::types::NodeId;
@@ -91,6 +97,7 @@ fn rejects_the_wal_of_another_member() {
     assert!(matches!(error, Some(WalError::Foreign { .. })), "{error:?}");
 }
 
+/// The current format is version 2.
 #[test]
 fn rejects_a_newer_format() {
     let sample = SampleWal::new();

@@ -9,6 +9,10 @@
 //! | An earlier batch | Opening fails, and the error has the batch's file and offset |
 //! | One copy of a header | The copy is repaired, and nothing is lost |
 //! | Padding or unused space | None |
+//!
+//! A *slot* is the number of a file of the write-ahead log (WAL). `sample.batches` has the location
+//! of each batch, oldest first. `sample.recover` opens a disk, and may repair it. A `Model` is the
+//! logical content of a WAL: its term, vote and entries.
 
 mod invalid_files;
 mod salvage;
@@ -58,6 +62,7 @@ fn sample_wal_covers_all_cases() {
     let sample = SampleWal::new();
 
     assert!(sample.used_slots.len() >= 3, "{:?}", sample.used_slots);
+    // The sample restarts its log after entry 40, and then adds entries 41 to 43.
     assert_eq!(sample.content().entries.len(), 3);
     assert_ne!(sample.content(), sample.content_without_last_batch());
 

@@ -2,6 +2,11 @@
 //!
 //! The salvaged WAL must open, and must have exactly the content that it had at some earlier time.
 //! That must hold even if power cuts interrupt the salvage.
+//!
+//! `SampleWal` is a small write-ahead log (WAL) on a simulated disk. `used_slots` are the numbers
+//! of its files that hold records, and `history` is its content after each sync. The test flips
+//! bits in each file, and also erases both copies of the file's header. `SalvagePlan::build`
+//! returns `None` once no damage is left.
 
 use fastrand::Rng;
 use solder_core::wal::{SalvagePlan, WalError};

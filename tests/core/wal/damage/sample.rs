@@ -1,6 +1,11 @@
 //! Builds the WAL that the damage tests corrupt, and records where each of its batches is stored.
 //!
 //! A *batch* is the group of records that one sync covers. A *slot* is the number of a WAL file.
+//!
+//! Each file of the write-ahead log (WAL) has five blocks of 4096 bytes: two for headers, and three
+//! for batches. A batch is padded to whole blocks. `entry(term, index, bytes)` is a log entry with
+//! that much data. `hard_state(term, vote)` records a vote. `release` lets the WAL reuse the files
+//! of applied entries. A `Model` is the logical content of a WAL.
 
 use std::cell::RefCell;
 use std::io;

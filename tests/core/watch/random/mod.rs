@@ -4,6 +4,13 @@
 //! delays. Clients open streams, create and cancel watches, and read late or never. Each watch must
 //! receive exactly the changes that it requested, once and in order (see `model`). The hub's buffer
 //! must stay within its limit. At the end all clients read, and every watch must catch up.
+//!
+//! The *hub* sends the store's changes to all watches of one server. A *stream* is a client's
+//! connection, and carries any number of watches. It buffers recent events in a *window* of limited
+//! size. For older events it sends a *scan* to the store, here a fake. The store queues *reports*
+//! for the hub: new events, scan results and compactions. Compacted history stays *pinned* while a
+//! watch that was once up to date (*live*) still needs it. A stream is *synced* if all its watches
+//! have received everything.
 
 mod model;
 

@@ -3,6 +3,12 @@
 //! The model keeps a cursor for each watch. When a message arrives, it looks up the matching
 //! changes after that cursor in the store's complete history. The message must contain exactly
 //! those.
+//!
+//! The random test of the watch hub passes each message of a *stream* (one client's connection) to
+//! this model. A *position* (`KeyRev`) identifies one change: its revision (`main`), and its number
+//! within that revision (`sub`). A *fragment* is a message that ends inside a revision. A watch
+//! that has been up to date, or is in the middle of a revision, *pins* the history that it needs: a
+//! compaction may cancel it only if the test has made the store drop pinned history.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,12 @@
 //!
 //! All of them edit the `members` table. It has one row for each member, and two special rows:
 //! `CLUSTER_ROW` for the cluster's settings, and `USERS_ROW` for users and roles.
+//!
+//! The reference model is a simple in-memory implementation of the store, with which random tests
+//! compare the real one. In the rows, a *level* is a version of the command set, and an
+//! *incarnation* is the random ID of a member's data directory. `key` is the hash of a member's
+//! public key, `board` identifies its hardware, and `since_s` is when it became a voter or learner.
+//! *Autopilot* chooses the voters automatically.
 
 use solder_base::types::{
     AuthChange, AuthState, AutopilotChange, Bytes, ClusterChange, ClusterRow, Command, Error,

@@ -39,6 +39,7 @@ impl Model {
         Model {
             changes: Vec::new(),
             revision: Revision(1),
+            // As in etcd, -1 means that the store was never compacted.
             compacted: Revision(-1),
             leases: BTreeMap::new(),
             alarms: BTreeSet::new(),
@@ -219,6 +220,7 @@ impl Model {
         Ok(Outcome::LeaseRevoked { revision: self.current_revision() })
     }
 
+    /// Stores the remaining time of leases, from which a new leader resumes. Skips unknown leases.
     fn checkpoint_leases(&mut self, checkpoints: &[LeaseRemaining]) -> Outcome {
         for checkpoint in checkpoints {
             if let Some(lease) = self.leases.get_mut(&checkpoint.id) {

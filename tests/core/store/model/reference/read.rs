@@ -1,4 +1,8 @@
 //! The reference model's reads. Each scans the list of all changes, and ignores compaction.
+//!
+//! The reference model is a simple in-memory implementation of the store, with which random tests
+//! compare the real one. A *position* (`KeyRev`) identifies one change: its revision (`main`), and
+//! its number within that revision (`sub`). A *tombstone* is the change that deletes a key.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,11 @@
 //! As in etcd, all comparisons see the state before the transaction, even those of nested
 //! transactions. That fixes which operations will run. They are all validated before the first one
 //! runs, so a rejected transaction changes nothing.
+//!
+//! The reference model is a simple in-memory implementation of the store, with which random tests
+//! compare the real one. `position` is the model's current point in history, including the changes
+//! that the running transaction has made. The outcome of a range holds only the point to read at,
+//! and not the rows.
 
 use solder_base::types::{
     Bytes, Compare, CompareResult, CompareValue, Error, KeyRev, LeaseId, OpOutcome, RangeAt,
@@ -44,8 +49,9 @@ impl Model {
     }
 
     fn check_puts(&self, ops: &[&TxnOp]) -> Result<(), Error> {
-        // A put may only overlap a delete that is open-ended, so only such a delete can remove the
-        // key that a later put needs. These are the start keys of the open-ended deletes so far.
+        // `store::check` has already rejected puts that overlap a delete, unless the delete is
+        // open-ended (its range end is "\0"). So only such a delete can remove the key that a later
+        // put needs. These are the start keys of the open-ended deletes so far.
         let mut deleted_from: Vec<&Bytes> = Vec::new();
 
         for op in ops {
