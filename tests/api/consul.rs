@@ -3,6 +3,10 @@
 //!
 //! Each response has an index. A *blocking query* sends it back as `?index=N`, and the server then
 //! waits until the result has changed.
+//!
+//! Solder stores a service's instance in the key `services/NAME/BOARD`, so a test can also add an
+//! instance by writing its address there. A Consul *node* is a board. `skip_on_etcd` skips a test
+//! if the suite is running against etcd.
 
 use std::net::TcpListener;
 
@@ -292,6 +296,7 @@ fn an_invalid_filter_is_an_error_even_if_the_result_is_empty() {
         ("unclosed string", "Service.ID == \"ä"),
         ("unclosed parenthesis", "(Service.Port == 80"),
         ("missing operator", "Service.Port == 80 81"),
+        // A filter may be nested 16 deep, and may have 64 comparisons.
         ("too deep", &"(".repeat(100)),
         ("too long", &["Service.Port == 80"; 65].join(" or ")),
     ] {

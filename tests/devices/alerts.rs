@@ -2,6 +2,10 @@
 //!
 //! One board is elected as the *sender*, and runs its program when a condition starts ("firing")
 //! and when it ends ("resolved"). Here, the programs of all boards append to one shared file.
+//!
+//! A *condition* is a problem that `solder status` reports. The boards are `m0` to `m2`, and each
+//! line of the shared file reads like `firing board-offline m1 from m2`: the state, the condition's
+//! code, its subject, and the sender.
 
 use std::fs;
 use std::time::Duration;
@@ -26,6 +30,7 @@ cd "$(dirname "$0")" && test ! -e broken || exit 1
 echo "$SOLDER_ALERT_STATE $SOLDER_ALERT_CODE $SOLDER_ALERT_SUBJECT from $SOLDER_ALERT_BOARD" >>../alerts
 "#;
 
+/// Starts three boards that each have `NOTIFY_SCRIPT` as their `on-alert` program.
 fn start_cluster() -> Option<Cluster> {
     if skip_on_etcd() {
         return None;
@@ -100,6 +105,7 @@ fn a_board_without_a_quorum_sends_its_own_alert() {
     }
     assert_eq!(wait_for_alerts(&cluster, "no-quorum", 1), [firing.as_str()]);
 
+    // This starts the killed boards again.
     cluster.resume_all();
     assert_eq!(wait_for_alerts(&cluster, "no-quorum", 2), [firing, resolved]);
 }
@@ -114,7 +120,9 @@ fn a_device_alert_stays_open_while_its_board_is_offline() {
     restart_with_config(&mut cluster, board, config);
     let device_alerts = wait_for_alerts(&cluster, "device-failed", 1);
 
-    // A new alert takes longer than a resolution, so a false resolution would arrive first.
+    // Kill the sensor's board, which must not resolve the sensor's alert. Solder sends a new alert
+    // after a minute, but a resolution after 20 seconds. So a false resolution would arrive before
+    // the alert about the offline board.
     let offline = format!("firing board-offline m{board}");
     let offline_count = alerts(&cluster, &offline).len();
     cluster.kill(board);

@@ -1,5 +1,12 @@
 //! Tests the commands that create automations (`gpio wire` and `gpio schedule`), and the metrics
 //! and counters of devices, on a single server.
+//!
+//! A *wire* makes an input or a sensor switch an output. A *schedule* switches an output on during
+//! daily time *windows*. With `--while`, either applies only while a condition holds.
+//!
+//! `DeviceServer::start` starts one board with simulated GPIO lines, at a chosen time of day. It
+//! replaces each thermometer ID in the config with a file that reads 22 degrees. Here the board is
+//! `hall`, and it is noon. The expected messages are in `automations.golden`.
 
 use serde_json::json;
 use test_support::program::skip_on_etcd;
@@ -68,7 +75,8 @@ fn rejects_invalid_automations() {
 fn rejects_automations_that_a_board_with_an_older_version_cannot_run() {
     let Some(board) = start_board() else { return };
 
-    // The record of an old board has no protocol version.
+    // Each board describes itself in the key `devices/BOARD`. Fake the board `old` with a copy of
+    // hall's record that lacks the protocol version, as the record of an older version does.
     let mut record = board.board_record("hall");
     record.as_object_mut().unwrap().remove("protocol");
     board.cli.ok(["put", "devices/old", &record.to_string()]);
@@ -78,7 +86,8 @@ fn rejects_automations_that_a_board_with_an_older_version_cannot_run() {
     assert_rejected(&board, "wire hall/button old/lamp --toggle --on change");
     assert_rejected(&board, "schedule old/lamp --from 1 --to 2");
 
-    // These need nothing new from the old board.
+    // The output's board runs an automation. So an old board can supply a reading, and a plain
+    // toggle wire needs no new feature.
     board.cli.ok("gpio wire old/temp hall/lamp --below 1 --until 2");
     board.cli.ok("gpio wire hall/button old/lamp --toggle");
 }
@@ -146,6 +155,7 @@ fn a_count_survives_a_crash_and_renaming_the_board() {
     let cli = server.cli();
     cli.wait_for("gpio get hall/meter", |count| count == "0\n");
 
+    // Send pulses through the cable, with the network protocol of the GPIO library pigpio.
     let mut client = PigpioClient::connect(address);
     for _ in 0..PULSES {
         client.ok(Command::Write, 22, 1);
@@ -162,6 +172,7 @@ fn a_count_survives_a_crash_and_renaming_the_board() {
     cli.wait_for("get devices/hall/meter/saved", |saved| saved.contains(&count_field));
 
     // After a reboot, only the store has the count, under the board's old name.
+    // `cut_power` deletes the local file, which is never synced to disk.
     server.terminate();
     cut_power(&mut server);
     server.set_args(&["--name=cellar", GPIO_FLAG]);

@@ -3,6 +3,11 @@
 //!
 //! A client commands a device by writing the key `devices/BOARD/NAME/set`. The device's board
 //! applies the command, and reports the state in `devices/BOARD/NAME`.
+//!
+//! The boards are `m0` to `m2`. `start_simulated_cluster` configures no devices: an unused line
+//! becomes a device with its first command. `read_report` returns the JSON in which a board reports
+//! a device's details, and `cli_for` uses the first reachable board of a list. A *wire* makes an
+//! input switch an output.
 
 use std::fs;
 
@@ -46,6 +51,7 @@ fn command_through_cluster(cluster: &Cluster, member: usize, level: &str) {
 }
 
 /// Kills the other boards, and repeats a command for the lamp until `m0` applies it on its own.
+/// Status 202 means that the command was applied, but is not stored in the cluster.
 fn command_without_quorum(cluster: &mut Cluster, level: &str) {
     cluster.kill(1);
     cluster.kill(2);
@@ -54,6 +60,7 @@ fn command_without_quorum(cluster: &mut Cluster, level: &str) {
     });
 }
 
+/// Returns whether a stored command is waiting for the device's board to come online.
 fn has_pending_command(cli: &Cli, device: &str) -> bool {
     cli.json("gpio list")["devices"][device]["wanted"]["waits"] == true
 }
@@ -79,7 +86,8 @@ fn a_button_on_one_board_toggles_a_lamp_on_another() {
     wait_for_key(&cluster, LAMP_COMMAND_KEY, "on");
     assert_eq!(read_key(&cluster, "devices/m0/GPIO6/reason"), "wire from m1/GPIO5");
 
-    // The WAL records that an entry is committed only together with a later entry.
+    // The restarted board must find the lamp's level in its own write-ahead log (WAL). The WAL
+    // records that an entry is committed only together with a later entry, so write one.
     cli.ok("put later entry");
 
     // Press the button while the lamp's board is down. The press must be reported before the
@@ -88,7 +96,8 @@ fn a_button_on_one_board_toggles_a_lamp_on_another() {
     cli.ok("gpio press m1/GPIO5");
     wait::until("the press is reported", || read_report(&cluster, "m1/GPIO5")["presses"] == 2);
 
-    // The board restores the lamp's level, and ignores the press that it missed.
+    // The board restores the lamp's level, and ignores the press that it missed. It counts
+    // `changes` from its start, so 0 identifies a report from after the restart.
     cluster.spawn(0);
     wait::until("the lamp is reported again", || read_report(&cluster, LAMP)["changes"] == 0);
     assert_eq!(read_key(&cluster, "devices/m0/GPIO6"), "on");
@@ -104,11 +113,13 @@ fn a_returning_board_ignores_withdrawn_and_canceled_commands() {
     let cli = cli_for(&cluster, &[1, 2]);
     cli.ok("gpio set m0/GPIO6 on");
     cluster.kill(0);
+    // Wait until the remaining boards have a leader.
     cluster.leader();
 
     // m0 still counts as online, so the command is stored, and withdrawn when m0 does not respond.
     golden::assert_message("withdrawn", &cli.fails("gpio set m0/GPIO6 off"));
 
+    // `--when-back` keeps a command until its board is online again.
     cli.ok("gpio set m0/GPIO6 off --when-back");
     wait::until("the command is pending", || has_pending_command(&cli, LAMP));
     cli.ok("gpio cancel m0/GPIO6");
@@ -139,8 +150,8 @@ fn cancels_a_pending_command_for_an_unused_line() {
     assert_eq!(cluster.value(0, "devices/m0/GPIO7"), None);
 }
 
-/// Each command has a deadline, so the board checks that it is still valid before applying it.
-/// These checks must not lose a command when they overlap.
+/// Each command expires with a lease. The board takes the command off that lease before it applies
+/// it. No command may be lost when the board does this for several devices at once.
 #[test]
 fn applies_concurrent_commands_for_many_devices() {
     let Some(cluster) = start_simulated_cluster() else { return };

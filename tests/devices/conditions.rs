@@ -2,6 +2,13 @@
 //!
 //! *Rules* are the wires and schedules that switch an output. A *limit* keeps an output off unless
 //! its requirement holds. An *override* is a manual command that takes precedence over the rules.
+//!
+//! A *wire* makes an input or a sensor switch an output: `--below 25 --until 26` is on from below
+//! 25 degrees until 26 is reached. A limit *trips* when its requirement is false, which is normal.
+//! It is *unknown* if its sensor has failed, and *broken* if it cannot be parsed.
+//!
+//! `DeviceServer::start` starts one board with simulated GPIO lines, at a chosen time of day. It
+//! replaces each thermometer ID in the config with a file that reads 22 degrees.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -61,7 +68,8 @@ fn wait_until_cleared(board: &DeviceServer, code: &str) {
 fn an_output_is_blocked_after_longest_on_until_its_rule_turns_it_off() {
     let Some(board) = start_board() else { return };
 
-    // The rule asks for "on" for longer than the pump's one second.
+    // The rule asks for "on" for longer than the pump's `longest-on` of one second. The pump then
+    // stays off (is blocked) until the rule changes to off, or until the command `auto`.
     board.cli.ok("gpio wire hall/floor hall/pump --below 25 --until 26");
     let blocked = wait_for_condition(&board, "warning", "output-blocked", "hall/pump");
     assert_contains(&blocked.to_string(), "`solder gpio set hall/pump auto`");
@@ -93,7 +101,8 @@ fn an_unknown_or_broken_limit_is_reported_but_a_tripped_limit_is_not() {
 fn a_limit_on_a_board_with_an_older_version_is_an_error() {
     let Some(board) = start_board() else { return };
 
-    // Add a board whose device protocol is too old for limits.
+    // Fake the board `old` with a copy of hall's record. Limits need version 4 of the device
+    // protocol.
     let mut record = board.board_record("hall");
     record["protocol"] = 3.into();
     board.cli.ok(["put", "devices/old", &record.to_string()]);
@@ -107,13 +116,16 @@ fn overrides_and_uncombined_rules_are_notices() {
     let Some(board) = start_board() else { return };
     board.cli.ok("gpio wire hall/room hall/heater --below 25 --until 26");
     board.cli.ok("gpio wire hall/floor hall/heater --below 25 --until 26");
+    // `off keep` overrides the rules until the next command.
     board.cli.ok("put devices/hall/heater/set 'off keep'");
     wait_for_condition(&board, "info", "output-overridden", "hall/heater");
     wait_for_condition(&board, "info", "rules-not-combined", "hall/heater");
 
+    // Choose how the two rules are merged: the heater is on if any rule wants it on.
     board.cli.ok("put devices/hall/heater/combine any");
     wait_until_cleared(&board, "rules-not-combined");
 
+    // `auto` ends the override.
     board.cli.ok("put devices/hall/heater/set auto");
     wait_until_cleared(&board, "output-overridden");
 }

@@ -6,6 +6,10 @@
 //! cargo build --release
 //! SOLDER_UNDER_TEST=target/release/solder cargo test --test integration what_devices_cost -- --ignored --nocapture
 //! ```
+//!
+//! The boards are `m0` to `m2`, with simulated GPIO lines. An *automation* is a schedule, or a
+//! *wire* by which a sensor switches an output. pigpio is a network protocol for GPIO lines, which
+//! notifies a client of each change of a line.
 
 use std::net::SocketAddr;
 use std::thread;
@@ -110,6 +114,7 @@ fn print_command_latency(cluster: &Cluster, pigpio: SocketAddr) {
     let mut reports = PigpioClient::connect(pigpio);
     let handle = reports.open_reports();
     let mut control = PigpioClient::connect(pigpio);
+    // Line 0 is `lamp0`. Its changes arrive on the connection `reports`.
     control.watch(handle, 0);
     let mut connection = Connection::open(cluster.address(1)).unwrap();
 

@@ -12,6 +12,9 @@
 //!
 //! As on a PCA9685, all PWM channels share one period, which can change only while no other channel
 //! is enabled.
+//!
+//! The server is the board `shed`. In Linux's PWM interface, a process writes a channel's number to
+//! `export` to get the directory `pwmN`. udev then grants access to that directory, with a delay.
 
 use std::{env, fs};
 
@@ -192,7 +195,8 @@ fn a_second_period_on_one_chip_fails_without_disturbing_the_first() {
 #[test]
 fn a_channel_that_sends_pulses_is_not_disabled_for_another_period() {
     let Some(root) = fake_hardware() else { return };
-    // Another program uses channel 5, with the chip's default period.
+    // Another program uses channel 5. Its pulses last for the chip's whole default period, which is
+    // 5079040 ns.
     write_file(&root, &format!("{PWM_CHIP}/pwm5/duty_cycle"), "5079040");
     write_file(&root, &format!("{PWM_CHIP}/pwm5/enable"), "1");
 

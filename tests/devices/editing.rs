@@ -3,6 +3,15 @@
 //! *Rules* are the wires and schedules that switch an output. A *limit* keeps an output off unless
 //! all of its `--while` conditions hold. An *override* is a manual command that takes precedence
 //! over the rules. The expected messages are in `editing.golden`.
+//!
+//! A *wire* makes one device switch an output: `--below 25 --until 26` is on from below 25 degrees
+//! until 26 is reached. A limit *trips* when a condition is false. `gpio combine` sets the *mode*
+//! that merges several rules. `gpio why` lists five priorities, and marks the deciding one with
+//! `->`: 1 safety settings, 2 limit, 3 override, 4 rules, 5 last command.
+//!
+//! `DeviceServer::start` starts one board with simulated GPIO lines, at a chosen time of day. It
+//! replaces each thermometer ID in the config with a file that reads 22 degrees. `set_temperature`
+//! writes that file. The fan is a *virtual* output, which has no hardware.
 
 use serde_json::{Value, json};
 use test_support::client::b64;
@@ -95,7 +104,7 @@ fn editing_a_limit_keeps_its_other_conditions() {
     let below_18 = "--while 'house/temp below 18 until 20'";
     assert_prints(&board, &format!("gpio limit house/heater {below_18}"));
 
-    // It is 22 degrees, so the limit has tripped. `why` points to the level that decides.
+    // It is 22 degrees, so the limit has tripped. `why` points to the priority that decides.
     assert_contains(&run(&board, "gpio limits"), "tripped");
     let why = run(&board, "gpio why house/heater");
     assert_contains(&why, "-> 2 limit");
@@ -137,6 +146,7 @@ fn commands_report_when_their_override_ends() {
     golden::assert_message("no flags", &without_timestamps(&plain));
     // It is a few seconds after noon.
     assert_contains(&run(&board, "gpio set house/heater off --for 3h"), "T15:0");
+    // `--keep` lasts until the next command, and `auto` returns the output to its rules.
     assert_prints(&board, "gpio set house/heater off --keep");
     assert_prints(&board, "gpio set house/heater auto");
     assert_rejected(&board, "gpio set house/heater toggle --keep");
@@ -263,6 +273,8 @@ fn accepts_outputs_that_exclude_each_other() {
     board.assert_blocked_by_limit("house/lamp", "house/fan off");
 }
 
+/// In a lockout, an output switches another output that then keeps the first one off. `--hold 10m`
+/// keeps the fan on for ten minutes, and `--set on` only ever switches it on.
 #[test]
 fn accepts_lockouts_and_edits_of_stored_cycles() {
     let Some(board) = start_board() else { return };

@@ -2,6 +2,10 @@
 //!
 //! The board has three outputs, whose program records each level. The heater has a failsafe and the
 //! pump runs on a timer, so both must be switched off. The lamp must keep its level.
+//!
+//! An output's *failsafe* is the level that it takes when its board stops or loses the cluster. Its
+//! *safe level* is the failsafe, or else "off". The program is the script `relay NAME LEVEL`, which
+//! appends the level to the file `relay.NAME`. In a config, `$DIR` is the board's directory.
 
 use std::fs;
 use std::net::TcpListener;
@@ -32,7 +36,8 @@ const SAFE_LEVELS: &str = "heater=off pump=off lamp=on";
 /// The errors of a board that was removed from its cluster contain this phrase.
 const REMOVED_MARKER: &str = "was removed";
 
-/// Returns a stopped server, or `None` if the test must be skipped.
+/// Returns a stopped server, or `None` if the test must be skipped. Its write-ahead log (WAL) has
+/// small files, so that a test can fill one quickly.
 fn new_server() -> Option<Server> {
     (!skip_on_etcd()).then(|| Server::new().args("--name=m0 --wal-segment-bytes=2MiB"))
 }
@@ -102,6 +107,7 @@ fn a_crash_switches_outputs_off_despite_a_typo_in_the_config_file() {
         Signal::TRAP,
     ] {
         start_with_outputs_on(&mut server);
+        // Damage the config file. The crashing server must not need to read it.
         fs::write(server.path("solder.toml"), "[devices").unwrap();
 
         server.signal(signal);
@@ -155,6 +161,8 @@ fn the_backtrace_of_a_crash_includes_the_interrupted_function() {
         let (offset, _) = frame.split_once(')').unwrap();
         args.push(offset);
     }
+    // `addr2line` turns the offsets into function names. The main thread was waiting in the crate
+    // `solder_daemon`.
     assert_contains(&Cli::new().program("addr2line").ok(args), "solder_daemon");
 }
 
@@ -189,6 +197,8 @@ fn a_startup_error_after_a_power_cut_switches_outputs_off_once() {
     let Some(mut server) = new_server() else { return };
     start_with_outputs_on(&mut server);
     wait::until("the timer is durable", || server.data_dir().join("past/pump.timed").exists());
+    // This kills the server, and deletes its unsynced record of the outputs. Only the marker file
+    // above still shows that the pump had a timer.
     cut_power(&mut server);
 
     let occupied_port = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -4,6 +4,10 @@
 //! of space still accepts commands for an output's *safe level*: its `failsafe`, or else "off".
 //!
 //! `m0` has the outputs, `m1` has a sensor, and `m2` has no devices.
+//!
+//! `failsafe` is the level that an output takes when its board stops or loses the cluster. A client
+//! commands an output by writing the key `devices/BOARD/NAME/set`, and `wait_for_state` reads the
+//! state that the board has reported to the cluster. `cluster.cli(N)` runs commands on board `mN`.
 
 use std::fs;
 
@@ -69,6 +73,7 @@ pub(super) fn fill_store(cluster: &Cluster) {
     }
 }
 
+/// Deletes the filler and its history, shrinks each member's database, and clears the alarm.
 fn free_space(cluster: &Cluster) {
     let (revision, _) = cluster.client(0).delete(b"filler").unwrap();
     cluster.call(0, "/v3/kv/compaction", &json!({"revision": revision, "physical": true}));
@@ -136,6 +141,7 @@ fn other_boards_can_command_only_the_safe_level() {
         assert_contains(&remote.fails(format!("gpio set {unsafe_command}")), NO_SPACE_ERROR);
     }
 
+    // Stop the outputs' board without causing an election. Nothing can then confirm a command.
     cluster.move_leader_to(1);
     cluster.stop(0);
     assert_eq!(remote.error_code("gpio set m0/heater off"), "outcome-unknown");

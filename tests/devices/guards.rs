@@ -3,6 +3,16 @@
 //! A *guard* keeps an output off. It is either a limit (`gpio limit --while CONDITION`) or the
 //! command `off --keep`. Boards also record their guards on disk, so that `solder fail-safe` can
 //! respect them after the server has exited.
+//!
+//! A *failsafe* is the level that an output takes when its board stops. systemd applies it with
+//! `solder fail-safe`, which `run_fail_safe` runs here. `cut_power` kills the server and deletes
+//! its unsynced device state. pigpio is a network protocol with which clients drive GPIO lines
+//! directly.
+//!
+//! The outputs are on the board `m0`. A `virtual` output has no hardware, and a `command` output is
+//! switched by a program, which also runs at startup unless `run-at-startup` is false. An output's
+//! limit, schedule and other settings are keys below `devices/BOARD/NAME/`, so a rename has to move
+//! them.
 
 use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
@@ -51,7 +61,7 @@ fn wait_until_off(cluster: &Cluster, names: &[&str]) {
     }
 }
 
-/// Returns the guards that `m0` has recorded on disk, one per line.
+/// Returns the guards that `m0` has recorded on disk, one per line: `limit NAME` or `off NAME`.
 fn recorded_guards(cluster: &Cluster) -> String {
     run_fail_safe(cluster.server(0), "--list-guards")
 }
@@ -98,7 +108,8 @@ fn fail_safe_keeps_a_renamed_output_off() {
     assert_eq!(run_fail_safe(cluster.server(0), ""), "sump is off\n");
 }
 
-/// Any call of a door opener's program could open the door.
+/// A momentary output only sends pulses, like a door opener. Any call of its program could open the
+/// door.
 #[test]
 fn fail_safe_does_not_trigger_a_limited_momentary_output() {
     let config = "
@@ -210,6 +221,7 @@ fn pigpio_clients_on_any_board_cannot_override_a_limit() {
     let remote = free_address();
     let config = format!("pigpio = '{local}'\n{}", outputs(&["pump", "valve"]));
     let Some(mut cluster) = start_cluster(2, &config) else { return };
+    // With `=m0`, the pigpio clients of m1 control the lines of m0.
     restart_with_config(&mut cluster, 1, &format!("pigpio = '{remote}=m0'\n{}", outputs(&[])));
     wait_until_off(&cluster, &["valve"]);
     let cli = cluster.cli(0);
@@ -236,6 +248,8 @@ fn pigpio_clients_on_any_board_cannot_override_a_limit() {
     }
 }
 
+/// The override is the command `off --keep`. GPIO17 is not in the config, so the client's first
+/// call makes it an output.
 #[test]
 fn pigpio_line_settings_do_not_end_an_override() {
     let Some((mut cluster, mut client)) = start_with_pigpio(&[]) else { return };
@@ -279,6 +293,7 @@ fn write_reading(cluster: &Cluster, sensor: &str, modified: SystemTime) {
     File::open(path).unwrap().set_modified(modified).unwrap();
 }
 
+/// Waits until the sensor reports that its file is older than its setting `max-age` allows.
 fn wait_until_expired(cluster: &Cluster, sensor: &str) {
     let key = format!("devices/m0/{sensor}/info");
     wait::until(&format!("{sensor} has expired"), || read_key(cluster, &key).contains("max-age"));

@@ -1,4 +1,10 @@
 //! Tests the JSON that the `gpio` commands, `fail-safe` and `run-device` print for scripts.
+//!
+//! `cli.json` runs a command with JSON output, and `assert_fields` compares only the given fields.
+//! A *rule* is a schedule, or a *wire* by which an input switches an output. An *override* is a
+//! command that takes precedence over the rules, and a *limit* keeps an output off unless its
+//! conditions hold. `fail-safe` switches outputs to their safe level after the server has exited,
+//! and `run-device` runs an output's program directly.
 
 use std::fs;
 
@@ -153,6 +159,7 @@ fn editing_a_rule_returns_the_same_fields_as_listing_it() {
     assert_fields(&wire, &json!({"input": "hall/temp", "paused": false, "needs_combine": false}));
     assert_fields(&wire, &cli.json("gpio wires")[0]);
 
+    // With a second rule, the user should choose how the rules combine. The default is `latest`.
     let schedule = cli.json("gpio schedule hall/lamp --from 18:00 --to 23:00");
     assert_fields(&schedule, &json!({"input": "schedule", "needs_combine": true}));
     assert_eq!(cli.json("gpio schedule hall/lamp --pause")["paused"], true);
@@ -196,6 +203,7 @@ fn a_command_for_an_offline_board_is_pending_and_has_no_state() {
     cluster.cli(0).ok("gpio set m0/GPIO6 off");
     wait_for_state(&cluster, "m0/GPIO6", "off");
     cluster.kill(0);
+    // Wait until the remaining boards have a leader.
     cluster.leader();
     let cli = cli_for(&cluster, &[1, 2]);
 
@@ -238,6 +246,7 @@ fn commands_for_systemd_work_in_any_format() {
     for format in ["-wjson", "-wyaml"] {
         assert_eq!(run_fail_safe(&server, &format!("--list-guards {format}")), "limit lamp\n");
 
+        // With `-`, `run-device` reads its requests from the standard input.
         let response = cli.clone().stdin("pump on\n").ok(["run-device", "-", &config_flag, format]);
         assert_eq!(response, "ok switched on\n");
     }

@@ -1,5 +1,10 @@
 //! Tests the server's implementation of pigpio's socket protocol, with the sequences of calls that
 //! the Python libraries pigpio and gpiozero make.
+//!
+//! pigpio lets a program drive GPIO lines over TCP. `client.ok` asserts that a call returns 0,
+//! while `call` and `get` return its result. A connection on which `open_reports` was called
+//! receives the changes of watched lines, with one bit for each line. The board is `m0`, its lines
+//! are simulated, and `wait_for_state` reads the state that the board has reported to the cluster.
 
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
@@ -73,6 +78,7 @@ fn reports_level_changes_and_watchdog_timeouts() {
     // The board stores the level in the cluster after two seconds without a write.
     wait_for_key(&cluster, "devices/m0/GPIO22/set", "on");
 
+    // A watchdog sends a report when the line has not changed for this many milliseconds.
     client.ok(SetWatchdog, CABLE_IN, 100);
     assert_eq!(reports.next_report().flags, WATCHDOG_FLAG | CABLE_IN as u16);
 }
@@ -138,6 +144,8 @@ fn pwm_and_servo_settings_can_be_read_back() {
         assert_eq!(client.get(GetFrequency, line), 50);
         assert_eq!(client.get(GetServoPulse, line), NOT_SERVO_GPIO);
     }
+    // A plain line reports its duty cycle. A servo reports its position between its shortest and
+    // longest pulse.
     wait_for_state(&cluster, "m0/GPIO5", "7.5%");
     wait_for_state(&cluster, "m0/arm", "50%");
 
@@ -152,7 +160,8 @@ fn pwm_and_servo_settings_can_be_read_back() {
     wait_for_state(&cluster, "m0/GPIO5", "8.5%");
     wait_for_state(&cluster, "m0/arm", "off");
 
-    // The client also sees a level that was set by a command.
+    // A duty cycle of 1000 out of 10 000 is the arm's longest pulse, 2 ms, which counts as "on".
+    // Then a command switches the arm off, and the client sees that level too.
     client.ok(SetDutyCycle, ARM, 1000);
     assert_eq!(client.get(GetDutyCycle, ARM), 1000);
     wait_for_state(&cluster, "m0/arm", "on");

@@ -3,6 +3,12 @@
 //! A recipe is a section with a config (a `toml` block) and commands (a `text` block). Each test
 //! starts a server with the config at a chosen time of day, and runs the commands. Then it changes
 //! the simulated inputs and thermometers, and checks the outputs.
+//!
+//! The recipes are in `docs/use/automations.md` and `docs/operate/monitoring.md`. They define the
+//! devices, times and thresholds that these tests rely on. `DeviceServer::start` starts one board
+//! with simulated GPIO lines, at a chosen time of day. It replaces each thermometer ID in the
+//! config with a file that reads 22 degrees. `set_temperature` writes the first thermometer's file.
+//! A *limit* keeps an output off unless its conditions hold.
 
 use std::fs;
 
@@ -62,7 +68,8 @@ fn thermostat_heats_when_it_is_cold_and_the_window_is_closed() {
     let Some(board) = start_board("Thermostat", "office", MIDNIGHT) else { return };
     run_commands(&board, "Thermostat");
 
-    // A broken thermometer reads -127, which is below the sensor's `min`.
+    // The heater runs from below 20 degrees until 21. A broken thermometer reads -127, which is
+    // below the sensor's `min`.
     for (degrees, state) in
         [("19.5", "on"), ("21", "off"), ("19", "on"), ("-127", "off"), ("19", "on")]
     {
@@ -82,6 +89,7 @@ fn motion_light_reacts_only_after_dark() {
             return;
         };
         run_commands(&board, "Motion light after dark");
+        // Wait until the board has loaded the rule, or it would miss the motion.
         board.wait_for_output("gpio get yard/lamp -w json", r#""wants":"off""#);
 
         board.set_input("yard/motion", "on");
@@ -93,6 +101,7 @@ fn motion_light_reacts_only_after_dark() {
     }
 }
 
+/// The recipe switches holiday mode on. In that mode, the lamp is on from 19:00 to 22:30.
 #[test]
 fn a_button_ends_holiday_mode() {
     let Some(board) = start_board("Holiday mode", "hall", 20 * HOUR) else { return };
@@ -104,6 +113,7 @@ fn a_button_ends_holiday_mode() {
     board.wait_for_state("hall/lamp", "off");
 }
 
+/// The target is 20 degrees from 06:00 to 22:00, and 16 degrees at night.
 #[test]
 fn thermostat_has_a_lower_target_at_night() {
     for (hour, state_at_18_degrees) in [(12, "on"), (2, "off")] {
@@ -124,7 +134,8 @@ fn shared_boiler_serves_two_rooms_and_protects_the_floor() {
     let Some(board) = start_board("Shared boiler", "house", MIDNIGHT) else { return };
     run_commands(&board, "Shared boiler");
 
-    // The boiler runs while any room is cold, unless the floor is too warm.
+    // The boiler runs while any room is cold, unless the floor is too warm. The floor's limit stops
+    // the boiler at 30 degrees, until the floor is below 28.
     let [bath, hall, floor] = THERMOMETERS;
     for (id, sensor, degrees, state) in [
         (bath, "house/bath", "15", "on"),
@@ -141,6 +152,7 @@ fn shared_boiler_serves_two_rooms_and_protects_the_floor() {
     }
 }
 
+/// The float switch `high` runs the pump, and the limit needs the lower switch `wet`.
 #[test]
 fn sump_pump_does_not_run_dry() {
     let Some(board) = start_board("Sump pump", "cellar", MIDNIGHT) else { return };
@@ -169,6 +181,8 @@ fn sump_pump_runs_again_after_its_rest() {
     }
 }
 
+/// The zone `lawn` is watered from 06:00 to 06:20, and it is 06:01. Only one zone is on at a time,
+/// and rain closes all zones.
 #[test]
 fn master_valve_is_open_while_any_zone_is() {
     const HEADING: &str = "Irrigation zones with a master valve";
@@ -189,6 +203,7 @@ fn master_valve_is_open_while_any_zone_is() {
     board.wait_for_state("garden/master", "off");
 }
 
+/// The valve is scheduled from 06:00 to 06:20, and it is 06:01.
 #[test]
 fn irrigation_stops_for_rain_and_accepts_timed_commands() {
     let Some(board) = start_board("Irrigation", "garden", 6 * HOUR + 1) else { return };
@@ -228,7 +243,7 @@ fn water_meter_keeps_its_count_across_a_restart() {
     let Some(mut board) = start_board("Water meter", "cellar", MIDNIGHT) else { return };
     assert_eq!(run_commands(&board, "Water meter"), "412.35 m³\n");
 
-    // Each pulse is one liter.
+    // The recipe's count starts at 412.35 m³, and each pulse is one liter.
     for _ in 0..3 {
         board.cli.ok("gpio press cellar/water --for 10ms");
     }
@@ -249,6 +264,7 @@ fn freezer_alarm_runs_when_it_is_warm_or_the_sensor_fails() {
     board.wait_for_state("pantry/freezer", "-18");
     run_commands(&board, "Freezer alarm");
 
+    // The alarm comes on above -12 degrees, and goes off at -16.
     for (degrees, state) in [("-10", "on"), ("-17", "off"), ("no sensor", "on")] {
         board.set_temperature(degrees);
         board.wait_for_state("pantry/alarm", state);
@@ -271,6 +287,7 @@ fn alert_scripts_pass_the_alert_to_curl_and_mail() {
     fs::write(dir.path().join("solder.toml"), format!("name = 'hall'\n{setting}")).unwrap();
 
     for (index, program) in ["curl", "mail"].into_iter().enumerate() {
+        // The section has one script for each program. `run-device alert/send` sends a test alert.
         write_script(&notify, code_blocks("Alerts", "shell")[index]);
         golden::assert_message(program, &cli.ok("run-device alert/send --config-file solder.toml"));
     }

@@ -3,6 +3,11 @@
 //!
 //! `board.calls(NAME)` lists the levels that the program of an output was called with. The first
 //! call is always "off", at startup. `tests/cli/reload.rs` tests the other settings.
+//!
+//! `ReloadFixture` starts the board `m0`. `reload` replaces its whole config, sends SIGHUP and
+//! waits for success, while `request_reload` does not wait. `PUMP` and `LAMP` are the configs of
+//! outputs whose program is a script called `relay`, which a test can block or break. A *limit*
+//! keeps an output off unless its condition holds. In a config, `$DIR` is the board's directory.
 
 use std::path::Path;
 
@@ -37,6 +42,8 @@ fn reloads_neither_drive_an_unchanged_output_nor_restart_its_timer() {
     });
 }
 
+/// Only one output of an interlock group is on at a time. The pause separates one output going off
+/// from the next coming on, and the longest pause in the group applies to all of its outputs.
 #[test]
 fn a_longer_interlock_pause_does_not_interrupt_the_running_output() {
     let config = format!("{PUMP}interlock = 'power'\n{LAMP}interlock = 'power'\n");
@@ -202,6 +209,7 @@ fn a_late_read_of_a_redefined_sensor_is_discarded() {
     assert_eq!(board.cli.ok("gpio get m0/tank").trim(), "2");
 }
 
+/// pigpio is a network protocol with which a client drives GPIO lines that need no config.
 #[test]
 fn a_pigpio_client_keeps_its_lines_unless_a_new_device_takes_them() {
     let address = free_address();

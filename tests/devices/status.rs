@@ -27,7 +27,8 @@ fn without_a_quorum_the_devices_of_online_boards_are_unknown() {
     }
     wait_for_totals(&cluster, "2 devices: good");
 
-    // m1 stays online, but cannot report its lamp without a quorum.
+    // The two remaining voters of four are not a quorum. The lamp of m2 is then on an offline
+    // board. m1 stays online, but cannot report its lamp without a quorum.
     cluster.kill("m2");
     cluster.kill("m3");
 

@@ -2,6 +2,11 @@
 //!
 //! The cluster has three boards. The outputs are on `m0`, and a script records each level that they
 //! are set to. The first level is "off", at startup.
+//!
+//! The script is `relay NAME LEVEL`, which appends to the file `relay.NAME`. An output is *timed*
+//! after `on --for`, or if its config has `longest-on`, as the valve's does. The door only sends
+//! pulses. `run_fail_safe` runs `solder fail-safe`, with which systemd switches outputs to their
+//! safe level after the server has exited.
 
 use std::fs;
 
@@ -70,6 +75,7 @@ fn assert_only_timed_outputs_are_off(cluster: &Cluster) {
     assert_eq!(levels(cluster, "valve"), "off on off");
 }
 
+/// At startup, the board sets each output once: the lamp to its last level, and the pump to off.
 #[track_caller]
 fn assert_restart_restores_only_the_lamp(cluster: &mut Cluster) {
     cluster.spawn(0);

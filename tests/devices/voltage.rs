@@ -7,7 +7,8 @@ use std::path::Path;
 use test_support::program::skip_on_etcd;
 use test_support::{Server, skip};
 
-/// Creates or updates a hardware monitor, as the kernel's `driver` shows it.
+/// Creates or updates a hardware monitor, as the kernel's `driver` shows it. `alarm` is 1 while the
+/// voltage is too low. The Raspberry Pi's driver for its power supply is `rpi_volt`.
 fn write_monitor(dir: &Path, driver: &str, alarm: u8) {
     fs::create_dir_all(dir).unwrap();
     fs::write(dir.join("name"), format!("{driver}\n")).unwrap();

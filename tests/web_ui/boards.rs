@@ -1,4 +1,8 @@
 //! Tests the list of boards in the web UI's Boards section.
+//!
+//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing. A
+//! board is a member of the cluster. A *learner* is a member that does not vote, so killing one
+//! does not affect the quorum.
 
 use serde_json::json;
 use test_support::{Cluster, Server, wait};
@@ -48,6 +52,7 @@ fn start_twenty_boards() -> Cluster {
 /// Waits until the advice for an offline board is visible inside this element.
 fn wait_for_offline_advice(browser: &mut Browser, container: &str) {
     let advice = element(&format!("{container} .condition[data-code=board-offline] p"));
+    // `offsetParent` is null while an element is hidden.
     browser.wait_until(&format!("{advice}.offsetParent"));
 }
 

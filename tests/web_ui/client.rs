@@ -1,4 +1,7 @@
 //! An HTTP client that sends requests as the web UI's JavaScript does.
+//!
+//! The web UI's endpoints are under `/page/`. A request that changes data needs a token against
+//! cross-site request forgery (CSRF), in the header `Solder-Token`.
 
 use std::net::SocketAddr;
 

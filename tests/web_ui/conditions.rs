@@ -3,6 +3,11 @@
 //!
 //! A condition is a problem with a stable code, such as `no-quorum`. `/page/overview` returns the
 //! data that the web UI shows.
+//!
+//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing.
+//! `start_kitchen` starts the real board `kitchen` with two simulated devices: a lamp on GPIO17,
+//! which is off, and a button on GPIO27. `add_failed_hall_blinds` writes the keys of a fake board
+//! `hall`, whose blinds have failed.
 
 use serde_json::{Value, json};
 use test_support::server::free_address;
@@ -66,6 +71,8 @@ fn failed_task_is_shown_with_its_error_and_board() {
     let Some(mut browser) = Browser::start() else { return };
     let server = start_kitchen();
     add_failed_hall_blinds(&server);
+    // A task is a long-running command, such as `solder render`. It reports its error in the key
+    // `solder/trouble/HOST/TASK`.
     put(&server, "solder/trouble/hall/render site.conf", "the check fails");
 
     browser.open(&server, "boards");
@@ -108,7 +115,8 @@ fn lost_quorum_is_shown_as_an_error_and_prevents_adding_a_board() {
 
 #[test]
 fn board_without_a_quorum_shows_only_the_fix() {
-    // The board m0 has a service that is down, and is part of a demo. Then it loses the quorum.
+    // The board m0 has a service that is down, because nothing listens at its address. The key
+    // `demo/cut-off` makes the web UI show the controls of `solder demo`. Then m0 loses the quorum.
     let mut cluster = Cluster::with_voters(3);
     let service_address = free_address();
     cluster.put("m0", "services/music/m0", &service_address.to_string());

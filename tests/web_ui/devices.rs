@@ -3,6 +3,12 @@
 //!
 //! `kitchen` is a real board with simulated GPIO lines. `hall` is a fake board that exists only as
 //! keys, so nothing executes its commands.
+//!
+//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing.
+//! `start_kitchen` starts the real board `kitchen` with two simulated devices: a lamp on GPIO17,
+//! which is off, and a button on GPIO27. `add_hall_outputs` gives `hall` outputs that are on. A
+//! device's state is in the key `devices/BOARD/NAME`, and a command for it is in
+//! `devices/BOARD/NAME/set`. With an empty section name, `browser.open` shows Home here.
 
 use test_support::{Server, assert_contains, golden};
 
@@ -21,6 +27,7 @@ fn lamp_can_be_switched_with_the_keyboard() {
     browser.open(&server, "");
     browser.wait_for(&format!("{KITCHEN_LAMP}[aria-checked=false]"));
 
+    // Tab to the lamp's switch. The count only bounds the search.
     for _ in 0..20 {
         browser.press(Key::TAB);
         if browser.has_focus(KITCHEN_LAMP) {
@@ -99,6 +106,7 @@ fn removed_device_disappears_even_if_it_has_the_focus() {
     browser.wait_for_count(".row [role=switch]", 2);
     browser.focus(HALL_LAMP);
 
+    // Overwrite hall's list of devices with a list that lacks the lamp.
     list_devices(&server, "hall", &["fan"], "GPIO17");
 
     browser.wait_for_count(".row", 1);

@@ -5,6 +5,10 @@
 //! - The board `kitchen` is a real server with simulated GPIO lines.
 //! - A fake board, usually `hall`, is only the keys that a board with devices would write. A test
 //!   can give its devices any state, and nothing executes their commands.
+//!
+//! A board lists its devices in the key `devices/BOARD`, and reports each device as JSON in
+//! `devices/BOARD/NAME/info`. Writing `devices/BOARD/NAME/set` sends a command, which also turns an
+//! unused line into a device.
 
 use std::fs;
 

@@ -2,6 +2,10 @@
 //!
 //! `solder access new NAME` creates an access token, and prints a link with a one-time login code,
 //! `#NAME.SECRET`. The web UI exchanges the code for a session cookie.
+//!
+//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing.
+//! `start_as_kitchen` starts a server as the board `kitchen`, with a simulated lamp that is off.
+//! `enable_auth` adds the user `root`, and enables authentication.
 
 use serde_json::{Value, json};
 use test_support::Server;
@@ -115,6 +119,7 @@ fn opening_the_web_ui_renews_a_cookie_that_is_about_to_expire() {
 fn user_sees_only_the_tabs_that_their_permissions_allow() {
     let Some(mut browser) = Browser::start() else { return };
     let server = start_as_kitchen(Server::new().args("--bcrypt-cost=4"));
+    // Each token is limited to the keys with a prefix, or to reading.
     let app = create_token(&server, json!({"name": "app", "prefix": b64(b"app/")}));
     let lamps = create_token(&server, json!({"name": "lamps", "prefix": b64(b"devices/")}));
     let viewer = create_token(&server, json!({"name": "viewer", "readOnly": true}));

@@ -1,5 +1,10 @@
 //! Tests the web UI's device list and search with the devices of 50 boards. These boards are fakes,
 //! which exist only as keys. The list has one room for each board.
+//!
+//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing.
+//! `start_kitchen` starts the real board `kitchen` with two simulated devices: a lamp on GPIO17,
+//! which is off, and a button on GPIO27. `list_devices` writes the key in which a fake board lists
+//! its devices, and `devices/BOARD/NAME/info` holds a device's status.
 
 use serde_json::json;
 use test_support::server::free_address;
@@ -63,6 +68,7 @@ fn search_finds_a_device_among_fifty_boards() {
     browser.focus(SEARCH_FIELD);
     search(&mut browser, "KUCHE-7 lamp");
     wait_for_only_result(&mut browser, "Küche-7");
+    // Words match as substrings: `küche-1` matches eleven boards, and `-12` only one of them.
     search(&mut browser, "küche-1 gpio17 -12");
     wait_for_only_result(&mut browser, "Küche-12");
     search(&mut browser, "kitchen/gpio17");

@@ -1,4 +1,9 @@
 //! Tests the endpoints that the web UI reads and changes data with, without a browser.
+//!
+//! The endpoints are under `/page/`. `WebUiClient::open` fetches the token against cross-site
+//! request forgery that changes need, and sends it with each request. `start_kitchen` starts the
+//! real board `kitchen` with two simulated devices: a lamp on GPIO17, which is off, and a button on
+//! GPIO27.
 
 use std::fs;
 
@@ -66,6 +71,7 @@ fn device_history_survives_a_restart() {
 fn set_lamp_label(server: &Server, value: &str) -> Value {
     let client = WebUiClient::open(server);
     let key = hex("devices/kitchen/GPIO17/label");
+    // A change must name the key's current revision, which is 0 for a missing key.
     let revision =
         client.get_json(&format!("/page/key?key={key}"))["revision"].as_i64().unwrap_or(0);
     client.post_json("/page/change", &json!({"key": key, "revision": revision, "value": value}));
@@ -106,7 +112,9 @@ fn deleted_keys_and_their_values_are_available_until_compaction() {
     }
     put(&server, "a/recreated", "5");
 
-    // Only one key with the prefix `a/` is still deleted.
+    // `/page/gone` lists the deleted keys below a prefix. Only one key with the prefix `a/` is
+    // still deleted. Its `text` is the key without the prefix, and `deleted` is the revision of the
+    // deletion.
     let client = WebUiClient::open(&server);
     let list_path = format!("/page/gone?below={}", hex("a/"));
     let list = client.get_json(&list_path);

@@ -1,4 +1,10 @@
 //! Tests the web UI's Services section.
+//!
+//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing. An
+//! *instance* is one copy of a service, stored in the key `services/NAME/BOARD` or
+//! `services/NAME/BOARD/ID` as an address or as JSON. *Draining* a board takes its instances out of
+//! use, with a reason such as "new card". A *singleton* is a systemd unit that runs on only one
+//! board at a time.
 
 use serde_json::json;
 use test_support::Server;
@@ -50,6 +56,7 @@ fn each_instance_shows_its_address_tags_and_health() {
     browser.wait_for_text("body", "1 service healthy, 1 drained");
 
     // The section also shows a singleton that has failed on its only board.
+    // This key says that `kitchen` can run the unit. Its value is the last error.
     put(&server, "singleton/.boards/dns.service/kitchen", "it failed");
     browser.wait_for_text("[data-code=singleton-down]", "it failed");
     browser.assert_no_errors();

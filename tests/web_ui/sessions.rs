@@ -2,6 +2,11 @@
 //!
 //! The web UI's endpoints are under `/page/`. The tests with cookies enable authentication, because
 //! otherwise the server ignores cookies over plain HTTP.
+//!
+//! A browser logs in with a password, or with the one-time code of an *access token*, which is a
+//! named credential for one phone or program. `enable_auth` adds the user `root` with the password
+//! `r`. `WebUiClient::open` fetches a token against cross-site request forgery (CSRF) and sends it
+//! with each request, while `without_headers` sends neither that token nor a cookie.
 
 use serde_json::{Value, json};
 use test_support::{Server, assert_contains, wait};
@@ -9,7 +14,8 @@ use test_support::{Server, assert_contains, wait};
 use super::client::WebUiClient;
 use super::fixtures::{enable_auth, login_code};
 
-/// The endpoints that renew a session cookie.
+/// The endpoints that renew a session cookie: the event stream, and the request for the codes with
+/// which a browser fails over to another board.
 const RENEWING_PATHS: [&str; 2] = ["/page/events", "/page/onward"];
 
 /// Starts a server that hashes passwords quickly.
@@ -89,6 +95,7 @@ fn password_login_sets_a_cookie_that_works_only_for_the_web_ui() {
 #[test]
 fn cookie_is_renewed_while_it_is_in_use() {
     let server = start_server();
+    // A browser that has not logged in gets no cookie.
     assert_eq!(WebUiClient::open(&server).get_set_cookie("/page/events"), None);
     enable_auth(&server);
 
@@ -105,7 +112,7 @@ fn cookie_is_renewed_while_it_is_in_use() {
     }
 }
 
-/// Returns the remaining lifetime of the only access token.
+/// Returns the remaining lifetime of the only access token. The API calls the tokens `accesses`.
 fn token_ttl_s(root: &WebUiClient) -> u64 {
     let list = root.post_json("/page/v3/cluster/access/list", &json!({}));
     list["accesses"][0]["TTL"].as_str().unwrap().parse().unwrap()

@@ -1,5 +1,9 @@
 //! Tests that the web UI shows names and values exactly as users wrote them, even if they contain
 //! HTML or are written from right to left.
+//!
+//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing.
+//! `MARKUP` is an `<img>` and a `<script>` that would set `window.hacked` if the web UI treated
+//! them as HTML. The devices belong to fake boards, which exist only as keys.
 
 use serde_json::{Value, json};
 use test_support::Server;
@@ -23,6 +27,8 @@ fn start_server_with_markup() -> Server {
     let info = json!({
         "state": MARKUP, "direction": "output", "line": MARKUP, "error": MARKUP, "unit": MARKUP,
     });
+    // Write the device list of a fake board. The board and its one device both have this name, and
+    // the device's line is `MARKUP`.
     list_devices(&server, name, &[name], MARKUP);
     put(&server, &format!("devices/{name}/{name}/info"), &info.to_string());
     server
@@ -52,6 +58,8 @@ fn error_of_a_failed_task_is_shown_as_plain_text() {
     let Some(mut browser) = Browser::start() else { return };
     let server = Server::new().started();
     let error = format!("run `reboot` {MARKUP}");
+    // A task is a long-running command, such as `solder render`. It reports its error in the key
+    // `solder/trouble/HOST/TASK`.
     put(&server, "solder/trouble/hall/render site.conf", &error);
 
     browser.open(&server, "boards");
@@ -79,6 +87,7 @@ fn right_to_left_text_keeps_its_direction() {
     put(&server, "מפתח!", "ערך!");
 
     // The device list, and the status line, which names the failed lamp. The error is in English.
+    // Without a section name, the web UI opens Home here.
     browser.open(&server, "");
     wait_for_direction(&mut browser, ".row .name", "rtl");
     wait_for_direction(&mut browser, ".room h3", "rtl");

@@ -1,4 +1,8 @@
 //! Tests that the web UI keeps the screen on when it is installed as an app, as on a wall display.
+//!
+//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing.
+//! `start_kitchen` starts a board with a simulated lamp, whose switch shows that the page has
+//! loaded.
 
 use serde_json::json;
 
@@ -42,6 +46,7 @@ fn tap_requests_a_wake_lock_unless_one_is_held() {
     tap_background(&mut browser);
     assert_eq!(browser.eval("locks.length"), 1, "the first lock is still held");
 
+    // A browser releases the lock by itself, for example when the app is hidden.
     browser.eval("locks[0].released = true");
     tap_background(&mut browser);
     assert_eq!(browser.eval("locks.length"), 2);

@@ -15,6 +15,9 @@
 //! | `{"$contains": LIST}` | Also allows other items |
 //!
 //! A path looks like `kvs[0].lease`, and `*` matches any field name or index.
+//!
+//! The conformance tests replay *cases*: JSON files in `cases/`, each with a list of steps whose
+//! requests and responses were recorded from etcd.
 
 use std::fmt::{self, Display};
 

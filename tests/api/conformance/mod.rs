@@ -199,6 +199,7 @@ fn is_only_timeout_advice(failure: &Failure) -> bool {
 #[test]
 fn every_case_belongs_to_a_tested_group() {
     let cases = load_cases();
+    // This lower bound detects cases that were lost by accident.
     assert!(cases.len() >= 78, "found only {} cases", cases.len());
 
     let groups: BTreeSet<&str> = cases.iter().map(Case::group).collect();

@@ -13,6 +13,9 @@
 //! | `{"$rep": [TEXT, COUNT]}` | The repeated text, in base64 |
 //!
 //! Wildcards such as `{{any}}` are left for `compare`.
+//!
+//! The conformance tests replay *cases*: JSON files in `cases/`, each with a list of steps whose
+//! requests and responses were recorded from etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -12,6 +12,13 @@
 //! | `join` | Waits for the request's response, and compares it with `expect` |
 //!
 //! A step's `capture` saves parts of the response for later steps: see `placeholders`.
+//!
+//! The conformance tests replay *cases*: JSON files in `cases/`, each with a list of steps whose
+//! requests and responses were recorded from etcd.
+//!
+//! A request has `path`, and optionally `method` (POST by default), `headers` and a body. Its
+//! `expect` has `status`, and optionally `headers` and one of `body`, `messages` and `text`.
+//! Placeholders such as `{{rev}}` stand for the values that differ between runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -64,6 +71,7 @@ pub(super) fn run_steps(address: SocketAddr, case_name: &str, steps: &[Value]) -
     failures
 }
 
+/// Any read returns the store's revision in its header, so the key does not matter.
 fn current_revision(address: SocketAddr) -> i64 {
     let request = json!({"key": b64(b"\x01"), "count_only": true});
     Client::new(address).range(&request).unwrap().revision
@@ -254,6 +262,8 @@ impl Runner {
         differences
     }
 
+    /// Compares the stream's next items with `expect`. Each watch event is one item, however the
+    /// server has grouped the events. In a step with `strict`, each whole message is one item.
     fn check_messages(&mut self, step: &Value) -> Vec<String> {
         let count = step["expect"].as_array().unwrap().len();
         let stream = self.stream(step);

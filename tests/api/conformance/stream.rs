@@ -2,6 +2,9 @@
 //!
 //! Servers may group watch events into messages differently, so a case expects *items*. Each event
 //! is an item `{"watch_id": ID, "event": EVENT}`. Any other message is an item `{"msg": MESSAGE}`.
+//!
+//! The conformance tests replay *cases*: JSON files in `cases/`, each with a list of steps whose
+//! requests and responses were recorded from etcd.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
@@ -132,7 +135,8 @@ impl BackgroundStream {
         self.check_revisions(watch_id, result, &revisions)
     }
 
-    /// Checks what the grouping of events must guarantee. `revisions` are those of the events in
+    /// Checks what the grouping of events must guarantee: only fragments may split the events of
+    /// one revision, and no event is newer than its header. `revisions` are those of the events in
     /// `result`.
     fn check_revisions(
         &mut self,

@@ -2,6 +2,9 @@
 //!
 //! These may differ: cluster and member IDs, the Raft term, the order of unordered lists, the
 //! remaining time of a lease, and the wording of JSON parse errors.
+//!
+//! This file is part of the differential test, which sends the same random requests to etcd and to
+//! Solder, and compares their responses.
 
 use std::fmt;
 

@@ -2,6 +2,9 @@
 //! allows: camelCase names, numbers as strings, URL-safe base64, and so on.
 //!
 //! One request in ten is also fuzzed, so that it may have wrong types or broken syntax.
+//!
+//! This file is part of the differential test, which sends the same random requests to etcd and to
+//! Solder, and compares their responses.
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};

@@ -3,6 +3,12 @@
 //! The generator tracks the store's current and compacted revisions, so that requests often hit
 //! those boundaries. It avoids the requests that Solder deliberately rejects: keys over 1 KiB, and
 //! transactions nested more than 16 deep.
+//!
+//! This file is part of the differential test, which sends the same random requests to etcd and to
+//! Solder, and compares their responses.
+//!
+//! A request is built as a `Proto` value, with the field names of etcd's API. `encoding` then turns
+//! it into JSON. The numbers in `one_in` and in the `match` ranges are only probabilities.
 
 use std::fmt;
 
@@ -96,8 +102,8 @@ impl Generator {
         self.pending_compaction = 0;
     }
 
-    /// Returns the body of a watch that starts in the history, or just before the compacted part
-    /// ends.
+    /// Returns the body of a watch that starts at a revision of the history, or at the newest
+    /// revision that is no longer available after compaction.
     pub(super) fn next_watch(&mut self) -> String {
         let start_revision = self.rng.i64(self.compacted_revision.max(1) - 1..=self.revision);
         let mut fields = vec![("start_revision", Number(start_revision))];

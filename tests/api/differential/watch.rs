@@ -1,4 +1,7 @@
 //! Compares the events that etcd and Solder send for a watch that starts at an old revision.
+//!
+//! This file is part of the differential test, which sends the same random requests to etcd and to
+//! Solder, and compares their responses.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! Small constructors for the parts of an OpenAPI document: schemas, responses and parameters. An
 //! empty description is left out.
+//!
+//! The other modules in this directory use them to generate `docs/openapi.json`.
 
 use serde_json::{Value, json};
 

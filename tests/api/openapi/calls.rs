@@ -1,5 +1,9 @@
 //! Describes the `/v3/` calls. They come from the server's call table, and their texts from the doc
 //! comments of the request and response types.
+//!
+//! This file has no tests. It builds a part of `docs/openapi.json`, the OpenAPI description of the
+//! HTTP API, against which the tests' HTTP client checks responses. The `/v3/` calls are etcd's
+//! gRPC methods, served as JSON.
 
 use serde_json::{Map, Value, json};
 use solder_client::rpc::Kind;

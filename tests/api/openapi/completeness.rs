@@ -2,6 +2,9 @@
 //!
 //! The router is a function and not a table, so two of these tests search its source code for
 //! string literals.
+//!
+//! `DOCUMENT` is the generated description. `Operation::find` searches its published copy,
+//! `docs/openapi.json`, against which the tests' HTTP client checks responses.
 
 use std::fs;
 
@@ -136,6 +139,8 @@ fn the_server_accepts_exactly_the_described_methods() {
         if template.starts_with("/v3/") || template == "/metrics" {
             continue;
         }
+        // A parameter's name serves as its value, so `/kv/{key}` becomes `/kv/key`. Any status
+        // other than 405 (Method Not Allowed) means that the server accepts the method.
         let path = template.replace(['{', '}'], "");
 
         for method in ["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH"] {

@@ -1,4 +1,7 @@
 //! Assembles the OpenAPI description of the HTTP API, which is published as `docs/openapi.json`.
+//!
+//! `rest` describes the routes outside `/v3/`, `calls` the `/v3/` calls, and `errors` the shared
+//! error responses. A test in `mod.rs` compares the result with the published file.
 
 use std::sync::LazyLock;
 
@@ -40,6 +43,7 @@ fn document() -> Value {
         },
         "servers": [{"url": "http://localhost:2379"}],
         "security": [
+            // Any one of these is enough. The empty entry means no credential.
             {}, {"basic": []}, {"bearer": []}, {"etcdToken": []}, {"clientCertificate": []},
         ],
         "paths": paths,

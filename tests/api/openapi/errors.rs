@@ -1,5 +1,8 @@
 //! Describes the error responses that many operations share. Each is a component whose name is its
 //! format and status, such as `Json404`.
+//!
+//! This file has no tests. It builds a part of `docs/openapi.json`, the OpenAPI description of the
+//! HTTP API, against which the tests' HTTP client checks responses.
 
 use serde_json::{Value, json};
 use solder_client::rpc;

@@ -23,7 +23,8 @@ fn require_response_check() -> bool {
     openapi::is_enabled()
 }
 
-/// Runs `client` against the mock server. If it panics, returns the start of the message.
+/// Runs `client` against the mock server, which responds with `head` (the status and the headers)
+/// and `body`. If the client panics, returns the start of the message.
 fn client_panic(head: &str, body: &str, client: impl FnOnce(Connection) + Send) -> Option<String> {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let connection = Connection::open(listener.local_addr().unwrap()).unwrap();
@@ -108,11 +109,13 @@ fn rejects_wrong_statuses_headers_errors_and_lines() {
         return;
     }
 
+    // The second line lacks the required field `rev`.
     let lines = "{\"key\":\"a\",\"rev\":1}\n{\"key\":\"b\"}\n";
     for (mistake, request, head, body) in [
         ("unknown status", RANGE, "418 Teapot", ""),
         ("wrong content type", RANGE, "200 OK\r\nContent-Type: text/html", ""),
         ("error without a code", RANGE, JSON_ERROR, r#"{"message":"no key"}"#),
+        // A successful PUT must have an `ETag`.
         ("missing header", "PUT /kv/a/b", "200 OK", ""),
         ("invalid second line", "GET /kv/?prefix", JSON_LINES_OK, lines),
     ] {

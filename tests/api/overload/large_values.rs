@@ -2,6 +2,10 @@
 //! The server must queue their requests and serve them all.
 //!
 //! `benches/figures` copies the measurements that these tests print into the manual.
+//!
+//! A `Monitor` samples the server's memory and acts as a normal client. Its `finish` fails the test
+//! if the peak memory has exceeded the given limit, or if that client was not served. `exclusive`
+//! makes the overload tests run one at a time.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::SocketAddr;
@@ -21,6 +25,7 @@ use super::monitor::Monitor;
 use super::{connect, exclusive, post_without_reading, prefix_range};
 
 const CLIENTS: usize = 256;
+/// Just below the default request limit of 1.5 MiB.
 const VALUE_BYTES: usize = 1_400_000;
 
 /// All clients share one encoded value, so that the test itself needs little memory.

@@ -1,5 +1,9 @@
 //! Requests that are far too large or too deeply nested. The server must reject them without
 //! buffering them or overflowing its stack.
+//!
+//! A `Monitor` samples the server's memory and acts as a normal client. Its `finish` fails the test
+//! if the peak memory has exceeded the given limit, or if that client was not served. `exclusive`
+//! makes the overload tests run one at a time.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;

@@ -1,5 +1,10 @@
 //! Clients that send their requests slowly, or do not read their responses. The server may keep
 //! only a small, fixed amount of memory for each of them.
+//!
+//! A `Monitor` samples the server's memory and acts as a normal client. Its `finish` fails the test
+//! if the peak memory has exceeded the given limit, or if that client was not served. `exclusive`
+//! makes the overload tests run one at a time. `BASE_MEMORY_BYTES` is the allowance for a server
+//! with a few clients.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -109,8 +114,8 @@ impl WatchLoad {
         }
         assert_eq!(normal_watcher.wait_for_revision(revision).len(), self.puts);
 
-        // A value is in the WAL, the store, the watch hub and a response at the same time, as bytes
-        // and as base64.
+        // A value is in the write-ahead log, the store, the queue of watch events and a response at
+        // the same time, as bytes and as base64. The factor 12 is the allowance for these copies.
         let value_copies = 12 * self.value_bytes as u64;
         monitor.finish(
             &format!("{watchers} stalled watchers of {} bytes", self.value_bytes),

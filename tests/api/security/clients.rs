@@ -2,6 +2,12 @@
 //!
 //! `https_status` returns `None` if the server rejects the TLS handshake. In flags, `DIR` stands
 //! for the directory with the test's certificates.
+//!
+//! `Pki::new(NAMES)` creates a temporary directory with a certificate authority (CA) in `ca.crt`,
+//! and with `NAME.crt` and `NAME.key`, signed by that CA, for each name. `pki.create` adds a
+//! certificate that is self-signed, or signed by its last argument. `pki.start_server` starts a
+//! server whose address accepts both HTTP and HTTPS. `https_status` requests `/metrics`, with the
+//! given client certificate or with none.
 
 use std::fs;
 use std::net::TcpStream;
@@ -166,6 +172,8 @@ fn https_metrics_need_no_token_but_the_client_port_does() {
     assert_eq!(https_status(server.address(), None), Some(401));
 }
 
+/// `--auto-tls` makes the server create a self-signed certificate in its data directory. Unlike
+/// with `--cert-file`, clients then need no access token.
 #[test]
 fn auto_tls_keeps_its_certificate_while_it_is_usable() {
     let mut server = Server::new().args(["--auto-tls"]).started();
@@ -177,6 +185,7 @@ fn auto_tls_keeps_its_certificate_while_it_is_usable() {
     server.start();
     let stream =
         with_tls(TcpStream::connect(server.address()).unwrap(), trust.config(None).unwrap());
+    // Status 404 for a missing key shows that the request was admitted.
     assert_eq!(get_status(stream, "/kv/missing", ""), Some(404));
 
     // A key that does not match, as after a power cut during a renewal, causes a new certificate.
@@ -210,6 +219,7 @@ fn versions_and_cipher_suites_are_restricted() {
     const ONLY_TLS12: Versions = &[&TLS12];
     const ONLY_TLS13: Versions = &[&TLS13];
 
+    // Solder does not implement the RC4 suite, so only ChaCha20 remains.
     let suites = "--cipher-suites=TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305,TLS_RSA_WITH_RC4_128_SHA";
     let chacha = Some(CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256);
 

@@ -1,5 +1,10 @@
 //! Started under the name `etcd`, Solder admits the same HTTPS clients as etcd does. `etcd serve`
 //! is different: it behaves like `solder serve`, as it did in older versions.
+//!
+//! `Pki::new(NAMES)` creates a temporary directory with a certificate authority (CA) in `ca.crt`,
+//! and with `NAME.crt` and `NAME.key`, signed by that CA, for each name. `https_status` requests
+//! `/metrics`, with the given client certificate or with none. Status 401 means that the client
+//! needs an access token.
 
 use solder_node::board::is_in_use;
 use test_support::server::free_address;

@@ -1,5 +1,9 @@
 //! Login tokens with `--auth-token=jwt`: the formats of the signing key, and the checks on a token.
 //! In flags, `DIR` stands for the test's directory.
+//!
+//! `Pki` serves only as that temporary directory here. A JSON Web Token (JWT) is
+//! `HEADER.CLAIMS.SIGNATURE`, each in base64. Its claim `nbf` ("not before") is the Unix time from
+//! which it is valid.
 
 use std::net::TcpStream;
 

@@ -1,5 +1,11 @@
 //! Which certificates the members of a cluster accept from each other. In flags, `DIR` stands for
 //! the directory with the test's certificates.
+//!
+//! `Pki::new(NAMES)` creates a temporary directory with a certificate authority (CA) in `ca.crt`,
+//! and with `NAME.crt` and `NAME.key`, signed by that CA, for each name. `pki.issue` adds another
+//! such certificate, and `pki.create` adds one that is self-signed, or signed by its last argument.
+//! A member publishes its name in the member list only after it has reached the cluster, so a
+//! missing name shows that it was kept out.
 
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, SanType};
 use test_support::Cluster;
@@ -144,6 +150,8 @@ fn a_listed_member_cannot_sign_for_an_allowed_name() {
     assert!(!cluster.member_ids(0).contains_key("c"), "c has published its name");
 }
 
+/// The same certificates as in the previous test are accepted if no flag restricts which peers may
+/// connect.
 #[test]
 fn without_rules_any_listed_certificate_signs_for_members() {
     let mut cluster = https_cluster(&["a", "b"]);

@@ -1,5 +1,10 @@
 //! A security setting that cannot be enforced keeps the server from starting, or causes a warning.
 //! In flags, `DIR` stands for the directory with the test's certificates.
+//!
+//! `Pki::new(NAMES)` creates a temporary directory with a certificate authority (CA) in `ca.crt`,
+//! and with `NAME.crt` and `NAME.key`, signed by that CA, for each name. `startup_error` returns
+//! the error of a server that must fail to start, and `settings.golden` has the expected errors.
+//! `x` is a file that does not exist.
 
 use test_support::golden;
 

@@ -1,5 +1,9 @@
 //! Serving clients on Unix sockets, with `unix://` for plain HTTP and `unixs://` for TLS. In flags,
 //! `DIR` stands for the test's directory.
+//!
+//! `Pki` serves only as that temporary directory here, and starts the servers. `--auto-tls` makes a
+//! server create its own certificate. `get_status` sends a GET request on a socket, and returns the
+//! status.
 
 use std::fs;
 use std::os::unix::net::UnixStream;

@@ -1,5 +1,9 @@
 //! An MQTT broker in the test's process, with retained messages, last wills and a password. Each
 //! connection has its own thread.
+//!
+//! The tests of Solder's MQTT bridge point a board at this broker. A *retained* message is kept for
+//! later subscribers, and an empty one deletes it. A *last will* is a message that the broker
+//! publishes when a client's connection is lost. All messages use quality of service 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;

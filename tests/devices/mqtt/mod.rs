@@ -10,6 +10,10 @@
 //! | `homeassistant/device/solder-BOARD/config` | The board's devices, for Home Assistant |
 //!
 //! If another cluster already uses the prefix `solder`, the publisher picks `solder_SUFFIX`.
+//!
+//! A *retained* message is one that the broker keeps for later subscribers. Every board with the
+//! setting `mqtt` can become the publisher, and the others stand by. The boards are `m0`, `m1` and
+//! so on. Their lines are simulated, and an unused line becomes a device with its first command.
 
 mod mock_broker;
 pub(super) mod packet;
@@ -68,6 +72,8 @@ fn start_cluster_with_output() -> Option<Cluster> {
     Some(cluster)
 }
 
+/// A full store still accepts a command that switches an output off. In this cluster, `m0` has the
+/// pump, and `m1` has the sensor `temp`, whose readings can no longer be stored.
 #[test]
 fn applies_a_safe_command_while_the_store_is_full() {
     let broker = MockBroker::start();
@@ -83,6 +89,8 @@ fn applies_a_safe_command_while_the_store_is_full() {
     broker.wait_for_retained("solder/m0/pump", "off");
 }
 
+/// The rule is a wire that makes GPIO6 follow GPIO5. `off keep` overrides it until the next
+/// command, and `auto` ends the override.
 #[test]
 fn the_auto_button_returns_an_output_to_its_rules() {
     let broker = MockBroker::start();
@@ -196,7 +204,9 @@ fn a_clone_of_a_running_board_publishes_under_another_prefix() {
     original.cli(0).ok("gpio set m0/GPIO6 on");
     broker.wait_for_retained("solder/m0/GPIO6", "on");
 
-    // As if its SD card were a copy, the clone has the original's cluster marker and prefix.
+    // A cluster claims a prefix by publishing its ID in `solder/cluster`, and stores the ID and the
+    // prefix in the key `mqtt/cluster`. Give the clone the original's claim, as a copied SD card
+    // would.
     let Some(mut clone) = start_board(&[]) else { return };
     clone.put(0, "mqtt/cluster", &format!("{} solder", broker.retained("solder/cluster")));
     clone.cli(0).ok("gpio set m0/GPIO7 on");
@@ -207,7 +217,8 @@ fn a_clone_of_a_running_board_publishes_under_another_prefix() {
     assert!(broker.topics("solder/m0/GPIO7").is_empty());
 }
 
-/// Without a quorum, a board cannot know whether a remote client may still open the door.
+/// Without a quorum, a board cannot know whether a remote client may still open the door. With
+/// `when-cut-off = 'wires-only'`, it then rejects commands from other machines and from MQTT.
 #[test]
 fn a_wires_only_output_rejects_mqtt_commands_without_a_quorum() {
     let broker = MockBroker::start();
@@ -224,6 +235,7 @@ fn a_wires_only_output_rejects_mqtt_commands_without_a_quorum() {
         let mut connection = Connection::open(cluster.address(0)).unwrap();
         let response = connection.send("PUT", "/devices/m0/lock", &[], b"off");
         let result: Value = serde_json::from_str(response.text()).unwrap_or_default();
+        // `shared` is false if the board has applied the command, but the cluster lacks it.
         result["shared"] == false && result["quorum"] == false
     });
     broker.wait_for_retained("solder/m0/lock", "off");

@@ -1,4 +1,12 @@
 //! The real boards of a run: writes their config files, and sends requests to them.
+//!
+//! This file is part of the random test in `tests/devices/views`, which sends commands to three
+//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
+//! other and with a *model* of the states that each device may have. A view is what one interface
+//! shows, such as `gpio list` or MQTT.
+//!
+//! A simulated cable connects each lamp's line to a *loopback* input, which shows the line's real
+//! level. pigpio is a network protocol for reading and writing GPIO lines.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -91,6 +99,7 @@ impl DeviceCluster {
         set_config(self.cluster.server_mut(board), &config);
     }
 
+    /// Lists the pigpio addresses of the board `via`. `ADDRESS=BOARD` serves another board's lines.
     fn pigpio_setting(&self, via: usize) -> String {
         let mut listeners = Vec::new();
         for (owner, address) in self.pigpio_addresses[via].iter().enumerate() {

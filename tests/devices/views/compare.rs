@@ -1,4 +1,12 @@
 //! Compares the views (what each interface shows) with each other and with the model.
+//!
+//! This file is part of the random test in `tests/devices/views`, which sends commands to three
+//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
+//! other and with a *model* of the states that each device may have. A view is what one interface
+//! shows, such as `gpio list` or MQTT.
+//!
+//! An *entry* is a device, such as `m0/lamp`, or a wire, by which a button switches a lamp. A
+//! view's `Scope` says which entries the view must have.
 
 use std::collections::{BTreeMap, BTreeSet};
 

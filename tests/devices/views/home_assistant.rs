@@ -2,6 +2,11 @@
 //!
 //! This is optional. The variable `HOME_ASSISTANT` names the script that controls Home Assistant
 //! and its broker: `tests/clients/homeassistant/ha`.
+//!
+//! This file is part of the random test in `tests/devices/views`, which sends commands to three
+//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
+//! other and with a *model* of the states that each device may have. A view is what one interface
+//! shows, such as `gpio list` or MQTT.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::process::Command;
@@ -41,6 +46,7 @@ fn run_script(args: &[&str]) -> io::Result<String> {
 /// Parses lines like `switch.m0_lamp1 on`.
 fn read_states(model: &Model) -> io::Result<States> {
     let mut states = States::new();
+    // The script lists the entities that contain "m", as the boards' names do.
     for line in run_script(&["states", "m"])?.lines() {
         let Some((entity, state)) = line.split_once(' ') else { continue };
         let Some((domain, device)) = parse_entity(entity) else { continue };

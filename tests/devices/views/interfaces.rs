@@ -2,6 +2,15 @@
 //! and pigpio. Each result is a [`View`].
 //!
 //! `via` is the board that receives a request, and `owner` is the board that has the device.
+//!
+//! This file is part of the random test in `tests/devices/views`, which sends commands to three
+//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
+//! other and with a *model* of the states that each device may have. A view is what one interface
+//! shows, such as `gpio list` or MQTT.
+//!
+//! A *wire* makes a button switch a lamp. A *loopback* is an input that a simulated cable connects
+//! to a lamp's line. pigpio is a network protocol for reading GPIO lines. A reader reports an
+//! inconsistency as a state or an entry that no other view has, which fails the comparison.
 
 use std::collections::BTreeMap;
 use std::{io, thread};

@@ -70,6 +70,7 @@ fn detects_a_wrong_message_at_the_broker() {
     let mut run = Run::start(0);
     run.wait_until_views_agree().unwrap_or_else(|error| panic!("{error}"));
 
+    // Every dimmer starts off. Make the broker show another state.
     run.broker.publish_retained("solder/m0/dimmer", "on").unwrap();
 
     let differences = run.compare_views().unwrap_err();

@@ -5,6 +5,14 @@
 //! one state each time all views agree.
 //!
 //! Random steps depend only on the seed and on the names in the model, never on states or times.
+//!
+//! This file is part of the random test in `tests/devices/views`, which sends commands to three
+//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
+//! other and with a *model* of the states that each device may have. A view is what one interface
+//! shows, such as `gpio list` or MQTT.
+//!
+//! A *wire* makes a button switch a lamp. The broker is the MQTT broker, to which one board
+//! publishes all devices.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -168,6 +176,7 @@ pub(super) enum WireAction {
 #[derive(Clone, Debug)]
 pub(super) struct Wire {
     action: WireAction,
+    /// By this time, the lamp's board has certainly loaded the wire.
     loaded_by: Instant,
 }
 
@@ -178,6 +187,7 @@ pub(super) struct Model {
     /// True if all boards are running, and there was no fault since all views last agreed. Every
     /// command must succeed then.
     pub(super) is_stable: bool,
+    /// How many lamp names were used so far.
     lamp_count: usize,
 }
 
@@ -292,7 +302,8 @@ impl Model {
         }
     }
 
-    /// Records that a board or the broker was stopped, so unconfirmed changes may be lost.
+    /// Records that a board or the broker was stopped, so unconfirmed changes may be lost. Commands
+    /// may fail from now on, until all views agree with all boards running.
     pub(super) fn record_fault(&mut self) {
         self.is_stable = false;
         for device in self.boards.iter_mut().flat_map(|board| board.devices.values_mut()) {

@@ -1,5 +1,14 @@
 //! Runs a real MQTT broker, sends commands through it, and reads the states of the devices from its
 //! retained messages. `../mqtt/mod.rs` lists the topics.
+//!
+//! This file is part of the random test in `tests/devices/views`, which sends commands to three
+//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
+//! other and with a *model* of the states that each device may have. A view is what one interface
+//! shows, such as `gpio list` or MQTT.
+//!
+//! One board publishes each device's state as `solder/BOARD/NAME`, and announces the devices to
+//! Home Assistant under `homeassistant/`. `solder/bridge` says whether that board is online, and
+//! the `availability` topics say so for each board and device.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -24,7 +33,8 @@ const VIEW_NAME: &str = "the broker";
 /// MQTT 3.1.1, a clean session, no keep-alive and no client ID.
 const CONNECT_BODY: &[u8] = b"\x00\x04MQTT\x04\x02\x00\x00\x00\x00";
 
-/// A whole SUBSCRIBE packet for the filter `#`, which matches every topic.
+/// A whole SUBSCRIBE packet for the filter `#`, which matches every topic. Its bytes are the
+/// packet's type and length, the packet ID 1, the filter with its length, and quality of service 0.
 const SUBSCRIBE_TO_ALL: &[u8] = b"\x82\x06\x00\x01\x00\x01#\x00";
 
 /// Payloads by topic.

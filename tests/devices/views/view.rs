@@ -1,4 +1,9 @@
 //! The common form into which the output of every interface is converted.
+//!
+//! This file is part of the random test in `tests/devices/views`, which sends commands to three
+//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
+//! other and with a *model* of the states that each device may have. A view is what one interface
+//! shows, such as `gpio list` or MQTT. A *wire* makes a button switch a lamp.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,5 +1,10 @@
 //! Follows a board's devices as the web UI does: through a stream of server-sent events, which it
 //! opens again after any error. A bug in the incremental updates shows up as a stale state.
+//!
+//! This file is part of the random test in `tests/devices/views`, which sends commands to three
+//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
+//! other and with a *model* of the states that each device may have. A view is what one interface
+//! shows, such as `gpio list` or MQTT.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,4 +1,8 @@
 //! Tests the dialog of an output device on a phone. This file has the fixture for these tests.
+//!
+//! An output is a device that Solder switches. Its dialog shows what decides its level, and edits
+//! its rules, such as thermostats and schedules. The board's GPIO lines are simulated, and a
+//! `virtual` output has no hardware at all.
 
 mod priorities;
 mod rules;

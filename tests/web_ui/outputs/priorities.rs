@@ -3,6 +3,14 @@
 //! 1. A limit keeps the output off unless all of its conditions are met.
 //! 2. An override is a manual command or a timer.
 //! 3. Rules, such as thermostats and schedules, apply otherwise.
+//!
+//! `DeviceDialog::open_heater` starts the board `house`, and opens the dialog of its heater in a
+//! phone-sized browser. The heater is off, the sensor `room` reads 19 °C, `window` is closed
+//! ("off"), and the virtual switch `holiday` is off. `dialog.put` writes a key as another client
+//! would.
+//!
+//! `THERMOSTAT` is the key of the rule by which `room` switches the heater: `below 20 until 21`
+//! heats from below 20 °C until 21 °C. `MARKUP` is HTML, which the dialog must show as plain text.
 
 use test_support::{Server, golden};
 

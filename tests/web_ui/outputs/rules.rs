@@ -2,6 +2,15 @@
 //!
 //! A rule is a thermostat, a schedule or a wire from an input. Each rule is a line of text in a key,
 //! which the dialog shows as a sentence and edits with a form.
+//!
+//! `DeviceDialog::open_heater` starts the board `house`, and opens the dialog of its heater in a
+//! phone-sized browser. The heater is off, the sensor `room` reads 19 °C, `window` is closed
+//! ("off"), and the virtual switch `holiday` is off. `dialog.put` writes a key as another client
+//! would.
+//!
+//! `THERMOSTAT` is the key of the rule by which `room` switches the heater: `below 20 until 21`
+//! heats from below 20 °C until 21 °C. Each `while` adds a condition. `MARKUP` is HTML that would
+//! set `window.hacked` if the web UI did not show it as plain text.
 
 use serde_json::Value;
 use test_support::{Server, assert_contains, golden, wait};
@@ -99,6 +108,7 @@ fn editing_and_pausing_a_rule_keep_its_conditions() {
 fn rule_is_removed_only_after_a_confirmation() {
     let Some(mut dialog) = DeviceDialog::open_heater() else { return };
     let wire = "devices/house/heater/wire/house/window";
+    // A long press of the input sets the output to "on".
     dialog.put(wire, "set on on long-press");
 
     // The confirmation describes the rule.
@@ -113,8 +123,9 @@ fn rule_is_removed_only_after_a_confirmation() {
 const LAMP_THERMOSTAT: &str = "devices/kitchen/GPIO17/wire/kitchen/temp";
 const LAMP_SCHEDULE: &str = "devices/kitchen/GPIO17/schedule";
 
-/// Opens the dialog of a lamp that has an active thermostat and a paused schedule. The thermostat's
-/// sensor reads 19 °C, and has HTML in its name.
+/// Starts the board `kitchen`, and opens the dialog of its lamp on GPIO17. The lamp has an active
+/// thermostat and a paused schedule. The thermostat's sensor reads 19 °C, and has HTML in its name.
+/// GPIO27 is a button, which is off.
 fn open_lamp_with_two_rules() -> Option<DeviceDialog> {
     let browser = Browser::start()?;
     let server = Server::new().args("--trust-clock");

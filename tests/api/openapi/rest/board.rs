@@ -1,4 +1,8 @@
 //! Describes `/self`, which tells a program about the board that it runs on.
+//!
+//! This file has no tests. It builds a part of `docs/openapi.json`, the OpenAPI description of the
+//! HTTP API, against which the tests' HTTP client checks responses. The last argument of a builder
+//! such as `string` is the description, and `object` takes the required fields first.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,12 @@
 //! Describes `/devices`, which lists inputs, outputs and sensors, and sends commands to them.
+//!
+//! This file has no tests. It builds a part of `docs/openapi.json`, the OpenAPI description of the
+//! HTTP API, against which the tests' HTTP client checks responses. The last argument of a builder
+//! such as `string` is the description, and `object` takes the required fields first.
+//!
+//! A *wire* makes one device switch an output. Wires and schedules are an output's *rules* or
+//! *automations*. A command can *override* them, and a *limit* keeps the output off unless its
+//! conditions hold. A *momentary* output only sends pulses.
 
 use serde_json::{Value, json};
 

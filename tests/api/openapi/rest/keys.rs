@@ -1,4 +1,8 @@
 //! Describes `/kv/{key}`, which reads and writes raw values.
+//!
+//! This file has no tests. It builds a part of `docs/openapi.json`, the OpenAPI description of the
+//! HTTP API, against which the tests' HTTP client checks responses. The last argument of a builder
+//! such as `string` is the description, and `object` takes the required fields first.
 
 use serde_json::{Value, json};
 
@@ -69,6 +73,7 @@ fn delete_key() -> Value {
     let prefix = flag("prefix", "Deletes all keys that start with `key`.");
     let count = object(&["deleted"], json!({"deleted": integer("The number of deleted keys.")}));
     let mut deleted = response("Deleted. The response has a body only with `prefix`.", JSON, count);
+    // This extension tells the tests' HTTP client to accept an empty body too.
     deleted["x-optional-body"] = true.into();
     let responses = json!({"200": deleted, "412": precondition_failed()});
     text_operation(

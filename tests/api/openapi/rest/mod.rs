@@ -1,4 +1,8 @@
 //! Describes the routes outside `/v3/`. Unlike the calls, they are described by hand.
+//!
+//! This file has no tests. It builds a part of `docs/openapi.json`, the OpenAPI description of the
+//! HTTP API, against which the tests' HTTP client checks responses. Each submodule adds its routes
+//! to `paths`, and supplies the schemas that they refer to by name.
 
 mod board;
 mod devices;

@@ -1,5 +1,9 @@
 //! Describes the monitoring routes that Solder shares with etcd: `/version`, `/metrics`, `/health`,
 //! and the probes `/livez` and `/readyz`.
+//!
+//! This file has no tests. It builds a part of `docs/openapi.json`, the OpenAPI description of the
+//! HTTP API, against which the tests' HTTP client checks responses. The last argument of a builder
+//! such as `string` is the description, and `object` takes the required fields first.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,13 @@
 //! Describes the routes of the service registry: `/services`, `/drains`, `/singletons` and
 //! `/prometheus`.
+//!
+//! This file has no tests. It builds a part of `docs/openapi.json`, the OpenAPI description of the
+//! HTTP API, against which the tests' HTTP client checks responses. The last argument of a builder
+//! such as `string` is the description, and `object` takes the required fields first.
+//!
+//! An *instance* is one copy of a service on one board. A *drain* takes instances out of use, as
+//! for maintenance. A *singleton* is a systemd unit that runs on only one board at a time, its
+//! *holder*.
 
 use serde_json::{Value, json};
 

@@ -1,6 +1,15 @@
 //! The steps that switch an output, through each interface that accepts commands.
 //!
 //! `via` is the board that receives a request. It need not be the board that has the output.
+//!
+//! This file is part of the random test in `tests/devices/views`, which sends commands to three
+//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
+//! other and with a *model* of the states that each device may have. A view is what one interface
+//! shows, such as `gpio list` or MQTT.
+//!
+//! Each step sends one command, and records its `Outcome` in the model. `set` records a certain
+//! state, and `allow` adds a state that may still appear. The model is *stable* if all boards run
+//! and there was no fault since the views last agreed. Every command must succeed then.
 
 use std::collections::BTreeSet;
 
@@ -83,6 +92,8 @@ impl Run {
         self.record_outcome(output, level, &outcome)
     }
 
+    /// With `--when-back`, the cluster keeps a command for an offline board until the board
+    /// returns.
     fn set_when_back(&mut self, via: usize, output: &DeviceId, level: &str) -> StepResult {
         let outcome = self.run_command(via, &format!("gpio set {output} {level} --when-back"));
         self.record_outcome(output, level, &outcome)
@@ -135,6 +146,7 @@ impl Run {
         }
     }
 
+    /// pigpio is a network protocol for GPIO lines. Its result is 0 for success.
     fn set_by_pigpio(&mut self, via: usize, lamp: &DeviceId, line: u32, level: &str) -> StepResult {
         let client = self.boards.connect_pigpio(via, lamp.board);
         let value = u32::from(level == "on");

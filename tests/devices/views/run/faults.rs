@@ -1,5 +1,16 @@
-//! The steps that kill, pause, reconfigure and restart boards, and that restart the broker. At
-//! least one board is always running.
+//! The steps that kill, pause, reconfigure and restart boards, and that restart the MQTT broker. At
+//! least one board is always running. The *publisher* is the board that mirrors all devices to the
+//! broker.
+//!
+//! This file is part of the random test in `tests/devices/views`, which sends commands to three
+//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
+//! other and with a *model* of the states that each device may have. A view is what one interface
+//! shows, such as `gpio list` or MQTT.
+//!
+//! A `Run` holds the boards and the model, and a step must change both. Before a step stops
+//! anything, it calls `record_fault`. The model then lets commands fail, and lets recent changes be
+//! lost, until all boards run and the views agree again. So recovering needs no such call, and a
+//! needless call only weakens the next check.
 
 use std::thread;
 use std::time::Duration;
@@ -24,6 +35,7 @@ impl Run {
         let is_active_low = self.rng.bool();
         self.model.record_fault();
 
+        // 0 removes a lamp, and 1 renames a lamp. With 2, or without a lamp, the step adds one.
         let change = match (choice, self.pick_device(board, Kind::is_lamp)) {
             (0, Some(lamp)) => {
                 self.model.remove_lamp(&lamp);
@@ -67,6 +79,8 @@ impl Run {
         let keeps_quorum = self.rng.bool();
         self.wait_until_config_is_reported(board)?;
 
+        // There are three boards. If all are running, one fails. If two are running, a second board
+        // fails in half of the cases, which loses the quorum. Otherwise all boards recover.
         match self.model.running_boards().len() {
             BOARDS => self.inject(fault, board),
             2 if !keeps_quorum => self.inject(fault, board),
@@ -81,6 +95,7 @@ impl Run {
         let fault = self.pick_fault();
         let level = if self.rng.bool() { "on" } else { "off" };
         let via = (board + self.rng.usize(1..BOARDS)) % BOARDS;
+        // The random delay makes the fault hit different stages of the command.
         let delay = Duration::from_millis(self.rng.u64(0..150));
         let Some(output) = self.pick_device(board, Kind::is_output) else { return Ok(()) };
         self.recover_all_boards();
@@ -93,6 +108,7 @@ impl Run {
 
         let outcome = Outcome::of_command(&client.wait());
         self.log(&format!("concurrent {command} at m{via}: {outcome:?}"));
+        // If the outcome is unknown, the model allows both the old and the new level.
         self.record_outcome(&output, level, &outcome)
     }
 
@@ -116,6 +132,7 @@ impl Run {
         let choice = self.rng.u32(0..3);
         self.model.record_fault();
 
+        // 0 restarts the broker. 1 changes the publisher with crashes, and 2 with clean restarts.
         if choice == 0 || new_publisher == old_publisher {
             self.log("the broker restarts");
             self.broker.restart();

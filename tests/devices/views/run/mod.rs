@@ -1,5 +1,9 @@
 //! One run of the random test. It applies each step to both the real boards and the model, and
 //! every few steps waits until all views agree with the model.
+//!
+//! A run has three boards with simulated devices, and an MQTT broker. A *step* is a random command,
+//! button press, config change or fault. The *model* tracks the states that each device may have. A
+//! *view* is what one interface shows, such as `gpio list`, the web UI or the broker.
 
 mod commands;
 mod faults;
@@ -25,6 +29,7 @@ const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(40);
 const AGREEMENT_TIMEOUT_WITH_OFFLINE_BOARD: Duration = Duration::from_secs(100);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The views are checked after at most this many steps.
 const UNCHECKED_STEPS_MAX: u32 = 5;
 
 const FAILED_WITHOUT_FAULT: &str = "the last step failed, although there was no fault";

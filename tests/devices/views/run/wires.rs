@@ -1,4 +1,14 @@
 //! The steps that change inputs, and the wires (rules) by which buttons switch lamps.
+//!
+//! This file is part of the random test in `tests/devices/views`, which sends commands to three
+//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
+//! other and with a *model* of the states that each device may have. A view is what one interface
+//! shows, such as `gpio list` or MQTT.
+//!
+//! A *toggle* wire toggles its lamp at each press, and a *follow* wire copies its button's level.
+//! `via` is the board that receives a command. The model's `allow` adds a state that may appear.
+//! The model is *stable* if all boards run and there was no fault since the views last agreed.
+//! Every command must succeed then.
 
 use std::thread;
 use std::time::{Duration, Instant};
