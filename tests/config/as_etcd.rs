@@ -32,6 +32,7 @@ fn starts_without_arguments_from_etcds_variables() {
     let mut client = Client::new(address);
     let list = client.retry(TIMEOUT, |client| client.call("/v3/cluster/member/list", &json!({})));
     assert_eq!(list["members"][0]["name"], "hall");
+    // As in etcd, the default data directory is `NAME.etcd`.
     assert!(dir.path().join("hall.etcd/db").is_dir());
 }
 
@@ -66,6 +67,7 @@ fn etcds_variables_prevent_a_new_cluster_but_not_a_restart() {
 #[test]
 fn rejects_etcds_data_directory_and_prints_the_import_command() {
     let mut server = Server::new().args("--name=hall");
+    // `member/snap` is what marks a data directory as etcd's.
     fs::create_dir_all(server.data_dir().join("member/snap")).unwrap();
 
     let error = server.try_start().unwrap_err();

@@ -1,5 +1,10 @@
 //! The command `solder check-config`: its exit status, the files that it reads, and its warnings
 //! about missing hardware.
+//!
+//! The command prints a *report*: every setting in config file syntax, with its source in a
+//! comment. A *drop-in* is a file in `conf.d` next to `solder.toml`. `Cli` runs the real binary.
+//! `ok` returns its standard output, and `fails` expects status 1 and returns its standard error.
+//! The expected errors are in `check_config.golden`.
 
 use std::fs;
 
@@ -35,6 +40,7 @@ fn prints_the_settings_and_creates_no_files() {
 
 #[test]
 fn an_invalid_setting_exits_with_status_1() {
+    // Solder rejects this flag of etcd, because it needs no client certificate of its own.
     golden::assert_message("stderr", &Cli::new().fails("check-config --client-cert-file=x"));
 }
 
@@ -121,7 +127,8 @@ fn warns_about_hardware_that_this_machine_lacks() {
         assert!(is_reported, "{device} is not in:\n{warnings}");
     }
 
-    // The warnings are comments after the last setting, so the report is still a config file.
+    // The warnings are comments after the last setting (from line 11 of the file), so the report is
+    // still a config file.
     assert!(settings.ends_with("line 11\n"), "{settings}");
     assert!(warnings.lines().all(|line| line.starts_with("# warning: ")), "{warnings}");
     assert_eq!(report_for(&report).matches("# warning").count(), warnings.lines().count());

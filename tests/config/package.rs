@@ -59,6 +59,7 @@ fn completions_include_subcommands() {
 fn manual_pages_list_flags_except_the_ignored_ones() {
     let dir = TempDir::new().unwrap();
 
+    // `solder man DIR` writes the manual pages to a directory, here `pages`.
     Cli::new().current_dir(&dir).ok("man pages");
 
     let page = fs::read_to_string(dir.path().join("pages/solder-check-config.1")).unwrap();

@@ -32,7 +32,8 @@ fn sends_notifications_and_journal_lines() {
     assert_eq!(receive(&socket), "WATCHDOG=1\n");
     assert_eq!(receive(&socket), "STOPPING=1\nSTATUS=stopping\n");
 
-    // The ping interval is half of `WATCHDOG_USEC`.
+    // The ping interval is half of `WATCHDOG_USEC`. `<6>` and `<4>` are the syslog priorities for
+    // information and warnings.
     let journal = fs::read_to_string(journal_path).unwrap();
     let lines: Vec<&str> = journal.lines().filter(|line| line.starts_with('<')).collect();
     assert_eq!(lines, ["<6>info  ping every 15s", "<4>warn  two\\nlines"]);
@@ -46,6 +47,7 @@ fn run_child_process(socket_path: &Path, journal_path: &Path) {
     let output = program::command(env::current_exe().unwrap())
         .args(["--ignored", "--exact", "config::systemd_notify::child_process", "--nocapture"])
         .env("NOTIFY_SOCKET", socket_path)
+        // Solder logs for the journal if this is the device and inode of its standard error.
         .env("JOURNAL_STREAM", format!("{}:{}", metadata.dev(), metadata.ino()))
         .env("WATCHDOG_USEC", "30000000")
         .stderr(journal)

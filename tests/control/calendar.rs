@@ -1,5 +1,7 @@
 //! When a schedule such as `sunset to 23:00` is on, and when it changes next: in local time, across
 //! daylight saving time (DST) changes, and by the sun. Each period of a schedule is a *window*.
+//!
+//! `calendar(zone, location)` takes a POSIX TZ string, and "latitude, longitude".
 
 use solder_control::device::{Automation, Calendar, KeyPart, Rule};
 
@@ -153,6 +155,7 @@ fn sunrise_and_sunset_agree_with_the_naval_observatory() {
 #[test]
 fn polar_day_lasts_until_the_next_sunset() {
     let arctic = calendar("UTC0", "80, 0");
+    // "2019-08-3" is a prefix, which matches both 30 and 31 August.
     for (schedule, now, expected) in [
         ("sunset to sunrise", "2019-05-01T00:00Z", "off until 2019-08-3"),
         ("sunset-30m to 06:00", "2019-05-01T03:00Z", "off until 2019-08-3"),
@@ -162,6 +165,7 @@ fn polar_day_lasts_until_the_next_sunset() {
     }
 }
 
+/// At 80° north, the first sunrise of 2019 is on 21 February.
 #[test]
 fn polar_night_lasts_until_the_next_sunrise() {
     let arctic = calendar("UTC0", "80, 0");

@@ -44,6 +44,7 @@ use self::sim::{RunResult, World};
 const SEEDS: Range<u64> = 0..500;
 
 /// A pass means little unless the seeds have produced each of these events often enough.
+/// The names are those that the simulator passes to `World::count`.
 const REQUIRED_EVENTS: [&str; 19] = [
     "full stores",
     "corrupt alarms",
@@ -82,6 +83,7 @@ fn invariants_hold_under_random_faults() {
     let counts = run_seeds(seeds.clone(), simulate);
 
     if seeds == SEEDS {
+        // Each event must occur 20 times in total. Other seed ranges may be too short for that.
         assert_coverage(&counts, &REQUIRED_EVENTS, 20);
     }
 }

@@ -1,5 +1,8 @@
 //! An in-memory stand-in for the cluster's key-value store. It has the parts of etcd's data model
 //! that the controller uses: revisions, transactions and leases.
+//!
+//! Only tests of the device controller use it. The controller is the logic that switches a board's
+//! outputs, and it keeps its state in keys.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +14,7 @@ use solder_base::types::{
 use solder_control::device::{KeyRow, txn};
 use solder_core::store::check_txn;
 
+/// A *row* is one version of a key. A row with `tombstone` records a deletion.
 #[derive(Default)]
 pub(crate) struct SimStore {
     /// The current version of each key.
@@ -98,6 +102,7 @@ impl SimStore {
                     lease: put.lease,
                 }),
                 TxnOp::DeleteRange(delete) => {
+                    // Only single keys are deleted here, so the end of the range is ignored.
                     if self.rows.contains_key(&delete.range.key) {
                         changes.push(Change::Delete { key: delete.range.key.clone() });
                     }

@@ -1,4 +1,9 @@
 //! The text form of automations: the values of an output's `wire/...` and `schedule` keys.
+//!
+//! A *wire* makes an output react to another device. Its value is an action such as `follow` or
+//! `toggle`, or a threshold: `below 20 until 21` switches on below 20, and off again at 21. A
+//! *schedule* is a list of daily windows, separated by semicolons. The expected error messages are
+//! in `syntax.golden`.
 
 use solder_control::device::{Automation, DeviceName, KeyPart};
 use test_support::golden;
@@ -62,10 +67,12 @@ fn rejects_invalid_wires() {
     for text in [
         "below 20",
         "below 20 until 20",
+        // With `above`, the second value must be the lower one.
         "above 28 until 30",
         "below",
         "below NaN until inf",
         "below 68F until 70F",
+        // The comma could be a decimal comma or a thousands separator.
         "below 1,000 until 2000",
         "below 1 until 2 while window",
         "hold 5s on long-press",
@@ -76,12 +83,14 @@ fn rejects_invalid_wires() {
 
 #[test]
 fn rejects_invalid_schedules() {
+    // A schedule may have at most 24 windows.
     let too_many_windows = ["1 to 2"; 25].join(";");
     for text in [
         "",
         "25:00 to 26:00",
         "18:5 to 19:00",
         "1800 to 1900",
+        // An offset may be at most six hours.
         "sunset+7h to 03:00",
         "08:00 to 08:00",
         "sunset to sunset-1h",

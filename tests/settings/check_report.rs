@@ -1,4 +1,9 @@
 //! The report that `solder check-config` prints: every setting, with its value and its source.
+//!
+//! The settings are resolved in this process for a fake host, a Raspberry Pi 4 whose working
+//! directory is `/srv`. `host` takes its environment variables, and `file.flag()` is `--config-file
+//! PATH`. `--board auto` selects the *profile* (a set of defaults) for that hardware. The profile's
+//! quota shrinks to fit a small disk.
 
 use solder_config::{DiskSpace, Flags, HostInfo};
 use test_support::golden;

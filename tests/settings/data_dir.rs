@@ -1,4 +1,10 @@
 //! How the data directory is chosen. An upgrade must never lose track of an existing store.
+//!
+//! The settings are resolved in this process for a fake host, a Raspberry Pi 4 whose working
+//! directory is `/srv`. Each `line` is the flags of `solder serve`, with its quotes kept, and
+//! `variables` is the environment. A directory counts as an existing store if it contains `db`.
+//! Without other settings, the data directory is `NAME.solder` in the working directory. The
+//! expected messages are in `data_dir.golden`.
 
 use std::fs;
 use std::path::Path;
@@ -79,6 +85,7 @@ fn the_state_directory_is_the_default() {
 
 #[test]
 fn a_new_store_goes_to_the_state_directory_unless_a_setting_names_another() {
+    // This store belongs to a member with another name, so it has no effect.
     let dir = dir_with_stores(&["other.solder"]);
 
     for (line, variables, expected) in [

@@ -1,4 +1,14 @@
 //! The `[devices.NAME]` tables of the config file, and the settings that devices depend on.
+//!
+//! `ConfigFile` writes a temporary file and resolves it in this process, without touching hardware.
+//! The parser is more lenient than TOML: quotes are optional, and keys ignore letter case. Each
+//! expected error or warning is in `devices.golden`, which also shows what is wrong with each
+//! input.
+//!
+//! A *line* is a GPIO pin, named `GPIO17` or by its position on the header (`pin11`). A *free line*
+//! is not in the config, but clients may be allowed to use it. A *program* is an external command
+//! that acts as a driver. A *failsafe* forces a level while the board has no quorum. An *interlock*
+//! allows only one output of a group to be on.
 
 use std::time::Duration;
 
@@ -77,6 +87,8 @@ fn parses_programs_and_pwm_channels() {
     assert_eq!(devices["fan"].line, "GPIO18");
 }
 
+/// `longest-on` is a maximum on time, and `rest` is the pause after it. With `restore = rules`, the
+/// output follows its automations after a restart, instead of restoring its last level.
 #[test]
 fn parses_the_rules_of_an_output() {
     let file = ConfigFile::new(
@@ -174,6 +186,7 @@ fn rejects_invalid_settings_for_automations_and_sensors() {
 }
 
 /// An error would stop the whole board, including its store and its other devices.
+/// Here, three pairs of devices share hardware: GPIO17 (`pin11`), a PWM channel and a program.
 #[test]
 fn shared_lines_and_impossible_levels_are_only_warnings() {
     let file = ConfigFile::new(

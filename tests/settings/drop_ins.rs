@@ -1,5 +1,10 @@
 //! Drop-ins, which are the files in `conf.d` next to `solder.toml`, and how all config files are
 //! read again for a reload.
+//!
+//! `Sources` holds the flags, variables and file contents from which a server's settings come.
+//! `reread` is the reload. It applies settings such as services and `on-alert`, but others keep
+//! their old value until a restart, and `needs_restart` lists those. The expected errors are in
+//! `drop_ins.golden`.
 
 use std::fs;
 use std::os::unix::fs::{chown, symlink};
@@ -63,6 +68,7 @@ fn reads_only_toml_files_even_without_a_main_file() {
     assert_eq!(sources.settings().unwrap().name, "shed");
 }
 
+/// Each second file defines the same item with another spelling.
 #[test]
 fn a_duplicate_names_both_files() {
     for (first, second, item) in [
@@ -111,6 +117,7 @@ fn a_reload_does_not_wait_for_a_pipe() {
 #[test]
 fn rejects_the_directory_of_another_user() {
     let dir = config_dir(&[("solder.toml", ""), ("conf.d/web.toml", WEB)]);
+    // 4242 is an arbitrary user ID that is not root's.
     if chown(dir.path().join("conf.d"), Some(4242), None).is_err() {
         skip::missing("root, to change the owner of a directory");
         return;
@@ -127,10 +134,13 @@ fn reloads_keep_the_settings_that_need_a_restart() {
 
     write(&dir, "solder.toml", "data-dir = '/new'\nvoters = 3\non-alert = '/bin/true'");
     write(&dir, "conf.d/web.toml", WEB);
+    // The second reload must still compare with the files from the start, not with the first
+    // reload.
     let reloaded = started.reread().unwrap().reread().unwrap();
 
     // Other processes receive the sources as JSON.
     let copy: Sources = serde_json::from_value(serde_json::to_value(reloaded).unwrap()).unwrap();
+    // These are the running server's settings, as its device programs and alerts get them.
     let running = copy.program_settings().unwrap();
     assert_eq!(copy.needs_restart(), ["name", "data-dir", "voters"]);
     assert_eq!(running.data_dir.to_str(), Some("/old"));
@@ -164,6 +174,7 @@ fn a_variable_still_overrides_an_edited_file() {
     write(&dir, "solder.toml", "name = 'b'");
 
     assert!(started.reread().unwrap().needs_restart().is_empty());
+    // One variable is removed and one is added. `HOME` is not a setting.
     let changed = started.changed_variables(&host("SOLDER_VOTERS=3 HOME=/root"));
     assert_eq!(changed, ["SOLDER_NAME", "SOLDER_VOTERS"]);
 }

@@ -1,4 +1,9 @@
 //! The errors and warnings for invalid or ignored settings. Their wording is in `errors.golden`.
+//!
+//! Each entry there is labelled with its input, and so explains what is wrong with that input. The
+//! settings are resolved in this process for a fake host, a Raspberry Pi 4 whose working directory
+//! is `/srv`. `error_for` takes the flags of `solder serve`, and `host` takes environment
+//! variables.
 
 use test_support::golden;
 
@@ -29,6 +34,7 @@ const INVALID_FLAGS: &[&str] = &[
     // Timeouts.
     "--heartbeat-interval=0",
     "--heartbeat-interval=1.5ms",
+    // The election timeout (1000 ms by default) must be at least five heartbeats, and at most 50 s.
     "--heartbeat-interval=201",
     "--election-timeout=50001",
     // Limits, units and choices.
@@ -101,6 +107,7 @@ fn an_error_in_a_variable_names_the_variable() {
 
 #[test]
 fn warns_about_ignored_settings() {
+    // These are flags of etcd that Solder accepts without using them.
     let line = "--snapshot-count=5 --logger zap --pre-vote -experimental-compaction-batch-limit 3 \
                 --raft-read-timeout 5s";
     // The last two variables are for the client and for the tests, so they cause no warning.

@@ -1,6 +1,10 @@
 //! etcd's `ETCD_*` variables. Solder reads them if it is started under the name `etcd`, which
 //! selects `Dialect::Etcd`. `solder serve` does not read them, and lists the important ones as
 //! "dropped", so that it can avoid creating the wrong cluster.
+//!
+//! The settings are resolved in this process for a fake host, a Raspberry Pi 4 whose working
+//! directory is `/srv`. Each `line` is the flags, and `variables` is the environment. The expected
+//! messages are in `etcd_dialect.golden`.
 
 use std::path::Path;
 
@@ -28,6 +32,8 @@ fn flags_and_solders_variables_override_etcds_variables() {
     assert_eq!(as_etcd("--name c", "ETCD_NAME=a SOLDER_NAME=b").name, "c");
 }
 
+/// As in etcd, a file that `--config-file` or `ETCD_CONFIG_FILE` names replaces the flags and
+/// etcd's variables. The name of the data directory shows which `name` has won.
 #[test]
 fn only_etcds_config_file_replaces_etcds_variables() {
     let file = ConfigFile::new("name: file");

@@ -1,4 +1,9 @@
 //! The addresses of the pigpio server and of the MQTT broker. They are only parsed, never used.
+//!
+//! pigpio is a network protocol for remote control of GPIO pins. It has no authentication, so an
+//! address that other machines can reach needs `--pigpio-allow`. `ADDRESS=BOARD` serves the pins of
+//! another board. The helpers take the flags of `solder serve`, and `report_for` returns what
+//! `solder check-config` prints. The expected errors are in `integrations.golden`.
 
 use solder_edge::mqtt::Tls;
 use test_support::{assert_contains, golden};

@@ -1,5 +1,7 @@
 //! Tests of `solder_config::resolve`, which turns flags, environment variables, config files and
 //! board profiles into `Settings`. They run in this process, on a fake host: see [`host`].
+//!
+//! A *board profile* is a set of defaults for one kind of hardware, such as `rpi-4b`.
 
 mod check_report;
 mod data_dir;

@@ -1,4 +1,9 @@
 //! Board profiles, and the size limits of the store that depend on the board.
+//!
+//! A *profile* is a set of defaults for one kind of hardware, which `--board` selects. By default,
+//! there is none. The settings are resolved in this process for a fake host, a Raspberry Pi 4 whose
+//! working directory is `/srv`. It has 100 GiB of free space. The *report* is what `solder
+//! check-config` prints.
 
 use std::path::Path;
 use std::time::Duration;
@@ -67,6 +72,8 @@ fn the_report_for_each_profile_is_an_equivalent_config_file() {
             expected.is_default_name = false;
             expected.peers.has_explicit_timeouts = true;
             expected.store.is_retention_explicit = true;
+            // An explicit `max-learners` also limits autopilot, which manages the cluster's
+            // members.
             expected.cluster.autopilot.learners_max = expected.cluster.learners_max as u32;
             assert_eq!(from_report, expected, "{report}");
         }
@@ -100,6 +107,9 @@ fn rejects_invalid_profile_files() {
 }
 
 /// The quota limits the size of the database. The map is the address space reserved for it.
+/// The default map is 16 GiB, or 1 GiB on a 32-bit system. The default quota (also written as 0) is
+/// 2 GiB or half of the map, whichever is smaller. A larger explicit quota grows the map to twice
+/// its size. `rpi-zero-w` sets a quota of 128 MiB and a map of 512 MiB.
 #[test]
 fn the_quota_and_the_map_size_depend_on_each_other() {
     for (line, word_bits, quota, map) in [
@@ -132,7 +142,7 @@ fn a_small_disk_lowers_only_the_quota_of_a_profile() {
         ..host("")
     };
 
-    // Half of the space that the database can use.
+    // Half of the space that the database can use: 100 MiB that are free, and its own 20 MiB.
     assert_eq!(resolve("--board=rpi-4b", &small_disk).unwrap().store.quota_bytes, Some(60 * MIB));
     assert_eq!(resolve("", &small_disk).unwrap().store.quota_bytes, Some(2048 * MIB));
 }

@@ -1,4 +1,10 @@
 //! The `[service.NAME]` tables of the config file, and the settings for finding services by DNS.
+//!
+//! A *service* is a program on a board, such as a web server, that Solder registers in the cluster
+//! and checks for health. Several *instances* with different IDs can share one service name.
+//! `ConfigFile` writes a temporary file and resolves it in this process. The parser is more lenient
+//! than TOML: quotes are optional, and keys ignore letter case. The expected errors are in
+//! `services.golden`, which also shows what is wrong with each input.
 
 use std::time::Duration;
 
@@ -111,6 +117,7 @@ fn instances_of_one_service_keep_their_commas_through_check_config() {
     assert_eq!(ConfigFile::new(file.report()).settings().services, parsed);
 }
 
+/// A *profile* is the set of defaults that `--board` selects. 8600 is the default port for DNS.
 #[test]
 fn dns_is_on_by_default_with_mdns_discovery_a_profile_or_a_service() {
     let file_with_service = ConfigFile::new("[service.web]\nport = 80");

@@ -1,5 +1,10 @@
 //! Where settings come from. In order of priority: flags, environment variables, the config file,
 //! the board profile, and the defaults.
+//!
+//! A *board profile* is a set of defaults for one kind of hardware. The settings are resolved in
+//! this process for a fake host, a Raspberry Pi 4 whose working directory is `/srv`. `host` takes
+//! its environment variables. The *report* is what `solder check-config` prints. A *discovery
+//! service* is a server through which new boards find their cluster.
 
 use std::path::Path;
 use std::time::Duration;
@@ -95,6 +100,7 @@ fn rejects_a_file_in_a_legacy_encoding() {
 
 #[test]
 fn the_discovery_url_may_be_in_a_file_or_quoted_and_its_secret_is_not_reported() {
+    // The path is the discovery token, and the part after `#` is the secret.
     let url = "http://10.0.0.9/0123456789abcdef0123456789abcdef#ffeeddccbbaa99887766554433221100";
     let expected = settings_for(&format!("--discovery {url}"));
     let file = ConfigFile::new(format!("\u{feff}<{url}>\r\n"));
@@ -160,6 +166,7 @@ fn the_packaged_example_is_valid() {
 
     let settings = settings_for(&format!("--config-file {}", path.display()));
 
+    // The example has `board = "auto"`, which detects the fake host's model.
     assert_eq!(settings.board.profile.as_deref(), Some("rpi-4b"));
     assert!(settings.warnings.is_empty(), "{:?}", settings.warnings);
 }

@@ -1,4 +1,8 @@
 //! How the text of flags is parsed into values, and what the defaults are.
+//!
+//! `settings_for` resolves flags of `solder serve` in this process. It splits them at spaces, and
+//! keeps quotes. Most flags come from etcd, which is written in Go. `--board` selects a *profile*,
+//! a set of defaults for one kind of hardware.
 
 use std::time::Duration;
 
@@ -95,6 +99,7 @@ fn parses_auto_compaction() {
         ("", None),
         ("--auto-compaction-retention=0", None),
         ("--auto-compaction-retention=0s", None),
+        // As in etcd, a plain number is in hours.
         ("--auto-compaction-retention=2", hours(2)),
         ("--auto-compaction-retention=1h", hours(1)),
         ("--auto-compaction-mode=revision", None),
@@ -117,6 +122,7 @@ fn splits_lists_at_commas() {
 
 #[test]
 fn parses_the_watch_progress_interval() {
+    // 0 selects the default of ten minutes.
     let default = settings_for("--watch-progress-notify-interval 0");
     assert_eq!(default.api.watch_progress_interval, Duration::from_secs(600));
 
@@ -149,6 +155,7 @@ fn accepts_other_units_letter_case_and_quotes() {
             "--quota-backend-bytes=64MB --db-map-bytes=1.5GB",
             "--quota-backend-bytes=64MiB --db-map-bytes=1536MiB",
         ),
+        // All size units are powers of 1024. "TBW" is terabytes written, the rating of an SD card.
         ("--quota-backend-bytes=64m", "--quota-backend-bytes=67108864"),
         ("--card-endurance=30TBW", "--card-endurance=32985348833280"),
         (

@@ -1,4 +1,7 @@
 //! etcd's YAML config file. Most tests compare a file with the flags that mean the same.
+//!
+//! Solder detects the format from the content, so the file's name does not matter. The expected
+//! errors are in `yaml.golden`.
 
 use solder_config::Settings;
 use test_support::golden;
@@ -49,6 +52,7 @@ fn reads_sections_and_aliases() {
 }
 
 /// etcd reads a plain number in YAML as nanoseconds, and Solder otherwise reads it as seconds.
+/// So a number counts as nanoseconds only from 1,000,000, which is 1 ms or more than 11 days.
 #[test]
 fn only_large_durations_in_yaml_are_nanoseconds() {
     for start in ["", "---\n"] {
@@ -61,6 +65,7 @@ fn only_large_durations_in_yaml_are_nanoseconds() {
             ),
             ("flush-interval: 5e+9", "--flush-interval 5s"),
             ("flush-interval: 5_000_000_000", "--flush-interval 5s"),
+            // These two settings have their own units in etcd, seconds and hours.
             ("auth-token-ttl: 1000000", "--auth-token-ttl 1000000"),
             ("auto-compaction-retention: 1000000", "--auto-compaction-retention 1000000h"),
         ] {
@@ -69,6 +74,7 @@ fn only_large_durations_in_yaml_are_nanoseconds() {
     }
 
     assert_same_as_flags(
+        // This file is not YAML, so the number stays in seconds.
         "name = a\nflush-interval = 1000000",
         "--name a --flush-interval 1000000s",
     );
@@ -106,6 +112,7 @@ fn errors_name_the_line() {
 
 #[test]
 fn an_edited_file_is_still_yaml() {
+    // `with_setting` returns the file's text with one setting added or replaced.
     let edited = solder_config::with_setting(b"---\ncors:\n  - http://a\n", "name", "b").unwrap();
     assert_same_as_flags(&edited, "--cors http://a --name b");
 }

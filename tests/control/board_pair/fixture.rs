@@ -3,6 +3,10 @@
 //! Unlike in the fault simulator, nothing is random, and drivers, disks and the network respond
 //! instantly. Each method runs the controllers until they are idle, so a test can check the result
 //! on the next line. Waiting jumps from one timer to the next, so hours pass in no time.
+//!
+//! A *controller* is the logic that switches a board's outputs. It does no I/O, but returns
+//! *effects*, such as a driver call or a write to the store, which this fixture executes. A board
+//! publishes the state of each device as a *report*, a key that is attached to the board's lease.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -54,12 +58,15 @@ pub(crate) struct PairMember {
     controller: Option<Controller>,
     started_at: Duration,
     start_count: u64,
+    /// The last revision of the store that the controller has received.
     watched_revision: usize,
     lease: LeaseId,
 
-    /// Survives a crash, but not a power cut.
+    /// The saved state of the outputs. This file survives a crash, but not a power cut.
     volatile_file: SavedOutputs,
+    /// The part of that state that has been synced to the disk.
     pub(crate) durable_file: SavedOutputs,
+    /// The conditions and commands that keep outputs off. This file is always synced.
     guard_file: Guards,
     /// How often the board has synced a file to its disk.
     pub(crate) durable_writes: u64,
@@ -126,6 +133,7 @@ impl BoardPair {
         self.run_until_idle();
     }
 
+    /// Stops Solder cleanly.
     pub(crate) fn stop(&mut self, board: usize) {
         self.with_controller(board, |controller, _| controller.stop());
         let controller = self.boards[board].controller.take().unwrap();
@@ -209,6 +217,7 @@ impl BoardPair {
     fn try_command(&mut self, board: usize, output: &str, command: &str) -> Result<(), Failure> {
         let action = Action::parse(command).unwrap();
         self.with_controller(board, |controller, now| {
+            // The last two arguments are the client's name and the ID of the reply.
             controller.command(now, output, action, "a test", 1)
         })
     }
@@ -216,6 +225,7 @@ impl BoardPair {
     pub(crate) fn set_input(&mut self, board: usize, name: &str, level: Level) {
         self.hardware.levels.insert(name.to_owned(), level.is_on());
         self.with_controller(board, |controller, now| {
+            // The last argument is the number of edges in this event.
             controller.input_changed(now, name, level.is_on(), 1);
         });
     }

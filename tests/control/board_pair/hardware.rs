@@ -1,4 +1,7 @@
 //! The fake inputs, outputs and sensors of a `BoardPair`. Every operation finishes instantly.
+//!
+//! `BoardPair` is the test fixture that runs two boards' device controllers. It calls `drive` and
+//! `measure` when a controller switches an output or reads a sensor.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,11 @@
 //! Button gestures (short, long and double presses), rocker switches and pulse counters.
+//!
+//! The fixture `BoardPair` runs the real device controllers of two boards, `hall` and `shed`, with
+//! fake hardware and virtual time. `put` writes a key below `devices/`, and `on_count` is how often
+//! an output has gone on. The key `OUTPUT/wire/SOURCE` is a *wire*, which makes the output react to
+//! another device. With `toggle on EVENT`, each such event flips the output.
+//!
+//! A press is long after 800 ms. A second press within 400 ms of a release makes a double press.
 
 use std::time::Duration;
 
@@ -78,7 +85,7 @@ fn each_gesture_toggles_only_its_own_output() {
     pulse(&mut pair, "button", secs(2), secs(1));
     assert_eq!(outputs_on(&pair), ["chime", "heater"]);
 
-    // A long press that reaches the other board 20 s late is dropped.
+    // A long press that reaches the other board 20 s late is dropped. The maximum age is 10 s.
     pair.disconnect(HALL);
     pulse(&mut pair, "button", secs(1), secs(20));
     pair.connect(HALL);
@@ -111,6 +118,7 @@ fn counter_is_written_once_a_minute_and_survives_restarts() {
     assert!(pair.store.history.len() - old_revision <= 6);
     assert_eq!(pair.boards[HALL].durable_writes, 0);
     pair.wait(secs(60));
+    // 100 + 0.5 * 30,000. The later values add 10 and 18,000 pulses.
     assert_eq!(pair.report("hall/meter").state, "15100");
 
     // The process crashes during the tenth pulse. That pulse is not counted again at the start.

@@ -3,6 +3,13 @@
 //! `below 20 until 21` is a thermostat with one degree of hysteresis. A `limit` keeps the relay off
 //! unless its condition is known to be true. With `combine` set to `any`, the relay is on while any
 //! rule wants it on.
+//!
+//! The fixture `BoardPair` runs the real device controllers of two boards, `hall` and `shed`, with
+//! fake hardware and virtual time. `put` writes a key below `devices/`, and `on_count` is how often
+//! an output has gone on. The key `OUTPUT/wire/SOURCE` is a *wire*, which makes the output react to
+//! another device. Wires and schedules are the *rules*. `follow` copies an input. The command
+//! `auto` returns control to the rules. `control` is the part of an output's report that explains
+//! its level.
 
 use std::time::Duration;
 
@@ -108,6 +115,7 @@ fn rain_delay_skips_watering_and_survives_a_power_cut() {
     pair.wait(20 * HOUR);
     pair.power_cycle(SHED);
     pair.wait(28 * HOUR);
+    // The delay has covered two windows. It is noon again, an hour before the next window.
     assert_eq!(pair.on_count("relay"), 0);
 
     assert!(pair.is_on_after("relay", HOUR));
@@ -138,6 +146,8 @@ fn plain_off_lasts_an_hour_and_off_keep_lasts_until_auto() {
 #[test]
 fn manual_on_is_rejected_with_an_open_window_or_a_failed_sensor() {
     let mut pair = setup_thermostat();
+    // `while` joins two conditions, which must both be true. The contact is on if the window is
+    // open.
     pair.put("shed/relay/limit", "shed/contact off while hall/far below 28 until 30");
     pair.command(SHED, "relay", "on");
 
@@ -180,6 +190,8 @@ fn sump_pump_rests_after_a_power_cut_and_then_cycles() {
 fn sump_pump_without_a_rest_time_reports_that_it_is_blocked() {
     let mut pair = setup_flooded_sump_after_power_cut(None);
     assert!(!pair.is_on_after("relay", secs(60)));
+    // `CatchUp` means that the float switch wants the pump on, but an output with `longest_on` does
+    // not restart on its own after a power cut.
     assert_eq!(pair.control("shed/relay").blocked, Some(Blocked::CatchUp));
 
     pair.command(SHED, "relay", "auto");

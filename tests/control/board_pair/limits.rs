@@ -3,6 +3,12 @@
 //!
 //! These tests check that a limit sees every change of its devices, even a change that is too
 //! small or too short to be published in the usual way.
+//!
+//! The fixture `BoardPair` runs the real device controllers of two boards, `hall` and `shed`, with
+//! fake hardware and virtual time. `put` writes a key below `devices/`, and `on_count` is how often
+//! an output has gone on. Every test starts at noon. The pump is a *program*: its driver runs an
+//! external command. Tests that loop over both boards cover a limit on a local device, and a limit
+//! that reads another board's published reports.
 
 use solder_control::device::controller::{Role, SensorSpec};
 use solder_control::device::{Level, OutputRules, Priority};
@@ -45,6 +51,7 @@ fn failed_program_trips_a_limit() {
 #[test]
 fn change_smaller_than_min_change_trips_a_limit() {
     for board in [HALL, SHED] {
+        // The condition is true from below 28 degrees until the floor reaches 30 degrees.
         let mut pair = setup(board, "hall/floor below 28 until 30");
         pair.command(board, "heater", "on");
 
@@ -63,6 +70,7 @@ fn change_smaller_than_min_change_trips_a_limit() {
 #[test]
 fn pigpio_write_trips_a_remote_limit_immediately() {
     let mut pair = setup(HALL, "hall/float off");
+    // Give the running shed a fan, which is a plain output like the heater.
     let spec = pair.boards[HALL].devices["heater"].clone();
     pair.with_controller(SHED, |controller, now| controller.add(now, "fan", spec));
     pair.put("shed/fan/limit", "hall/heater off");
@@ -114,6 +122,7 @@ fn new_remote_condition_cancels_a_manual_on_only_if_it_is_false() {
         pair.put("shed/heater/limit", new_limit);
         assert!(!pair.is_on("heater"));
 
+        // Deliver the snapshot that `cannot_sync` has withheld.
         let snapshot = pair.store.snapshot();
         pair.with_controller(SHED, |controller, now| controller.synced(now, &snapshot));
 

@@ -1,5 +1,8 @@
 //! Step-by-step scenarios on two boards, `hall` and `shed`. They cover settings and time spans that
 //! the random simulations do not generate. All of them use the fixture [`BoardPair`].
+//!
+//! The fixture runs the real device controllers, which decide when outputs switch, with fake
+//! hardware and virtual time. This file defines the kinds of devices that tests add to a board.
 
 mod fixture;
 mod hardware;
@@ -23,6 +26,7 @@ pub(crate) use self::fixture::{BoardPair, HALL, SHED};
 pub(crate) use self::hardware::DRIVER_ERROR;
 use crate::time::secs;
 
+/// A plain on/off input, such as a button.
 pub(crate) const INPUT: Role = Role::Input(Bias::AsIs);
 
 /// An output without safety settings.

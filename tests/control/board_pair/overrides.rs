@@ -2,6 +2,14 @@
 //!
 //! A plain `on` or `off` overrides a threshold for an hour. `off for 10m` lasts for its time, and
 //! `off keep` lasts until a person ends it.
+//!
+//! The fixture `BoardPair` runs the real device controllers of two boards, `hall` and `shed`, with
+//! fake hardware and virtual time. `put` writes a key below `devices/`, and `on_count` is how often
+//! an output has gone on. The key `OUTPUT/wire/SOURCE` is a *wire*, which makes the output react to
+//! another device. The *threshold* `below 20 until 21` switches on below 20 degrees, and off at 21
+//! degrees. `set on` gives the command "on" when the source goes on, and `follow` copies the
+//! source. A clock is *trusted* if NTP or a real-time clock has confirmed it. The expected texts
+//! are in `overrides.golden`.
 
 use solder_control::device::controller::Role;
 use solder_control::device::{Level, OutputRules, Priority};
@@ -99,6 +107,8 @@ fn off_keep_survives_a_start_without_its_output() {
     assert_eq!(pair.on_count("relay"), 1, "the relay was on only before the override");
 }
 
+/// At 15 degrees, the threshold wants "off". It would take over from a wire or a command after an
+/// hour, but `min-on` keeps the relay on for two hours.
 #[test]
 fn threshold_waits_for_min_on_before_it_takes_over() {
     for is_switched_by_wire in [true, false] {
@@ -117,6 +127,7 @@ fn threshold_waits_for_min_on_before_it_takes_over() {
     }
 }
 
+/// `longest_on` switches the relay off after four seconds, whatever the command says.
 #[test]
 fn reported_end_of_an_override_names_longest_on_only_if_that_comes_first() {
     for command in ["on keep", "on for 1h", "on for 1s"] {

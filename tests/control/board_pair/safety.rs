@@ -4,6 +4,13 @@
 //! - `longest-on` switches the output off after a time.
 //! - An *interlock* allows only one output of a group to be on.
 //! - A *limit* keeps the output off unless its condition is known to be true.
+//!
+//! The fixture `BoardPair` runs the real device controllers of two boards, `hall` and `shed`, with
+//! fake hardware and virtual time. `put` writes a key below `devices/`, and `on_count` is how often
+//! an output has gone on. The key `OUTPUT/wire/SOURCE` is a *wire*, which makes the output react to
+//! another device. The *threshold* `below 20 until 21` wants the output on below 20 degrees, so it
+//! always does here. `follow` copies an input. The command `off keep` keeps an output off until the
+//! next command.
 
 use solder_control::device::controller::Role;
 use solder_control::device::{Blocked, Interlock, Level, OutputRules};
@@ -25,6 +32,7 @@ fn setup(rules: OutputRules) -> BoardPair {
     pair
 }
 
+/// `min-off 1m` keeps the relay off for at least a minute, after the start and after the failsafe.
 #[test]
 fn min_off_applies_after_a_failsafe() {
     let mut pair = setup(failsafe(Level::OFF, secs(5)));
@@ -65,6 +73,8 @@ fn invalid_limit_keeps_the_output_off_and_is_reported() {
     assert!(pair.is_on("relay"));
 }
 
+/// The two flags are the setting `restore = "rules"`. Without it, an interlocked output would stay
+/// off after an interruption.
 #[test]
 fn output_that_follows_its_rules_resumes_when_its_interlock_is_free() {
     let mut pair = setup(OutputRules {
@@ -114,6 +124,8 @@ fn threshold_takes_over_after_a_failsafe_that_changed_nothing() {
     assert!(pair.is_on_after("relay", HOUR));
 }
 
+/// `longest-on` ends the command after ten minutes. The threshold must not undo that an hour later,
+/// and the relay's report must say why it stays off.
 #[test]
 fn takeover_that_longest_on_cancels_is_reported() {
     let mut pair = setup_with_waiting_threshold();

@@ -1,5 +1,12 @@
 //! Outputs with a schedule, such as `11:00 to 13:00`. Each period of a schedule is a *window*, and
 //! `while` adds a condition. Every test starts at noon, unless it sets the clock.
+//!
+//! The fixture `BoardPair` runs the real device controllers of two boards, `hall` and `shed`, with
+//! fake hardware and virtual time. `put` writes a key below `devices/`, and `on_count` is how often
+//! an output has gone on. The key `OUTPUT/wire/SOURCE` is a *wire*, which makes the output react to
+//! another device. `hold 30s` keeps the output on until 30 seconds after a button's release. A
+//! *failsafe* forces a level while the board has no quorum. An *interlock* allows only one output
+//! of a group to be on. The expected notes are in `schedules.golden`.
 
 use solder_control::device::controller::Role;
 use solder_control::device::{Interlock, Level, OutputRules};
@@ -60,6 +67,7 @@ fn schedule_does_not_end_a_failsafe() {
     assert_eq!(pair.on_count("heater"), 0);
 
     pair.connect(SHED);
+    // The failsafe ends once the board has had a quorum for the same 30 seconds.
     assert!(pair.is_on_after("heater", secs(31)));
 }
 
@@ -116,6 +124,8 @@ fn later_of_two_interlocked_schedules_wins() {
     assert!(pair.is_on("fan"));
 }
 
+/// Each output's condition undoes the other output. A rate limit allows 20 cycles in a burst, and
+/// then one every 750 ms, which is about 100 in a minute.
 #[test]
 fn oscillating_conditions_are_throttled() {
     let mut pair = setup(OutputRules::default());
@@ -129,6 +139,7 @@ fn oscillating_conditions_are_throttled() {
     assert!((20..=110).contains(&cycles), "{cycles} cycles");
 }
 
+/// Asserts that the heater is off, and checks the note in which its report explains the schedule.
 #[track_caller]
 fn assert_off_with_note(pair: &mut BoardPair, label: &str) {
     assert!(!pair.is_on_after("heater", secs(10)));
@@ -146,6 +157,7 @@ fn schedule_that_cannot_run_reports_why() {
     pair.put("shed/heater/schedule", "22:00 to sunset");
     assert_off_with_note(&mut pair, "no window");
 
+    // The wall clock is no longer trusted.
     pair.clock_s = None;
     pair.put("shed/heater/schedule", "00:00 to 24:00");
     assert_off_with_note(&mut pair, "no clock");

@@ -3,6 +3,13 @@
 //! The board then has only its own replica of the store, which may lack the last writes. An
 //! override (a command that contradicts the output's automations) that has already ended may still
 //! be in that replica, and must not come back for good.
+//!
+//! The fixture `BoardPair` runs the real device controllers of two boards, `hall` and `shed`, with
+//! fake hardware and virtual time. `put` writes a key below `devices/`, and `on_count` is how often
+//! an output has gone on. The automations here are schedules, the threshold `below 20 until 21` (on
+//! below 20 degrees), and a `follow` wire, which copies a switch. With `combine` set to `all`, all
+//! of them must want the heater on. A command with `keep` lasts until the next command, and `auto`
+//! ends it.
 
 use solder_control::device::Level;
 
@@ -50,7 +57,8 @@ fn stale_on_override_ends_when_the_board_reconnects() {
     pair.command(HALL, "heater", "off");
     pair.wait(secs(5));
 
-    // Moving the switch gives the restored state a higher version than the cluster's state has.
+    // Each change increases the version of an output's saved state. Moving the switch gives the
+    // stale state a higher version than the cluster's state has, but the cluster's must still win.
     pair.cut_power(HALL);
     pair.start_offline(HALL, &stale_replica);
     pair.set_input(HALL, "switch", Level::ON);

@@ -2,6 +2,11 @@
 //!
 //! `below 20 until 21` switches on below 20 degrees, and off again at 21 degrees. A command that
 //! contradicts the threshold is an *override*. Some tests also apply to schedules.
+//!
+//! The fixture `BoardPair` runs the real device controllers of two boards, `hall` and `shed`, with
+//! fake hardware and virtual time. `put` writes a key below `devices/`, and `on_count` is how often
+//! an output has gone on. Thresholds and schedules are both *automations*. `setup` makes the sensor
+//! retry a failed read twice, two seconds apart. The expected texts are in `thermostat.golden`.
 
 use std::time::Duration;
 
@@ -163,11 +168,13 @@ fn automated_output_is_off_while_solder_is_not_running() {
 fn sensor_fails_only_after_its_retries() {
     let mut pair = setup(OutputRules::default());
     pair.put(THRESHOLD, "below 20 until 21");
+    // The fan goes on only if the sensor counts as failed, which makes its value unknown.
     pair.put("shed/fan/wire/hall/temp", "above 30 until 29 if-unknown on");
     assert!(heats_at(&mut pair, 19.0));
 
     // The sensor recovers before it has used up its two retries.
     pair.break_sensor("temp");
+    // The next read fails after ten seconds, and the first retry two seconds later.
     pair.wait(secs(12));
     assert!(heats_at(&mut pair, 19.0));
     assert_eq!(pair.on_count("heater"), 1);
@@ -218,9 +225,11 @@ fn remote_sensor_becomes_unknown_while_the_store_cannot_be_read() {
     pair.boards[SHED].cannot_sync = true;
     pair.with_controller(SHED, |controller, _| controller.watch_lost());
 
+    // After one lease TTL without a watch, the hall's reading may have expired unnoticed.
     assert!(!pair.is_on_after("heater", BoardPair::LEASE_TTL));
 }
 
+/// `longest_on` is a safety setting that switches the heater off after ten minutes.
 #[test]
 fn automation_does_not_undo_an_expired_longest_on() {
     for (key, value) in [(THRESHOLD, "below 30 until 31"), (SCHEDULE, "11:00 to 23:00")] {

@@ -7,6 +7,10 @@
 //!
 //! The runs avoid the cases that have changed on purpose: `off for`, redundant commands and removed
 //! rules. The variable `RECORDING` names another file to replay.
+//!
+//! A *rule* switches an output by an input, a sensor or the time of day. The fixture `BoardPair`
+//! runs the real device controllers of two boards, `hall` and `shed`, with fake hardware and
+//! virtual time. The relay is in the shed.
 
 use std::time::Duration;
 use std::{env, fs};
@@ -27,6 +31,7 @@ const STEP_TIME: Duration = millis(61_013);
 
 #[derive(Deserialize)]
 struct RecordedRun {
+    /// The relay's safety setting that switches it off after this time.
     longest_on_s: Option<u64>,
     steps: Vec<RecordedStep>,
 }
@@ -54,6 +59,7 @@ enum Step {
     Wait(u64),
     Restart,
     PowerCut,
+    /// The store's revision, its keys, and the shed's state file, as version 0.2.0 left them.
     Upgrade {
         revision: usize,
         keys: Vec<RecordedKey>,
@@ -151,6 +157,7 @@ fn apply(pair: &mut BoardPair, step: &Step) {
 
 fn restore_store(revision: usize, keys: &[RecordedKey]) -> SimStore {
     let mut store = SimStore::default();
+    // The store derives its revision from the length of its history.
     store.history.resize(revision, Vec::new());
     for recorded in keys {
         let row = KeyRow {

@@ -2,6 +2,10 @@
 //!
 //! The key `OUTPUT/wire/SOURCE` connects two devices. With `follow`, the output copies the source.
 //! With `hold 10m`, it stays on for ten minutes after the source has gone off.
+//!
+//! The fixture `BoardPair` runs the real device controllers of two boards, `hall` and `shed`, with
+//! fake hardware and virtual time. `put` writes a key below `devices/`, and `on_count` is how often
+//! an output has gone on.
 
 use super::{BoardPair, HALL, INPUT, SHED, plain_output};
 use crate::time::secs;
@@ -25,6 +29,7 @@ fn output_follows_a_remote_output_across_a_restart() {
     assert!(pair.is_on("relay"));
 
     pair.stop(SHED);
+    // An output that only follows another output goes off while Solder is not running.
     assert!(!pair.is_on("relay"));
     pair.start(SHED);
     assert!(pair.is_on("relay"));
@@ -59,6 +64,8 @@ fn condition_that_becomes_true_at_the_release_starts_no_hold() {
     assert_eq!(pair.on_count("relay"), 0);
 }
 
+/// Each output undoes the other. A rate limit allows 20 cycles in a burst, and then one every 750
+/// ms, which is about 100 in a minute.
 #[test]
 fn oscillating_wires_are_throttled() {
     let mut pair = setup();

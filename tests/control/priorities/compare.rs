@@ -2,6 +2,12 @@
 //!
 //! The model answers `Yes`, `No` or `Maybe` to "must the boiler be on?". The comparison runs at
 //! each driver call, after each event, and once a second. In runs without a model, it does nothing.
+//!
+//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
+//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
+//! model. The model's table has a `Row` for each thing that can decide the level, such as a command
+//! or a *limit* (a condition that keeps the output off). Each board's `Observer` holds the model
+//! and its *view*: the settings and readings that the board has received.
 
 use std::time::Duration;
 
@@ -27,6 +33,8 @@ impl World {
 
         let observer = &mut self.observers[board_id];
         if !level.is_on() {
+            // Record an "off" that starts before the maximum on time (`longest-on`) has expired. If
+            // the driver is slow, the model cannot tell whether that time expires too.
             let is_early = observer.view.has_exceeded_longest_on(&observer.model.safety) == No;
             observer.view.is_switching_off |= is_early;
             return;
@@ -157,6 +165,7 @@ impl World {
         }
 
         let limit = self.observers[board_id].view.limit().map(ToString::to_string);
+        // The guard file is where a board saves its limits.
         let guard = self.boards[board_id].guard_file.get(BOILER);
         if guard.and_then(|guard| guard.limit.clone()) != limit {
             self.report_mismatch(board_id, Invariant::LimitIsSaved, "has not saved its limit");

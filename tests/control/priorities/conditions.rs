@@ -3,6 +3,12 @@
 //!
 //! A condition on an unknown device is neither true nor false. That is separate from the model's
 //! own uncertainty, which a [`Fact`] expresses as `Maybe`.
+//!
+//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
+//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
+//! model. A *rule* switches the boiler while its conditions are true, and a *limit* keeps it off
+//! unless they are. The `View` holds the readings that the board has received. A sensor reads
+//! `COLD` (0), `WARM` (2), or 1, at which a comparison keeps its last result.
 
 use super::logic::{Fact, Maybe, No, Yes};
 use super::settings::{COLD, Condition, WARM};
@@ -68,6 +74,7 @@ impl ConditionState {
     }
 
     /// Unlike a rule, a limit does not accept a level that its report marks as uncertain.
+    /// A board marks an output's level as uncertain after its driver has failed.
     pub(crate) fn satisfies_limit(&self, view: &View) -> Fact {
         let is_uncertain =
             self.condition.source().is_some_and(|source| view.uncertain.contains(&source));

@@ -1,4 +1,7 @@
 //! Three-valued logic, for facts that the model of the priority table cannot always know.
+//!
+//! That model predicts whether an output is on. It uses `Maybe` if the answer depends on a race.
+//! The order `No < Maybe < Yes` makes "and" the minimum, and "or" the maximum.
 
 use std::ops::Not;
 

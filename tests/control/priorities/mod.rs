@@ -11,6 +11,11 @@
 //! | [`observation`], [`observer`], [`view`] | Record what each board has received |
 //! | [`model`], [`rules`], [`conditions`], [`overrides`] | Derive the boiler's level from that |
 //! | [`compare`] | Check the hardware against the model |
+//!
+//! A *rule* switches an output by an input (a *wire*), a sensor (a *threshold*) or the time of day
+//! (a *schedule*). A *limit* keeps an output off unless its condition is known to be true. A
+//! *sample* is a comparison that the simulator makes once a second. Each seed gives one
+//! reproducible run.
 
 mod compare;
 mod conditions;
@@ -97,6 +102,7 @@ fn hardware_matches_the_model() {
 }
 
 /// A model that always allows both levels would pass every seed.
+/// So it must require a level in most samples, and "on" in a fair share of them.
 fn assert_model_is_strict(counts: &Counts) {
     let on_percent = 100 * counts["required on"] / counts["samples"];
     let off_percent = 100 * counts["required off"] / counts["samples"];

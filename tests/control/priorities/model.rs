@@ -7,6 +7,14 @@
 //! - A *limit* keeps the output off. It *trips* when its conditions are not known to be true.
 //! - A *rule* is a wire, a threshold or a schedule. An *override* is a command that contradicts it.
 //! - After `longest-on` expires, the output must *rest*, if it has a rest time.
+//!
+//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
+//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
+//! model. The model's only input is the `View`: the settings, readings and driver results that the
+//! board has received. A *wire* links the output to an input, and an *edge* is a change of that
+//! input. A *failsafe* forces a level while the board has no quorum. An *interlock* allows only one
+//! output of a group to be on. The *combine mode* says whether `any` rule, `all` rules or the
+//! `latest` rule to change decides. A `Candidate` is a command that may be the last one.
 
 use std::time::Duration;
 
@@ -150,6 +158,7 @@ impl Model {
 
     fn verdict_for(&self, view: &View, command: &Candidate) -> Verdict {
         let mut verdict = Verdict { is_on: No, row: Row::NoRules };
+        // Go from the lowest priority to the highest, so that each row can overrule those below it.
         for entry in self.table(view, command).into_iter().rev() {
             verdict.is_on = entry.applies.select(entry.is_on, verdict.is_on);
             if entry.applies == Yes {
@@ -183,6 +192,7 @@ impl Model {
         if self.rules.is_empty() { None } else { Some(self.rules.level) }
     }
 
+    /// Returns whether a threshold's minimum off time still keeps the output off.
     fn awaits_min_off(&self, view: &View) -> bool {
         self.rules.is_one_threshold_with_minimum()
             && view.off_since.is_some_and(|since| view.now < since + MINIMUM_TIME)

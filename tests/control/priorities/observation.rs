@@ -4,6 +4,13 @@
 //! board's `Observer`. The model predicts one output, the *boiler*. Its rules may read the mode
 //! output, and it may share an interlock with the *rival* output. In runs without a model, these
 //! methods do nothing.
+//!
+//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
+//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
+//! model. The `Observer` holds that model and its *view*, which is what the board has received. The
+//! *mode output* is a plain output that only commands switch. An *interlock* allows only one output
+//! of a group to be on. A reading is `Unknown` if the board has no value, and `Ambiguous` if the
+//! model cannot tell which value the board has.
 
 use std::time::Duration;
 
@@ -101,6 +108,7 @@ impl World {
         if let Some(row) = rows.iter().find(|row| row.key[..] == *saved_key.as_bytes()) {
             let saved: SavedState = serde_json::from_slice(&row.value).unwrap();
             let is_stale = row.rev < self.store.rows[&row.key].rev;
+            // The key `saved` holds the level to restore. The replica may have an outdated "on".
             observer.view.has_stale_on = is_stale && saved.level().is_on();
         }
 

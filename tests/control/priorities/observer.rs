@@ -3,6 +3,14 @@
 //! Two kinds of keys matter. *Settings* configure the board's boiler, which is the output that the
 //! model predicts. *Reports* carry the state of the other board's devices. A board gets keys from
 //! its own replica at a start, from a snapshot (a *sync*), and from its watch afterwards.
+//!
+//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
+//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
+//! model. The `View` is the model's input. The settings are rules (such as a *wire*, which links
+//! the boiler to an input), how they combine, and a *limit*, which keeps the boiler off unless its
+//! conditions are true. A reading is `Unknown` if the board has no value, `Fetching` if the board
+//! may not have read it yet, and `Ambiguous` if the model cannot tell. An *alarm* means that the
+//! store rejects writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -153,6 +161,7 @@ impl Observer {
     /// Replaces the settings with those in the replica, which may have lost the last edits. Only
     /// the limit is also saved in a file. Returns whether it is certain which limit the board has.
     fn restore_setting_rows(&mut self, board: &SimBoard, rows: &[KeyRow]) -> bool {
+        // All limits have the same key, so any variant can supply it.
         let limit_key = Bytes::from(Setting::InvalidLimit.key(self.board_id).as_str());
         let last_seen_limit = self.setting_rows.remove(&limit_key);
         self.replace_setting_rows(rows);
@@ -270,6 +279,7 @@ impl Observer {
 
         let was_limit_in_doubt = mem::take(&mut self.view.is_limit_in_doubt);
         if was_limit_in_doubt || self.view.limit() != old_limit.as_ref() {
+            // `Maybe`: a comparison between its two bounds may or may not keep its earlier result.
             self.model.load_limit(&self.view, Maybe);
         }
         if self.view.combine_mode() != old_mode || !self.view.rules().into_iter().eq(&old_rules) {

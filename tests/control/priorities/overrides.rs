@@ -4,6 +4,13 @@
 //! A client cannot tell exactly when its command starts, and after a timeout not even whether it
 //! does. So the model keeps every command that may be the last one, as a [`Candidate`]. A [`Fact`]
 //! is `Yes`, `No` or `Maybe`. `rules_level` is whether the rules want the output on, if it has any.
+//!
+//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
+//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
+//! model. *Rules* switch the output by inputs, sensors or the time of day. The commands are a plain
+//! `on` or `off` (`Action::Level`), `on for` or `off for` (`Timed`), `on keep` or `off keep`
+//! (`Keep`, until the next command), and `auto`, which returns control to the rules. A *button
+//! wire* gives a command at each press of an input.
 
 use std::time::Duration;
 

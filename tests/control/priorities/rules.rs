@@ -4,6 +4,13 @@
 //! In the modes `any` and `all`, the result depends only on what the rules want now. In the mode
 //! `latest`, the rule that has *acted* last decides, which usually means the rule that changed
 //! last. A [`Fact`] is `Yes`, `No`, or `Maybe` if the model cannot tell.
+//!
+//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
+//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
+//! model. A `follow` *wire* copies an input, and a `hold` wire stays on for a time after the
+//! input's release. A *threshold* compares a sensor with two bounds, and may have a minimum time in
+//! each state. A *schedule* is on during a window of the day. A rule's *trigger* is its input,
+//! comparison or window. The `View` holds the settings and readings that the board has received.
 
 use std::time::Duration;
 

@@ -2,6 +2,15 @@
 //!
 //! The controller gets a setting as text, which the `Display` implementations produce. The model
 //! gets these types, so the two do not even share a parser.
+//!
+//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
+//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
+//! model. A *rule* switches the boiler by an input (a *wire*), a sensor (a *threshold*) or the time
+//! of day (a *schedule*). `below 1 until 2` is true from a value below 1 until the value reaches 2.
+//!
+//! The safety settings are `longest_on` (a maximum on time), `rest` (a pause after that time), an
+//! *interlock* (only one output of a group is on) and a *failsafe* (a level for when the board has
+//! no quorum).
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -109,6 +118,7 @@ pub(crate) fn random_safety(rng: &mut Rng) -> OutputRules {
         }
         3 => {
             rules.interlock = Some(Interlock { group: "heat".into(), pause: millis(300) });
+            // Together, these two flags select `restore = "rules"` or the default.
             rules.follows_rules = rng.bool();
             rules.is_restored = !rules.follows_rules;
         }

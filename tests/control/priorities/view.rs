@@ -3,6 +3,12 @@
 //!
 //! This is the model's only input. None of it is read from the board's controller. A [`Fact`] is
 //! `Yes`, `No` or `Maybe`.
+//!
+//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
+//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
+//! model. A *rule* switches the boiler by an input (a *wire*), a sensor or the time of day. A
+//! *limit* keeps an output off unless its condition is known to be true. An *interlock* allows only
+//! one output of a group to be on. `longest-on` is the boiler's maximum on time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -137,6 +143,7 @@ impl View {
         rules
     }
 
+    /// The result is `Maybe` if the boiler may have been going off for another reason at that time.
     pub(crate) fn has_exceeded_longest_on(&self, safety: &OutputRules) -> Fact {
         let (Some(on_since), Some(longest_on)) = (self.on_since, safety.longest_on) else {
             return No;

@@ -3,6 +3,13 @@
 //! Each board has a *boiler*, the output that the model predicts, and the devices that its rules
 //! can read. During a run, those devices change, clients send commands, and users edit the boiler's
 //! settings: its rules, its limit, and how the rules combine.
+//!
+//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
+//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
+//! model. A *rule* switches the boiler by an input, a sensor or the time of day. A *limit* keeps an
+//! output off unless its condition is known to be true. Rules can also read `MODE_OUTPUT`, which
+//! only commands switch. `RIVAL` shares an *interlock* with the boiler, so only one of them may be
+//! on. Each board's `Observer` holds its model.
 
 use std::time::Duration;
 
@@ -35,6 +42,7 @@ impl World {
         }
 
         // With half of all kinds of faults in every seed, few commands would get an outcome.
+        // Each kind of fault is enabled with a probability of 1 in `rarity`.
         let rarity = pick(&mut self.rng, &[2, 4, 8]);
         self.schedule_faults(rarity);
         if one_in(&mut self.rng, 4) {
@@ -88,6 +96,8 @@ impl World {
             });
         }
         self.schedule_repeatedly(ACTIVE_TIME, secs(8), move |world| {
+            // `None` is a failed read, 0 is cold and 2 is warm. At 1, a comparison keeps its last
+            // result.
             let values = [None, Some(0), Some(0), Some(0), Some(1), Some(1), Some(2), Some(2)];
             world.boards[board_id].temperature = pick(&mut world.rng, &values);
         });
@@ -157,6 +167,7 @@ impl World {
         }
     }
 
+    /// Sets the wall clocks to a new offset in seconds, or makes them untrusted (`None`).
     fn jump_clock(&mut self) {
         self.clock_offset_s = pick(&mut self.rng, &[None, Some(-20), Some(0), Some(20)]);
         self.count("clock jumps");

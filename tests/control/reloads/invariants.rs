@@ -3,6 +3,11 @@
 //! Each board has a fan and a pulse counter, which reloads may rename. The fan follows the input
 //! `float`, and a limit keeps it off while the input `motion` is on. To *retire* a device is to put
 //! it into its safe state, before its definition is replaced.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A controller returns
+//! *effects*, such as a driver call or a write to a file. A device's *report* is the key `info`, in
+//! which its board publishes its state. `report_violation` fails the run.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -77,6 +82,7 @@ impl World {
     /// A command that this process executed before a retirement must not reach the driver again.
     fn check_command_does_not_resume(&mut self, board_id: BoardId, name: &str, level: Level) {
         let board = &self.boards[board_id];
+        // Most "on" commands request a unique dimming level, which identifies them.
         let Some(id) = self.command_with_level(level) else { return };
         let Some(confirmed_at) = self.commands[id].confirmed_at else { return };
         let Some(&retired_at) = board.outputs[name].retired_at.last() else { return };
@@ -86,6 +92,7 @@ impl World {
         }
     }
 
+    /// `count_min` is the last saved count plus the pulses that the simulator has sent since then.
     fn check_saved_count(&mut self, board_id: BoardId, saved: &SavedOutputs) {
         let state = self.reload_state(board_id);
         let name = state.names.counter();

@@ -7,6 +7,9 @@
 //! The tests in this file add random reloads ([`workload`]) to the fault simulator in `sim`. All of
 //! the simulator's invariants must still hold, as well as those in [`invariants`]. [`scenarios`]
 //! has step-by-step tests.
+//!
+//! The *controller* is the logic that switches a board's outputs. The simulator runs the real
+//! controllers of several boards in virtual time, and each seed gives one reproducible run.
 
 mod invariants;
 mod renames;
@@ -36,6 +39,8 @@ const REQUIRED_EVENTS: [&str; 7] = [
     "reloads in a full store",
 ];
 
+/// Runs faults and reloads together, and then checks that the boards have recovered: their levels,
+/// their response times, and their behaviour while the store rejects writes.
 fn simulate(seed: u64, bugs: Bugs) -> RunResult {
     World::new(seed, bugs).run(|world| {
         world.add_random_boards();
@@ -54,6 +59,7 @@ fn invariants_hold_across_random_reloads() {
     let counts = run_seeds(seeds.clone(), simulate);
 
     if seeds == SEEDS {
+        // Each event must occur 20 times in total. Other seed ranges may be too short for that.
         assert_coverage(&counts, &REQUIRED_EVENTS, 20);
     }
 }

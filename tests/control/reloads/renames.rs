@@ -1,6 +1,12 @@
 //! Renamed devices in the fault simulator. This file does what the real server does after a rename:
 //! it moves the device's keys before it reads a snapshot, and it starts the controller as if the
 //! keys and the files already had the new name.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. In the `reloads`
+//! tests, each board has a fan and a pulse counter, which a config reload may rename. Three kinds
+//! of keys move with them: the fan's *wire* (which input it follows), the fan's *limit* (a
+//! condition that keeps it off), and the counter's saved count. A `KeyRow` is a key with its value.
 
 use std::collections::BTreeMap;
 
@@ -40,6 +46,7 @@ impl Names {
         ])
     }
 
+    /// Gives these names to the entries of a state file, which is a map from device names.
     fn rename_entries<T>(self, file: &mut BTreeMap<String, T>) {
         for (old, new) in self.renames() {
             if let Some(entry) = file.remove(&old) {
@@ -104,6 +111,7 @@ impl World {
         }
 
         if !ops.is_empty() {
+            // The reserve lets this write succeed even if the store is over its quota.
             self.commit(&unconditional(ops), Some(ReservePurpose::Report))?;
         }
         Ok(())

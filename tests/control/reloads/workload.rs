@@ -6,6 +6,13 @@
 //! The server first asks the controller to *retire* the changed devices, which puts them into their
 //! safe state. Then it either cancels, or commits the new config and reconfigures the controller.
 //! The process may die at any of these steps.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A *wire* makes an
+//! output follow an input. A *limit* keeps an output off unless its condition is known to be true.
+//! A board's *epoch* changes at each start and exit of its process. `count` records an event for
+//! the coverage check, and `run_reload_step` calls the controller and checks that it touches only
+//! the given devices.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -53,6 +60,8 @@ fn new_fan(board_id: BoardId) -> SimOutput {
 }
 
 impl World {
+    /// Adds the extra devices. While faults occur, each board reloads about every five seconds, and
+    /// its counter pulses about every two seconds.
     pub(crate) fn schedule_reloads(&mut self) {
         let mut limits = Vec::new();
         for board_id in self.board_ids() {

@@ -15,6 +15,10 @@
 //! | `light` | | on during `motion`, and for [`HOLD_TIME`] afterwards |
 //! | `bulb` | | toggled by `button` |
 //! | `chime` | | follows `meter`, which changes 20 times a second |
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. `float`, `motion`,
+//! `button` and `meter` are inputs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -115,6 +119,7 @@ pub(crate) struct SimWire {
 }
 
 impl SimBoard {
+    /// Every board has three inputs. Some also have a meter, and some have two sensors.
     pub(crate) fn random(board_count: usize, rng: &mut Rng) -> SimBoard {
         let mut board = SimBoard::default();
         for group in output_groups(board_count, rng) {

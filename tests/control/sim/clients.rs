@@ -10,6 +10,13 @@
 //!
 //! Most "on" commands request a dimming level that no other command uses, so the invariants can
 //! trace a driver call back to its command.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. The output's board
+//! *acknowledges* a command by writing the key `reason`, and publishes the outcome in its *report*,
+//! the key `info`. A store that is over its quota keeps a *reserve*, so that commands for the safe
+//! level ("off") still succeed. `observe` passes an event to the model of the `priorities` tests,
+//! if the run has one (`has_model`).
 
 use std::time::Duration;
 
@@ -161,6 +168,7 @@ impl World {
         outcome: Outcome,
         is_replicated: bool,
     ) {
+        // No fault starts after `FAULT_PHASE`, except in runs with a model.
         let is_cluster_healthy = !self.has_model() && self.commands[id].sent_at > FAULT_PHASE;
         if is_cluster_healthy && !is_replicated {
             let details = format!("command {id} was applied only locally");

@@ -1,6 +1,11 @@
 //! The cluster as the simulated boards see it. There is no Raft here: one store commits all writes,
 //! and each board has a replica that follows it with a delay. Faults delay or lose requests and
 //! responses, and make the store reject writes.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A board's *epoch*
+//! changes at each start and exit of its process. `observe` and `observers` feed the model of the
+//! `priorities` tests, and have no effect in other runs.
 
 use std::mem;
 use std::time::Duration;
@@ -11,6 +16,7 @@ use super::{BoardId, World};
 use crate::priorities::Observation;
 use crate::time::{millis, secs};
 
+/// How long a board waits for a response that never comes.
 pub(crate) const REQUEST_TIMEOUT: Duration = secs(7);
 
 impl World {
@@ -76,6 +82,7 @@ impl World {
         reserve: Option<ReservePurpose>,
     ) -> Result<bool, Error> {
         self.check_space(reserve)?;
+        // Check the invariant that no unchanged state is written again.
         self.check_write(request);
 
         let old_revision = self.store.history.len();

@@ -2,6 +2,12 @@
 //!
 //! An output is either a GPIO line, which switches immediately, or an external program, which takes
 //! time. Both can fail, and a driver that reports a failure may have switched the hardware anyway.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A controller
+//! requests a driver call, and gets the result through `driven`, `opened` or `measured`. The
+//! `check_` methods test invariants. `observe` and `compare_drive` serve the model of the
+//! `priorities` tests, and do nothing in other runs.
 
 use std::time::Duration;
 
@@ -42,6 +48,7 @@ impl World {
         self.compare_drive(board_id, name, level);
 
         let board = &mut self.boards[board_id];
+        // While a board's drivers are broken, three of four calls fail.
         let fails = self.now < board.faults.broken_drivers_until && !one_in(&mut self.rng, 4);
         let drive = Drive { board_id, name, level, fails };
 
@@ -77,6 +84,7 @@ impl World {
         let verb = if fails { "failed" } else { "succeeded" };
         self.trace(|| format!("b{board_id}/{name}: {level} has {verb}"));
 
+        // One of four failed calls switches the hardware anyway.
         if !fails || one_in(&mut self.rng, 4) {
             self.switch_hardware(drive);
         }
@@ -98,6 +106,7 @@ impl World {
     /// Records the times from which the invariants compute deadlines.
     fn record_finished_drive(&mut self, drive: Drive) {
         if !drive.fails
+            // Most "on" commands request a unique dimming level, which identifies them.
             && let Some(command_id) = self.command_with_level(drive.level)
         {
             self.commands[command_id].confirmed_at.get_or_insert(self.now);
@@ -129,6 +138,7 @@ impl World {
 
     fn finish_read(&mut self, board_id: BoardId, name: &str) {
         *self.boards[board_id].sensors.get_mut(name).expect("a known sensor") = self.now;
+        // Only the model depends on the value. Other runs just need a value that changes.
         let value = if self.has_model() {
             self.boards[board_id].temperature
         } else {

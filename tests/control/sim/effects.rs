@@ -1,5 +1,12 @@
 //! Executes the effects that a controller returns, as the real server does: it reads and writes the
 //! store, keeps a lease, and saves files. Most results reach the controller in a later event.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A controller does no
+//! I/O. Each *effect* is a request for I/O. A board publishes its devices' states as *reports*,
+//! keys that are attached to its lease. `send_request` takes one closure that runs in the cluster,
+//! and one that receives the response. `observe` passes an event to the model of the `priorities`
+//! tests, if the run has one (`has_model`).
 
 use std::time::Duration;
 
@@ -120,6 +127,8 @@ impl World {
         });
     }
 
+    /// `devices` are those whose keys the request writes. With `reserve`, the write may use the
+    /// space that a store over its quota keeps for that purpose.
     fn write_keys(
         &mut self,
         board_id: BoardId,
@@ -136,6 +145,7 @@ impl World {
     }
 
     /// Writes `all` to the volatile file, and syncs `durable` to the disk.
+    /// The volatile file survives a crash, but not a power cut.
     fn save_outputs(
         &mut self,
         board_id: BoardId,
@@ -172,6 +182,7 @@ impl World {
         });
     }
 
+    /// *Guards* are the conditions and commands that keep outputs off. They have their own file.
     fn save_guards(&mut self, board_id: BoardId, guards: Guards) {
         let delay = self.random_disk_latency(board_id);
         self.schedule_in_process(board_id, delay, move |world| {

@@ -1,5 +1,9 @@
 //! The faults that the simulator injects. Most of them only set the time at which they end, and the
 //! simulated network, disk and drivers misbehave until then.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. Faults start only
+//! during `FAULT_PHASE`. `count` records an event for the tests' coverage checks.
 
 use std::time::Duration;
 
@@ -96,6 +100,7 @@ impl World {
 
     fn inject(&mut self, fault: Fault) {
         let board_id = self.random_board();
+        // For the three kinds of exit, the duration determines how long the board stays down.
         let duration_max = if self.rng.bool() { secs(3) } else { secs(25) };
         let duration = self.random_duration(duration_max);
 
@@ -119,6 +124,7 @@ impl World {
         let election_timeout = secs(1) + self.random_duration(secs(1));
         self.schedule(election_timeout, World::notify_cluster_health);
         self.schedule(duration, move |world| {
+            // The new leader gives every lease its full TTL again.
             if fault == Fault::Outage {
                 world.store.renew_all_leases(world.now);
             }

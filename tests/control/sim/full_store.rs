@@ -3,6 +3,12 @@
 //! Boards cannot publish their inputs then. So a pump whose float switch is on another board must
 //! fall back to its wire's `if-unknown` level. If the store is only over its quota, its reserve
 //! must still let a client switch a heater off. Afterwards, everything must return to normal.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. Every board has an
+//! input `float`, and some have the outputs `pump` and `heater`. A pump's *wire* makes it follow
+//! the float switch of some board. The *reserve* is space beyond the quota, which only device
+//! reports and "off" commands may use. `report_violation` fails the run.
 
 use std::time::Duration;
 
@@ -16,6 +22,8 @@ use crate::time::secs;
 
 impl World {
     pub(crate) fn probe_full_store(&mut self) {
+        // A board's published states are attached to its lease, so the phase must outlast that
+        // lease.
         let end = self.now + 3 * LEASE_TTL;
         self.reject_writes_until(end);
 
@@ -41,6 +49,7 @@ impl World {
 
         self.run_until(end);
         self.notify_cluster_health();
+        // This is long enough for the boards to retry their writes.
         self.run_for(secs(10));
         for board_id in self.board_ids() {
             self.check_recovery_from_full_store(board_id);

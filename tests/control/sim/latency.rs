@@ -1,5 +1,12 @@
 //! The third phase of a simulated run. After all faults have ended, commands and wires must take
 //! effect within a second, even while noisy meters use up the boards' write budgets.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. Every board has the
+//! inputs `button` and `float`, and a random set of outputs. A *wire* makes an output react to an
+//! input, which may be on another board. `lamp` and `heater` have no wire, and take commands. A
+//! *meter* is an input that pulses ten times a second. The *write budget* limits how often a board
+//! publishes changes, to protect SD cards.
 
 use std::time::Duration;
 
@@ -21,6 +28,7 @@ impl World {
                 self.schedule_meter_pulses(board_id, Duration::ZERO, 35);
             }
         }
+        // Let the meters use up the budgets.
         self.run_for(secs(2));
 
         let old_bulb_levels: Vec<_> = self.board_ids().map(|id| self.bulb_level(id)).collect();
@@ -31,6 +39,7 @@ impl World {
             self.command_from_random_board(board_id, "lamp");
             self.command_from_random_board(board_id, "heater");
         }
+        // An output's driver may be an external program, whose run time does not count.
         self.run_for(LATENCY_MAX + PROGRAM_RUN_TIME_MAX);
 
         for id in first_command..self.commands.len() {

@@ -13,6 +13,10 @@
 //! 4. A check of how devices behave while the store rejects writes ([`full_store`]).
 //!
 //! This file has the event loop. Each submodule adds the methods of one area to `World`.
+//!
+//! The *controller* is the logic that switches a board's outputs. It does no I/O: it receives
+//! events and returns effects, such as "drive this output". The `priorities` and `reloads` tests
+//! reuse this simulator with their own workloads.
 
 pub(crate) mod board;
 pub(crate) mod clients;
@@ -130,6 +134,7 @@ impl World {
             self.schedule(Duration::ZERO, move |world| world.start_process(board_id));
             self.schedule_input_changes(board_id);
         }
+        // Each kind of fault is enabled in one of two runs.
         self.schedule_faults(2);
         self.schedule_commands();
         self.expire_leases_every_second();

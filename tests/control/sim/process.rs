@@ -1,5 +1,12 @@
 //! The Solder process on a simulated board: how it starts, passes events to its controller, and
 //! exits. A process that has exited always starts again after some downtime.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A controller does no
+//! I/O, but returns *effects* when it is polled. A board's *epoch* changes at each start and exit.
+//! Its state is in two files: the volatile file survives a crash, and only the durable file
+//! survives a power cut. `observe`, `update_model` and `compare_level` serve the model of the
+//! `priorities` tests, and do nothing in other runs.
 
 use std::time::Duration;
 
@@ -64,6 +71,7 @@ impl SimProcess {
         self.stop_downtime.is_some()
     }
 
+    /// `offset_s` is how far past noon the clock was at time zero, or `None` if it is not trusted.
     fn wall_clock(&self, offset_s: Option<i64>) -> WallClock {
         let Some(offset_s) = offset_s else { return WallClock::Untrusted };
         let start_ms = (NOON_S + offset_s) * 1000 + self.started_at.as_millis() as i64;

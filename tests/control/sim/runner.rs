@@ -1,4 +1,8 @@
 //! Runs a simulation for many seeds, either to show that none fails or to find a deliberate bug.
+//!
+//! A simulation runs device controllers under random faults that a seed determines, and returns the
+//! first violated invariant. A *deliberate bug* is a switch in the controller that makes it
+//! misbehave. Finding the bug proves that the check of an invariant works.
 
 use std::env;
 use std::ops::Range;

@@ -1,5 +1,11 @@
 //! What the simulated users do while faults occur: they press buttons, move float switches and send
 //! commands.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A *wire* makes an
+//! output react to an input. The input `float` changes its level now and then, `meter` pulses in
+//! one fast burst, and the other inputs are pressed briefly. `observe` passes an event to the model
+//! of the `priorities` tests, and does nothing in other runs.
 
 use std::time::Duration;
 
@@ -79,6 +85,7 @@ impl World {
         self.trace(|| format!("b{board_id}/{name} is {is_on}"));
         self.observe(board_id, Observation::Input(name, is_on));
         self.with_controller(board_id, |controller, now| {
+            // The last argument is the number of edges in this event.
             controller.input_changed(now, name, is_on, 1);
         });
     }
@@ -96,6 +103,7 @@ impl World {
         let names: Vec<_> = outputs.map(|(name, _)| *name).collect();
         let Some(output) = self.rng.choice(names) else { return };
 
+        // A unique dimming level lets the invariants trace a driver call back to this command.
         let level = self.unique_level();
         let action = match self.rng.u8(..6) {
             _ if output == "door" => Action::Pulse,
@@ -103,6 +111,7 @@ impl World {
             2 | 3 => Action::Timed(level, self.random_duration(secs(8))),
             _ => Action::Level(level),
         };
+        // A raw put writes the command's key, and does not wait for the outcome.
         let delivery =
             if one_in(&mut self.rng, 6) { Delivery::RawPut } else { Delivery::Confirmed };
         self.send_command(client_board, board_id, output, action, delivery);

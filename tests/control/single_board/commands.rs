@@ -1,5 +1,13 @@
 //! Commands. A client writes a command to an output's `set` key, or simulates an input with its
 //! `press` key. The board reports errors in the device's report.
+//!
+//! The fixture `SingleBoard` runs the real device controller of the board `hall` in virtual time.
+//! The board has an output `lamp`, an input `button` and the *free line* `GPIO5`, a pin that is not
+//! in the config. Keys are relative to `devices/`. `command` goes to the lamp, and `start` also
+//! restarts a running board. `take_calls` returns the driver calls since its last use.
+//!
+//! `command` calls the controller directly, as a client on the same board does, and its result
+//! appears in `outcomes`. The expected error messages are in `commands.golden`.
 
 use solder_control::device::{Failure, Outcome, OutputRules};
 use test_support::golden;
@@ -15,6 +23,7 @@ fn executes_and_acknowledges_a_command_without_rewriting_it() {
     hall.put("hall/lamp/set", "ON");
     assert_eq!(hall.take_calls(), "lamp on");
     assert_eq!(hall.get("hall/lamp"), "on");
+    // The board acknowledges a command by writing who gave it to the key `reason`.
     assert_eq!(hall.get("hall/lamp/reason"), "a client");
 
     // The client has written once, and the board has written once.
@@ -28,6 +37,7 @@ fn reports_an_invalid_command_and_replaces_it_with_the_current_level() {
     let mut hall = SingleBoard::started(OutputRules::default());
     hall.put("hall/lamp/set", "on");
 
+    // The lamp cannot dim, has no pulse length, and is configured as an output.
     for command in ["maybe", "50%", "pulse", "input"] {
         hall.put("hall/lamp/set", command);
         golden::assert_message(command, &hall.report("lamp").error);
@@ -69,6 +79,7 @@ fn rejects_a_simulated_press_on_anything_but_an_input() {
     }
 }
 
+/// With the setting `pulse`, both `on` and `pulse` switch the output on for that time.
 #[test]
 fn pulse_succeeds_when_it_has_ended_and_rejects_a_second_pulse() {
     let rules = OutputRules { pulse: Some(millis(500)), ..OutputRules::default() };
@@ -84,6 +95,7 @@ fn pulse_succeeds_when_it_has_ended_and_rejects_a_second_pulse() {
     assert_eq!(hall.outcomes.last(), Some(&Outcome::Done));
 }
 
+/// "Off" is the safe level, so the board keeps trying to reach it. The lamp ends up off both times.
 #[test]
 fn retries_a_failed_off_but_not_a_failed_on() {
     let mut hall = SingleBoard::started(OutputRules::default());

@@ -3,6 +3,11 @@
 //!
 //! Drivers, the disk and the store respond instantly, and time is virtual. Each method runs the
 //! controller until it is idle, so a test can check the result on the next line.
+//!
+//! The *controller* is the logic that switches a board's outputs. It does no I/O, but returns
+//! *effects*, such as a driver call or a write to the store, which the fixture executes. A *free
+//! line* is a GPIO pin that is not in the config. A *program* is an output whose driver runs an
+//! external command.
 
 mod commands;
 mod reports;
@@ -36,11 +41,13 @@ struct SingleBoard {
     /// `None` before the first start.
     controller: Option<Controller>,
     uptime: Duration,
+    /// The last revision of the store that the controller has received.
     watched_revision: usize,
     /// The driver calls that no test has taken yet, such as "lamp on".
     calls: Vec<String>,
     /// The outcomes of all calls to `command`.
     outcomes: Vec<Outcome>,
+    /// Makes every driver call fail.
     is_driver_broken: bool,
 }
 
@@ -77,6 +84,7 @@ impl SingleBoard {
         self.start_with_file(SavedOutputs::new());
     }
 
+    /// Like `start`, but with a state file, in which a board saves the levels of its outputs.
     fn start_with_file(&mut self, file: SavedOutputs) {
         let free_line = ListedLine { name: "GPIO5".into(), ..ListedLine::default() };
         let config = Config {
@@ -130,12 +138,14 @@ impl SingleBoard {
     fn command(&mut self, command: &str) {
         let action = Action::parse(command).unwrap();
         self.with_controller(|controller, now| {
+            // The last two arguments are the client's name and the ID of the reply.
             controller.command(now, "lamp", action, "a test", 1).unwrap();
         });
     }
 
     fn set_button(&mut self, level: Level) {
         self.with_controller(|controller, now| {
+            // The last argument is the number of edges in this event.
             controller.input_changed(now, "button", level.is_on(), 1);
         });
     }
@@ -203,6 +213,7 @@ impl SingleBoard {
                 };
                 controller.driven(now, &name, result);
             }
+            // Every input is off when it is opened.
             Effect::OpenInput(name) => controller.opened(now, &name, Ok(false)),
             Effect::SimulatePress(name, level) => {
                 controller.input_changed(now, &name, level.is_on(), 1);

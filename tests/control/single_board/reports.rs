@@ -1,5 +1,10 @@
 //! What a board publishes. `devices/BOARD` lists its devices. For each device, `devices/BOARD/NAME`
 //! has its state, and `devices/BOARD/NAME/info` has its full report as JSON.
+//!
+//! The fixture `SingleBoard` runs the real device controller of the board `hall` in virtual time.
+//! The board has an output `lamp`, an input `button` and the *free line* `GPIO5`, a pin that is not
+//! in the config. Keys are relative to `devices/`. `command` goes to the lamp, and `start` also
+//! restarts a running board. `take_calls` returns the driver calls since its last use.
 
 use solder_base::logging::format_utc;
 use solder_control::device::controller::{Role, SensorSpec};
@@ -8,6 +13,8 @@ use solder_control::device::{EffectError, Level, OutputRules};
 use super::SingleBoard;
 use crate::time::secs;
 
+/// The key `OUTPUT/wire/SOURCE` is a *wire*, which makes the output react to another device. Users
+/// create wires, so the board does not delete them.
 #[test]
 fn deletes_the_keys_of_a_removed_device_except_its_wires() {
     let mut hall = SingleBoard::started(OutputRules::default());
@@ -29,6 +36,7 @@ fn repairs_keys_that_another_writer_has_changed() {
     hall.put("hall/lamp", "purple");
     hall.delete("hall/button/info");
     hall.put("hall", "{}");
+    // The board pauses for up to two seconds before a repair.
     hall.wait(secs(3));
 
     assert_eq!(hall.get("hall/lamp"), "off");
@@ -60,6 +68,7 @@ fn marks_a_press_as_late_if_it_could_not_be_published_in_time() {
 
     hall.disconnect();
     hall.set_button(Level::ON);
+    // A press is late after ten seconds. Other boards do not toggle an output for a late press.
     hall.wait(secs(11));
     hall.connect();
 
@@ -89,6 +98,7 @@ fn sensor_publishes_large_changes_and_the_first_value_after_an_error() {
         (Ok(0.3), "0.3"),
         (Err(EffectError::new("unplugged")), "unknown"),
         (Ok(0.3), "0.3"),
+        // A value this large counts as a failed read.
         (Ok(f64::MAX), "unknown"),
     ] {
         hall.with_controller(|controller, now| controller.measured(now, "temp", reading));
@@ -103,6 +113,7 @@ fn report_has_a_timestamp_once_the_clock_is_set() {
     let mut hall = SingleBoard::started(OutputRules::default());
     assert_eq!(hall.report("lamp").since, "");
 
+    // The argument is the Unix time at which the board started. The lamp has been off since then.
     hall.with_controller(|controller, _| controller.set_clock(Some(start_time_s as i64)));
     hall.wait(secs(9));
 

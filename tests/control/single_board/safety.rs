@@ -1,5 +1,15 @@
 //! An output's safety settings: `longest-on` switches it off after a time, and a *failsafe* forces
 //! a level while the board has no quorum.
+//!
+//! The fixture `SingleBoard` runs the real device controller of the board `hall` in virtual time.
+//! The board has an output `lamp`, an input `button` and the *free line* `GPIO5`, a pin that is not
+//! in the config. Keys are relative to `devices/`. `command` goes to the lamp, and `start` also
+//! restarts a running board. `take_calls` returns the driver calls since its last use.
+//!
+//! The key `OUTPUT/wire/INPUT` with the value `follow` makes the output copy the input. A *limit*
+//! keeps an output off unless its condition is known to be true. The command `off keep` keeps it
+//! off until the next command. An *interlock* allows only one output of a group to be on. The
+//! expected error messages are in `safety.golden`.
 
 use solder_control::device::{Failsafe, Interlock, Level, OutputRules};
 use test_support::golden;
@@ -66,6 +76,8 @@ fn free_line_with_a_limit_or_off_keep_goes_off_instead_of_becoming_an_input() {
     }
 }
 
+/// An output with a time limit (`longest_on` or `pulse`) or an interlock must not be forced on by
+/// its failsafe. An interlocked output must not start on, and a pulse needs a length.
 #[test]
 fn rejects_settings_that_contradict_each_other() {
     let default = OutputRules::default;

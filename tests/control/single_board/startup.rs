@@ -1,4 +1,18 @@
 //! Which drivers a board calls when it starts, and with which levels.
+//!
+//! The fixture `SingleBoard` runs the real device controller of the board `hall` in virtual time.
+//! The board has an output `lamp`, an input `button` and the *free line* `GPIO5`, a pin that is not
+//! in the config. Keys are relative to `devices/`. `command` goes to the lamp, and `start` also
+//! restarts a running board. `take_calls` returns the driver calls since its last use.
+//!
+//! A *program* is an output whose driver runs an external command. It can opt out of running at
+//! startup, and with that setting the fixture makes the lamp a program. A `follow` *wire* makes an
+//! output copy an input. A *limit* keeps an output off unless its condition is known to be true. A
+//! *momentary* output has the setting `pulse`, and switches off again after that time.
+//!
+//! A board restores an output from the key `saved`, or from a local state file if that is newer.
+//! Older versions did not maintain `saved`. After an upgrade, the board therefore uses the keys
+//! `set` (the last command) and `reason` (who gave it).
 
 use solder_control::device::OutputRules;
 use solder_control::device::controller::{SavedOutputs, SavedState};
@@ -31,6 +45,7 @@ fn free_line_keeps_its_direction_and_level() {
 fn program_that_opts_out_runs_only_to_end_a_timed_command() {
     let mut hall = SingleBoard::new(not_at_startup());
 
+    // Each case has a command, the driver call that it causes, and the calls after a restart.
     for (command, call, calls_at_startup) in
         [("off", "lamp off", ""), ("on", "lamp on", ""), ("on for 1h", "lamp on", "lamp off")]
     {
@@ -45,6 +60,7 @@ fn program_that_opts_out_runs_only_to_end_a_timed_command() {
 
 #[test]
 fn program_that_opts_out_is_not_run_by_a_wire_or_a_stop_that_changes_nothing() {
+    // A stop switches off an output with `longest_on`. This lamp is off already.
     let mut hall = SingleBoard::new(OutputRules { longest_on: Some(secs(1)), ..not_at_startup() });
     hall.put("hall/lamp/wire/hall/button", "follow");
 
@@ -69,6 +85,8 @@ fn momentary_program_that_opts_out_is_not_run_by_a_limit() {
 /// The first of these keys has revision 2.
 fn board_of_older_version(lamp_keys: &[(&str, &str)]) -> SingleBoard {
     let mut hall = SingleBoard::new(OutputRules::default());
+    // The board's device list. It lacks the field `protocol` of newer versions, so the board does
+    // not trust `saved`.
     hall.put("hall", r#"{"lines":[],"devices":{}}"#);
     for (key, value) in lamp_keys {
         hall.put(&format!("hall/lamp/{key}"), value);
@@ -80,13 +98,16 @@ fn board_of_older_version(lamp_keys: &[(&str, &str)]) -> SingleBoard {
 fn upgrade_restores_the_last_command_unless_a_wire_gave_it() {
     let set_on = ("set", "on");
     let wire = ("wire/hall/button", "follow");
-    // The current version wrote this before a downgrade, so it is out of date.
+    // This state says "off" (a level of 0 millionths). It was written before a downgrade, so it is
+    // out of date, however high its change counter `version` is.
     let saved_off = ("saved", r#"{"millionths":0,"version":9}"#);
 
     for (keys, expected_call) in [
         (vec![set_on], "lamp on"),
         (vec![wire, set_on, ("reason", "a client")], "lamp on"),
+        // The wire switched the lamp on, but the button is off now.
         (vec![wire, set_on, ("reason", "wire from hall/button")], "lamp off"),
+        // Any `reason` shows that the command was executed.
         (vec![saved_off, set_on, ("reason", "x")], "lamp on"),
     ] {
         let mut hall = board_of_older_version(&keys);
@@ -97,7 +118,8 @@ fn upgrade_restores_the_last_command_unless_a_wire_gave_it() {
 
 #[test]
 fn upgrade_prefers_the_state_file_if_it_is_newer_than_the_last_command() {
-    // The command "on" has revision 2. The file says "off", and which revision it has seen.
+    // The command "on" has revision 2. The file has the default level, "off". `seen` is the
+    // revision of the last command that the board had processed when it wrote the file.
     for (seen, expected_call) in [(2, "lamp off"), (1, "lamp on")] {
         let mut hall = board_of_older_version(&[("set", "on")]);
         let lamp = SavedState { seen, ..SavedState::default() };

@@ -1,5 +1,10 @@
 //! Wires. The key `OUTPUT/wire/INPUT` makes an output react to an input, and its value says how.
 //! Some tests play another board, `shed`, by writing the reports of its inputs.
+//!
+//! The fixture `SingleBoard` runs the real device controller of the board `hall` in virtual time.
+//! The board has an output `lamp`, an input `button` and the *free line* `GPIO5`, a pin that is not
+//! in the config. Keys are relative to `devices/`. `command` goes to the lamp, and `start` also
+//! restarts a running board. `take_calls` returns the driver calls since its last use.
 
 use solder_control::device::{Level, OutputRules};
 
@@ -47,12 +52,14 @@ fn hold_wire_stays_on_after_the_last_release() {
     assert_eq!(lamp_timeline("hold 1s", &[100, 200, 900, 1000]), "on at 100, off at 2000");
 }
 
+/// Edges within 50 ms of the first edge are bounces. Afterwards, `follow` takes the input's level.
 #[test]
 fn debounce_acts_on_the_first_edge_and_then_waits() {
     assert_eq!(lamp_timeline("toggle debounce 50ms", &[100, 110, 120, 300]), "on at 100");
     assert_eq!(lamp_timeline("follow debounce 50ms", &[100, 110]), "on at 100, off at 150");
 }
 
+/// A wire may switch an output on 20 times in a burst, and then once every 750 ms.
 #[test]
 fn wire_that_switches_too_often_is_throttled_and_recovers() {
     let mut hall = SingleBoard::started(OutputRules::default());
@@ -71,6 +78,7 @@ fn wire_that_switches_too_often_is_throttled_and_recovers() {
     hall.set_button(Level::ON);
     hall.wait(millis(20) + secs(1));
     assert_eq!(hall.get("hall/lamp"), "on");
+    // The burst and five more seconds allow about 26 cycles, with two calls each.
     assert!(hall.calls.len() < 60, "{} driver calls", hall.calls.len());
     assert!(hall.report("lamp").throttled);
 
@@ -109,6 +117,8 @@ fn hold_wire_whose_input_is_still_on_acts_again_after_a_clean_stop() {
     assert_eq!(hall.take_calls(), "lamp off, lamp on");
 }
 
+/// An input without a report is unknown. `follow` then keeps its level, unless it has the option
+/// `if-unknown`. `hold` treats the input as released.
 #[test]
 fn wire_applies_if_unknown_when_its_input_disappears() {
     for (wire, expected_calls) in
@@ -125,6 +135,7 @@ fn wire_applies_if_unknown_when_its_input_disappears() {
     }
 }
 
+/// A press is late if its board could not publish it within ten seconds.
 #[test]
 fn toggle_wire_ignores_a_press_that_was_published_late() {
     let mut hall = SingleBoard::started(OutputRules::default());

@@ -2,6 +2,9 @@
 //!
 //! The model works out in advance whether the schedule is on in each minute of the year. The output
 //! follows each change of the schedule. A command overrides the schedule until its next change.
+//!
+//! The `year` tests run real device controllers for a simulated year, and compare a lamp with this
+//! model. Times are whole minutes.
 
 use std::fmt::{self, Display, Formatter};
 use std::ops::Range;
@@ -30,7 +33,10 @@ pub(crate) struct Window {
 /// Returns two daily windows around the times at which DST changes happen (02:00 and midnight),
 /// and a long window on random days.
 pub(crate) fn random_windows(rng: &mut Rng) -> [Window; 3] {
+    // The early window starts between 01:30 and 03:00. The long window always includes Sunday, so
+    // that it has at least one day.
     let early = Window::random_daily(rng, 90..180, 5..120);
+    // The late window starts between 23:00 and 00:30.
     let late = Window::random_daily(rng, 1380..1470, 5..90);
     let mut long = Window::random_daily(rng, 300..1400, 5..900);
     for is_included in &mut long.days[..SUNDAY] {
@@ -86,6 +92,8 @@ impl ScheduleModel {
     pub(crate) fn new(windows: &[Window], zone: &TimeZone) -> ScheduleModel {
         let mut is_open = Vec::new();
         let mut local_time = DateTime::MIN;
+        // One margin is before the year. Two are after it, for a wrong clock and for the next
+        // change.
         for index in 0..MINUTES_PER_YEAR + 3 * MARGIN {
             let unix_s = START_S + 60 * (index as i64 - MARGIN as i64);
             // When DST repeats an hour, time stands still for the schedule.

@@ -3,6 +3,11 @@
 //!
 //! The hall has a temperature sensor and a window contact. The shed has a lamp, a porch light and
 //! a heater. Each kind of event has its own second within the minute, so their order is clear.
+//!
+//! The lamp has a random weekly schedule, and the porch light is on from sunset to sunrise. The
+//! heater has a thermostat that reads the hall's sensor, and runs only while the window is closed.
+//! `BoardPair` runs the real controllers in virtual time. A clock is *trusted* once NTP or a
+//! real-time clock has confirmed it. Schedules are off until then.
 
 use std::collections::BTreeMap;
 
@@ -97,6 +102,7 @@ impl YearSimulation {
             if self.shed.is_running && self.happens("commands", 4) {
                 self.step(COMMAND_SECOND, YearSimulation::send_command);
             }
+            // On average, the window stays open for an hour, and closed for twelve hours.
             let window_interval_hours = if self.pair.is_on("window") { 1 } else { 12 };
             if self.hall.is_running && self.happens("window changes", window_interval_hours) {
                 self.step(WINDOW_SECOND, YearSimulation::flip_window);
@@ -141,6 +147,7 @@ impl YearSimulation {
         assert_eq!(actual_count, on_count, "on count of the {name} at {:?}", self.pair.now);
     }
 
+    /// The sun model makes no prediction close to sunrise and sunset.
     fn check_porch(&self) {
         let expected = match self.shed_clock() {
             Some(minute) if self.shed.is_running => {
@@ -200,6 +207,8 @@ impl YearSimulation {
     }
 
     /// The temperature takes a random walk around the thermostat's bounds, in tenths of a degree.
+    /// This also records what the hall is about to publish, which is the input of the heater's
+    /// model.
     fn prepare_reading(&mut self) {
         let degrees = (self.hall.degrees + self.rng.f64() * 1.6 - 0.8).clamp(18.5, 22.5);
         self.hall.degrees = (degrees * 10.0).round() / 10.0;

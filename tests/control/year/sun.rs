@@ -1,5 +1,8 @@
 //! The model of sunrise and sunset. It computes the sun's altitude from Spencer's Fourier series,
 //! which is accurate to about half a degree.
+//!
+//! The `year` tests run real device controllers for a simulated year, and compare a porch light
+//! that is on from sunset to sunrise with this model. `START_S` is the first second of that year.
 
 use std::f64::consts::TAU;
 

@@ -4,6 +4,9 @@
 //! its current state. It switches off immediately if the window opens, or if an input becomes
 //! unknown. A command overrides the thermostat for an hour, or until the thermostat wants another
 //! level.
+//!
+//! The `year` tests run real device controllers for a simulated year, and compare the heater with
+//! this model. The *demand* is whether the thermostat wants the heater on.
 
 use std::time::Duration;
 

@@ -3,6 +3,15 @@
 //!
 //! `reload_with` and `reload_without` are whole reloads of the shed's config. `retire` and
 //! `finish_reload` are the two steps of a reload.
+//!
+//! The fixture `BoardPair` runs the real device controllers of two boards in virtual time. After
+//! `setup(pump)`, the shed has the output `pump`, the input `float` (off) and the sensor `temp` (15
+//! degrees). The hall has the output `lamp` and the input `switch` (off). `put` writes a key below
+//! `devices/`, and `on_count` is how often an output has gone on.
+//!
+//! The key `OUTPUT/wire/SOURCE` is a *wire*, which makes the output react to another device. A
+//! *limit* keeps an output off unless its condition is known to be true. An *override* is a command
+//! that contradicts a wire. A client can also send a command by writing the key `OUTPUT/set`.
 
 use solder_control::device::controller::Role;
 use solder_control::device::{Failure, Level, OutputRules};
@@ -55,6 +64,7 @@ fn commands_and_presses_during_a_reload_are_not_replayed() {
     assert_eq!(pair.on_count("pump"), 0);
 }
 
+/// The opener is an external program. Any run of it, even with "off", could move the door.
 #[test]
 fn reload_does_not_run_an_idle_door_opener() {
     let rules =
@@ -72,6 +82,7 @@ fn reload_does_not_run_an_idle_door_opener() {
 #[test]
 fn off_override_survives_a_redefinition_and_a_removal() {
     let mut pair = setup_pumping_for_40s(&OutputRules::default());
+    // The float switch stays on, so its wire switches the pump on again when the override ends.
     pair.command(SHED, "pump", "off for 100s");
 
     pair.reload_with("pump", plain_output());

@@ -2,6 +2,12 @@
 //!
 //! `reload_with`, `reload_without` and `reload_renamed` are whole reloads of the shed's config. A
 //! *limit* keeps an output off unless its condition is known to be true.
+//!
+//! The fixture `BoardPair` runs the real device controllers of two boards in virtual time. After
+//! `setup(pump)`, the shed has the output `pump`, the input `float` (off) and the sensor `temp` (15
+//! degrees). The hall has the output `lamp` and the input `switch` (off). `put` writes a key below
+//! `devices/`, and `on_count` is how often an output has gone on. The key `OUTPUT/wire/INPUT` with
+//! the value `toggle` switches the output at each press of the input.
 
 use solder_control::device::Level;
 
@@ -13,6 +19,7 @@ use crate::time::secs;
 #[test]
 fn removed_inputs_are_unknown_on_all_boards() {
     let mut pair = setup(plain_output());
+    // Both conditions are true until their devices are removed.
     pair.put("shed/pump/limit", "shed/temp below 20 until 21");
     pair.put("hall/lamp/limit", "shed/float off");
     pair.command(SHED, "pump", "on");
@@ -39,6 +46,7 @@ fn new_level_of_a_redefined_input_is_not_a_press() {
     assert!(!pair.is_on("lamp"));
 }
 
+/// Without a quorum, the board cannot update the limit's key, so it must track the names itself.
 #[test]
 fn limit_follows_repeated_renames_without_a_quorum() {
     let mut pair = setup(plain_output());
@@ -53,6 +61,7 @@ fn limit_follows_repeated_renames_without_a_quorum() {
     // Rename the limit's output twice.
     pair.reload_renamed("pump", "sump");
     pair.reload_renamed("sump", "drain");
+    // A rename has switched the output off.
     pair.command(SHED, "drain", "on");
     assert!(pair.is_on("drain"));
 

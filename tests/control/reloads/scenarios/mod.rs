@@ -1,5 +1,9 @@
 //! Step-by-step tests of config reloads, for settings and time spans that the simulation does not
 //! generate. This file has their setup, and the steps with which they reload the shed's config.
+//!
+//! The fixture `BoardPair` runs the real device controllers of two boards, `hall` and `shed`, with
+//! fake hardware and virtual time. A reload has two steps. The controller first *retires* the
+//! devices that change, and is then *reconfigured* with the new definitions.
 
 mod commands;
 mod inputs;
@@ -31,6 +35,7 @@ fn setup(pump: Role) -> BoardPair {
 /// Like `setup`, but the float switch has kept the pump on for the last 40 seconds.
 fn setup_pumping_for_40s(rules: &OutputRules) -> BoardPair {
     let mut pair = setup(Role::Output(rules.clone()));
+    // This key makes the pump copy the float switch.
     pair.put("shed/pump/wire/shed/float", "follow");
     pair.set_input(SHED, "float", Level::ON);
     assert!(pair.is_on_after("pump", secs(40)));
@@ -67,6 +72,7 @@ impl BoardPair {
         self.with_controller(SHED, |controller, now| controller.retire(now, &names));
     }
 
+    /// Returns whether the first step is pending, done or has failed.
     fn retirement(&mut self) -> Retirement {
         self.with_controller(SHED, |controller, _| controller.retirement())
     }
@@ -76,6 +82,7 @@ impl BoardPair {
         self.reconfigure(BTreeMap::new());
     }
 
+    /// `renamed` maps old names to new names.
     fn reconfigure(&mut self, renamed: BTreeMap<String, String>) {
         assert_eq!(self.retirement(), Retirement::Done);
         let devices = self.boards[SHED].devices.clone();

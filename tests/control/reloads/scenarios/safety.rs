@@ -2,6 +2,16 @@
 //!
 //! `reload_with` and `reload_without` are whole reloads of the shed's config. `retire` is only the
 //! first step of a reload, in which the controller puts an output into its safe state.
+//!
+//! The fixture `BoardPair` runs the real device controllers of two boards in virtual time. After
+//! `setup(pump)`, the shed has the output `pump`, the input `float` (off) and the sensor `temp` (15
+//! degrees). The hall has the output `lamp` and the input `switch` (off). `put` writes a key below
+//! `devices/`, and `on_count` is how often an output has gone on.
+//!
+//! `longest_on` switches an output off after a time, and `rest` then keeps it off for a time. With
+//! `follows_rules`, the output resumes following its input after an interruption. A *failsafe*
+//! forces a level while the board has no quorum. That level is also the output's safe state. A
+//! *limit* keeps an output off unless its condition is known to be true.
 
 use std::time::Duration;
 
@@ -109,6 +119,8 @@ fn interrupted_pump_without_a_rest_time_reports_that_it_is_blocked() {
     pair.reload_with("pump", Role::Output(on_for_at_most_60s()));
 
     assert!(!pair.is_on_after("pump", secs(5)));
+    // `CatchUp` means that the float switch wants the pump on, but an output with `longest_on` does
+    // not restart on its own after an interruption.
     assert_eq!(pair.control("shed/pump").blocked, Some(Blocked::CatchUp));
 }
 
@@ -140,6 +152,7 @@ fn new_interlock_pause_applies_without_a_retirement() {
     pair.reload_with("reverse", motor(secs(20)));
 
     pair.command(SHED, "pump", "on");
+    // The new output counts as having just gone off, so the pump waits for the whole pause.
     assert!(!pair.is_on_after("pump", secs(19)));
     assert!(pair.is_on_after("pump", secs(1)));
 }

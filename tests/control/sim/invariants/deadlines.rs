@@ -1,5 +1,12 @@
 //! The invariants that the simulator checks whenever time advances: no output is on for too long,
 //! and no sensor's value is trusted for too long. They apply only while a board's process runs.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. Four things limit
+//! how long an output is on: a timed command, its `longest-on` time or pulse length, a `hold` wire,
+//! and a failsafe. A `hold` wire switches off `HOLD_TIME` after its input's release. A failsafe
+//! switches off once the board has had no quorum for a delay. Each `_deadline` function returns
+//! `None` if it does not apply.
 
 use std::time::Duration;
 
@@ -11,7 +18,8 @@ use crate::sim::{BoardId, World};
 
 impl World {
     pub(crate) fn check_deadlines(&mut self) {
-        // The model has its own deadlines, which also cover wires that postpone a failsafe.
+        // The `priorities` tests compare outputs with a model instead. That model has its own
+        // deadlines, which also cover wires that postpone a failsafe.
         if self.has_model() {
             return;
         }
@@ -54,6 +62,7 @@ impl World {
 
     /// The time of a command such as `on for 5s` runs from the first successful driver call.
     fn command_deadline(&self, level: Level) -> Option<Duration> {
+        // Each timed command requests a unique dimming level, which identifies it.
         let command = &self.commands[self.command_with_level(level)?];
         let Action::Timed(_, duration) = command.action else { return None };
         Some(command.confirmed_at? + duration)
@@ -87,6 +96,7 @@ impl World {
             if name == "freezer" && age > 2 * SENSOR_INTERVAL && !process.is_stopping() {
                 return Some((Invariant::SensorsAreIndependent, name));
             }
+            // A controller must report a sensor as unknown after three intervals without a value.
             if age > 3 * SENSOR_INTERVAL {
                 let reports = process.controller.reports(self.now - process.started_at);
                 if reports[name].state != UNKNOWN {

@@ -4,6 +4,14 @@
 //! An output's name determines its settings. `lamp` is a plain output, and `heater` has a failsafe.
 //! `door` pulses on command, and `gate` at a button press. A button toggles `bulb`, and `light` has
 //! a `hold` wire. The full table is in `sim/board.rs`.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A *wire* makes an
+//! output react to an input, and `hold` keeps it on for a time after the release. A *failsafe*
+//! forces a level while the board has no quorum. An *interlock* allows only one output of a group
+//! to be on. Most "on" commands request a unique dimming level, so `command_with_level` can trace a
+//! driver call back to its command. `has_model` is true only in the `priorities` tests, which have
+//! other outputs.
 
 use solder_base::types::{TxnOp, TxnRequest};
 use solder_control::device::{Action, DeviceName, KeyPart, Level, Outcome};
@@ -98,6 +106,7 @@ impl World {
     fn bulb_toggles_max(&self, board_id: BoardId) -> u64 {
         let board = &self.boards[board_id];
         let bulb = &board.outputs["bulb"];
+        // The epoch increases at each start and at each exit.
         let restart_count = board.epoch / 2;
         self.press_count(bulb) + restart_count + bulb.retired_at.len() as u64
     }
@@ -161,6 +170,7 @@ impl World {
             .is_some_and(|id| matches!(self.commands[id].action, Action::Timed(..)));
         let is_surely_applied =
             output.level == call.level && !board.faults.has_had_broken_drivers();
+        // The output's safety settings, its `hold` wire or a timed command need a running process.
         output.rules.needs_supervision()
             || name == "light"
             || (is_timed_command && is_surely_applied)

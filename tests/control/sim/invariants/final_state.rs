@@ -2,6 +2,12 @@
 //! level, the store shows that level, and noisy inputs have not worn out the disk.
 //!
 //! An output's name determines its settings and its wire. See the table in `sim/board.rs`.
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A *wire* makes an
+//! output react to an input. A *report* is the key `info`, in which a board publishes a device's
+//! state. The input `meter` changes 20 times a second, so its board must *throttle* its reports to
+//! stay within a daily budget of bytes.
 
 use solder_control::device::{Action, Level, Report};
 
@@ -104,6 +110,7 @@ impl World {
         }
 
         // An input that another board needs has a separate, larger budget.
+        // The epoch increases at each start and at each exit.
         let process_count = self.boards[board_id].epoch.div_ceil(2);
         let allowed = process_count * REPORTS_PER_PROCESS_MAX;
         if report_count > allowed && !self.is_meter_read_remotely(board_id) {

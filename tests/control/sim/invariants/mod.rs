@@ -8,6 +8,13 @@
 //! | [`deadlines`] | Whenever time advances |
 //! | [`events`] | At a driver call, a command's outcome, a write, or a clean stop |
 //! | [`final_state`] | Long after the last fault |
+//!
+//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
+//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A *wire* makes an
+//! output react to an input: `follow` copies it, and `hold` stays on for a time after its release.
+//! A *failsafe* forces a level while the board has no quorum. A *limit* keeps an output off unless
+//! its condition is known to be true. A *program* is an external command that acts as an output's
+//! driver.
 
 mod deadlines;
 mod events;
@@ -52,9 +59,11 @@ pub(crate) enum Invariant {
     FailsafeSurvivesRestart,
     /// A clean restart does not change the level of a plain output.
     LevelSurvivesRestart,
-    /// A clean stop switches off each output that needs supervision.
+    /// A clean stop switches off each output that only a running process can keep safe.
     SafeAfterStop,
+    /// A command causes at most one pulse, even across restarts.
     OnePulsePerCommand,
+    /// A button press causes at most one pulse or toggle.
     OneSwitchPerPress,
 
     // Commands.
@@ -78,6 +87,7 @@ pub(crate) enum Invariant {
     ReportBudget,
     /// While the store is full, remote inputs are unknown, and outputs can be switched off.
     SafeInFullStore,
+    /// Once the store accepts writes again, inputs are published and wires follow them.
     RecoversFromFullStore,
 
     // Only the `priorities` tests check these.
