@@ -1,6 +1,10 @@
 //! Creating, locking and validating a data directory.
 //!
 //! The first start creates `member.toml` (the member's identity), then `db/`, then `wal/`.
+//!
+//! `startup::open` opens or creates the directory, and holds its lock until the result is dropped.
+//! `with_member` also runs the member for the length of a closure. The expected error messages are
+//! in `data_dir.golden`.
 
 use std::fs;
 use std::path::Path;
@@ -23,6 +27,7 @@ fn open_error(dir: impl AsRef<Path>) -> OpenError {
     error
 }
 
+/// Returns a directory with all three parts, whose member has never run.
 fn initialized_data_dir() -> TempDir {
     let dir = tempdir().unwrap();
     drop(startup::open(options(&dir)).unwrap());
@@ -93,6 +98,7 @@ fn interrupted_join_does_not_create_a_cluster() {
     // The member never becomes ready without a leader, so `with_member` would hang.
     let (member, engine) = opened.start(None);
     let engine = async { panic!("the member exited: {:?}", engine.await) };
+    // `false` reads the local list, which needs no leader. A new cluster would list this member.
     let members = run(future::or(member.membership().list(false), engine)).unwrap();
     assert!(members.is_empty(), "{members:?}");
 }
@@ -100,6 +106,7 @@ fn interrupted_join_does_not_create_a_cluster() {
 #[test]
 fn resumes_a_first_start_that_crashed_while_writing_member_toml() {
     let dir = tempdir().unwrap();
+    // The crash left the lock file, and the first bytes of a temporary copy of `member.toml`.
     fs::write(dir.path().join("LOCK"), "").unwrap();
     fs::write(dir.path().join("member.toml.new"), "form").unwrap();
 

@@ -2,6 +2,10 @@
 //!
 //! A write goes to the WAL first, and is flushed to the database later. After the flush, the WAL
 //! can reuse the write's segment.
+//!
+//! The WAL and the database have separate simulated storage, so each can fail alone.
+//! `with_opened_member` runs a single-member cluster on that storage. An empty store is at revision
+//! 1, and each put adds one revision.
 
 use std::time::Duration;
 

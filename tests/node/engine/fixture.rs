@@ -103,6 +103,8 @@ pub(crate) async fn wait_for_startup_writes(member: &Member) {
 
         let members = member.membership().list(false).await;
         let has_name = members.is_ok_and(|members| !members[0].name.is_empty());
+        // The feature level says which commands all members support. It is 0 until it is first
+        // written.
         let has_level = member.membership().cluster_level() > 0;
         has_name && has_level && proposals_committed(member) == committed_before
     })
@@ -147,6 +149,7 @@ pub(crate) async fn get(member: &Member, key: &str) -> Option<String> {
 }
 
 pub(crate) async fn read_range(member: &Member, range: KeyRange) -> Vec<RevRecord> {
+    // `false` makes the read linearizable. The reader returns the rows in slices.
     let mut reader = member.range(range_request(range), false).await.unwrap();
     let mut rows = Vec::new();
     loop {

@@ -1,5 +1,8 @@
 //! `--force-new-cluster` turns a member that has lost its quorum into a cluster of one, with a new
 //! cluster ID and all data in its WAL.
+//!
+//! `with_member` runs a member for the length of a closure, and then drops it as in a crash.
+//! `startup::open` alone performs the recovery, without running the member.
 
 use std::fs;
 use std::path::Path;
@@ -27,12 +30,14 @@ fn data_dir_without_quorum() -> TempDir {
     let dir = tempdir().unwrap();
     with_member(options(&dir), async |member| {
         put(&member, "flushed", "1").await.unwrap();
+        // A clean shutdown flushes the key to the database.
         member.stop().await;
     });
 
     with_member(options(&dir), async |member| {
         put(&member, "logged", "1").await.unwrap();
         member.leases().grant(LeaseId(7), 600).await.unwrap();
+        // The second voter never starts, so nothing can be committed after this change.
         add_absent_member(&member, Role::Voter).await;
 
         let stuck_put = spawn_put(&member, "never committed", "1");

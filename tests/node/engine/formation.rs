@@ -2,6 +2,10 @@
 //!
 //! A cluster that is created with a size rejects writes until that many boards have joined. No
 //! other board ever starts in these tests. They complete the formation by lowering the size to 1.
+//!
+//! The autopilot is the part of the leader that decides which members vote. A learner is a member
+//! that does not vote. `roles` reports the autopilot's reason for each member's role. `with_member`
+//! runs the founder for the length of a closure, so a second call is a restart.
 
 use std::path::Path;
 use std::time::Duration;
@@ -24,6 +28,7 @@ use crate::runtime::{eventually, eventually_within};
 const STILL_FORMING: Error = Error::StillForming { missing: 1, size: 2 };
 
 /// Returns the options of the founder of a cluster of two boards.
+/// The other autopilot settings are arbitrary. A test checks that they survive a restart.
 fn founder_options(dir: impl AsRef<Path>) -> Options {
     let mut options = options(dir);
     options.membership.autopilot = Some(AutopilotChange {
@@ -96,6 +101,8 @@ fn rejects_writes_until_all_boards_have_joined() {
     });
 }
 
+/// Returns whether boards can still join with `token`. The cluster stores a discovery token as an
+/// invitation, which is a permission to join.
 async fn has_invitation(member: &Member, token: &str) -> bool {
     let invitations = member.joining().invitations().await.unwrap();
     invitations.iter().any(|invitation| invitation.id == token)
@@ -116,6 +123,7 @@ fn discovery_token_expires_only_after_all_boards_have_joined() {
 
     for start in ["first start", "restart"] {
         with_member(options.clone(), async |member| {
+            // This stores the token as an invitation. `[7; 16]` is an arbitrary secret for it.
             member.joining().start_formation(&formation, [7; 16]).await;
             Timer::after(3 * TTL).await;
             assert!(has_invitation(&member, &token).await, "the token expired after the {start}");

@@ -1,4 +1,7 @@
 //! Puts, ranges and transactions on a single member.
+//!
+//! An empty store is at revision 1, so the first put creates revision 2. `with_member` runs a
+//! member for the length of a closure, and then drops it without a clean shutdown, as in a crash.
 
 use solder_base::types::{
     Command, Error, KeyRange, OpOutcome, Outcome, PutRequest, Revision, TxnOp, TxnRequest,
@@ -51,6 +54,7 @@ fn long_range_is_read_in_slices_at_one_revision() {
         put_keys_concurrently(&member, KEYS).await;
 
         let request = range_request(KeyRange::prefix(b"key"));
+        // The reader returns the rows in slices. Only the last slice has an `end`, with the total.
         let mut reader = member.range(request, false).await.unwrap();
         let mut slice = reader.next().await.unwrap();
         assert!(slice.rows.len() <= 1000, "{} rows in one slice", slice.rows.len());

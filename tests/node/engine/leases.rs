@@ -1,4 +1,8 @@
 //! Granting, renewing and expiring leases on a single member, in real time.
+//!
+//! `with_member` runs a member for the length of a closure, and then drops it as in a crash. An
+//! empty store is at revision 1. Puts and deletes create revisions, but granting a lease does not.
+//! `list` returns the leases in the order in which they expire.
 
 use std::path::Path;
 use std::thread;
@@ -123,6 +127,7 @@ fn restart_resumes_leases_from_their_checkpoints() {
     let dir = tempdir().unwrap();
     let mut options = short_ttl_options(&dir);
     options.limits.lease.checkpoint_interval = Duration::from_secs(5);
+    // By default, a checkpoint also includes the leases whose checkpoints are due soon.
     options.limits.lease.checkpoint_window = Duration::ZERO;
 
     let leases = with_member(options.clone(), async |member| grant_and_checkpoint(&member).await);
@@ -176,6 +181,7 @@ async fn grant_and_checkpoint(member: &Member) -> CheckpointLeases {
 
 #[test]
 fn grant_validates_the_id_and_the_ttl() {
+    /// The longest TTL that etcd accepts.
     const TTL_MAX_S: i64 = 9_000_000_000;
     with_new_member(async |member| {
         assert_eq!(member.leases().grant(LeaseId(-5), 60).await, Ok((LeaseId(-5), 60)));
@@ -186,6 +192,7 @@ fn grant_validates_the_id_and_the_ttl() {
         assert_eq!(member.leases().grant(LeaseId(7), TTL_MAX_S).await, Ok((LeaseId(7), TTL_MAX_S)));
 
         // The shortest lease comes last, so that it cannot expire during another sync.
+        // A negative TTL is raised to the minimum, which is 2 s with the default election timeout.
         assert_eq!(member.leases().grant(LeaseId(6), -1).await, Ok((LeaseId(6), 2)));
         assert_eq!(member.leases().list().await, Ok(vec![LeaseId(6), LeaseId(-5), LeaseId(7)]));
 

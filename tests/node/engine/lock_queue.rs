@@ -1,5 +1,8 @@
 //! The queue behind locks and elections. Each contender creates a key that is attached to its
 //! lease, and the contender with the oldest key holds the lock.
+//!
+//! `try_acquire` does not wait. It returns a revision if the contender holds the lock, and `None`
+//! if another contender is ahead of it.
 
 use solder_base::types::{Bytes, LeaseId};
 use solder_node::member::Member;

@@ -1,4 +1,8 @@
 //! The database's size quota, and freeing space with compaction and defragmentation.
+//!
+//! A compaction deletes old revisions, and a defragmentation then shrinks the database file.
+//! `compact_physically` waits until the revisions are deleted, and `compact` does not. As in etcd,
+//! exceeding the quota raises the `NoSpace` alarm, which stays until a client clears it.
 
 use std::pin::pin;
 

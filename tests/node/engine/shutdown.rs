@@ -1,4 +1,7 @@
 //! A clean shutdown with `Member::stop`.
+//!
+//! The member is a cluster of one on in-memory storage. `run_until_exit` runs a closure when the
+//! member is ready, and returns the result with which the member exits.
 
 use futures_lite::future;
 use solder_base::types::{Error, RangeRequest, Revision};
@@ -20,6 +23,7 @@ fn flushes_all_writes_to_the_database() {
 
     // Open the database alone, so that nothing is replayed from the WAL.
     let store = Store::open(storage.database, storage.options.storage.store).unwrap();
+    // An empty store is at revision 1, and each of the 100 puts added one revision.
     assert_eq!(store.revision(), Revision(101));
 }
 
@@ -32,6 +36,7 @@ fn rejects_requests_while_stopping() {
             assert_eq!(put(&member, "a", "1").await, Err(Error::NoLeader));
             assert!(member.range(RangeRequest::default(), true).await.is_err());
         };
+        // `zip` polls `stop` first, so the requests arrive after the shutdown has begun.
         future::zip(member.stop(), late_requests).await;
     });
 

@@ -2,6 +2,11 @@
 //!
 //! A watch that is up to date gets its events from a small window in memory. A watch that is behind
 //! reads them from the store's history.
+//!
+//! An empty store is at revision 1, so the Nth put creates revision N + 1. `events_until(stream,
+//! R)` collects events up to revision R. `synced` returns the revision that a stream has caught up
+//! to, or `None` while it is behind. The member's main loop (the engine) shares the test's thread,
+//! so `thread::sleep` blocks the member too.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -1,4 +1,8 @@
 //! A watch that is up to date loses no events to a concurrent compaction.
+//!
+//! A compaction deletes the history before a revision. The tests compact events that an existing
+//! watch has not read yet. Each test runs a new single-member cluster, whose first put creates
+//! revision 2. `events_until(stream, R)` collects events up to revision R.
 
 use futures_lite::future::zip;
 use solder_base::types::{KeyRange, Revision};

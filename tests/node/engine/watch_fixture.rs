@@ -1,4 +1,8 @@
 //! Creates watches and reads their events.
+//!
+//! The watch tests use these helpers on a member in their own process. A stream carries any number
+//! of watches, and each of its messages belongs to one watch. A large revision arrives in several
+//! messages, of which all but the last are fragments.
 
 use std::time::Duration;
 

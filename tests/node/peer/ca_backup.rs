@@ -1,5 +1,10 @@
 //! The CA backup: one file with the cluster ID, the CA certificate and the CA key. A cluster that
 //! is restored with it trusts the same certificates as the original.
+//!
+//! Each cluster has its own certificate authority (CA), which its first member, the founder,
+//! creates. `ClusterKeys::new` creates such a CA, and `keys.dir(N)` is the key directory of member
+//! N. Member 1 is the founder, and only its directory has the CA key. The cluster's ID is `c1` in
+//! hex.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;

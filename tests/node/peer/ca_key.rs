@@ -2,6 +2,11 @@
 //!
 //! The voter decides by the requester's entry in its own member table. At first, only the founder
 //! (node 1) has the CA key.
+//!
+//! The cluster's certificate authority (CA) signs the certificates of all members. Voters keep a
+//! copy of its key. Learners, the members that do not vote, must not get that key. The member table
+//! lists each member's ID, role and the hash of its public key. A node is the peer transport of one
+//! member, and `keys.start(N)` starts node N with a certificate from the CA.
 
 use solder_base::types::{Bytes, NodeId};
 use solder_node::peer::{
@@ -47,6 +52,8 @@ impl RequestFixture {
             }
             Listing::NotListed => vec![],
         };
+        // Guests are members that are not in the table. Accepting them must not give them the CA
+        // key.
         let table = PeerTable { members, accepts_guests: true, ..PeerTable::default() };
         founder.peers.set_members(table);
         RequestFixture { founder, requester, keys }
@@ -125,6 +132,7 @@ fn voters_and_learners_get_a_certificate_for_their_own_id() {
             let certificate = requester.peers.request_certificate(new_key.public_key()).await;
 
             identity.finish_renewal(new_key, &certificate.unwrap()).unwrap();
+            // The new certificate is for member 2, so it cannot be used to connect as member 3.
             assert_eq!(authenticate(&founder, &keys.dir(2), 3).await, Err(PeerRejection::WrongKey));
         }
     });
@@ -173,6 +181,7 @@ fn certificate_needs_a_voter_with_the_ca_key_and_a_valid_public_key() {
 fn closes_the_connection_after_an_invalid_certificate_request() {
     run(async {
         let fixture = RequestFixture::start(Listing::Voter);
+        // `Certify` requests a certificate for a public key. A real key has about 100 bytes.
         let oversized_key = Frame::Certify(Bytes::from(vec![0x30; 2000]));
 
         for frame in [oversized_key, Frame::Ping { number: 1 }] {
@@ -193,6 +202,7 @@ fn certificate_request_is_malformed_on_a_raft_connection() {
     run(async {
         let RequestFixture { founder, keys, .. } = RequestFixture::start(Listing::Voter);
         let mut connection = RawTlsConnection::connect_as(&founder.url, &keys.dir(2)).await;
+        // This greeting opens an ordinary connection for Raft messages, from member 2 to member 1.
         connection.greet(greeting(2, 1)).await.unwrap();
 
         connection.send(Frame::Certify(keys.identity(2).public_key())).await;

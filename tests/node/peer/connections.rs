@@ -1,4 +1,14 @@
 //! When nodes open and close plain TCP connections, and what they report about them.
+//!
+//! A `PeerNode` is the real peer transport of one member, without Raft. A `RawListener` is a fake
+//! peer that the test controls. A node's member table says which peers it stays connected to, and
+//! which it connects to only when it has a message (on demand). Two nodes have up to two
+//! connections (lanes): an urgent lane for small messages, and a bulk lane for large messages and
+//! transfers.
+//!
+//! Numeric arguments are member IDs: `node1.metrics(2)` is what node 1 has counted for peer 2.
+//! `assert_reaches` sends heartbeats until one arrives. `lost_peers` lists each report that a
+//! peer's process has ended. Dropping a node closes its sockets, like a killed process.
 
 use std::time::Duration;
 
@@ -9,6 +19,7 @@ use super::fixture::{ConnectionCounts, PeerNode, RawListener, member_at, options
 use crate::runtime::{run, sleep_ms};
 
 /// Starts a node that closes unneeded connections sooner, because its timers run faster.
+/// A connection counts as idle after three ticks without a message.
 fn start_with_tick(id: u64, tick_ms: u64) -> PeerNode {
     let mut options = options(id);
     options.limits.tick_interval = Duration::from_millis(tick_ms);
@@ -118,6 +129,7 @@ fn reports_a_peer_as_lost_only_if_its_process_ended() {
     run(async {
         let node = PeerNode::start(1);
         let peer = RawListener::bind();
+        // With this entry, the node reconnects whenever the connection closes.
         node.set_members([member_at(2, peer.url())]);
 
         // With these reasons, the peer is still running.

@@ -3,6 +3,11 @@
 //! Every board creates `member.key`. The founder of a cluster then creates `ca.key`, `ca.crt` and
 //! `member.crt`, in this order. A joining board receives the two certificates, and receives
 //! `ca.key` when it becomes a voter.
+//!
+//! The founder is the cluster's first member, and the CA is the cluster's own certificate
+//! authority. `ClusterKeys::new` founds a cluster with member 1 as its founder. `keys.dir(N)` and
+//! `keys.identity(N)` give the directory of member N, and create it with a key and both
+//! certificates on first use. The expected error messages are in `identity.golden`.
 
 use std::fs;
 use std::path::Path;
@@ -85,6 +90,7 @@ fn founding_resumes_after_a_crash_at_each_step() {
         fs::write(dir.join(format!("{next}.new")), "-----BEGIN").unwrap();
 
         let mut resumed = open_identity(&dir);
+        // The CA key only counts once the CA certificate exists too.
         assert_eq!(resumed.has_ca_key(), files_written >= 2, "{files_written} files");
         resumed.found_cluster().unwrap();
 

@@ -3,6 +3,12 @@
 //! A peer needs a certificate from the cluster's CA. If the member table lists a key for the ID
 //! that the peer claims, the peer must have that key. Otherwise, its certificate must name that ID.
 //! Clocks and host names play no part. A guest is a member that is not in the table.
+//!
+//! A `PeerNode` is the real peer transport of one member, and the test sets its member table.
+//! `keys.dir(N)` holds a key and a certificate for member N, and `keys.start(N)` starts a node with
+//! them. `keys.address(node)` is a table entry with the real key for that node's ID.
+//! `authenticate(node, dir, id)` connects with the key in `dir`, claims to be member `id`, and
+//! returns the node's verdict. A greeting is the first message on a connection.
 
 use std::fs;
 use std::time::SystemTime;
@@ -113,6 +119,8 @@ fn member_without_a_key_in_the_table_is_identified_by_its_certificate() {
 /// A member exits if a peer reports that the member has lost its data, so this must not be forged.
 #[test]
 fn only_an_authenticated_member_can_report_a_wiped_disk() {
+    // An incarnation is the ID of a data directory. Node 1 has incarnation 1, so a peer that
+    // expects 77 tells node 1 that its data directory was replaced.
     let report = |from| Greeting { your_incarnation: 77, has_leader: true, ..greeting(from, 1) };
     run(async {
         let keys = ClusterKeys::new();

@@ -3,6 +3,11 @@
 //! In a renewal, the old key signs a handover certificate for the new key. A peer whose member
 //! table still lists the old key follows the handovers, and accepts the new key. A peer whose table
 //! lists the new key rejects the old key.
+//!
+//! A `PeerNode` is the real peer transport of one member. Its member table lists each peer's key
+//! hash, and `keys.address(node)` builds an entry from the key that is on disk at that moment.
+//! `keys.renew_key(dir, id)` renews the key in a directory, with a certificate for member `id`.
+//! `authenticate(node, dir, id)` connects with the key in `dir` and claims to be member `id`.
 
 use std::fs;
 use std::path::Path;

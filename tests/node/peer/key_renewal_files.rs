@@ -3,6 +3,10 @@
 //! A renewal writes `next.key` and `next.crt`, and then renames them to `member.key` and
 //! `member.crt`. The first rename commits it. `member.crt` holds the member's certificate, followed
 //! by one handover certificate for each earlier key.
+//!
+//! A renewal replaces a member's TLS key. In a handover certificate, the old key signs the new key,
+//! so that peers that only know the old key accept the new key. `ClusterKeys` provides the
+//! cluster's CA, and `keys.dir(2)` is the key directory of member 2.
 
 use std::fs;
 use std::path::{Path, PathBuf};

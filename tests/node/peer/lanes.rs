@@ -3,6 +3,11 @@
 //! A node has up to two connections (lanes) to each peer. The urgent lane carries small messages.
 //! The bulk lane carries large messages, so that they cannot delay heartbeats. Each lane has a
 //! bounded send queue, and drops messages when the queue is full.
+//!
+//! A `PeerNode` is the real transport of one member, and a `RawListener` is a fake peer that reads
+//! only when the test says so. `append(from, to, number, bytes)` builds a Raft append, which the
+//! receiver records as `append NUMBER`. Received messages wait in the node's bounded inbox until
+//! the test calls `messages`. `node.metrics(2)` is what the node has counted for peer 2.
 
 use solder_node::peer::{Frame, Purpose};
 use test_support::wait::until_async;
@@ -145,6 +150,7 @@ fn slow_peer_does_not_delay_other_peers() {
         while read_message(&mut slow_connection).await != "heartbeat 7" {
             ahead += 1;
         }
+        // The heartbeat must have overtaken several appends, not only the one that was dropped.
         assert!(ahead < sent - 5, "{ahead} of {sent} appends arrived before the heartbeat");
     });
 }
@@ -182,6 +188,8 @@ fn unreachable_peer_gets_only_the_latest_heartbeat_when_it_starts() {
         let url2 = unused_url("http");
         node1.set_members([member_at(2, url2.clone())]);
         node1.wait_for_failed_dials(2, 2).await;
+        // Each heartbeat replaces the queued one. Most appends are dropped while the peer is
+        // offline.
         for round in 1..=500 {
             node1.send_heartbeat(2, round);
             node1.peers.send(append(1, 2, round, SMALL_BYTES));

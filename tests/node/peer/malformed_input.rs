@@ -2,6 +2,11 @@
 //!
 //! A connection starts with a fixed-size greeting. Frames follow, each with a header of its length
 //! and its CRC-32 (both `u32`, little-endian).
+//!
+//! The node is the real peer transport of member 1. A `RawConnection` is a fake peer, and
+//! `greeting(from, to)` is a valid greeting between two member IDs. The node accepts guests, which
+//! are members that it has no entry for. It forgets a guest and its metrics when the guest
+//! disconnects.
 
 use std::fs;
 use std::time::Duration;
@@ -39,6 +44,8 @@ async fn assert_still_serves(node: &PeerNode) {
 #[test]
 fn closes_the_connection_after_an_invalid_greeting() {
     let valid = greeting(3, 1).encode();
+    // A greeting starts with the magic `SolderPe` and its own length (`u16`), and ends with a
+    // CRC-32. Byte 47 is an arbitrary byte in between.
     let mut corrupt = valid;
     corrupt[47] ^= 1;
     let mut too_long = valid;
@@ -80,6 +87,8 @@ fn invalid_frames() -> [(&'static str, Vec<u8>); 6] {
     let frame = |length: u32, checksum: u32, body: &[u8]| {
         [&length.to_le_bytes(), &checksum.to_le_bytes(), body].concat()
     };
+    // Byte 10 is in the body, after the 8-byte header. A body starts with its kind, and no kind
+    // has the number 77.
     let mut corrupt = heartbeat_bytes(3, 1, 1);
     corrupt[10] ^= 1;
     [
@@ -208,11 +217,14 @@ fn flood_of_stalled_connections_uses_bounded_memory_and_blocks_no_peer() {
         let mut stalled = Vec::new();
         for number in 0..FLOOD as usize {
             let mut connection = RawConnection::connect(&node.url).await;
+            // Each connection sends up to 47 bytes, which is less than any complete greeting.
             connection.write(&greeting(3, 1).encode()[..number % 48]).await;
             stalled.push(connection);
         }
         until_async("all are accepted", || node.accept_metrics().accepted == FLOOD + 1).await;
 
+        // At most `pending_max` connections may wait for a greeting. Each further one evicts
+        // another.
         assert_eq!(node.accept_metrics().evicted, FLOOD - limits().pending_max as u64);
         let growth_kb = resident_kb().saturating_sub(resident_before_kb);
         assert!(growth_kb < 32 << 10, "{growth_kb} KB for {FLOOD} connections");

@@ -2,6 +2,11 @@
 //!
 //! The client sends a greeting with the purpose `MemberList`. The member replies with its greeting
 //! and one frame, and closes the connection.
+//!
+//! A greeting is the first message on a peer connection, and includes the range of protocol
+//! versions that its sender supports. The current version is 1. A `PeerNode` is the real transport
+//! of one member, and serves the list from the table that the test gives it. `RawConnection` and
+//! `RawListener` are a fake client and a fake member.
 
 use std::net::TcpStream;
 use std::slice;
@@ -63,6 +68,7 @@ fn fetches_the_list_from_the_first_url_that_responds() {
     run(async {
         let node = PeerNode::start(1);
         node.peers.set_members(member_table());
+        // The listener is dropped immediately, so nothing listens at this URL.
         let closed_url = RawListener::bind().url();
 
         let list = plain_client().fetch(&[closed_url, node.url.clone()], TIMEOUT).await.unwrap();

@@ -2,6 +2,14 @@
 //!
 //! The member table lists each member's URLs, and the IDs of removed members. A guest is a member
 //! of the same cluster that is not in the table. Followers accept guests, and leaders do not.
+//!
+//! A `PeerNode` is the real peer transport of one member, without Raft. `keep_connected_to` and
+//! `connect_on_demand_to` replace its table with the given nodes. `assert_reaches` sends heartbeats
+//! until one arrives, and `lost_peers` lists the peers whose processes seem to have ended.
+//!
+//! The Raft status (`PeerMemory`) lets a member detect that its storage was rolled back, for
+//! example to an old SD card image. It says what the sender remembers about the receiver, whether
+//! the receiver is one of only two voters, and whether the sender itself was rolled back.
 
 use solder_base::types::{EntryId, Index, NodeId, ProcessStart, Term};
 use solder_core::raft::{Envelope, Message, PeerMemory};
@@ -115,6 +123,8 @@ async fn wait_for_status(node: &PeerNode, matches: fn(PeerMemory) -> bool) -> Pe
 #[test]
 fn changed_raft_status_is_sent_on_the_existing_connection() {
     run(async {
+        // Each node is in the first run of its process. The mark is normally a random ID of that
+        // run.
         let start = |id| ProcessStart { number: 1, mark: id };
         let node1 = PeerNode::start_with(Options { start: start(1), ..options(1) });
         let node2 = PeerNode::start_with(Options { start: start(2), ..options(2) });

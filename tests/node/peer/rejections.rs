@@ -2,6 +2,10 @@
 //!
 //! A greeting is the first message in each direction. A guest is a member of the same cluster that
 //! is not in the node's member table.
+//!
+//! A `PeerNode` is the real peer transport of one member, and supports protocol version 1.
+//! `try_greeting` sends it `greeting(from, to)` on a new connection, and returns its verdict.
+//! `rejections` lists the peers that have rejected a node's own connections, with their reasons.
 
 use solder_base::types::{ClusterId, NodeId};
 use solder_node::peer::{Greeting, MemberAddress, Options, PeerRejection, PeerTable};

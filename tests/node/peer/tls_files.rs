@@ -2,6 +2,11 @@
 //!
 //! Both sides present a certificate from a CA that the other side trusts. Many boards have no
 //! real-time clock, so verification must also work with a clock that is far behind.
+//!
+//! A `PeerNode` is the real peer transport of one member, at 127.0.0.1. Until a test sets its list
+//! of peers, it accepts any member with a valid certificate. `assert_reaches` sends heartbeats
+//! until one arrives. A greeting is the first message after the TLS handshake, and starts with
+//! `SolderPe`.
 
 use std::fs;
 use std::ops::Range;
@@ -349,6 +354,8 @@ fn flood_of_unfinished_handshakes_blocks_no_peer() {
         node2.assert_reaches(&node1).await;
         node1.assert_reaches(&node2).await;
         until_async("all are accepted", || node1.accept_metrics().accepted >= 200).await;
+        // The node keeps at most 32 unfinished connections, and evicts one for each further
+        // connection.
         assert!(node1.accept_metrics().evicted > 100);
     });
 }

@@ -3,6 +3,12 @@
 //!
 //! Each data directory has a random ID, the incarnation. A greeting carries the sender's
 //! incarnation, and the incarnation that the sender expects of the receiver. 0 means unknown.
+//!
+//! A `PeerNode` is the real peer transport of one member, and its incarnation equals its ID. Its
+//! member table lists the incarnation that it expects of each peer. A greeting is the first message
+//! on a connection, and `try_greeting` sends one and returns the node's verdict. A node reports
+//! events to its own member: `rejections` when a peer rejects it, and `incarnation_mismatches` when
+//! a peer expects another incarnation of it.
 
 use solder_base::types::NodeId;
 use solder_node::peer::{CloseReason, Greeting, MemberAddress, PeerRejection, PeerTable};

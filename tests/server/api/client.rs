@@ -1,6 +1,9 @@
 //! Sends requests to an [`ApiFixture`] over plain HTTP. Each request uses a new connection.
 //!
 //! A JSON body can be given as a `serde_json::Value` or as text.
+//!
+//! `ApiFixture` is a single-member cluster in the test's process. A JSON call is a POST to one of
+//! etcd's `/v3/` routes, whose keys and values are in base64.
 
 use std::fmt::Display;
 

@@ -3,6 +3,10 @@
 //! `/new?size=N` creates a token for a cluster of N members. Each member registers at `/TOKEN/ID`,
 //! and long-polls `/TOKEN?wait=true` for the others. Every token has its own index, which starts at
 //! 1 and increases with each registration.
+//!
+//! `ApiFixture` runs the server in the test's process. It keeps each token as ordinary keys below
+//! `/_etcd/registry/TOKEN/`, which share one lease. A waiting poll is a watch on these keys.
+//! `is_quiet` checks that no response arrives for 150 ms.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -43,6 +47,7 @@ fn token_path(response: &Response) -> String {
     response.text().strip_prefix("http://localhost").unwrap().to_owned()
 }
 
+/// Registers a member with the value `mID=http://127.0.0.1:ID`, which is its name and peer URL.
 fn register(server: &ApiFixture, token: &str, id: u32) -> Response {
     let form = format!("value=m{id}%3Dhttp%3A%2F%2F127.0.0.1%3A{id}");
     server.send("PUT", &format!("{token}/{id}?prevExist=false"), &[FORM], form)
@@ -230,6 +235,7 @@ fn rejects_invalid_requests_without_changing_the_token() {
 fn limits_the_registrations_of_a_token() {
     let server = ApiFixture::start();
     let token = new_token(&server, 2);
+    // A token accepts 16 registrations more than its size.
     for id in 1..=18 {
         assert_eq!(register(&server, &token, id).status, 201, "{id}");
     }

@@ -2,6 +2,10 @@
 //!
 //! Each candidate in the election `door` owns the key `door/LEASE_ID`. The oldest key is the
 //! leader.
+//!
+//! `server_with_leases(N)` starts a server with the leases 1 to N. `enqueue` starts a campaign that
+//! must block, and returns its connection once its key exists. `is_quiet` checks that no response
+//! arrives for 150 ms.
 
 use serde_json::{Value, json};
 use test_support::client::b64;

@@ -24,6 +24,8 @@ use test_support::wait;
 
 use crate::http::tls_setup::server_certificate;
 
+/// The key of an invitation, which permits a new board to join. Keys below `/_solder/` and their
+/// leases are private: the API hides them from clients.
 pub(super) const INVITATION_KEY: &str = "/_solder/join/0123456789abcdef";
 pub(super) const INVITATION_LEASE: LeaseId = LeaseId(77);
 
@@ -155,6 +157,8 @@ fn start_api(
     (api, tasks)
 }
 
+/// Writes an unused invitation with dummy contents. This bypasses the API, which rejects writes
+/// below `/_solder/`.
 async fn store_invitation(member: &Member) {
     let invitation = json!({
         "public": "00".repeat(32),

@@ -1,4 +1,8 @@
 //! Headers that change how the API handles a request: timeouts, proxies and credentials.
+//!
+//! `ApiFixture` runs a server in the test's process, and the requests use plain HTTP. An access
+//! token is Solder's own credential, of the form `NAME.SECRET`. A `Grpc-Timeout` is a number with a
+//! case-sensitive unit, such as `H` (hours), `S` (seconds) or `m` (milliseconds).
 
 use std::time::{Duration, Instant};
 
@@ -37,6 +41,7 @@ fn validates_the_grpc_timeout_header() {
 fn grpc_timeout_ends_a_blocked_call() {
     let server = ApiFixture::start();
     let lock = json!({"name": b64(b"door")});
+    // Without a lease in the request, each call gets its own lease. So the second call has to wait.
     server.call("/v3/lock/lock", &lock);
 
     let start = Instant::now();
@@ -60,6 +65,7 @@ fn grpc_timeout_ends_a_stream_with_an_error_message() {
     assert_contains(messages[1], DEADLINE_EXCEEDED);
 }
 
+/// `X-Accel-Buffering: no` tells nginx to forward each event immediately.
 #[test]
 fn only_streams_disable_proxy_buffering() {
     let server = ApiFixture::start();

@@ -1,5 +1,9 @@
 //! Unary JSON calls behave like etcd's gRPC gateway: the response format, errors, limits, redirects
 //! and metrics.
+//!
+//! `ApiFixture` runs a server in the test's process. `call` posts JSON and requires status 200, and
+//! `try_call` returns any status. Keys and values are in base64: `YQ==` is `a`, and `MQ==` is `1`.
+//! An error's `code` is a gRPC status: 3 is INVALID_ARGUMENT, and 12 is UNIMPLEMENTED.
 
 use serde_json::json;
 use solder_server::api;
@@ -62,6 +66,7 @@ fn rejects_get_as_unimplemented() {
 fn limits_the_decoded_size_of_a_request_like_etcd() {
     let server = ApiFixture::start();
 
+    // 2304 KiB are 2,359,296 bytes, which exceeds etcd's limit of 2 MiB for a gRPC message.
     let too_large = json!({"key": b64(b"a"), "value": b64(&vec![0; 2304 << 10])});
     let response = server.try_call("/v3/kv/put", too_large);
     assert_eq!(response.status, 429);
@@ -112,6 +117,8 @@ fn redirects_to_the_canonical_path_and_keeps_the_query() {
     }
 }
 
+/// The metrics after the requests of the test below: two valid puts, one invalid put, one delete,
+/// and one stream with two watches.
 const EXPECTED_SAMPLES: &[&str] = &[
     r#"grpc_server_started_total{grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 3"#,
     r#"grpc_server_handled_total{grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 2"#,

@@ -1,4 +1,7 @@
 //! Large responses are streamed in chunks, so that the server never holds all of one in memory.
+//!
+//! `ApiFixture` runs a server in the test's process. The tests store 3000 keys, which make a
+//! response of several hundred KB. `Response::chunks` has the size of each HTTP chunk that arrived.
 
 use serde_json::{Value, json};
 use test_support::client::b64;
@@ -102,5 +105,6 @@ fn a_large_prefix_listing_is_chunked() {
     assert_eq!(response.header("content-type"), Some("application/x-ndjson"));
     let lines: Vec<&str> = response.text().lines().collect();
     assert_eq!(lines.len(), KEY_COUNT);
+    // `put_all` writes 100 keys per transaction, and the first transaction creates revision 2.
     assert_eq!(lines[7], format!(r#"{{"key":"k0007","value":"{}","rev":2}}"#, value()));
 }

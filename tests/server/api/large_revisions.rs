@@ -2,6 +2,10 @@
 //!
 //! The server sends such a revision in pieces to save memory. On every transport, the pieces must
 //! form one message, and no other message may come between them.
+//!
+//! The transports are chunked HTTP, WebSockets and server-sent events. Over HTTP, `message` reads a
+//! JSON message that must be a single chunk. `long_message` joins the chunks of one message, and
+//! also returns their number.
 
 use std::collections::BTreeSet;
 
@@ -92,6 +96,7 @@ fn watches_on_one_stream_do_not_interleave_their_chunks() {
         assert_eq!(has_prev_kv, watch_id == WITH_PREV_KV);
     }
 
+    // The progress response waits until all watches have caught up. Its ID -1 means all watches.
     let (progress, _) = stream.long_message();
     assert_eq!(progress["result"]["watch_id"], "-1");
     assert_eq!(int64(&progress["result"]["header"]["revision"]), revision + 1);
@@ -139,6 +144,7 @@ fn a_websocket_receives_one_message_in_many_frames() {
 
     // The response to this request must wait for the end of the large message.
     let mut frames = vec![socket.receive_frame()];
+    // An empty request cancels watch 0, which is the only watch.
     socket.send(json!({"cancel_request": {}}));
     while !frames.last().unwrap().is_final {
         frames.push(socket.receive_frame());

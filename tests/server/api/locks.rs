@@ -2,6 +2,9 @@
 //!
 //! Each client that holds or waits for the lock `door` owns the key `door/LEASE_ID`. The oldest key
 //! holds the lock.
+//!
+//! A lock call blocks until it has the lock. `is_quiet` checks that no response arrives for 150 ms.
+//! As in etcd, a failed lock call has status 500.
 
 use std::fmt::Display;
 
@@ -65,6 +68,7 @@ fn a_waiter_fails_as_soon_as_its_lease_is_revoked_or_expires() {
     assert_session_expired(waiter.receive().into());
 
     // The TTL must outlast the start of the call, which would otherwise fail with another error.
+    // Lease 3 expires after four seconds, while the call waits.
     server.grant_lease(3, 4);
     assert_session_expired(server.try_call(LOCK, lock_request(3)));
 

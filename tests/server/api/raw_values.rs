@@ -1,5 +1,8 @@
 //! The routes below `/kv/`, which read and write values without JSON or base64, for use with curl.
 //! The ETag of a key is the revision of its last change.
+//!
+//! Each test starts a new server in this process. An empty store is at revision 1, so the first
+//! write has the ETag `"2"`. The expected error messages are in `raw_values.golden`.
 
 use serde_json::json;
 use test_support::client::b64;
@@ -140,6 +143,7 @@ fn errors_are_one_line_of_plain_text() {
         golden::assert_message(&format!("{method} {path}"), response.text());
     }
 
+    // As in etcd, a request may have at most 1.5 MiB.
     let too_large = server.send("PUT", "/kv/a", &[], vec![0; 1_600_000]);
     assert_eq!(too_large.status, 400);
     assert_eq!(too_large.text(), "etcdserver: request is too large\n");

@@ -1,6 +1,12 @@
 //! Several instances of a service: IDs, filters, drains, Prometheus targets and permissions.
 //!
 //! Draining an instance or a board removes it from the healthy instances, without unregistering it.
+//!
+//! Solder has a registry of services. The fixture's server is a single board, which publishes each
+//! instance that is registered with it as a key below `services/NAME/`. An instance's ID defaults
+//! to the name of its service. `/self` describes this board. A condition is a problem or state that
+//! `solder status` and the web UI report. Access tokens are credentials that can be limited to a
+//! key prefix, and only HTTPS requires them.
 
 use serde_json::{Value, json};
 use test_support::client::b64;
@@ -112,6 +118,8 @@ fn prometheus_keeps_unhealthy_targets_and_gets_valid_label_names() {
     let instance = json!({
         "addresses": ["::1"], "port": 81, "healthy": false, "tags": ["a", "b"], "meta": {"x.y": "1"},
     });
+    // Writing these keys directly publishes two instances on a board named `nas`. Prometheus cannot
+    // scrape the second instance, because it has no port.
     server.send_ok("PUT", "/kv/services/web/nas", instance.to_string());
     server.send_ok("PUT", "/kv/services/portless/nas", "127.0.0.1");
 
@@ -137,6 +145,7 @@ fn a_singleton_is_down_until_its_holder_runs_it() {
     let server = ApiFixture::start();
     let board = board_name(&server);
 
+    // A key below `.boards/` says that a board can run this systemd unit, and holds its last error.
     server.send_ok("PUT", &format!("/kv/singleton/.boards/web.service/{board}"), "it failed");
     golden::assert_message("no holder", &conditions(&server, "singleton-"));
 

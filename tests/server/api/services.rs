@@ -1,4 +1,10 @@
 //! Registering services at `/services`, and reading this board's settings at `/self`.
+//!
+//! The fixture's server is a single board. The board checks the health of each service that is
+//! registered with it, and publishes the result as a key below `services/`, which takes a moment. A
+//! check connects to a TCP address, waits for the service's own reports (`heartbeat`), or is `off`.
+//! Settings are the keys below `settings/all/` and `settings/BOARD/`. The expected messages are in
+//! `services.golden`.
 
 use std::net::TcpListener;
 
@@ -175,6 +181,7 @@ fn settings_for_this_board_override_settings_for_all_boards() {
     assert_eq!(as_json["settings"]["interval"], "5");
 }
 
+/// `?wait=REVISION` blocks until this board's data under `/self` has changed after that revision.
 #[test]
 fn wait_returns_after_a_change_that_affects_this_board() {
     let server = ApiFixture::start();
@@ -183,6 +190,8 @@ fn wait_returns_after_a_change_that_affects_this_board() {
     let path = format!("/self/settings/interval?wait={revision}");
     let mut poll = server.start_request("GET", &path, &[], "");
 
+    // The first two puts concern another board. The third put ends the wait, although it changes a
+    // different setting than the requested one.
     server.put("settings/other/interval", "8");
     server.put("services/web/other", "10.0.0.7:80");
     server.put("settings/all/unit", "s");

@@ -1,4 +1,8 @@
 //! Open streams cannot keep large requests in memory beyond the server's total limit.
+//!
+//! `bodies_bytes_max` is the memory for the large requests of all clients together. A WebSocket
+//! keeps the buffer of a large request while it is open, so that buffer must count towards the
+//! limit.
 
 use std::io::{Read as _, Write as _};
 
@@ -11,6 +15,7 @@ use test_support::{golden, wait};
 use super::fixture::ApiFixture;
 use super::websocket_client::UPGRADE_HEADERS;
 
+/// One request of this size fits into the test's limit of 100,000 bytes, and two do not.
 const REQUEST_BYTES: u16 = 60_000;
 
 /// Starts a watch over a WebSocket with a large request. Returns `None` if the server closes the
@@ -21,6 +26,7 @@ fn watch_with_large_request(server: &ApiFixture) -> Option<Connection> {
     assert_eq!(status, 101);
 
     // One text frame with a 16-bit length, masked with zeros.
+    // The request watches the key `a`, and is padded with spaces.
     let mut request = br#"{"create_request":{"key":"YQ=="}}"#.to_vec();
     request.resize(REQUEST_BYTES.into(), b' ');
     let frame = [&[0x81, 0xfe][..], &REQUEST_BYTES.to_be_bytes(), &[0; 4], &request].concat();
@@ -43,6 +49,7 @@ fn the_buffer_of_a_websocket_counts_until_the_socket_closes() {
     wait::until("the memory is free again", || watch_with_large_request(&server).is_some());
 }
 
+/// The stream would otherwise keep a name of any size in memory.
 #[test]
 fn rejects_observing_an_election_whose_name_is_too_long_for_a_key() {
     let server = ApiFixture::start();

@@ -1,4 +1,8 @@
 //! Streams over plain HTTP/1.1: watches, server-sent events and snapshots.
+//!
+//! `ApiFixture` runs a server in the test's process. Its empty store is at revision 1.
+//! `server.watch` sends several watch requests in one body. `is_quiet` checks that nothing arrives
+//! for 150 ms, and `chunk` returns `None` at the regular end of a response.
 
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -47,6 +51,7 @@ fn rejects_an_invalid_first_request_with_status_400() {
     for path in ["/v3/watch", "/v3/lease/keepalive", "/v3/maintenance/snapshot"] {
         let response = server.try_call(path, "junk");
         assert_eq!(response.status, 400, "{path}");
+        // 3 is gRPC's INVALID_ARGUMENT.
         assert_eq!(response.body["error"]["code"], 3, "{path}");
     }
 }
@@ -63,6 +68,7 @@ fn sends_progress_when_a_watch_catches_up_without_any_events() {
 
     assert_eq!(stream.message()["result"]["created"], true);
     let progress = stream.message();
+    // As in etcd, the ID -1 means that the response applies to all watches of the stream.
     assert_eq!(progress["result"]["watch_id"], "-1");
     assert_eq!(progress["result"]["header"]["revision"], "2");
     assert!(stream.is_quiet());
@@ -98,6 +104,7 @@ fn splits_large_events_if_the_client_requests_fragments() {
     let mut event_count = 0;
     while event_count < 4 {
         let message = stream.message();
+        // All four events together would have more than 4 MiB.
         assert!(message.to_string().len() < 3 << 20);
         event_count += message["result"]["events"].as_array().unwrap().len();
     }

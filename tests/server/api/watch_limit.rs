@@ -1,4 +1,7 @@
 //! The limit on the number of watches, which applies to all streams together.
+//!
+//! The limit (`watches_max`) keeps a client that leaks watches from using up a board's memory. Each
+//! WebSocket or HTTP request to `/v3/watch` is one stream, which numbers its watches from 0.
 
 use serde_json::{Value, json};
 use solder_server::api;
@@ -48,6 +51,8 @@ fn rejects_a_watch_over_the_limit_until_another_ends() {
 
 #[test]
 fn a_watch_of_a_long_key_counts_several_times() {
+    // A watch counts once, and once more for every 256 bytes of its key. Each watch here counts
+    // four times, so only the first one fits.
     let server = server_with_limit(5);
     let request = json!({"create_request": {"key": b64(&[b'k'; 1000])}});
 

@@ -2,6 +2,10 @@
 //!
 //! The server samples how many bytes have been written to the disk. These tests replace the
 //! sampling function.
+//!
+//! The server divides the card's endurance (the total bytes that it can write) by the daily rate.
+//! If a new card would last less than two years, the server raises a condition, which is a warning
+//! that `solder status` shows. A rate needs samples over an hour, and a forecast needs a day.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

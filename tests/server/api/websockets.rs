@@ -1,5 +1,8 @@
 //! etcd's JSON calls over WebSockets. Unlike plain HTTP, a WebSocket lets the client send more
 //! requests while a stream is running.
+//!
+//! `ApiFixture` runs a server in the test's process. Its empty store is at revision 1. Each request
+//! and each response is one JSON message, with keys and values in base64.
 
 use serde_json::json;
 use test_support::client::b64;
@@ -42,6 +45,7 @@ fn watches_can_be_added_and_canceled_on_a_running_stream() {
     // Replace the watch of `a` with a watch of `b`.
     socket.send(json!({"create_request": {"key": b64(b"b"), "watch_id": 7}}));
     assert_eq!(socket.receive()["result"]["watch_id"], "7");
+    // An empty request cancels watch 0, which is the ID that the server gave to the first watch.
     socket.send(json!({"cancel_request": {}}));
     assert_eq!(socket.receive()["result"]["canceled"], true);
 
@@ -53,6 +57,7 @@ fn watches_can_be_added_and_canceled_on_a_running_stream() {
 
     socket.send(json!({"progress_request": {}}));
     let progress = &socket.receive()["result"];
+    // As in etcd, the ID -1 means that the response applies to all watches of the stream.
     assert_eq!(progress["watch_id"], "-1");
     assert_eq!(progress["header"]["revision"], "4");
 }

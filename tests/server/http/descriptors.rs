@@ -1,5 +1,8 @@
 //! When the process runs out of file descriptors, `accept` fails immediately. The server must not
 //! retry in a busy loop, and must recover when descriptors are free again.
+//!
+//! The server runs on a thread of the test's process, so both share the limit on descriptors.
+//! `GET_IGNORE` is a valid request, and `assert_served` checks its response.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::thread;
@@ -16,12 +19,15 @@ use super::fixture::{GET_IGNORE, HttpFixture, assert_served};
 #[test]
 fn waits_for_free_descriptors_without_a_busy_loop() {
     // The descriptor limit and the CPU time belong to the whole process.
+    // This call runs the test again in a new process, and returns true only there.
     if !program::in_own_process() {
         return;
     }
     let server = HttpFixture::start();
     assert_served(&server.round_trip(GET_IGNORE));
 
+    // The client sockets exist before the limit drops. They can still connect, but the server has
+    // no descriptors with which to accept them.
     let clients = use_up_descriptors();
     for client in &clients {
         net::connect(client, &server.address).unwrap();

@@ -1,4 +1,8 @@
 //! Runs the HTTP server with [`TestHandler`] on a thread of the test's process.
+//!
+//! The handler replaces Solder's API with a few test paths. `/ignore` responds without reading the
+//! body. `/watch` sends `watching` and then waits for the connection to end, `/flood` sends data
+//! without end, and `/slow` responds only after the shutdown has begun.
 
 use std::io::Write;
 use std::net::{Shutdown, SocketAddr};

@@ -1,6 +1,10 @@
 //! Limits on the number of connections, and on the size of request heads and bodies.
 //!
 //! The test handler reads up to 1 MiB of body at `/echo`, and does not read the body at `/ignore`.
+//!
+//! `HttpFixture` runs the HTTP server alone. `GET_IGNORE` is a valid request, whose response
+//! `assert_served` checks. `bodies_bytes_max` is the memory for all large bodies together. The
+//! server sends `100 Continue` only after it has reserved memory for a body.
 
 use std::io::Write;
 

@@ -1,5 +1,8 @@
 //! Checks of the `Host` and `Origin` headers. They keep a foreign web page from reaching the board
 //! through a browser, by DNS rebinding or by a cross-origin request.
+//!
+//! `HttpFixture` runs the HTTP server with a test handler, and `assert_served` checks that a
+//! request has reached that handler. The server recognizes a browser by its `User-Agent`.
 
 use solder_server::http::Options;
 use test_support::assert_contains;

@@ -2,6 +2,11 @@
 //!
 //! The test handler returns the request body at `/echo`, and does not read the body at `/ignore`.
 //! For an unknown path, it returns the method, path, query and `X-Test` header that it received.
+//!
+//! It has further paths for special cases. `/chunks` streams `one`, an empty chunk, `two` and 5000
+//! (hex 1388) bytes. `/empty` returns 204, and `/split` puts line breaks into a header value.
+//! `/silent` never starts its response, and `/unfinished` never ends it. `/watch` sends `watching`,
+//! waits until the client disconnects, notifies `server.disconnects`, and sends `closed`.
 
 use std::net::Shutdown;
 use std::thread;

@@ -1,4 +1,8 @@
 //! Graceful shutdown: the server finishes running requests, and closes all other connections.
+//!
+//! `HttpFixture` runs the HTTP server with a test handler, and `stop` returns how long the shutdown
+//! took. `/watch` streams until the shutdown begins, and then sends a chunk with `closed`. `/slow`
+//! responds 300 ms after the shutdown begins. `/flood` sends data without end.
 
 use std::net::TcpStream;
 use std::time::Duration;
@@ -8,6 +12,7 @@ use test_support::{assert_contains, wait};
 
 use super::fixture::{GET_IGNORE, HttpFixture, body_of};
 
+/// A generous bound for a shutdown that does not hang, even on a busy machine.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[test]

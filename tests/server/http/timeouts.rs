@@ -1,6 +1,10 @@
 //! The server disconnects clients that send or read too slowly.
 //!
 //! The test handler returns the request body at `/echo`, and an endless response at `/flood`.
+//!
+//! `head_timeout` limits the time for a whole request head, and `idle_timeout` the time between two
+//! requests. `body_timeout` limits the time to send or read each 4 KiB of a body.
+//! `server.disconnects` receives a message when the connection of a watch or of `/flood` ends.
 
 use std::io::{Read, Write};
 use std::thread;
@@ -102,6 +106,7 @@ fn a_steady_upload_may_take_longer_than_the_body_timeout() {
     let server = HttpFixture::with_limits(Limits { body_timeout: MEDIUM, ..long_timeouts() });
     let mut client = server.connect_and_send(format!("{POST_ECHO}Content-Length: 100000\r\n\r\n"));
 
+    // The upload takes twice the timeout, but each write has more than 4 KiB.
     for _ in 0..20 {
         client.write(&[b'x'; 5000]);
         thread::sleep(MEDIUM / 10);

@@ -1,4 +1,9 @@
 //! HTTPS, which the server offers on the same port as plain HTTP.
+//!
+//! `HttpFixture` runs the HTTP server with a test handler. `/echo` returns the request body, `/big`
+//! returns 1 MiB, and `/ignore` returns `ignored`. The WebSocket route echoes each message.
+//! `/watch` waits until the client disconnects, notifies `server.disconnects`, and sends `closed`.
+//! `round_trip` sends a request over plain HTTP.
 
 use std::io::{Read, Write};
 use std::thread;
@@ -153,6 +158,7 @@ fn stalled_handshakes_time_out_and_do_not_block_other_clients() {
 
     let mut hello = Vec::new();
     client_session(Trust::Any.config(None).unwrap()).write_tls(&mut hello).unwrap();
+    // This is a TLS handshake record whose five bytes are not a handshake message.
     let invalid_record = b"\x16\x03\x01\x00\x05hello";
     let openings: [&[u8]; 4] = [b"", &hello[..hello.len() / 2], &hello, invalid_record];
     let mut stalled_clients: Vec<_> = (0..500).map(|_| server.connect()).collect();

@@ -2,6 +2,10 @@
 //!
 //! The test handler echoes each message of up to 64 KiB as text, and closes the socket when it
 //! receives `close`.
+//!
+//! In the raw frames, `\x81` starts a complete text message. The second byte is the length, plus
+//! 0x80 if a mask of four bytes follows. A client must mask its frames, and a mask of zeros leaves
+//! the text readable.
 
 use std::net::TcpStream;
 use std::time::Duration;

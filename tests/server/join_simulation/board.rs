@@ -2,6 +2,12 @@
 //!
 //! Each step makes at most one change to the disk that matters, so the board can crash between any
 //! two changes. The order of the changes is the same as in the real startup code.
+//!
+//! The simulation checks that boards with the same discovery URL never create two clusters. The URL
+//! has a token and a secret. Each board registers under the token at a discovery service, and polls
+//! the list of registrations. The first registered board (the founder) creates the cluster and its
+//! certificate authority (CA), and the others join it. `simulation.rs` drives the steps, and makes
+//! the transitions that depend on messages.
 
 use solder_node::join::registration_id;
 

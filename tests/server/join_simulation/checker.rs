@@ -2,6 +2,11 @@
 //!
 //! Safety: at most one cluster is ever founded. Liveness: when the faults have stopped, the first
 //! registered board founds the cluster and all others join, unless the faults made that impossible.
+//!
+//! In a run, boards register under one token at a discovery service, while the simulation crashes
+//! them and wipes their disks. The token has a size, which is the planned number of boards. A
+//! cluster is identified by the key of the board that founded it. A foreign registration comes from
+//! a client that knows the token, but not the secret that the boards share.
 
 use solder_node::join::Registrations;
 
@@ -63,6 +68,7 @@ pub(super) fn check_liveness(
         // With a size of 1, a board cannot tell whether it or a foreign client has the right
         // secret.
         let is_ambiguous = registrations.size == 1 && !registrations.foreign.is_empty();
+        // A founder that has lost its data exits with an error, rather than found a second cluster.
         if first.state == State::Failed || is_ambiguous {
             return Ok(Ending::NoFounder);
         }

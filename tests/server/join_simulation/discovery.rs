@@ -2,6 +2,11 @@
 //!
 //! A registration has two steps. The service reads the registry, and later writes with a
 //! transaction that fails if the registry has changed. The simulation runs other events in between.
+//!
+//! This is one part of a simulation in which boards form a cluster from a shared discovery URL. The
+//! URL has a token, under which the service keeps the planned cluster size and the registered
+//! boards (the registry). The first registered board founds the cluster, so the order must be
+//! unambiguous.
 
 use std::sync::Arc;
 
@@ -90,6 +95,8 @@ impl DiscoveryService {
         let range = self.store.range_at(&request).unwrap();
         let revision = range.at.main;
 
+        // One slice holds the whole registry, which has at most 9 members and 16 late
+        // registrations.
         let limits = SliceLimits { rows: 64, bytes: 64 << 10 };
         let slice = self.store.range(&mut RangeCursor::new(range), limits).unwrap();
         let rows: Vec<RevRecord> = slice.rows.iter().map(RevRecord::from).collect();

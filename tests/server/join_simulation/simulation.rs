@@ -2,6 +2,12 @@
 //!
 //! In the first phase, boards are switched on at random and faults are injected. In the second
 //! phase, all boards have power and nothing fails, so the cluster must form.
+//!
+//! The boards share a discovery URL with a token and a secret. Each board registers under the
+//! token, and polls the list of registrations. The first registered board founds the cluster, and
+//! the others ask the registered boards to admit them. The run fails if two clusters are ever
+//! founded, or if a board has not joined at the end although it could have. A seed determines all
+//! random choices.
 
 use fastrand::Rng;
 use solder_base::types::TxnRequest;
@@ -100,6 +106,7 @@ impl Simulation {
     pub(super) fn run(mut self) -> Result<Stats, String> {
         for _ in 0..FAULTY_STEPS {
             match self.rng.u32(..200) {
+                // About a quarter of the steps inject a fault or switch a board on.
                 roll if roll < self.fault_rate => self.inject_fault(),
                 roll if roll < 50 => self.power_on_random_board(),
                 _ => self.run_random_event()?,
@@ -159,6 +166,9 @@ impl Simulation {
 impl Simulation {
     fn inject_fault(&mut self) {
         let index = self.rng.usize(..self.boards.len());
+        // The ranges are weights. In order, the faults are: a crash, a wiped disk, a loss of the
+        // data but not the keys, a restart of the service, the token's expiry, and a foreign
+        // registration.
         match self.rng.u32(..24) {
             0..11 => self.crash(index),
             11 => {

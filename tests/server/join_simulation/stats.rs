@@ -1,4 +1,8 @@
 //! Counts what happened in simulated runs. A run without faults would pass, but prove nothing.
+//!
+//! In a run, boards register under one token at a discovery service. The first board (the founder)
+//! creates a cluster, and the others join it, while the simulation injects faults. The test adds up
+//! the counts of all its seeds, and checks that no kind of event has become rare.
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Stats {

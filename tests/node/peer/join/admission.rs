@@ -1,5 +1,10 @@
 //! A board with valid credentials sends a join request to a member, and gets the cluster's
 //! response. A fake handler replaces the cluster.
+//!
+//! The board connects over TLS. Both sides first prove that they know the secret of an invitation,
+//! which is a permission to join. Pinned credentials also have the fingerprint of the cluster's CA,
+//! and unpinned credentials do not. `JoinFixture` starts member 1, whose handler records each
+//! request and returns `handler.response`. A `Welcome` response admits the board as member 2.
 
 use solder_base::types::Bytes;
 use solder_node::peer::{
@@ -114,6 +119,8 @@ fn rejects_a_board_with_an_incompatible_version() {
 fn join_frame_closes_a_connection_between_members() {
     run(async {
         let node = PeerNode::start(1);
+        // The node accepts member 2 although its member table is empty. It counts such a guest as a
+        // peer only while the guest is connected.
         node.accept_guests();
 
         for frame in [proof(Bytes::new()), JoinFrame::Answer(default_response())] {

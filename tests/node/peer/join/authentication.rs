@@ -4,6 +4,11 @@
 //! A proof covers the sender's role and the TLS session, so it cannot be replayed or relayed. If
 //! the board has the fingerprint of the cluster's CA (a pin), it also verifies the member's
 //! certificate.
+//!
+//! An invitation is a permission to join, and its token is its public ID. `JoinFixture` starts a
+//! real member with a fake handler, which knows one token with `SECRET` and counts the requests
+//! that reach it. `join` runs the real client. A fake board lets the test send each frame itself,
+//! and a proven board is a fake board that has already exchanged proofs.
 
 use std::fs;
 
@@ -166,6 +171,7 @@ fn join_through_a_relay_fails() {
     run(async {
         let JoinFixture { member, handler, keys } = JoinFixture::start();
         let foreign_relay = RawTlsListener::bind(&ClusterKeys::new().dir(1));
+        // This relay has a valid certificate of the cluster, for an arbitrary member ID.
         let relay_with_member_certificate = RawTlsListener::bind(&keys.dir(7));
 
         for (relay, credentials, expected) in [

@@ -1,4 +1,9 @@
 //! A member that accepts join requests, and real and fake boards that send them.
+//!
+//! A joining board has the token (ID) and the secret of an invitation. It connects over TLS and
+//! exchanges greetings. Both sides then send a proof that they know the secret, and the board sends
+//! its request. The member's transport is real, and asks a `JoinHandler` for the secret and for the
+//! response. Fake boards use a MAC as their proof, as older versions do.
 
 use std::cell::{Cell, RefCell};
 use std::error::Error;
@@ -124,6 +129,7 @@ pub(super) fn welcome(keys: &ClusterKeys, public_key: &[u8]) -> JoinResponse {
     }
 }
 
+/// Returns a request with arbitrary contents. The public key only has the length of a real key.
 pub(super) fn join_request() -> JoinRequest {
     JoinRequest {
         name: "pi".into(),

@@ -1,5 +1,10 @@
 //! Limits on the size, duration and number of join requests. Anyone can open a join connection, so
 //! these limits protect a member's memory and sockets.
+//!
+//! A joining board first proves that it knows an invitation's secret, and then sends its request.
+//! `JoinFixture` starts a real member, with a fake handler in place of the cluster. A fake board
+//! has connected but sent no proof, and a proven board has sent its proof but no request. `join`
+//! runs the real client. While the handler is stalled, it responds to no request.
 
 use std::time::{Duration, Instant};
 

@@ -5,6 +5,12 @@
 //! output then reveals the input, so creating a wire also needs permission to read the input.
 //!
 //! Each table row lists the credentials that are allowed. All other credentials must be denied.
+//!
+//! A device is a GPIO input or output of a board. Here the boards are `kitchen` and `hall`. The
+//! keys `set` and `press` are commands, and `label` and `schedule` are configuration. The board or
+//! the server writes the device's own key, `info`, `reason` and `asked`. The credential `full` has
+//! no limits, `devices` has the prefix `devices/`, and `kitchen` and `read-kitchen` have the prefix
+//! `devices/kitchen/`. "Allowed" only means that a request passes the permission check.
 
 use serde_json::json;
 use test_support::assert_contains;
@@ -78,6 +84,7 @@ const CALLS: &[(&str, &str, Allowed)] = &[
 
 /// Schedules and wires with a `while` condition, which reveals the state of another device. Each
 /// row has a key below `devices/kitchen/lamp/` and its value.
+/// Only the device after `while` matters here, and not the times or thresholds before it.
 const CONDITIONAL_RULES: &[(&str, &str, Allowed)] = &[
     ("schedule", "1 to 2 while kitchen/door on", KITCHEN_WRITERS),
     ("schedule", "1 to 2 while hall/door on", ALL_DEVICES),
@@ -137,6 +144,7 @@ fn limited_tokens_can_control_devices_but_not_forge_their_state() {
 #[test]
 fn users_have_the_same_device_permissions_as_tokens() {
     let server = server_with_sensor();
+    // This creates the etcd users root and alice. Alice may read and write only this prefix.
     enable_auth(&server, &[prefix_range("devices/kitchen/")]);
     let users = [
         Credential { name: "full", token: log_in(&server, "root") },

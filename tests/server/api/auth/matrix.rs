@@ -2,6 +2,10 @@
 //!
 //! "Allowed" only means that the request passes the permission check. Many requests then fail for
 //! another reason, on purpose, so that they do not change the server.
+//!
+//! A credential is an access token or a user's auth token, with the name by which the tables refer
+//! to it. An access token has the form `NAME.SECRET`. The server requires a credential over HTTPS,
+//! but not over the plain HTTP with which the tests create the tokens.
 
 use serde_json::{Value, json};
 
@@ -82,6 +86,7 @@ pub(super) fn check_requires_token(server: &ApiFixture, rule: &Rule) {
     // A login has its credential in the body.
     let expected = if rule.path == "/v3/auth/authenticate" { 400 } else { 401 };
     let wrong_secret = "Authorization: full.00000000000000000000000000000000";
+    // `Og==` is the base64 of `:`, which is an empty user name and password.
     let empty_login = "Authorization: Basic Og==";
 
     for headers in [&[][..], &[wrong_secret], &[empty_login]] {

@@ -1,4 +1,8 @@
 //! Creates etcd users, and sends requests with their credentials.
+//!
+//! These helpers serve the tests of etcd's users and roles. `ApiFixture` is a single-member cluster
+//! in the test's process. A credential is the value of an `Authorization` header: either an auth
+//! token from `log_in`, or the result of `basic`.
 
 use serde_json::{Value, json};
 use solder_node::auth;

@@ -1,5 +1,9 @@
 //! Watch and keep-alive streams outlive the request that opened them, so the server checks the
 //! user's permissions again while they run.
+//!
+//! The server has the etcd users root and alice. `log_in` returns a user's auth token, and
+//! `call_as` makes a JSON call with it that must succeed. Renewing a lease needs write permission
+//! for all keys that are attached to the lease.
 
 use serde_json::{Value, json};
 use test_support::client::b64;
@@ -9,6 +13,8 @@ use crate::api::client::{prefix_range, with_fields};
 use crate::api::fixture::ApiFixture;
 use crate::api::websocket_client::WebSocketClient;
 
+/// The key that switches a GPIO output. When a user writes it, the server also records the user's
+/// name in `devices/shed/pump/asked`, on the same lease.
 const PUMP_COMMAND: &[u8] = b"devices/shed/pump/set";
 
 /// Starts a server on which alice's role, `limited`, may use `a`, `b` and the pump.
@@ -48,6 +54,7 @@ fn a_renewal_checks_the_last_of_many_keys() {
     let permission = with_fields(prefix_range("k/"), json!({"permType": "WRITE"}));
     server.call_as(&root, "/v3/auth/role/grant", json!({"name": "limited", "perm": permission}));
     server.call_as(&root, "/v3/lease/grant", json!({"ID": 7, "TTL": 600}));
+    // Attach 1100 keys that alice may write. The forbidden key `z` below sorts after all of them.
     for batch in 0..11 {
         let keys = (0..100).map(|index| b64(format!("k/{batch}/{index}").as_bytes()));
         let puts: Value =
@@ -117,5 +124,6 @@ fn a_watch_without_a_credential_does_not_reveal_the_revision() {
 
     let result = &watch.message()["result"];
     assert_eq!(result["canceled"], true);
+    // The put has raised the real revision to 2.
     assert_eq!(result["header"]["revision"], "1");
 }

@@ -5,6 +5,11 @@
 //!
 //! The store has the keys `hall/lamp` and `attic/lamp`. Lease 7 holds a key outside of `hall/`, and
 //! lease 8 does not exist.
+//!
+//! An access token is Solder's own credential, of the form `NAME.SECRET`, and HTTPS requires one.
+//! `check_rule` sends a request with each token. "Allowed" only means that the request passes the
+//! permission check. Many rows use invalid arguments on purpose, such as the unknown member 9, so
+//! that an allowed request changes nothing. The rows run in order on one server.
 
 use serde_json::json;
 use test_support::assert_contains;

@@ -1,4 +1,8 @@
 //! The life cycle of access tokens: how clients present them, and what happens when they end.
+//!
+//! An access token is Solder's own credential, of the form `NAME.SECRET`. It may be read-only, or
+//! limited to a key prefix. The fixture's server requires a token over HTTPS. `call` and `put` use
+//! plain HTTP from this machine, which needs none.
 
 use std::io::Read;
 use std::time::{Duration, Instant};
@@ -48,6 +52,7 @@ fn plain_http_needs_no_token_but_rejects_a_wrong_password() {
 
     assert_eq!(status(&basic(name, secret)), 200);
     assert_eq!(status(&basic("a", "b")), 401);
+    // While etcd's authentication is disabled, the server ignores a value that is no access token.
     assert_eq!(status("Bearer x"), 200);
 }
 
@@ -64,6 +69,7 @@ fn revoking_a_token_aborts_its_watch_and_leaves_other_tokens_valid() {
     server.call("/v3/cluster/access/revoke", json!({"name": "app"}));
 
     // The server must not wait for the next event, and the response must not look complete.
+    // `0\r\n\r\n` is the last chunk of a complete HTTP response.
     let start = Instant::now();
     let mut rest = response.body.into_bytes();
     let result = stream.read_to_end(&mut rest);
@@ -117,6 +123,8 @@ fn create_and_revoke_guest(
 #[test]
 fn revoking_a_token_lists_or_deletes_the_wires_that_it_could_have_created() {
     let server = ApiFixture::with_https();
+    // A wire is the key `devices/OUTPUT/wire/INPUT`, and each device is named `BOARD/NAME`. The
+    // response lists a schedule as a wire with the input `schedule`.
     server.put("devices/kitchen/lock/wire/hall/motion", "follow");
     server.put("devices/kitchen/lamp/wire/kitchen/button", "follow");
     server.put("devices/kitchen/lock/schedule", "follow");

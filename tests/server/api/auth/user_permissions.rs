@@ -5,6 +5,9 @@
 //!
 //! Alice has the role `limited`, which may use the keys below `hall/`. Lease 7 holds the key
 //! `attic`.
+//!
+//! The rows run in order on one server. Many use invalid arguments on purpose, such as the unknown
+//! member 9 or lease 99, so that an allowed request changes nothing.
 
 use test_support::http::Response;
 

@@ -1,6 +1,9 @@
 //! How etcd users log in: with passwords, auth tokens, JWTs and client certificates.
 //!
 //! The user alice may use the keys below `hall/`, but not the key `attic`.
+//!
+//! `enable_auth_for_hall` creates alice and root with the password `PASSWORD`, stores `attic`, and
+//! enables authentication. `log_in` returns an auth token, and `basic` builds an HTTP Basic login.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -37,6 +40,7 @@ fn read_lamp(server: &ApiFixture, credential: &str) -> Response {
     server.send_as(credential, "GET", "/kv/hall/lamp", "")
 }
 
+/// An invitation lets a new board join the cluster and copy all data, whatever the permissions are.
 #[test]
 fn enabling_authentication_revokes_invitations() {
     let server = ApiFixture::with_invitation();
@@ -105,6 +109,8 @@ fn rate_limits_wrong_passwords() {
     };
 
     // The limit depends on time, so a few of the later guesses may get through.
+    // The first five wrong passwords are checked and get status 400. After that, the server
+    // responds with 429.
     let statuses: Vec<u16> = (0..50).map(|number| guess(&number.to_string()).status).collect();
     assert_eq!(statuses[..5], [400; 5]);
     assert!(statuses[6..].iter().filter(|&&status| status == 429).count() >= 40, "{statuses:?}");

@@ -1,4 +1,8 @@
 //! Invalid gRPC requests get the status codes and messages that etcd sends.
+//!
+//! `ApiFixture` runs a server in the test's process. A gRPC message has a prefix of five bytes: a
+//! flag for compression, and the length as a big-endian `u32`. `frame` adds a correct prefix, so
+//! `frame(b"")` is a valid message with all fields empty.
 
 use bytes::Bytes;
 use http::Request;
@@ -61,6 +65,8 @@ fn rejects_malformed_messages_and_keeps_the_connection() {
         assert_eq!(status.code, code::UNIMPLEMENTED);
         assert_eq!(error_of(client, RANGE, &[], compressed).await.code, code::INTERNAL);
 
+        // As in etcd, a message may have 2 MiB: the request limit of 1.5 MiB, plus room for
+        // overhead.
         let status = error_of(client, RANGE, &[], frame(&vec![0; 2_200_000])).await;
         let message = "grpc: received message larger than max (2200000 vs. 2097152)";
         assert_eq!(status, Status::new(code::RESOURCE_EXHAUSTED, message));

@@ -1,4 +1,7 @@
 //! What Kubernetes and etcd 3.6's tools expect of a gRPC server.
+//!
+//! `ApiFixture` runs a server with default settings in the test's process, and `GrpcClient` is a
+//! minimal gRPC client.
 
 use solder_client::rpc::{self, v3_6};
 
@@ -36,6 +39,8 @@ fn status_has_the_fields_of_etcd_3_6() {
             .await
             .unwrap();
 
+        // Solder reports the storage version of etcd 3.5, the default quota of 2 GiB, and no
+        // downgrade.
         assert_eq!(status.storage_version, "3.5.0");
         assert_eq!(status.db_size_quota, 2 << 30);
         assert_eq!(status.downgrade_info, Some(v3_6::DowngradeInfo::default()));

@@ -1,4 +1,7 @@
 //! Limits on gRPC connections, streams and the size of decoded requests.
+//!
+//! `ApiFixture` runs a server in the test's process. gRPC and HTTP/1.1 share its port and its limit
+//! on connections. Each `GrpcClient` is one HTTP/2 connection, and each call on it is one stream.
 
 use std::io::Write as _;
 
@@ -106,6 +109,7 @@ fn accepts_gzip_requests_up_to_the_size_limit() {
     let server = ApiFixture::start();
     let valid = gzip(&proto::encode(&put_request("a", vec![b'x'; 1_000_000])));
     let truncated = &valid[..valid.len() - 20];
+    // This is small when compressed, but exceeds the limit of 2 MiB after decompression.
     let too_large = gzip(&vec![0; 10_000_000]);
 
     run(async {
@@ -116,6 +120,7 @@ fn accepts_gzip_requests_up_to_the_size_limit() {
         assert_eq!(put_compressed(client, "snappy", &valid).await, code::UNIMPLEMENTED);
 
         let stored = &client.get("a").await.unwrap().kvs[0];
+        // Only the first put was applied.
         assert_eq!(stored.version, 1);
         assert_eq!(stored.value.len(), 1_000_000);
     });

@@ -1,5 +1,9 @@
 //! gRPC under load. All streams share a memory budget for large messages, and must neither deadlock
 //! nor fail while they wait for it.
+//!
+//! `bodies_bytes_max` limits the memory for large requests, and `body_timeout` limits how long a
+//! client may stall while it sends or reads. A `GrpcClient` and its clones share one HTTP/2
+//! connection. `send_request` waits for the response headers, but leaves the response unread.
 
 use std::time::Duration;
 

@@ -17,6 +17,8 @@ fn call_json<M: Message + rpc::Value>(
     rpc::decode(server.send_ok("POST", path, rpc::encode(request)).as_bytes()).unwrap()
 }
 
+/// Returns a request for the keys from `start` up to, but excluding, `end`. The character `0`
+/// follows `/`, so `a/` to `a0` selects the prefix `a/`. The end `\0` means no upper bound.
 fn range(start: &str, end: &str) -> rpc::RangeRequest {
     rpc::RangeRequest { range_end: end.into(), ..get_request(start) }
 }
@@ -99,6 +101,7 @@ fn writes_return_the_same_responses() {
         put_with_prev_kv("a", "3"),
         put_with_prev_kv("b", "4"),
     ];
+    // The puts above write `a` three times, so this comparison succeeds.
     let operand = rpc::CompareOperand::Version(3);
     let txn = rpc::TxnRequest {
         compare: vec![rpc::Compare { key: b"a".into(), operand, ..Default::default() }],

@@ -1,4 +1,7 @@
 //! Long-running gRPC calls: watches, lease renewals and locks.
+//!
+//! `ApiFixture` runs a server in the test's process. Its empty store is at revision 1.
+//! `watch_request(key, id)` creates a watch with that ID, whose events include the previous value.
 
 use std::time::Duration;
 
@@ -36,6 +39,7 @@ fn one_stream_carries_thousands_of_watches() {
 
         stream.send(&rpc::WatchRequest::Progress(rpc::WatchProgressRequest {})).await;
         let progress: WatchResponse = stream.receive().await.unwrap();
+        // As in etcd, the ID -1 means that the response applies to all watches of the stream.
         assert_eq!(progress.watch_id, -1);
         assert_eq!(progress.header.unwrap().revision, 3);
 
@@ -57,6 +61,7 @@ async fn assert_created(stream: &mut Call, watch_id: i64) {
 #[test]
 fn a_revision_is_one_message_unless_fragments_are_requested() {
     let server = ApiFixture::start();
+    // One delete of all these keys creates a revision with over 2 MiB of previous values.
     let mut sizes = vec![1_200_000, 10, 9000, 1_200_000];
     sizes.extend([300; 400]);
     for (index, &bytes) in sizes.iter().enumerate() {
@@ -148,6 +153,8 @@ fn a_keep_alive_stream_renews_until_the_client_closes_it() {
     });
 }
 
+/// Waits for the lock `door`. With lease 0, the server grants a new lease for each call. Each
+/// holder or waiter has one key below `door/`.
 async fn lock(
     client: &mut GrpcClient,
     headers: &[(&str, &str)],
@@ -163,6 +170,7 @@ fn a_lock_call_that_times_out_or_is_canceled_leaves_the_queue() {
         let mut client = GrpcClient::connect(&server).await;
         let held = lock(&mut client, &[]).await.unwrap();
 
+        // `100m` means 100 milliseconds.
         let status = lock(&mut client, &[("grpc-timeout", "100m")]).await.unwrap_err();
         assert_eq!(status, Status::new(code::DEADLINE_EXCEEDED, "context deadline exceeded"));
 

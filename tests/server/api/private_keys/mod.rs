@@ -3,6 +3,9 @@
 //!
 //! A request for only private keys is denied. A request for a wider range behaves as if the private
 //! keys did not exist.
+//!
+//! An invitation permits a new board to join the cluster. This module has the setup that its two
+//! submodules share.
 
 mod ranges;
 mod routes;
@@ -28,6 +31,7 @@ fn server_with_private_key() -> ApiFixture {
     server
 }
 
+/// Returns whether the invitation still exists and is unused. The JSON omits a count of zero.
 fn invitation_is_intact(server: &ApiFixture) -> bool {
     let response = server.call("/v3/cluster/invite/list", "{}");
     matches!(items(&response["invites"]), [invitation] if invitation.get("used").is_none())

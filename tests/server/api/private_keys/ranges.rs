@@ -2,6 +2,12 @@
 //!
 //! The server splits such a range into the parts before and after the private keys. The result must
 //! look like that of a single range.
+//!
+//! Private keys hold Solder's own data, which clients must not see. `server_with_private_key`
+//! stores one at revision 2: an invitation to join the cluster, as JSON with a lease. It then
+//! stores six public keys with one-digit values: `/A`, `/_solder` and `/_solder.` sort before the
+//! private key, and `/_solder0`, `a` and `b` after it. `/_solder0` is the first key after the
+//! private range.
 
 use serde_json::{Value, json};
 use test_support::client::b64;
@@ -74,6 +80,7 @@ fn check_query(server: &ApiFixture, query: &RangeQuery, public_kvs: &[Value]) {
     let body = &response.body;
     if query.has_only_private_keys() {
         assert_eq!(response.status, 403, "{query:?}: {body}");
+        // 7 is gRPC's PERMISSION_DENIED.
         assert_eq!(body["code"], 7, "{query:?}: {body}");
         return;
     }

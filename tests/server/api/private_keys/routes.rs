@@ -1,4 +1,9 @@
 //! No route reveals or changes the private keys below `/_solder/`, or their leases.
+//!
+//! Private keys hold Solder's own data. `server_with_private_key` stores one at revision 2:
+//! `INVITATION_KEY`, an invitation for a new board to join, attached to `INVITATION_LEASE`. It then
+//! stores the six `PUBLIC_KEYS`, which include the similar names `/_solder`, `/_solder.` and
+//! `/_solder0`. A request for only private keys is denied, and a wider range skips them.
 
 use serde_json::{Value, json};
 use solder_server::api;
@@ -183,6 +188,7 @@ fn the_lease_of_a_private_key_appears_not_to_exist() {
     assert_eq!(server.lease_ids(), [own]);
 
     let lease = server.call("/v3/lease/timetolive", json!({"ID": hidden, "keys": true}));
+    // As in etcd, an unknown lease has a TTL of -1 here, and no TTL in the response to a renewal.
     assert_eq!(lease["TTL"], "-1");
     assert_eq!(lease.get("keys"), None);
     let renewal = server.call("/v3/lease/keepalive", json!({"ID": hidden}));

@@ -2,6 +2,10 @@
 //!
 //! These routes take keys in hex. A request that changes data must send the CSRF token that the UI
 //! receives in the first event of `/page/events`.
+//!
+//! `ApiFixture` runs a server in the test's process. The UI shows keys as a tree, in which `/`
+//! separates folders. `/page/events` is a stream of server-sent events, and its first event is
+//! `hello`.
 
 use std::time::{Duration, Instant};
 
@@ -156,6 +160,8 @@ fn lists_and_searches_a_large_key_tree_in_pages() {
     tab.create("z/a/b", "deep");
     tab.create("z/a", "<b>both</b>");
 
+    // The top level has 122 entries: 120 folders, the key `f050` and the folder `z/`. A page has
+    // 100.
     let first = server.get_json("/page/keys");
     let second = server.get_json(&format!("/page/keys?from={}", first["next"].as_str().unwrap()));
     assert_eq!(entry_names(&first).len(), 100);
@@ -178,6 +184,7 @@ fn lists_and_searches_a_large_key_tree_in_pages() {
 #[test]
 fn sends_at_most_one_change_event_per_second() {
     let server = ApiFixture::start();
+    // The stream sends an empty `keys` event when something below this prefix has changed.
     let path = format!("/page/events?keys={}", hex("hall/"));
     let mut events = server.open_stream("GET", &path, &[], "");
     assert!(next_event(&mut events).starts_with("event: hello"));

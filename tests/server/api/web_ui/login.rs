@@ -2,6 +2,10 @@
 //!
 //! A new access token comes with a one-time login code. The browser sends the code to
 //! `/page/login`, and receives a session cookie.
+//!
+//! An access token is Solder's own credential. The fixture's server requires a credential over
+//! HTTPS. `call` uses plain HTTP from this machine, which needs none. The routes below `/page/`
+//! serve the web UI's data, and a change also needs the CSRF token from `/page/events`.
 
 use serde_json::json;
 use test_support::client::b64;
@@ -97,6 +101,7 @@ fn a_session_is_limited_to_the_web_ui_and_the_permissions_of_its_token() {
     let csrf_header = csrf_header_from(&events.body);
     let change = json!({"key": hex("a"), "revision": 0, "value": "1"}).to_string();
     let response = server.send_https("POST", "/page/change", &[&cookie, &csrf_header], &change);
+    // The CSRF token is valid, but the session's access token is read-only.
     assert_eq!(response.status, 403);
     golden::assert_message("write", &response.body);
 }

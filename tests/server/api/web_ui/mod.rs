@@ -15,6 +15,8 @@ fn hex(key: &str) -> String {
 }
 
 /// Returns the header with the CSRF token from the `hello` event in `events`.
+/// `events` is text from `/page/events`, the UI's stream of server-sent events. Each request that
+/// changes data must have this header.
 fn csrf_header_from(events: &str) -> String {
     let (_, data) = events.split_once("event: hello\ndata: ").expect(events);
     let hello: Value = serde_json::from_str(data.lines().next().unwrap()).unwrap();

@@ -1,4 +1,8 @@
 //! The web UI's HTML and scripts, and the security headers that come with them.
+//!
+//! `ApiFixture` runs a server in the test's process. It serves the HTML at `/` to clients that
+//! accept HTML, and the other files below `/page/`. The HTML and the scripts arrive compressed with
+//! gzip.
 
 use std::collections::BTreeSet;
 use std::io::Read as _;
