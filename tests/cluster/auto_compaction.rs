@@ -1,4 +1,12 @@
 //! Automatic compaction with mixed settings, and across restarts.
+//!
+//! Compaction deletes the revisions that are older than `--auto-compaction-retention`, which each
+//! member sets for itself, here also through an environment variable. Member 0 is the only voter,
+//! and so the leader. `join_learner` adds and starts a learner, a member that replicates but does
+//! not vote.
+//!
+//! The suite can also run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own
+//! behaviour.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};

@@ -1,5 +1,12 @@
 //! Idle members must do little work. These tests count how often a member's threads wake up, and
 //! how often it rebuilds the keys of its services.
+//!
+//! Solder runs on small boards, where each wake-up costs power. `usage().wakeups()` is the kernel's
+//! count of how often a process's threads have slept. A *tick* is Raft's periodic timer. A
+//! *service* is a port that a board health-checks and publishes as a key under `services/`.
+//!
+//! `join_learner` adds and starts a learner, a member that replicates but does not vote. The suite
+//! can also run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
 
 use std::net::TcpListener;
 use std::thread;
@@ -83,7 +90,8 @@ fn assert_sparse_requests_rarely_wake(server: &Server, mut send_request: impl Fn
         samples.push(server.usage().wakeups().saturating_sub(before));
     }
 
-    // A busy machine may stretch one sample over many ticks.
+    // A busy machine may stretch one sample over many ticks. Five requests must stay well below the
+    // 200 wake-ups of a spinning thread.
     let outliers = samples.iter().filter(|&&wakeups| wakeups > 120).count();
     assert!(outliers <= 1, "wake-ups per sample: {samples:?}");
 }

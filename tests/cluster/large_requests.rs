@@ -2,6 +2,11 @@
 //!
 //! Version 0.2 cannot replicate such requests. So a cluster accepts them only once all members are
 //! newer, and the first such request rules out a downgrade.
+//!
+//! A *feature level* numbers the Raft commands that a version supports, and each member publishes
+//! its level to the cluster. A board records in `member.toml` that it has stored a large request.
+//! `golden::assert_message` compares a message with this file's `.golden` file. The suite can also
+//! run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
 
 use std::fs;
 use std::time::Duration;
@@ -19,7 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// More than a WAL segment, and more than version 0.2 allows in a peer message or a snapshot block.
 const LARGE_BYTES: usize = 4_300_000;
 
-/// This variable makes the test binary act like another version.
+/// This variable makes the test binary act like another version. Its values are selectors, not
+/// levels: 1 selects the previous feature level, and 2 the current one.
 const VERSION_VARIABLE: &str = "SOLDER_TEST_LEVEL";
 const VERSION_0_2: &str = "1";
 const CURRENT_VERSION: &str = "2";
@@ -148,7 +154,8 @@ fn default_limits_never_rule_out_a_downgrade() {
     let server = Server::new().started();
 
     // The range includes Solder's hidden keys. The server splits the delete to skip them, which
-    // adds two operations and exceeds the limit.
+    // adds two operations and exceeds the limit. Hidden keys hold Solder's own state, and clients
+    // may not delete them.
     let mut ops = puts(DEFAULT_MAX_TXN_OPS - 1);
     ops.push(json!({"request_delete_range": {"key": b64(b"!"), "range_end": b64(b"a")}}));
 

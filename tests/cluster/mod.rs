@@ -1,4 +1,7 @@
 //! Clusters with a static member list: startup, membership, the service catalog, and faults.
+//!
+//! As in etcd, these members get their peers from `--initial-cluster` and `member add`. Each member
+//! is a real server process. Clusters that form from a URL are tested in `tests/joining`.
 
 mod auto_compaction;
 mod faults;

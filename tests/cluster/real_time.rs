@@ -2,6 +2,11 @@
 //!
 //! Each test checks that the wait ends, and that it does not end early. A busy machine can only
 //! make it end later.
+//!
+//! Test servers normally divide these waits by three, and `use_real_time` turns that off. A board
+//! publishes each of its *services* (a port, such as a web server's) and *devices* (a GPIO line) as
+//! keys with a lease, so the keys disappear when the board dies. The suite can also run against a
+//! real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
 
 use std::fs;
 use std::net::TcpListener;
@@ -53,6 +58,7 @@ fn assert_key_expires_after_crash(mut cluster: Cluster, prefix: &[u8], ttl: Dura
     assert!(elapsed >= ttl / 2, "the key expired after {elapsed:?}");
 }
 
+/// As in etcd, a cluster rejects a new voter until its members have been connected for 5 s.
 #[test]
 fn voter_can_be_added_after_5_s_of_stable_connections() {
     let start = Instant::now();

@@ -2,6 +2,11 @@
 //! instance. These tests check that it follows the store and the member list.
 //!
 //! A drain takes an instance or a whole board out of service. Drains are stored in hidden keys.
+//!
+//! A *service* is a named program, such as `web`, and an *instance* is one address at which it
+//! runs. Solder serves the catalog at `/services`, and through Consul's API under `/v1`. In that
+//! API, a *blocking query* with `?index=N` responds once the service's index exceeds N. The suite
+//! can also run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
 
 use serde_json::{Value, json};
 use test_support::client::b64;
@@ -80,6 +85,7 @@ fn a_client_that_watches_all_keys_does_not_see_drains() {
     send(&server, "DELETE", "/drains/hall");
     server.client().put(b"lamp", b"on").unwrap();
 
+    // The first event is this put, so the two earlier changes of the drain were invisible.
     assert_eq!(next_message(&mut watch)["result"]["events"][0]["kv"]["key"], b64(b"lamp"));
 }
 

@@ -1,4 +1,10 @@
 //! A board under load from many instances, many waiting clients, or one client that never pauses.
+//!
+//! An *instance* is one address of a named service, which a board registers and publishes as a key
+//! with a lease. Solder also serves the instances through Consul's API under `/v1`. *Draining* a
+//! board takes all of its instances out of service, which Consul's API reports as maintenance.
+//! Anonymous memory is memory that no file backs. The suite can also run against a real etcd.
+//! `skip_on_etcd` then skips the tests of Solder's own behaviour.
 
 use std::io::{self, Write as _};
 use std::net::TcpStream;
@@ -22,6 +28,7 @@ const GROWTH_BYTES_MAX: u64 = 8_500_000;
 /// Long enough for two renewals of the board's lease.
 const IDLE_PERIOD: Duration = Duration::from_secs(6);
 
+/// Opens a connection whose responses the harness does not check against the OpenAPI description.
 fn connect(server: &Server) -> Connection {
     Connection::open_with_timeout(server.address(), TIMEOUT).unwrap().unchecked()
 }
@@ -121,10 +128,12 @@ fn continuous_pipelining_does_not_block_other_clients() {
         scope.spawn(|| {
             while Instant::now() < deadline && (&socket).write_all(requests.as_bytes()).is_ok() {}
         });
+        // Wait for the first response, so that the put competes with the flood.
         socket.peek(&mut [0]).unwrap();
         scope.spawn(|| io::copy(&mut &socket, &mut io::sink()));
 
         let result = server.client().put(b"lamp", b"on");
+        // Shutting the socket down ends both threads.
         cut(&socket);
         result.unwrap();
     });

@@ -3,6 +3,14 @@
 //!
 //! libfaketime shifts each server's clock. A directory replaces the files from which the server
 //! learns about reboots and NTP. A clock is *confirmed* once NTP reports that it is synchronized.
+//!
+//! An *access token*, from `solder access new`, lets a remote client use HTTPS. An *invitation*
+//! lets a new board join. Both have a lifetime. The second board of a cluster is a learner, which
+//! replicates but does not vote.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `join` starts a board with a URL and waits until it serves reads. The
+//! `spawn` methods start a board without waiting, and plain `spawn` reuses its last flags.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -103,6 +111,7 @@ fn accepts(lan: &LanFixture, board: usize, token: &str) -> bool {
 /// The request is a serializable read, so it needs no quorum.
 fn accepts_at(lan: &LanFixture, board: usize, origin: &str, token: &str) -> bool {
     let header = format!("Authorization: Bearer {token}");
+    // The key is `a` in base64. Only the HTTP status matters.
     let body = r#"{"key":"YQ==","serializable":true}"#;
     let url = format!("{origin}/v3/kv/range");
     let args = ["-o", "/dev/null", "-w", "%{http_code}", "-H", &header, "-d", body, &url];
@@ -118,7 +127,9 @@ fn has_stored_expiry_time(lan: &LanFixture) -> bool {
     contents.iter().any(|segment| segment.contains("until_s"))
 }
 
-/// Returns the Unix times of all entries in board 0's saved device history.
+/// Returns the Unix times of all entries in board 0's saved device history. A board records the
+/// state changes of its GPIO devices in the directory `past`. Each line is a JSON array that begins
+/// with the time.
 fn history_times(lan: &LanFixture) -> Vec<u64> {
     let mut times = Vec::new();
     for file in read_files(&lan.data_dir(0).join("past")) {
@@ -171,6 +182,8 @@ fn corrections_do_not_shorten_tokens_or_invitations() {
     }
 }
 
+/// With an unconfirmed clock, a board cannot know the date on which a token expires. Once it has
+/// stored that date, time that it spends powered off counts too.
 #[test]
 fn downtime_counts_once_a_confirmed_clock_has_set_the_expiry_time() {
     let Some((mut lan, [clock])) = boards_with_clocks(["-3d"]) else { return };
@@ -283,6 +296,8 @@ fn failing_since(lan: &LanFixture) -> Option<String> {
     instance["since"].as_str().map(str::to_owned)
 }
 
+/// Solder reports since when each member has been a voter or a learner, and since when a service
+/// has failed its health check. Board 0 records both while its clock is three days behind.
 #[test]
 fn the_times_of_roles_and_failed_services_follow_a_correction() {
     let Some((mut lan, clocks)) = boards_with_clocks(["-3d", "+0"]) else { return };

@@ -1,5 +1,15 @@
 //! Commands about the whole cluster work on every board, although each board serves only local
 //! clients and no access token exists. The local board relays them over its peer connections.
+//!
+//! An access token is what a client on another machine would need. A learner is a member that
+//! replicates but does not vote. `cli(board)` runs commands on that board. `pause` freezes a board
+//! and leaves its connections open.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `join` starts a board with a URL and waits until it serves reads. This
+//! file gives the boards the host names in `NAMES`.
+//!
+//! `assert_wording` compares a message with the labelled section of this file's `.golden` file.
 
 use serde_json::Value;
 use test_support::assert_contains;
@@ -17,7 +27,8 @@ const OTHER_LEARNER: usize = 4;
 fn start_cluster() -> Option<LanFixture> {
     let mut lan = LanFixture::with_host_names(&NAMES)?;
     lan.start_with(0, &[]);
-    // A new cluster rejects settings until it has raised its feature level.
+    // A new cluster rejects settings until it has raised its feature level. The feature level says
+    // which Raft commands all members support.
     lan.cli(0).retry("cluster set --voters=3");
 
     let url = lan.invite(0, &[]);
@@ -108,6 +119,7 @@ fn assert_status_describes_all_boards(lan: &LanFixture, queried: usize) {
     }
 }
 
+/// In the JSON status, the state `away` means offline.
 #[test]
 fn reports_list_a_frozen_and_a_stopped_board_first() {
     const FAILED: [&str; 2] = ["n3", "n11"];

@@ -3,6 +3,19 @@
 //!
 //! The URL of an access token has the form `https://HOSTS/access/NAME#SECRET.FINGERPRINT`. The
 //! fingerprint identifies the CA that signs the boards' HTTPS certificates.
+//!
+//! `solder access new NAME` creates a token, and `solder login` saves its URL for later commands on
+//! that machine. `member remove --stolen` also revokes the secrets that the board's SD card holds.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads. `cli(machine)`
+//! runs commands on that machine.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five. `assert_wording` compares a message with the labelled
+//! section of this file's `.golden` file.
 
 use std::time::Duration;
 
@@ -140,7 +153,10 @@ impl Browser<'_> {
 }
 
 /// Cookies are per board. So the web UI fetches a one-time login link for each other board in
-/// advance, and follows a link when its own board fails.
+/// advance, and follows a link when its own board fails. A link has the form `ORIGIN/#CODE`.
+/// `/page/login` exchanges a code for a cookie, `/page/onward` returns the links to the other
+/// boards, and `/page/keep` is how one board requests a code from another. `/page/board` serves as
+/// an example of a request after the login.
 #[test]
 fn the_web_ui_fails_over_with_one_time_login_codes() {
     const LOGGED_IN: &str = r#"{"access":"phone"}"#;
@@ -148,6 +164,7 @@ fn the_web_ui_fails_over_with_one_time_login_codes() {
     const NOT_A_BOARD: &str = "only a board of this cluster";
 
     let Some((mut lan, _)) = start_cluster() else { return };
+    // The command also prints a login link for a browser.
     let notes = notes_of(&lan, 0, "access new phone");
     let (_, code) = notes.split_whitespace().find_map(|word| word.split_once("/#")).unwrap();
 

@@ -1,5 +1,10 @@
 //! A clean restart of each voter in turn fails no request of a learner's clients, and applies no
 //! write twice. `LEARNERS=17 ROUNDS=10` is for a long run.
+//!
+//! A learner is a member that replicates but does not vote. It forwards its clients' writes to the
+//! leader, and must hide a change of leader from them. The members are real processes on loopback:
+//! the voters come first, and the learners follow. The clients do not retry. `terminate` sends
+//! SIGTERM, on which a leader first hands over its leadership.
 
 use std::thread;
 

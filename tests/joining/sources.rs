@@ -2,6 +2,10 @@
 //! Watches on learners must miss nothing when a source crashes or freezes.
 //!
 //! `LEARNERS=40 ROUNDS=150` is for a long run.
+//!
+//! A learner is a member that replicates but does not vote. The members are real processes on
+//! loopback, named `m0`, `m1` and so on, with the voters first. A `ResumingWatch` collects events
+//! in the background, and reconnects after a failure without skipping a revision.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -17,6 +21,7 @@ use super::fixture::loopback;
 
 const VOTERS: usize = 3;
 const FIRST_LEARNER: usize = VOTERS;
+/// Solder's limit on the number of learners that one member relays to.
 const LEARNERS_PER_SOURCE_MAX: usize = 8;
 const KEY: &[u8] = b"k";
 
@@ -40,6 +45,7 @@ fn watches_on_learners_survive_failures_of_their_sources() {
         let sources = wait_for_sources(&cluster, &ids);
         assert!(sources.values().all(|&count| count <= LEARNERS_PER_SOURCE_MAX), "{sources:?}");
         let victim = rng.choice(sources.into_keys()).unwrap();
+        // The victim may be a voter or a learner. This is a different member in either case.
         let other_voter = (victim + 1) % VOTERS;
 
         // The source fails during a burst of writes. A frozen process keeps its connections open,

@@ -1,4 +1,8 @@
 //! Measures how long a cluster is unable to accept writes.
+//!
+//! The fault tests call this while they kill or partition the members of a real cluster. A
+//! `FailoverClient` talks to one member at a time, and `fail_over` switches to the next member
+//! after a pause.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -14,7 +18,8 @@ use crate::storage::history::failover::FailoverClient;
 const WRITERS: usize = 4;
 
 /// A busy machine delays writes even without a fault. Measurements subtract this many typical
-/// write latencies to allow for that.
+/// write latencies to allow for that. `measure_downtime` uses the median gap between
+/// acknowledgements as the typical latency.
 pub(super) const NOISE_FACTOR: u32 = 20;
 
 /// Tries a write at each address in turn until one succeeds. Returns the elapsed time.
@@ -64,6 +69,8 @@ pub(super) fn measure_downtime(
     longest.saturating_sub(NOISE_FACTOR * median(gaps))
 }
 
+/// Records the time of each acknowledged put. Each writer starts at a different member, and moves
+/// to the next after an error or 5 s without a response.
 fn write_continuously(
     writer: usize,
     addresses: &[SocketAddr],
@@ -72,6 +79,7 @@ fn write_continuously(
 ) {
     let key = format!("downtime/{writer}");
     let mut client = FailoverClient::new(&rotated(addresses, writer), Duration::from_secs(5));
+    // The pause avoids a busy loop, after a success as well as after a failure.
     let pause = Duration::from_millis(1);
 
     while !stop.is_set() {

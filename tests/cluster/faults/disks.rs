@@ -2,6 +2,10 @@
 //!
 //! `Workload` runs clients and watches during a scenario. Its `verify` checks that the history is
 //! linearizable, that no watch missed an event, and that all members have the same data.
+//!
+//! `SmallDisk` is a small file system: `fill(0)` leaves no free space, and `free` undoes that.
+//! `SlowDisk` freezes its file system repeatedly. `measure_downtime` returns the longest time
+//! without an acknowledged write.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -54,6 +58,7 @@ fn fill_and_free_disk(cluster: &mut Cluster, disk: &SmallDisk, leader: usize) {
     });
 
     disk.free();
+    // A full disk may have raised etcd's NOSPACE alarm, which rejects writes.
     let alarms = cluster.disarm_alarms();
     let role = if leader == FAULTY { "the leader" } else { "a follower" };
     print_uncaptured(&format!("full disk on {role}: downtime {downtime:?}, {alarms} alarms"));

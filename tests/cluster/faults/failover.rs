@@ -2,6 +2,12 @@
 //!
 //! A busy machine can delay any single failover, but a bug delays all of them. So each test makes
 //! several attempts, and checks the fastest.
+//!
+//! Each member is a process in its own network namespace, so the test can drop packets between
+//! members. The default election timeout is 1 s. `wait_for_write` returns the time until one of the
+//! given members accepts a put. `measure_downtime` returns the longest gap between the writes of
+//! background clients. `NOISE_FACTOR` usual latencies are subtracted from each result, to allow for
+//! a busy machine.
 
 use std::thread;
 use std::time::Duration;

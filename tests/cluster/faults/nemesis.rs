@@ -2,6 +2,10 @@
 //!
 //! Network faults, crashes and pauses last until [`Nemesis::heal`], so several can be active at
 //! once. Maintenance operations, such as a rolling restart, are complete when `inject` returns.
+//!
+//! Each member is a process in its own network namespace, so the test can drop packets between
+//! members. `cut(a, b)` drops the packets from `a` to `b` only. The caller runs clients in the
+//! meantime, and checks their results afterwards.
 
 use std::thread;
 use std::time::Duration;

@@ -1,5 +1,9 @@
 //! Multi-step operations on a running cluster, such as an operator would perform. The nemesis
 //! chooses among them at random, and some tests call them directly.
+//!
+//! Each member is a real server process, identified by its index in the `Cluster`. `start_all`
+//! starts the stopped members, resumes the paused ones, and waits until all are healthy. `is_etcd`
+//! is true when the suite runs against a real etcd.
 
 use std::time::Duration;
 
@@ -87,6 +91,7 @@ fn remove(cluster: &Cluster, member: usize, id: u64) {
     change_membership(cluster, member, "remove", &json!({"ID": id.to_string()}), ALREADY_REMOVED);
 }
 
+/// Wipes a removed member, adds it again as in etcd's guide, and waits until it is a healthy voter.
 fn rejoin(cluster: &mut Cluster, member: usize, old_id: u64, role: JoinAs) {
     cluster.wipe(member);
     let is_learner = role == JoinAs::Learner;

@@ -1,4 +1,9 @@
 //! Tests how a cluster behaves while links between its members are cut.
+//!
+//! Each member is a process in its own network namespace, so the test can drop packets between
+//! members. Clients can still reach every member. `FAST_ELECTIONS` sets the election timeout to 500
+//! ms. `measure_downtime` returns the longest gap between the writes of background clients. A
+//! serializable read uses the member's own data, and needs no quorum.
 
 use std::thread;
 use std::time::Duration;
@@ -26,6 +31,8 @@ fn partial_partition_does_not_cause_repeated_elections() {
         let term_after = cluster.wait_for_status(cluster.newest_leader()).term;
         let summary = format!("downtime {downtime:?}, terms {term_before} to {term_after}");
         print_uncaptured(&format!("partial partition of {size} members: {summary}"));
+        // Each election raises the term. This tolerates two, far fewer than a disruptive follower
+        // causes.
         assert!(term_after <= term_before + 2, "{summary}");
         // The partition lasted this long, so some writes must have succeeded during it.
         assert!(downtime < Duration::from_secs(5), "{summary}");

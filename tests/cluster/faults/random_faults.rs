@@ -3,6 +3,11 @@
 //! Each round injects up to four overlapping faults, and then heals them. The cluster must accept
 //! writes again after every round. At the end, everything that the clients saw must be consistent,
 //! and no member may use too much memory.
+//!
+//! `Workload` runs clients and watches against real servers. Its `verify` checks that the history
+//! is linearizable, that no watch missed an event, and that all members have the same data.
+//! `Nemesis` injects partitions, crashes, pauses and membership changes. `rounds(a, b)` is `a`, or
+//! `b` with `THOROUGH=1`.
 
 use fastrand::Rng;
 use test_support::{Cluster, random};
@@ -13,7 +18,8 @@ use super::workload::Workload;
 use super::{FAST_ELECTIONS, stopped_cluster};
 
 /// The limit for a debug build. It allows for two Raft log tails, unflushed changes, and the
-/// requests and responses in flight.
+/// requests and responses in flight. A log tail is the recent entries that a member keeps in
+/// memory.
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
 
 /// The low values make rare events frequent: flushes, new WAL segments, and write stalls.

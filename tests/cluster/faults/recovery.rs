@@ -2,6 +2,11 @@
 //!
 //! `Workload` runs clients and watches during a scenario. Its `verify` checks that the history is
 //! linearizable, that no watch missed an event, and that all members have the same data.
+//!
+//! `kill_and_outpace` kills a member, and writes more than the leader keeps of its log.
+//! `replace_dead` kills, removes and wipes a member, and adds it again, either as a voter or as a
+//! learner that is then promoted. `start_all` restarts stopped members, and waits until all are
+//! healthy.
 
 use test_support::assert_contains;
 

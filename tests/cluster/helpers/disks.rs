@@ -1,4 +1,7 @@
 //! Runs a member on a [`SmallDisk`], and fills that disk.
+//!
+//! A `SmallDisk` is a small mounted file system. `fill(n)` leaves only `n` bytes free. A member is
+//! a server process of a test cluster, and its database is the LMDB file `db/data.mdb`.
 
 use std::fs;
 use std::os::unix::fs::symlink;

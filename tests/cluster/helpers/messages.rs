@@ -1,4 +1,7 @@
 //! Golden messages that include member IDs or durations, which differ between runs.
+//!
+//! A golden message is the expected text in the `.golden` file beside the calling test, in the
+//! section that a label names.
 
 use test_support::golden;
 

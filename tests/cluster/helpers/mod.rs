@@ -1,4 +1,7 @@
 //! What the cluster tests need in addition to `test_support`.
+//!
+//! A `Cluster` from that crate runs each member as a real server process. Test servers run their
+//! long waits three times faster, and `scaled` converts a duration to match.
 
 pub(crate) mod disks;
 pub(crate) mod errors;

@@ -1,4 +1,7 @@
 //! A minimal WebSocket client for streaming calls (RFC 6455).
+//!
+//! etcd's JSON API offers streams, such as watches and lease renewals, as one JSON message per
+//! frame. The header `Grpc-Metadata-hasleader` makes the server end a stream when it has no leader.
 
 use std::net::SocketAddr;
 
@@ -39,6 +42,7 @@ impl WebSocket {
         self.0.write(&[&header, text.as_bytes()].concat());
     }
 
+    /// Returns the text of the next frame. A server's frames are not masked.
     pub(crate) fn receive(&mut self) -> String {
         let length = match self.0.read(2)[1] {
             LONG_LENGTH => u16::from_be_bytes(self.0.read(2).try_into().unwrap()),

@@ -2,6 +2,12 @@
 //! gives the reason for each member's role.
 //!
 //! The API reports a reason only as text, so these tests match the constants below.
+//!
+//! This feature is called autopilot. A new member starts as a learner, which replicates but does
+//! not vote. The leader keeps the number of voters odd and at most N, and replaces a voter that has
+//! been offline for `--replace-after`. `join_learner` adds and starts a member, and returns its
+//! index and ID. The *founder* is member 0, which created the cluster. The suite can also run
+//! against a real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
 
 use serde_json::{Value, json};
 use test_support::program::skip_on_etcd;
@@ -11,6 +17,7 @@ use crate::cluster::helpers::requests::{elements, post};
 use crate::cluster::helpers::{cli_for_all, other_two};
 
 const ONE_OF_THREE: &str = "voter: one of 3";
+/// The start of the reason why the second member stays a learner: two voters tolerate no failure.
 const EVEN_NUMBER: &str = "learner: with 2 voters";
 const ENOUGH_VOTERS: &str = "learner: the cluster has its maximum of 3 voters";
 const UNREACHABLE: &str = "learner: not reached";

@@ -1,4 +1,11 @@
 //! Adding, updating, promoting and removing members through etcd's API.
+//!
+//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. A learner is a
+//! member that does not vote, and by default a cluster may have only one. As in etcd, a change is
+//! rejected as unhealthy unless enough members have been connected for 5 s, and
+//! `wait_for_stable_connections` sleeps that long. Test servers run their long waits three times
+//! faster, and `scaled` converts a duration to match. The suite can also run against a real etcd,
+//! which `is_etcd` and `skip_on_etcd` detect.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -2,6 +2,12 @@
 //!
 //! Scripts parse the default output of the commands that etcdctl also has, so it is checked
 //! exactly.
+//!
+//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. `cli_for_all`
+//! runs commands with all members as endpoints. `ok` returns the output of a command that must
+//! succeed, and `fails` returns the error of one that must fail. `assert_redacted` compares a
+//! message with the labelled section of this file's `.golden` file, ignoring IDs and durations. The
+//! suite can also run against a real etcd, which `is_etcd` and `skip_on_etcd` detect.
 
 use std::time::Duration;
 
@@ -62,7 +68,8 @@ fn list_and_endpoint_commands_cover_all_members() {
 }
 
 /// Members of a static cluster are not identified by keys, so there is no CA for a new board to
-/// trust.
+/// trust. A static cluster is one that was created with `--initial-cluster`. `solder invite` works
+/// only in clusters whose boards join by URL.
 #[test]
 fn invite_suggests_member_add_for_a_static_cluster() {
     if skip_on_etcd() {
@@ -97,6 +104,7 @@ fn move_leader_finds_the_leader_and_accepts_an_id_or_a_name() {
 
     // The error lists the valid names.
     let unknown = cli.run("move-leader m9");
+    // 128 is the exit code for bad arguments.
     assert_eq!(unknown.code, Some(128));
     for name in ["\"m9\"", "m0", "m1", "m2"] {
         assert_contains(&unknown.stderr, name);
@@ -218,6 +226,7 @@ fn cluster_set_rejects_invalid_settings() {
     }
     let cluster = Cluster::single_member(&["--election-timeout=500"]);
 
+    // The election timeout must be at least five heartbeat intervals.
     let error = cluster.cli(0).fails("cluster set --heartbeat-interval 101");
     assert_redacted("heartbeat interval is too long", &error);
 

@@ -1,5 +1,10 @@
 //! Members compare a hash of their data after each compaction. A member whose data differs raises
 //! the CORRUPT alarm and stops serving.
+//!
+//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. The tests damage
+//! a stopped member by deleting a row of its LMDB database directly. A serializable read uses only
+//! the member's own data. `/kv/KEY?watch` is Solder's REST form of a watch, which sends server-sent
+//! events.
 
 use std::time::Duration;
 
@@ -63,6 +68,7 @@ fn corrupt_member_raises_an_alarm_and_rejects_requests() {
     let lease = json!({"ID": LEASE_ID});
     cluster.call(DAMAGED, "/v3/lease/grant", &json!({"ID": LEASE_ID, "TTL": "600"}));
 
+    // The compaction makes the members compare their hashes. Revision 10 is after the damaged one.
     compact(&cluster, HEALTHY, 10);
 
     wait::until("the corruption is detected", || local_read(&cluster, DAMAGED).status != 200);

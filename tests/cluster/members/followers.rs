@@ -1,4 +1,9 @@
 //! A client can use any voter: a follower responds like the leader.
+//!
+//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. The requests use
+//! etcd's JSON API, in which keys and values are base64, and the range from `\0` to `\0` means all
+//! keys. `wait_for_stable_connections` sleeps until a new cluster accepts membership changes.
+//! `is_etcd` is true when the suite runs against a real etcd.
 
 use std::net::SocketAddr;
 
@@ -68,6 +73,7 @@ fn lease_and_compaction_calls() -> Vec<Call> {
     ]
 }
 
+/// Maintenance, membership and auth calls. The put in between fails because of the alarm.
 fn admin_calls() -> Vec<Call> {
     let alarm = |action| json!({"action": action, "memberID": "7", "alarm": "NOSPACE"});
     let url = unreachable_url();
@@ -227,6 +233,7 @@ fn only_the_leader_transfers_leadership() {
     cluster.client(leader).put(b"key", b"value").unwrap();
 }
 
+/// Solder reports the version of etcd whose API it implements.
 #[test]
 fn follower_reports_its_version_and_health() {
     let cluster = Cluster::with_voters(3);

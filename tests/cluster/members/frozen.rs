@@ -1,5 +1,12 @@
 //! A frozen member keeps its connections open but does not respond. `solder status` must still show
 //! it as offline.
+//!
+//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. `pause` freezes
+//! a member with SIGSTOP. `join_learner` adds and starts a learner, a member that replicates but
+//! does not vote. In the JSON status, `boards` lists the members, the state `away` means offline,
+//! and `conditions` lists the current problems. `assert_redacted` compares a message with the
+//! labelled section of this file's `.golden` file, ignoring IDs and durations. The suite can also
+//! run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
 
 use serde_json::Value;
 use test_support::program::skip_on_etcd;
@@ -49,6 +56,7 @@ fn leader_and_follower_report_frozen_voters() {
     let mut cluster = Cluster::with_voters(3);
     wait_for_all_online(&cluster);
 
+    // Member 0 is the observer, first as the leader and then as a follower.
     for (role, leader) in [("leader", 0), ("follower", 1)] {
         cluster.move_leader_to(leader);
         cluster.pause(1);

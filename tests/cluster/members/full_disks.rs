@@ -3,6 +3,13 @@
 //! As long as the other members form a quorum, the cluster *excludes* that member and continues
 //! without it. If the member is needed for the quorum, the cluster raises the NOSPACE alarm
 //! instead. It then rejects puts, but accepts deletes.
+//!
+//! `SmallDisk` is a small file system: `fill(n)` leaves `n` bytes free, and `free` undoes that.
+//! `restart_with_full_disk` restarts a member with too little space for its database to grow. The
+//! members are named `m0` to `m2`. A *condition* is a problem that a board reports in
+//! `solder status`, identified by a code. A learner is a member that replicates but does not vote.
+//! `assert_redacted` compares a message with the labelled section of this file's `.golden` file,
+//! ignoring IDs and durations.
 
 use std::time::Duration;
 use std::{fs, thread};
@@ -226,6 +233,9 @@ fn excluded_member_behaves_as_if_it_had_no_leader() {
     fs::write(config.path(), HEATER_CONFIG).unwrap();
     let config_flag = format!("--config-file={}", config.path().display());
     let cluster = three_members_with_small_disk(&disk, &[&config_flag]);
+    // The test observes three things that depend on a leader: the heater, a watch that requires a
+    // leader, and the health of a service instance. Without a leader, a board checks instances
+    // itself, and finds that this instance's port is closed.
     let full = cluster.address(FULL);
 
     wait::until("the heater is on", || {

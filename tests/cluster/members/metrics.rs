@@ -2,6 +2,18 @@
 //!
 //! Every voter exports the status of the whole cluster as `solder_cluster_*`. The tests in
 //! `conditions` check that each fault has a series while it lasts.
+//!
+//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. `join_learner`
+//! adds and starts a learner, a member that replicates but does not vote. `wait_for_metric` waits
+//! until a member's `/metrics` has a series with the given value. The suite can also run against a
+//! real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
+//!
+//! A *condition* is a problem that a board reports in `solder status`, identified by a code.
+//! `solder_cluster_spare_voters` is how many more voters may fail before writes stop. The tests
+//! fake the status of a board by writing the keys that it would write. `services/SERVICE/BOARD`
+//! describes an instance of a service. `TASK_ERRORS_PREFIX` holds the errors of long-running
+//! commands, by host and task. `singleton/.boards/UNIT/BOARD` holds the last error of a systemd
+//! unit that should run on exactly one board.
 
 use serde_json::json;
 use solder_node::access::AccessUrl;
@@ -217,6 +229,7 @@ fn request_counters_start_at_zero_and_latency_excludes_locks() {
         assert_eq!(metrics.value(&series), Some(0.0), "{series}");
     }
 
+    // This revision is in the future, so the compaction fails with `OutOfRange`.
     post(cluster.address(0), "/v3/kv/compaction", &json!({"revision": "999"}));
     cluster.call(0, "/v3/lock/lock", &json!({ "name": b64(b"lock") }));
 

@@ -1,5 +1,12 @@
 //! Two of three members are dead. The remaining member still serves its local data. All other
 //! requests fail, and Solder explains why.
+//!
+//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. A *condition* is
+//! a problem that a board reports in `solder status`, identified by a code. It has `details` and a
+//! `fix`. `require_leader` is etcd's header that makes a request fail instead of waiting for a
+//! leader. `assert_redacted` compares a message with the labelled section of this file's `.golden`
+//! file, ignoring IDs and durations. The suite can also run against a real etcd, which `is_etcd`
+//! and `skip_on_etcd` detect.
 
 use serde_json::{Value, json};
 use test_support::client::b64;

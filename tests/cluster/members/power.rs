@@ -1,5 +1,10 @@
 //! After a power cut, a member may start without a quorum. It must still serve the writes that it
 //! knows to be committed, so it records the commit index in its WAL.
+//!
+//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. `terminate`
+//! stops a member cleanly, and `kill` stands for a power cut. The WAL is the write-ahead log, which
+//! a member replays when it starts. The suite can also run against a real etcd. `skip_on_etcd` then
+//! skips the tests of Solder's own behaviour.
 
 use serde_json::json;
 use test_support::client::{RangeResult, b64, prefix_end};
@@ -56,6 +61,7 @@ fn member_without_a_quorum_serves_acknowledged_writes_after_a_restart() {
     }
 
     for member in cluster.all() {
+        // Each member runs alone, so it never has a quorum.
         cluster.spawn(member);
         assert_serves_all_keys(&cluster, member);
         assert_eq!(get(cluster.address(member), "/livez").status, 200);
@@ -82,6 +88,7 @@ fn reports_progress_while_it_replays_the_wal() {
     cluster.kill(0);
     cluster.kill(1);
 
+    // This makes the restarted server pause at the start of its WAL replay, until `release`.
     let replay = Hold::new(cluster.server_mut(0), "replay");
     replay.begin();
     cluster.spawn(0);

@@ -1,4 +1,8 @@
 //! Streams that require a leader end when their member loses it, so that clients can fail over.
+//!
+//! `open_requiring_leader` opens a stream of etcd's JSON API over a WebSocket, with etcd's
+//! `hasleader` header. The cluster has two voters, so killing either leaves the other without a
+//! leader.
 
 use std::net::SocketAddr;
 
@@ -24,11 +28,15 @@ fn start_stream(address: SocketAddr, path: &str, request: &str) -> WebSocket {
 #[test]
 fn every_stream_ends_when_its_member_loses_the_leader() {
     let mut cluster = Cluster::with_voters(2);
+    // The lease and the election give the streams something to renew and to observe. This is etcd's
+    // election API for clients, not a Raft election.
     let election = b64(b"election");
     cluster.call(0, "/v3/lease/grant", &json!({"ID": 1, "TTL": 300}));
     cluster.call(0, "/v3/election/campaign", &json!({"name": election, "lease": 1}));
 
     let address = cluster.address(0);
+    // Four streams: one with a request in flight, one between requests, one that only receives, and
+    // one that has never sent a request.
     let mut renewing = start_stream(address, "/v3/lease/keepalive", KEEP_ALIVE);
     let idle = start_stream(address, "/v3/lease/keepalive", KEEP_ALIVE);
     let observe = json!({"name": election}).to_string();

@@ -2,6 +2,16 @@
 //!
 //! The member has then lost writes that it acknowledged. It must not vote until a leader has sent
 //! it those writes again.
+//!
+//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. `join_learner`
+//! adds and starts a learner, a member that replicates but does not vote. `resume_all` and
+//! `start_all` restart the killed members. `local_value` reads a member's own data, without a
+//! quorum. `solder recover` turns one member into a new cluster. `assert_redacted` compares a
+//! message with the labelled section of this file's `.golden` file, ignoring IDs and durations. The
+//! suite can also run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own
+//! behaviour.
+//!
+//! A rollback is detected because a running member remembers what its peers have acknowledged.
 
 use std::fs;
 use std::path::PathBuf;
@@ -93,6 +103,8 @@ fn rolled_back_majority_rejects_writes_and_suggests_recovery() {
         // The explanation is complete once the members have found each other.
         let error = wait::until_ok(wait::TIMEOUT, || {
             let error = cluster.cli(member).fails("put other 1 --command-timeout=1s");
+            // All three voters are online, two of them were rolled back, and `m0` has the newest
+            // data.
             let facts =
                 ["3 of 3 voters", "2 of 3 voters", "(m1, m2)", "`sudo solder recover` on m0"];
             if facts.iter().all(|fact| error.contains(fact)) { Ok(error) } else { Err(error) }

@@ -5,6 +5,11 @@
 //! cargo build --release
 //! SOLDER_UNDER_TEST=target/release/solder cargo test --test integration what_services_cost -- --ignored --nocapture
 //! ```
+//!
+//! Only one server runs. The other boards exist only as keys `services/SERVICE/BOARD`, each of
+//! which describes one instance of a service. The server caches those keys, and serves their
+//! addresses as `SERVICE.solder.internal`. The figures are the DNS latency, the cache's memory, and
+//! how much DNS load slows down puts.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::thread;

@@ -1,5 +1,11 @@
 //! Each board profile (`--board`) has its own Raft timeouts. A cluster uses those of its slowest
 //! voter, unless an operator has set the timeouts.
+//!
+//! A profile holds the default settings for one Raspberry Pi model. `join_learner` adds a member
+//! that does not vote, and with `--voters=3` the leader promotes such learners in pairs. The
+//! *founder* is member 0, which created the cluster. A *condition* is a problem that a board
+//! reports in `solder status`, identified by a code. The suite can also run against a real etcd.
+//! `skip_on_etcd` then skips the tests of Solder's own behaviour.
 
 use serde_json::json;
 use test_support::program::skip_on_etcd;
@@ -43,6 +49,8 @@ fn join_with_profile(cluster: &mut Cluster, profile: &str) -> usize {
     member
 }
 
+/// Waits until the member reports that the cluster's timeouts are too short for its profile, and
+/// checks that its fix is the command that sets `timeouts`.
 #[track_caller]
 fn assert_suggests(cluster: &Cluster, member: usize, timeouts: &Timeouts) {
     let condition = cluster.server(member).wait_for_condition("timeouts-below-profile");

@@ -3,6 +3,11 @@
 //! The test binary can act like a future version with one new kind of Raft command, `probe`. The
 //! cluster must use that command only once all members support it. From then on, the current
 //! version must no longer start.
+//!
+//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. `terminate`
+//! stops a member cleanly. `golden::assert_message` compares a message with this file's `.golden`
+//! file. The suite can also run against a real etcd. `skip_on_etcd` then skips the tests of
+//! Solder's own behaviour.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,6 +18,7 @@ use std::time::Duration;
 use test_support::program::skip_on_etcd;
 use test_support::{Cli, Client, Cluster, StopFlag, assert_contains, golden, wait};
 
+/// Selects the version that a server imitates. The values below are selectors, not version numbers.
 const VERSION_VARIABLE: &str = "SOLDER_TEST_LEVEL";
 const CURRENT_VERSION: &str = "2";
 const FUTURE_VERSION: &str = "3";
@@ -97,6 +103,8 @@ fn restart_as(cluster: &mut Cluster, member: usize, version: &str) {
     cluster.leader();
 }
 
+/// Returns whether the member's write-ahead log has a `probe` entry. Only the future version can
+/// decode that entry.
 fn wal_has_new_command(cluster: &Cluster, member: usize) -> bool {
     let cli = Cli::new().env(VERSION_VARIABLE, FUTURE_VERSION);
     let dump = cli.run(["wal", "dump", cluster.data_dir(member).to_str().unwrap()]);

@@ -4,6 +4,11 @@
 //! Each instance is a real listener with its own port. A *view* is one of the ways to list
 //! instances, such as DNS or Consul's API. After each round of changes, every view on every online
 //! board must report an instance as healthy exactly if it accepts connections and is not drained.
+//!
+//! A *service* is a named program, and an *instance* is one port at which it runs on a board. Each
+//! of the three boards is a real server in its own network namespace, and health-checks its own
+//! instances. *Draining* takes an instance or a whole board out of service, although it still runs.
+//! A `View` maps each instance's port to whether it is healthy.
 
 mod views;
 

@@ -1,5 +1,9 @@
 //! Reads the service catalog of a board through each of its interfaces, and converts the responses
 //! to one format.
+//!
+//! The catalog lists the instances of named services, and their health. The random test in the
+//! parent module gives each instance a unique port and the tag `v1.2`, and compares every view with
+//! its model. `SERVICES` has the service names that it uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -36,6 +40,7 @@ impl CatalogClient {
         Ok(serde_json::from_slice(&self.send(&Request::get(path))?)?)
     }
 
+    /// `/services` groups the instances by service.
     pub(super) fn services_view(&self) -> TestResult<View> {
         let services = self.get("/services")?;
         Ok(items(&services).flat_map(items).map(port_and_health).collect())
@@ -66,7 +71,7 @@ impl CatalogClient {
         Ok(view)
     }
 
-    /// Lists what `solder status` displays.
+    /// Lists what `solder status` displays. The field `place` is the instance's address.
     pub(super) fn status_view(&self) -> TestResult<View> {
         let overview = self.get("/page/overview")?;
         let instances = items(&overview["services"]).map(|item| &item["instance"]);

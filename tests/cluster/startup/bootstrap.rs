@@ -1,4 +1,11 @@
 //! Creating a cluster from `--initial-cluster`, and restarting a member with other flags.
+//!
+//! `Cluster::named` creates stopped servers, and `bootstrap` starts them as one cluster.
+//! `respawn_with_members(member, list, flags)` kills a server if it runs, and starts it with its
+//! data kept and `list` as `--initial-cluster`. `JOIN_EXISTING` is
+//! `--initial-cluster-state=existing`. `exit_message` waits for a server to fail, and returns its
+//! error. `assert_redacted` compares a message with the labelled section of this file's `.golden`
+//! file, ignoring IDs and durations.
 
 use std::time::{Duration, Instant};
 
@@ -22,6 +29,7 @@ fn elects_the_first_leader_without_waiting_for_an_election_timeout() {
         }
 
         let elapsed = start.elapsed();
+        // The election timeout is 50 s.
         assert!(elapsed < Duration::from_secs(30), "{situation}: the election took {elapsed:?}");
 
         for member in members {
@@ -49,6 +57,7 @@ fn restart_accepts_a_new_name_and_ignores_new_peer_urls() {
     cluster.put("a", "key", "value");
     cluster.stop("a");
 
+    // The test still refers to this server as `a` after it has been renamed to `b`.
     let new_url_flag = format!("--initial-advertise-peer-urls={}", unreachable_url());
     cluster.respawn_with_flags("a", &["--name=b", &new_url_flag, JOIN_EXISTING]);
 

@@ -1,5 +1,9 @@
 //! `solder demo` runs a cluster of child processes, named `n1`, `n2` and so on, with simulated
 //! devices and services. `tests/cli/demo.rs` tests what it prints.
+//!
+//! A device is a GPIO input or output. The key `devices/BOARD/NAME` holds its state, and the key
+//! `info` below it holds details as JSON. `services/SERVICE/BOARD` holds the address of a service.
+//! `golden::assert_message` compares a message with this file's `.golden` file.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
@@ -88,6 +92,8 @@ fn serves_example_data_survives_a_killed_member_and_stops_on_ctrl_c() {
 
     // The examples include a lamp, a schedule, a thermostat and a service.
     assert_eq!(demo.get(0, "devices/n2/lamp"), "off");
+    // `wants` is the state that a schedule or an input requests for an output. 6600 is the port of
+    // the music service.
     for (key, part) in [
         ("devices/n1/worktop/info", r#""schedule":{"wants""#),
         ("devices/n2/heater/info", r#""n2/temperature":{"wants""#),
@@ -167,6 +173,7 @@ fn members_exit_when_the_demo_is_killed() {
 }
 
 /// A member asks the kernel for a signal when the demo exits. The demo may be killed before that.
+/// The demo passes its process ID to each member in `SOLDER_DEMO_PROCESS`.
 #[test]
 fn member_does_not_start_if_the_demo_has_exited_already() {
     let data_dir = TempDir::new().unwrap();

@@ -1,5 +1,10 @@
 //! A single board whose flags may not match its data. An unused store can be replaced, but a store
 //! with data is kept, and the board reports a condition.
+//!
+//! A board that starts without flags creates a single-member cluster. `--discovery` with an invite
+//! URL makes it join another cluster instead, which discards its own store. A store is *unused* if
+//! no client has written to it. A *condition* is a problem that `solder status` reports, with a
+//! code, details and a fix. `member.toml` holds the member's identity.
 
 use std::fs;
 
@@ -14,6 +19,7 @@ const STORE_DELETED_LOG: &str = "deleted the single-board store";
 
 /// Returns the flag for joining a cluster with a well-formed invitation. Its host never responds.
 fn discovery_flag() -> String {
+    // The parts are the invitation's ID, its secret, and the fingerprint of the cluster's CA.
     let path = format!("join/{}#{}.{}", "8".repeat(16), "9".repeat(32), "a".repeat(64));
     format!("--discovery=https://{}/{path}", closed_address())
 }
@@ -83,6 +89,8 @@ fn new_store_reports_a_neighbouring_data_dir_until_it_is_used() {
     let mut server = Server::new().args("--name=kitchen").started();
     server.client().put(b"old", b"value").unwrap();
     server.kill();
+    // Move the data to a sibling directory. The board then starts with an empty store, as it would
+    // after a mistaken change of `--data-dir`.
     fs::rename(server.data_dir(), server.path("default.solder")).unwrap();
 
     server.set_args(&["--name=hall"]);

@@ -1,5 +1,12 @@
 //! Joining a running cluster as in etcd: `member add`, and then a start with
 //! `--initial-cluster-state=existing`.
+//!
+//! `Cluster::named` creates stopped servers, and `spawn_together` starts some as one cluster.
+//! `respawn_with_members(member, list, flags)` restarts a server with `list` as
+//! `--initial-cluster`. `JOIN_EXISTING` is `--initial-cluster-state=existing`.
+//! `add_learner(cluster, via, name)` runs `member add` at `via` for a member that does not vote.
+//! `exit_message` waits for a server to fail, and returns its error. `assert_redacted` compares a
+//! message with the labelled section of this file's `.golden` file, ignoring IDs and durations.
 
 use serde_json::json;
 use test_support::client::b64;

@@ -1,4 +1,11 @@
 //! Disaster recovery with `--force-new-cluster`, and from a snapshot.
+//!
+//! `Cluster::named` creates stopped servers, and `bootstrap` starts them as one cluster.
+//! `respawn_with_members(member, list, flags)` kills a server if it runs, and starts it with its
+//! data kept and `list` as `--initial-cluster`. `JOIN_EXISTING` is
+//! `--initial-cluster-state=existing`. `kill` is a crash, and `stop` is a clean shutdown. `put`,
+//! `value` and `call` retry until they succeed. A *condition* is a problem that a board reports in
+//! `solder status`, identified by a code.
 
 use serde_json::json;
 use test_support::{Cli, Cluster, golden};
@@ -24,6 +31,7 @@ fn force_new_cluster_recovers_from_a_lost_quorum() {
 
     // Saving a snapshot needs no quorum.
     cluster.spawn("b");
+    // This call only waits until `b` responds.
     cluster.call("b", "/v3/cluster/member/list", &json!({}));
     cluster.cli("b").current_dir(cluster.dir("b")).ok("snapshot save snapshot.db");
     assert!(cluster.dir("b").join("snapshot.db").exists());

@@ -1,5 +1,15 @@
 //! A member that has lost its data must not return under its old ID. It has forgotten its votes, so
 //! it could vote twice in one term.
+//!
+//! `Cluster::named` creates stopped servers, and `bootstrap` starts them as one cluster.
+//! `respawn_with_members(member, list, flags)` kills a server if it runs, and starts it with its
+//! data kept and `list` as `--initial-cluster`. `JOIN_EXISTING` is
+//! `--initial-cluster-state=existing`. `wipe` deletes a server's data. `exit_message` waits for a
+//! server to fail, and returns its error. `assert_redacted` compares a message with the labelled
+//! section of this file's `.golden` file, ignoring IDs and durations.
+//!
+//! The *founder* is a member that created the cluster alone and then added the others. `add_voter`
+//! and `add_learner` run `member add` at the first named member, for the second.
 
 use test_support::{Cluster, assert_contains, wait};
 

@@ -2,6 +2,13 @@
 //!
 //! These tests need etcd 3.5 or 3.6, because 3.7 has dropped this protocol:
 //! `ETCD=/usr/bin/etcd cargo test --test integration discovery::`.
+//!
+//! A client creates a *token* for a cluster of a given size. Each member started with the token's
+//! URL registers its address there, and waits until enough members have registered. Every Solder
+//! server includes this service, and `solder discovery serve` (`StandaloneService`) runs it alone.
+//!
+//! The last test uses `LanFixture`, which gives each machine its own network namespace and runs the
+//! service on an extra machine.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -98,6 +105,7 @@ fn check_bootstrap(etcd: &Path, service: SocketAddr, size: usize, interval: Dura
     assert_eq!(members[size - 1].client().get(b"a").unwrap().kvs[0].value, b"1");
     let registered = registrations(service, &token);
     assert_eq!(registered.ids.len(), size);
+    // A token's index starts at 1, and each registration increments it.
     assert_eq!(registered.index, size + 1);
 
     // etcd checks the size before it registers.
@@ -141,6 +149,7 @@ fn etcd_reports_an_unknown_token() {
     assert_contains(&EtcdMember::spawn(&etcd, "a", &url).wait_for_failure(), "discovery token");
 }
 
+/// `solder discovery new` appends `#SECRET` to a token's URL, for Solder's own boards.
 #[test]
 fn etcd_ignores_the_secret_in_a_url() {
     let Some(etcd) = find_etcd() else { return };

@@ -1,4 +1,11 @@
 //! `solder discovery new` gets a token from a discovery service, and appends a secret to its URL.
+//!
+//! Boards that start with the resulting URL, `http://HOST/TOKEN#SECRET`, form one cluster. They
+//! find each other by registering under the token, and use the secret to recognize each other's
+//! registrations. Every Solder server includes a discovery service, and `StandaloneService` runs
+//! one alone.
+//!
+//! `assert_wording` compares a message with the labelled section of this file's `.golden` file.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -33,6 +40,7 @@ fn prints_a_url_that_other_machines_can_reach() {
     assert_ne!(second_token_url, token_url);
     assert_ne!(second_secret, secret);
 
+    // The rest needs the server's non-loopback address, which this machine may not have.
     let Some(address) = lan_address(&server) else { return };
     let token = token_url.strip_prefix(&format!("http://{address}")).unwrap();
     assert_contains(get(address, &format!("{token}/_config/size")).text(), r#""value":"5""#);
@@ -51,6 +59,7 @@ fn warns_if_the_service_listens_only_on_loopback() {
     assert_wording("stderr", &output.stderr);
 }
 
+/// A size must be from 1 to 9, the maximum number of voters. Exit code 2 is a usage error.
 #[test]
 fn rejects_invalid_sizes() {
     let service = StandaloneService::start();

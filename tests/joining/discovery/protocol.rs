@@ -1,4 +1,8 @@
 //! Requests of the discovery protocol, and the servers that the tests in this folder send them to.
+//!
+//! This is etcd's v2 discovery protocol. A client creates a *token*, which is a directory for a
+//! cluster of a given size. Each future member registers its peer URL in that directory, and reads
+//! the other registrations to find its peers.
 
 use std::net::{SocketAddr, UdpSocket};
 
@@ -25,6 +29,7 @@ pub(super) fn new_token(address: SocketAddr, size: usize) -> String {
 
 /// Registers a member as etcd does, and returns the HTTP status.
 pub(super) fn register(address: SocketAddr, token: &str, id: u16) -> u16 {
+    // The value is `m{id}=http://10.0.0.1:{id}`, URL-encoded.
     let form = format!("value=m{id}%3Dhttp%3A%2F%2F10.0.0.1%3A{id}");
     let request = Request {
         method: "PUT",

@@ -1,4 +1,12 @@
 //! Where discovery tokens are served, how they are stored, and which clients may create them.
+//!
+//! In etcd's v2 discovery protocol, `/new` creates a *token*, under which the future members of a
+//! cluster register to find each other. Every Solder server offers this, and `StandaloneService`
+//! runs `solder discovery serve`, which offers nothing else.
+//!
+//! `new_token` takes the cluster's size and returns the token's path. `register` takes a member ID
+//! and returns the HTTP status. A token's index starts at 1, so its first registration has index 2.
+//! A request to `lan_address` counts as remote, because it does not use loopback.
 
 use solder_base::types::limits::DISCOVERY_BURST_MAX;
 use test_support::http::{Connection, Request};

@@ -2,6 +2,20 @@
 //!
 //! A discovery URL has the form `http://HOSTS/TOKEN#SECRET`. Any client with the token can
 //! register, but boards count only the registrations that prove knowledge of the secret.
+//!
+//! Boards with the same URL register under its token to find each other. The first creates the
+//! cluster, and admits the others.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `new_discovery_url(n)` starts a discovery service on an extra machine, and
+//! returns a URL with which `n` boards form a cluster. `join` starts a board with a URL and waits
+//! until it serves reads. The `spawn` methods start a board without waiting. `start_rejected`
+//! expects a board to exit, returns its error, and wipes its data.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
+//! compares a message with the labelled section of this file's `.golden` file.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -33,6 +47,7 @@ fn register_without_secret(lan: &LanFixture, url: &str, id: &str) {
         method: "PUT",
         path: &format!("/{}/{id}?prevExist=false", discovery_token(url)),
         headers: &[("content-type".to_owned(), "application/x-www-form-urlencoded".to_owned())],
+        // The value is `x=https://10.77.0.99:2380`, URL-encoded.
         body: Some(b"value=x%3Dhttps%3A%2F%2F10.77.0.99%3A2380"),
     };
     let response = lan.http(lan.discovery_machine(), &request).unwrap();
@@ -101,6 +116,7 @@ fn rejects_invalid_sizes_and_unknown_tokens() {
     let Some(mut lan) = LanFixture::new(1) else { return };
     let url = lan.new_discovery_url(1);
 
+    // The valid sizes are 1 to 9. Exit code 2 is a usage error.
     for size in [0, 10] {
         let output = lan.discovery_service.cli().run(format!("discovery new --size {size}"));
         assert_eq!(output.code, Some(2), "{output:?}");
@@ -145,6 +161,7 @@ fn ignores_registrations_without_the_secret() {
     lan.spawn_joining([1, 2], &url);
 
     lan.assert_one_cluster(Voters(3));
+    // Three boards, and the two foreign registrations.
     assert_eq!(lan.registration_count(&url), 5);
 }
 

@@ -1,5 +1,18 @@
 //! The founder, which is the first board to register with a discovery URL, crashes, moves or loses
 //! its disk while the cluster forms. One URL must never lead to two clusters.
+//!
+//! The founder creates the cluster and admits the other boards. The cluster accepts no writes until
+//! it has the number of members that the URL was created for.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `new_discovery_url(n)` starts a discovery service on an extra machine, and
+//! returns a URL with which `n` boards form a cluster. The `spawn` methods start a board without
+//! waiting, and plain `spawn` reuses its last flags. A board's log survives restarts and `wipe`,
+//! which deletes its data.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -57,7 +70,8 @@ fn the_founder_crashes_while_waiting_for_the_others() {
 }
 
 /// The founder deletes `formation.toml` once the cluster is formed, but a power cut can undo that.
-/// The founder must not wait for the original number of boards again.
+/// The founder must not wait for the original number of boards again. The file holds the URL's
+/// token, secret and size.
 #[test]
 fn the_founder_ignores_a_leftover_formation_file() {
     let Some(mut lan) = LanFixture::new(3) else { return };

@@ -1,4 +1,18 @@
 //! A discovery URL is for three boards, but the third board registers and then stays offline.
+//!
+//! The first board to register, the *founder*, creates the cluster and admits the others. The
+//! cluster accepts no writes until it has three members. These tests cover the ways to end that
+//! wait. An invitation, from `solder invite`, is another URL that admits boards.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `new_discovery_url(n)` starts a discovery service on an extra machine, and
+//! returns a URL with which `n` boards form a cluster. The `spawn` methods start a board without
+//! waiting, and plain `spawn` reuses its last flags.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
+//! compares a message with the labelled section of this file's `.golden` file.
 
 use std::time::Duration;
 

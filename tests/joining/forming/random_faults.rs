@@ -5,6 +5,20 @@
 //! faults are repaired, the boards must be one cluster that has every acknowledged write.
 //!
 //! A seed repeats the random choices, but not their timing.
+//!
+//! With a discovery URL, boards find each other through the discovery service, and the cluster is
+//! *incomplete* until it has the number of members that the URL was created for. With an invite
+//! URL, they join the running board 0.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `new_discovery_url(n)` starts a discovery service on an extra machine, and returns a
+//! URL with which `n` boards form a cluster. The `spawn` methods start a board without waiting, and
+//! plain `spawn` reuses its last flags.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five.
 
 use std::collections::VecDeque;
 use std::thread;
@@ -58,6 +72,7 @@ fn run_in_parallel(board_counts: &[usize], scenario: fn(usize, Rng)) {
 fn form_with_discovery_url(boards: usize, mut rng: Rng) {
     // Sometimes more boards use the URL than it was created for.
     let size = if rng.u8(..3) == 0 { rng.usize(1..=boards) } else { boards };
+    // One run in four has no faults.
     let injects_faults = rng.u8(..4) > 0;
     let mut rng = Rng::with_seed(rng.u64(..));
 
@@ -168,6 +183,7 @@ impl FaultRun {
 
         self.lan.net().heal_all();
         self.lan.start_discovery_service();
+        // This restarts the killed boards.
         self.lan.resume_all();
         self.lan.assert_one_cluster(Voters::default_for(self.lan.size()));
     }
@@ -216,6 +232,7 @@ impl FaultRun {
         }
     }
 
+    /// Sends one put to a random board. If it succeeds, the final check expects it on every board.
     fn try_write(&mut self) {
         let board = self.random_board();
         if !self.lan.server(board).is_running() {

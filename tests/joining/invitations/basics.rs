@@ -1,5 +1,18 @@
 //! The usual way to build a cluster: `solder serve` on the first board, `solder invite` there, and
 //! the URL on all other boards.
+//!
+//! The cluster has its own certificate authority (CA), whose private key is needed to admit a
+//! board. `solder member list` explains each member's role, and `wait_for_role` waits for such an
+//! explanation.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
+//! methods start a board without waiting.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -49,6 +62,7 @@ fn check_joining(boards: usize, learner_role: &str) {
     for board in lan.all() {
         assert_contains(&list, &name(board));
     }
+    // The first board had this peer address before its first invitation.
     assert!(!list.contains("127.0.0.1:2380"), "{list}");
 
     // Each role follows a UTC time. That includes the first board, which was never promoted.
@@ -93,6 +107,7 @@ fn commands_find_a_board_that_does_not_listen_on_loopback() {
     lan.cli(0).ok("member remove shed");
 }
 
+/// The cluster first gets three boards and 500 keys, which every later board must receive.
 #[test]
 fn twenty_boards_join_ten_at_a_time() {
     let Some(mut lan) = LanFixture::new(23) else { return };

@@ -1,5 +1,15 @@
 //! How a member handles join requests. The tests send the requests themselves, from the machine of
 //! board 1, so they can repeat a request or make it invalid.
+//!
+//! A new board sends its name, public key and addresses to a member, with the secret from an invite
+//! URL. The member adds it to the member list and responds with `Welcome`, or responds with
+//! `Refused`. Board 1 never runs a server here, so the admitted members never come online.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads.
+//!
+//! `assert_wording` compares a message with the labelled section of this file's `.golden` file.
 
 use std::time::Duration;
 
@@ -16,7 +26,9 @@ fn identity(lan: &LanFixture, port: u16) -> TlsIdentity {
     TlsIdentity::open_or_create(&lan.dir(1).join(format!("tls-{port}"))).unwrap()
 }
 
-/// Returns a valid request of the imaginary board at this port. Its host name is `new`.
+/// Returns a valid request of the imaginary board at this port. Its host name is `new`. If that
+/// name is taken, the member appends `suffix`. `board` is the hardware ID, and `level` is the
+/// highest feature level (set of Raft commands) that the board's version supports.
 fn join_request(lan: &LanFixture, port: u16) -> JoinRequest {
     JoinRequest {
         name: "new".to_owned(),
@@ -124,10 +136,13 @@ fn rejects_invalid_requests_before_storing_anything() {
     assert_contains(&expect_rejection(send(&lan, &url, &old_version)), "Upgrade Solder");
 
     assert_eq!(lan.members(0).len(), 1);
+    // The invitation has been used zero times.
     assert_contains(&list_entry(&lan, &url), " 0");
     expect_admission(send(&lan, &url, &valid()));
 }
 
+/// A request with the name and hardware ID of an offline member is taken to be that board with a
+/// new SD card. In every other case, the name gets a suffix.
 #[test]
 fn a_board_gets_its_old_name_once_the_member_with_its_hardware_is_offline() {
     let Some(mut lan) = LanFixture::new(3) else { return };

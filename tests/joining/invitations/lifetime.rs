@@ -1,4 +1,20 @@
 //! An invitation is valid until it is revoked, used up or expired.
+//!
+//! An *invitation* is a secret that lets new boards join a cluster. `solder invite` prints it as a
+//! URL, which a new board gets with `--discovery`. By default, it lasts 24 hours and admits any
+//! number of boards. `--ttl=0` never expires, and `--uses` limits the number of boards.
+//! `solder invite --list` shows uses as `1 of 2`.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads. `start_rejected`
+//! expects a board to exit, returns its error, and wipes its data. `start_first_board` starts board
+//! 0 without creating an invitation.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
+//! compares a message with the labelled section of this file's `.golden` file.
 
 use test_support::{assert_contains, wait};
 

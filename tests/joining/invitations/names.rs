@@ -1,4 +1,15 @@
 //! Member names are unique. A board is named after its host unless it has `--name`.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads. `start_rejected`
+//! expects a board to exit, returns its error, and wipes its data. Here, all four have the host
+//! name `raspberrypi`, and their MAC addresses end in 0001 to 0004.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five. `assert_wording` compares a message with the labelled
+//! section of this file's `.golden` file.
 
 use crate::joining::fixture::{LanFixture, Voters, assert_wording};
 

@@ -1,4 +1,20 @@
 //! Invite URLs that are mistyped, or whose hosts are unreachable or belong to another cluster.
+//!
+//! An invite URL has the form `https://HOSTS/join/ID#SECRET.FINGERPRINT`, and a new board gets it
+//! with `--discovery`. The fingerprint identifies the cluster's CA. If the hosts fail, the board
+//! also searches for the cluster with mDNS. A *condition* is a problem that a board reports in
+//! `solder status`, identified by a code.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
+//! methods start a board without waiting. `start_rejected` expects a board to exit, returns its
+//! error, and wipes its data. A board started without a URL creates its own cluster.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
+//! compares a message with the labelled section of this file's `.golden` file.
 
 use std::time::{Duration, Instant};
 
@@ -81,6 +97,7 @@ fn gives_up_only_if_every_host_belongs_to_another_cluster() {
     let url = InviteUrl::parse(&lan.start_and_invite(&["--no-mdns"]));
     for board in [1, 2] {
         lan.start_with(board, &[]);
+        // With its first invitation, a board starts to listen for join requests.
         lan.invite(board, &[]);
     }
     let [right, wrong_1, wrong_2] = [0, 1, 2].map(|board| lan.peer_address(board));
@@ -127,7 +144,8 @@ fn a_member_ignores_the_url_of_another_cluster() {
     lan.server(2).wait_for_condition("discovery-ignored");
 }
 
-/// The systemd unit starts a board without a URL, before the user has configured one.
+/// The systemd unit starts a board without a URL, before the user has configured one. "Keys" here
+/// are keys that a client has stored.
 #[test]
 fn a_board_that_ran_alone_joins_only_if_it_has_no_keys() {
     let Some(mut lan) = LanFixture::new(2) else { return };

@@ -1,4 +1,16 @@
 //! What a board reports to clients and to systemd while it waits for admission.
+//!
+//! A board that starts with an invite URL keeps retrying until a member admits it. The test plays
+//! systemd: it receives the board's `sd_notify` messages on the socket named by `NOTIFY_SOCKET`.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. The `spawn` methods start a board without waiting, and plain `spawn` reuses its last
+//! flags.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five, so two boards have one voter.
 
 use std::os::unix::net::UnixDatagram;
 
@@ -28,7 +40,8 @@ fn a_waiting_board_reports_its_state_to_systemd_and_clients() {
     lan.kill(0);
     lan.spawn_with(1, &["--discovery", &url]);
 
-    // The board reports READY, so that the boot does not wait for the cluster.
+    // The board reports READY, so that the boot does not wait for the cluster. Its first message
+    // extends systemd's start timeout to ten minutes.
     assert_eq!(receive(&systemd), "EXTEND_TIMEOUT_USEC=600000000\n");
     for _ in 0..2 {
         let message = receive(&systemd);

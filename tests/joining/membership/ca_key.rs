@@ -1,5 +1,20 @@
 //! Admitting a board requires the private key of the cluster's CA, which only voters have. These
 //! tests lose voters or whole clusters, with and without a backup of that key.
+//!
+//! The cluster's certificate authority (CA) signs each member's certificate, and an invite URL
+//! includes the CA's fingerprint. The command line calls the CA "authority". `--force-new-cluster`
+//! turns one member into a new single-member cluster with the same data.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
+//! methods start a board without waiting, and plain `spawn` reuses its last flags. `start_rejected`
+//! expects a board to exit, returns its error, and wipes its data.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
+//! compares a message with the labelled section of this file's `.golden` file.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,20 @@
 //! `solder member renew-key` gives a board a new key. The board creates the key, has a voter
 //! certify it, stores it, and then tells the cluster to revoke the old key.
+//!
+//! This is the private key that identifies the board to its peers. A voter certifies it with the
+//! key of the cluster's certificate authority (CA).
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
+//! methods start a board without waiting, and plain `spawn` reuses its last flags. `start_writer`
+//! writes continuously in the background, and `stop_writer` returns the gaps between its
+//! acknowledged writes.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
+//! compares a message with the labelled section of this file's `.golden` file.
 
 use std::fs;
 use std::time::Duration;
@@ -35,7 +50,10 @@ fn renew(lan: &LanFixture, board: usize) -> String {
     output
 }
 
-/// Makes a board crash at a named point of a renewal, and leaves it stopped.
+/// Makes a board crash at a named point of a renewal, and leaves it stopped. The points, in order,
+/// are `made` (`next.key` is written), `certified` (`next.crt` is written), `half` (the key is
+/// renamed into place, which commits the renewal), `kept` (the certificate is renamed too), and
+/// `told` (the cluster has stored the new key).
 fn crash_during_renewal(lan: &mut LanFixture, board: usize, crash_point: &str) {
     lan.set_env(board, CRASH_AT, crash_point);
     lan.restart(board);
@@ -100,6 +118,7 @@ enum Recovery {
 
 #[test]
 fn a_renewal_survives_a_crash_at_each_step() {
+    /// These three are offsets from the current leader's index.
     const LEADER: usize = 0;
     const FIRST_FOLLOWER: usize = 1;
     const SECOND_FOLLOWER: usize = 2;

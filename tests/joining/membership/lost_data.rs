@@ -3,6 +3,23 @@
 //! A member that has forgotten its votes must never continue under its old ID. A board with an
 //! empty data directory, as after a new SD card, rejoins as a new member. A board that has kept its
 //! key in `tls/` would be recognized as the old member, so it exits with an error.
+//!
+//! The leader recognizes a wiped board by its hardware ID, and removes its old member. The
+//! *founder* is the board that creates the cluster of a discovery URL. Admitting a board needs the
+//! key of the cluster's CA, which the voters receive. `REPLACE_AFTER_5S` makes the leader replace a
+//! voter that has been offline for 5 s.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `new_discovery_url(n)` starts a discovery service on an extra machine, and returns a
+//! URL with which `n` boards form a cluster. `join` starts a board with a URL and waits until it
+//! serves reads. The `spawn` methods start a board without waiting, and plain `spawn` reuses its
+//! last flags. `start_writer` writes continuously in the background.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
+//! compares a message with the labelled section of this file's `.golden` file.
 
 use std::fs;
 

@@ -1,10 +1,25 @@
 //! Boards that were admitted, but that no member has connected to yet. Such a board has an ID, and
-//! knows the cluster only through its URL.
+//! knows the cluster only through its invite URL.
+//!
+//! Joining has two steps. First the board contacts a host in the invite URL, and is added to the
+//! member list. Then the leader connects to the peer URL that the board advertised, and sends it
+//! the data. These tests interrupt joining between the two steps.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
+//! methods start a board without waiting, and plain `spawn` reuses its last flags. `start_rejected`
+//! expects a board to exit, returns its error, and wipes its data.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five, so two boards have one voter.
 
 use test_support::assert_contains;
 
 use crate::joining::fixture::{LanFixture, Voters, log};
 
+/// Logged once the board is admitted and its client port is open. It has no data yet.
 const LOG_STARTED: &str = "serving clients at";
 const LOG_NOT_CONTACTED: &str = "no member has connected to it";
 
@@ -23,6 +38,7 @@ fn completes_joining_from_a_new_address() {
     let url = lan.start_and_invite(&[]);
     admit_with_wrong_address(&mut lan, &url);
 
+    // Without the wrong flag, the board advertises its real address.
     lan.spawn_joining([1], &url);
 
     lan.assert_one_cluster(Voters(1));
@@ -41,6 +57,8 @@ fn learns_that_it_was_removed() {
     assert_contains(&error, log::REMOVED);
     assert_contains(&error, "solder invite");
 
+    // The rejected board has been wiped, so it joins as a new member. The invitation is still
+    // valid.
     lan.join(1, &url);
     lan.assert_one_cluster(Voters(1));
 }
@@ -56,5 +74,6 @@ fn warns_while_no_member_connects() {
     lan.wait_for_log(1, LOG_NOT_CONTACTED);
 
     lan.spawn(0);
+    // This waits for a linearizable read, which needs contact with the leader.
     lan.wait_until_serving(1);
 }

@@ -1,4 +1,17 @@
 //! Voters that go offline are replaced by learners, and keep their identity when they return.
+//!
+//! With `REPLACE_AFTER_5S`, the leader replaces a voter that has been offline for 5 s. A board's
+//! hardware ID comes from its MAC address.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. The `spawn` methods start a board without waiting, and plain `spawn` reuses its last
+//! flags. `start_writer` writes continuously in the background, and `stop_writer` returns the gaps
+//! between its acknowledged writes.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -109,6 +122,7 @@ fn an_offline_board_is_not_removed_because_another_has_its_hardware_id() {
     }
 
     let start = Instant::now();
+    // Keep checking for several times as long as the leader waits for an offline board.
     while start.elapsed() < Duration::from_secs(20) {
         assert!(lan.lists_member(0, id), "the offline board was removed");
         thread::sleep(Duration::from_millis(200));

@@ -1,4 +1,13 @@
 //! If a board or a device is renamed in the config file, its commands, schedules and wires follow.
+//!
+//! A *device* is a GPIO line of a board, named `BOARD/DEVICE`. An unconfigured line goes by its
+//! line name, such as `GPIO17`. The key `devices/BOARD/DEVICE` holds its state, and
+//! `wait_for_device` waits for a value under `devices/`. Below that key, `set` holds the last
+//! *command*, `schedule` the times at which an output is on, and `wire/INPUT` a *wire*, which makes
+//! an input control the output. With `--toggle`, each press flips the output.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on.
 
 use std::fs;
 
@@ -18,7 +27,8 @@ devices.lamp = { line = "GPIO17", direction = "output" }
 devices.bell = { line = "GPIO27" }
 "#;
 
-/// Renames the lamp again. An output with `longest-on` must start in the off state.
+/// Renames the lamp again. An output with `longest-on` must start in the off state. `longest-on`
+/// limits how long the output may stay on.
 const LIMITED_CONFIG: &str = r#"
 name = "hall"
 devices.light = { line = "GPIO17", direction = "output", longest-on = "1h" }
@@ -42,6 +52,7 @@ fn commands_schedules_and_wires_follow_a_new_name() {
     lan.wait_for_device("kitchen/button", "off");
     first.ok("gpio set kitchen/GPIO17 on");
     first.ok("gpio wire kitchen/button kitchen/GPIO17 --toggle");
+    // A paused schedule never switches the output, so the time of day does not affect the test.
     first.ok("put devices/kitchen/GPIO17/schedule 'paused 18:00 to 23:00'");
     let url = lan.invite(0, &[]);
     lan.start_with(1, &["--discovery", &url, "--gpio=simulated"]);

@@ -1,4 +1,18 @@
 //! `--replace NAME` makes a new board take over the name and devices of an offline member.
+//!
+//! A *device* is a GPIO line, named `BOARD/LINE`, and `wait_for_device` waits for its state.
+//! `gpio wire INPUT OUTPUT --toggle` makes each press of the input flip the output. A *condition*
+//! is a problem that a board reports in `solder status`, identified by a code. `REPLACE_AFTER_5S`
+//! makes the leader give up on an offline voter after 5 s.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
+//! methods start a board without waiting, and plain `spawn` reuses its last flags.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five.
 
 use std::thread;
 use std::time::Duration;
@@ -66,6 +80,8 @@ fn does_not_replace_a_running_or_unknown_member() {
 
     // Both boards have joined as additional members.
     lan.assert_one_cluster(Voters(3));
+    // The sorted names are `attic`, `n1`, `n2`, and `n2` with a suffix, because that name was
+    // taken.
     let names = lan.member_names(0);
     assert!(names[0] == "attic" && names[3].starts_with("n2-"), "{names:?}");
     let status = lan.cli(2).run("endpoint status");

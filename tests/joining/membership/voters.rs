@@ -1,4 +1,20 @@
 //! How many boards vote, and when the leader promotes a learner.
+//!
+//! Every new board starts as a learner. The leader promotes learners in pairs, up to the limit that
+//! `--voters` sets. `solder member list` explains each member's role, and `wait_for_role` waits for
+//! such an explanation. `REPLACE_AFTER_5S` makes the leader replace an unreachable voter after 5 s.
+//! Test servers run their long waits three times faster, and `scaled` converts a duration to match.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `new_discovery_url(n)` starts a discovery service on an extra machine, and returns a
+//! URL with which `n` boards form a cluster. `join` starts a board with a URL and waits until it
+//! serves reads. The `spawn` methods start a board without waiting.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
+//! compares a message with the labelled section of this file's `.golden` file.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -73,6 +89,7 @@ fn a_lagging_learner_is_not_promoted() {
         return skip::unsupported("the kernel has no tbf queueing discipline");
     }
     lan.cli(0).ok("cluster set --voters 3");
+    // This restarts the two killed learners.
     lan.resume_all();
 
     let start = Instant::now();
@@ -144,6 +161,7 @@ fn a_voter_that_cannot_reach_another_voter_is_replaced() {
     assert_ne!(is_learner(&lan, 1), is_learner(&lan, 2));
 }
 
+/// A replica is a board that joined with an invitation for `--role=replica`.
 #[test]
 fn replicas_are_never_promoted() {
     let Some(mut lan) = LanFixture::new(3) else { return };
@@ -157,6 +175,7 @@ fn replicas_are_never_promoted() {
 
     lan.assert_one_cluster(Voters(1));
     let list = lan.cli(0).ok("member list");
+    // The role follows a UTC time, which ends in `Z`.
     let (_, role) = list.lines().last().unwrap().split_once("Z, ").unwrap();
     assert_wording("role", role);
 }

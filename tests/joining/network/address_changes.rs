@@ -1,5 +1,18 @@
 //! Members get new IP addresses, and find each other again by host name or with mDNS. "Move" means
 //! such a change of address.
+//!
+//! `update_hosts_files` stands in for a router's DNS: it makes all host names resolve to the
+//! current addresses. `resume_all` restarts the killed boards. A member that has moved must update
+//! its own peer URL in the member list, and `assert_one_cluster` checks that too.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
+//! methods start a board without waiting.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five.
 
 use std::net::Ipv4Addr;
 use std::thread;
@@ -17,6 +30,7 @@ fn start_with_host_names(boards: usize) -> Option<LanFixture> {
     let hosts: Vec<_> = (0..boards).map(|board| format!("{}:{PEER_PORT}", name(board))).collect();
     let url = InviteUrl::parse(&lan.start_and_invite(&[])).with_hosts(&hosts);
 
+    // Restart board 0 with the URL too, so that every board knows the host names.
     lan.kill(0);
     lan.spawn_joining(0..boards, &url);
     lan.assert_one_cluster(Voters(3));
@@ -94,6 +108,7 @@ fn all_members_move_while_powered_off_and_lose_their_name_server() {
 #[test]
 fn members_without_host_names_find_each_other_with_mdns() {
     let Some(mut lan) = LanFixture::new(3) else { return };
+    // `--discovery mdns` makes the first board announce itself with mDNS.
     lan.start_and_invite(&["--discovery", "mdns"]);
     let url = lan.invite_for_mdns(0);
     lan.join(1, &url);

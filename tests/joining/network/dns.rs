@@ -1,4 +1,13 @@
 //! The sockets of a board's DNS server, and its responses for a service with several instances.
+//!
+//! Each board serves the zone `solder.internal` at the addresses in `--dns`. A *service* is a named
+//! program, such as `web`, that `solder service add` registers on a board. Each registration is an
+//! *instance*. The names are `SERVICE.solder.internal` and `TAG.SERVICE.solder.internal`. A
+//! *condition* is a problem that a board reports in `solder status`, identified by a code.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `dns_query` repeats a query from the board itself until the given server
+//! responds.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -40,6 +49,7 @@ fn an_empty_tcp_frame_closes_the_connection() {
     lan.start_with(0, &["--dns", LOCAL_SERVER]);
     let mut stream = lan.net().run_inside(0, || TcpStream::connect(LOCAL_SERVER)).unwrap();
 
+    // Over TCP, each DNS message begins with its 16-bit length.
     stream.write_all(&0_u16.to_be_bytes()).unwrap();
 
     assert_eq!(stream.read(&mut [0; 2]).unwrap(), 0);
@@ -58,6 +68,7 @@ fn instances_on_one_board_share_an_address_record() {
     lan.cli(0).ok("service add node_exporter --id second --port 9101 --tag Blue --check off");
 
     wait::until("both instances are listed", || answer_count("node_exporter", Rtype::SRV) == 2);
+    // Names ignore case, and a hyphen matches an underscore.
     assert_eq!(answer_count("node-exporter", Rtype::A), 1);
     assert_eq!(answer_count("blue.node-exporter", Rtype::SRV), 1);
 }

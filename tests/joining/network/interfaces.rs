@@ -1,4 +1,16 @@
 //! Boards with several network interfaces, or with only IPv6.
+//!
+//! An invite URL lists the addresses at which a new board can contact the members.
+//! `add_isolated_interface` adds an interface on a network without other machines. `switch_to_ipv6`
+//! gives board 0 the address `fd77::1`.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five, so two boards have one voter.
 
 use std::net::Ipv4Addr;
 
@@ -66,7 +78,8 @@ fn boards_with_many_interfaces_have_a_certificate_for_the_cluster_address() {
     let url = lan.start_and_invite(&[]);
     lan.join(1, &url);
 
-    // The first access token turns on HTTPS.
+    // The first access token turns on HTTPS. An access token lets a client on another machine log
+    // in.
     lan.cli(0).ok("access new laptop");
 
     let ca = lan.tls_dir(0).join("ca.crt");

@@ -1,4 +1,18 @@
 //! An `mdns://` invite URL has no hosts. The new board searches for members with multicast DNS.
+//!
+//! A member announces itself with mDNS while an invitation is open, or if it runs with
+//! `--discovery mdns` or an `mdns://` URL. `--no-mdns` prevents that. `for_mdns` converts an invite
+//! URL to the `mdns://` form. A *condition* is a problem that a board reports in `solder status`,
+//! identified by a code.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
+//! methods start a board without waiting.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five, so two boards have one voter.
 
 use domain::base::Rtype;
 use test_support::assert_contains;
@@ -19,6 +33,7 @@ fn boards_join_with_and_without_a_default_route() {
     lan.spawn_joining([2], &url);
     lan.wait_for_log(2, LOG_NO_RESPONSE);
 
+    // Board 0 restarts without `--no-mdns`, so the others can find it.
     lan.kill(0);
     lan.spawn_joining([0, 1, 3], &url);
     lan.assert_one_cluster(Voters(3));

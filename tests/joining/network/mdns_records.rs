@@ -1,5 +1,17 @@
 //! The mDNS and DNS-SD records that a board publishes for itself and for its services. A board
 //! publishes them through avahi if avahi is running, and otherwise responds to queries itself.
+//!
+//! A *service* is a named program, such as `web`, that `solder service add` registers on a board.
+//! Each registration is an *instance*. It is published as `NAME.local`. With `--discovery mdns`,
+//! the member itself is published under `_solder._tcp.local`. A *condition* is a problem that a
+//! board reports in `solder status`, identified by a code.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
+//! methods start a board without waiting. A board started without a URL is a cluster of its own.
+//! `mdns::wait_for_record` repeats a query from the last machine until the given board responds
+//! with the expected record.
 
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -1,4 +1,17 @@
 //! DNS lists the instances of a service only while they are healthy and reachable.
+//!
+//! A *service* is a named program, such as `web`, that `solder service add` registers on a board.
+//! Each registration is an *instance*. The board checks its instance by connecting to the port, and
+//! publishes the result in a key with a lease, which expires if the board dies. Every board serves
+//! the healthy instances as `web.solder.internal`.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, TcpListener};
@@ -101,6 +114,7 @@ fn dns_follows_the_health_of_instances_and_boards() {
     wait::until("the name no longer exists", || !resolve(&lan).no_error());
 }
 
+/// Checks for seven seconds that the board responds to requests that need no quorum.
 fn assert_stays_responsive(lan: &LanFixture, board: usize) {
     let start = Instant::now();
     while start.elapsed() < Duration::from_secs(7) {

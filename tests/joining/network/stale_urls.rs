@@ -1,5 +1,18 @@
 //! DHCP changes the members' addresses between an invitation and its use. While an invitation is
 //! open, the members announce themselves with mDNS, so the new board can still find them.
+//!
+//! An invite URL lists the members' addresses at the time of `solder invite`. The invitation is
+//! *open* until it expires or is used up. A board announces itself through avahi, the system's mDNS
+//! daemon, if that is running. Otherwise it opens an mDNS socket itself.
+//!
+//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
+//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
+//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
+//! methods start a board without waiting, and plain `spawn` reuses its last flags.
+//!
+//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
+//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
+//! the number of voters odd and at most five, so two boards have one voter.
 
 use std::net::Ipv4Addr;
 
@@ -32,6 +45,7 @@ fn joins_through_avahi_when_another_cluster_has_the_address() {
     let Some(mut lan) = LanFixture::new(3) else { return };
     let Some(_avahi) = Avahi::start(&mut lan, 0) else { return };
     let url = lan.start_and_invite(&[]);
+    // Board 1 is another cluster, and takes over the address in the URL.
     lan.start_with(1, &[]);
     lan.invite(1, &[]);
     lan.wait_for_log(0, LOG_ANNOUNCED);

@@ -1,4 +1,7 @@
 //! Reads the kernel's counters for each member: CPU time, disk writes and peer traffic.
+//!
+//! The scale benchmark runs all members of a cluster as processes on this machine. It takes one
+//! reading before a phase and one after it, and reports the difference.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,6 +30,7 @@ pub(super) struct Counters {
 
 impl Counters {
     pub(super) fn read(cluster: &Cluster) -> Counters {
+        // One line for each TCP connection, with its counters and the process that owns it.
         let sockets = Cli::new().program("ss").ok("-tinpOH state established");
         let members = cluster.boards.iter().map(|server| MemberCounters::read(server, &sockets));
         Counters { members: members.collect() }
@@ -90,6 +94,7 @@ fn cpu_time(server: &Server) -> Duration {
     let (_, after_name) = stat.rsplit_once(") ").unwrap();
     let fields: Vec<&str> = after_name.split(' ').collect();
 
+    // These are `utime` and `stime`, fields 14 and 15 in proc(5). `fields` begins at field 3.
     let user_ticks: u32 = fields[11].parse().unwrap();
     let system_ticks: u32 = fields[12].parse().unwrap();
     CPU_TICK * (user_ticks + system_ticks)

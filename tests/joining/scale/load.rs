@@ -1,5 +1,8 @@
 //! Writes to one member as fast as possible. The clients share the machine with the members, so
 //! they use raw sockets, which cost less CPU time than the harness's client.
+//!
+//! This is the load phase of the scale benchmark, which divides each member's CPU time and traffic
+//! by the number of puts. The requests use etcd's JSON API, in which keys and values are base64.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

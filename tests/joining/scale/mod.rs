@@ -15,6 +15,10 @@
 //! | `SECONDS_SETTLING` | An extra wait before the idle phase |
 //! | `SECONDS_IDLE` | The length of the idle phase |
 //! | `SECONDS_OF_PUTS` | The length of the load phase, in which clients write to the leader |
+//!
+//! A learner is a member that replicates but does not vote. `3+20` means 3 voters and 20 learners.
+//! For each cluster, the benchmark measures the idle cost, the time for a put to reach all members,
+//! and the cost of a put under load.
 
 mod counters;
 mod load;
@@ -39,7 +43,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time for the work that is left over after a start.
 const SETTLING_TIME: Duration = Duration::from_secs(10);
 
-/// A typical board, with four devices and a service.
+/// A typical board, with four devices and a service. A device is a GPIO input or output, and a
+/// service is a port that the board publishes in DNS.
 const DEVICES_CONFIG: &str = r#"gpio = "simulated"
 devices.lamp = { line = "GPIO17", direction = "output" }
 devices.fan = { line = "GPIO18", direction = "output" }
@@ -78,6 +83,7 @@ fn measure(spec: &str) -> Row {
     thread::sleep(SETTLING_TIME);
     let leader = cluster.leader();
     if has_devices {
+        // Check that every board has published its devices and its service.
         let keys = cluster.cli(leader).ok("get '' --prefix --keys-only");
         assert_eq!(keys.matches("/door/info").count(), cluster.size(), "{keys}");
         assert_eq!(keys.matches("services/sensor/").count(), cluster.size(), "{keys}");

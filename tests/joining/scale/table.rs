@@ -1,4 +1,8 @@
 //! Formats the measurements of each cluster as a Markdown row. `benches/figures` parses the cells.
+//!
+//! The scale benchmark measures each cluster while it is idle, and while clients write to its
+//! leader as fast as they can. A `Cost` is one member's CPU time, wake-ups, disk writes and peer
+//! traffic in one phase. Learners are the members that do not vote, and a cluster may have none.
 
 use std::fmt;
 use std::time::Duration;
@@ -69,6 +73,7 @@ impl fmt::Display for Row {
     }
 }
 
+/// Formats packets per minute, wake-ups per minute, CPU usage, and the bytes written to disk.
 fn idle_cell(cost: Option<Cost>, duration: Duration) -> String {
     let Some(cost) = cost else { return String::new() };
     let minutes = duration.as_secs_f64() / 60.0;

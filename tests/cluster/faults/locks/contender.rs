@@ -4,6 +4,11 @@
 //! create revision, which is the *fencing token*. The client misbehaves at random, so that leases
 //! expire at every stage: it may not renew its lease while it waits, stall while it holds the lock,
 //! or never unlock.
+//!
+//! The lock test runs several contenders while it kills and pauses the cluster's leader, and then
+//! checks that no two holders overlapped. A `FailoverClient` talks to one member at a time, and
+//! `fail_over` switches to the next member after a pause. `CallError::Unknown` means that a request
+//! may or may not have taken effect.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;

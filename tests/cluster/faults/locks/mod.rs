@@ -4,6 +4,11 @@
 //! the lock. That key's create revision is the holder's *fencing token*, so tokens increase from
 //! one holder to the next. Holders tag their work with their token. If the tokens ever decrease,
 //! two holders overlapped.
+//!
+//! A `Contender` is a client that takes the lock in a loop, and writes only while its token is
+//! valid. `Nemesis` injects the faults into three real servers, and its `sleep` lasts 0.2 to 2.5 s.
+//! `solder lock` runs a command while it holds a lock, and passes the token in
+//! `SOLDER_LOCK_REVISION`.
 
 mod contender;
 

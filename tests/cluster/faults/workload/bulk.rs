@@ -2,6 +2,10 @@
 //!
 //! Its responses are not checked. It exists so that the comparisons between members, and between
 //! watches, also cover revisions with many events.
+//!
+//! It is one of the clients that run while a fault test crashes and partitions a cluster. A
+//! `FailoverClient` talks to one member at a time, and `fail_over` switches to the next member
+//! after a pause.
 
 use std::net::SocketAddr;
 use std::thread;
@@ -19,6 +23,7 @@ const KEY_COUNT: usize = 100;
 const PUTS_PER_TXN_MAX: usize = 30;
 const VALUE_BYTES_MAX: usize = 8 << 10;
 
+/// Sends requests until `stop` is set. One in ten deletes all of this client's keys.
 pub(super) fn run(addresses: &[SocketAddr], seed: u64, stop: &StopFlag) {
     let mut client = FailoverClient::new(addresses, Duration::from_secs(5));
     // The nemesis uses the seed as it is, and the two must make independent choices.

@@ -3,6 +3,10 @@
 //! A client grants a lease, attaches keys to it, renews it a few times, and then waits for the keys
 //! to disappear. The lease must last for its full TTL from the moment that the client *sent* the
 //! last successful renewal. It may last longer, because each new leader restarts the TTL.
+//!
+//! These clients run while a fault test crashes and partitions a cluster, so any request may fail.
+//! A `FailoverClient` talks to one member at a time, and `fail_over` switches to the next member
+//! after a pause.
 
 use std::net::SocketAddr;
 use std::thread;
@@ -127,6 +131,7 @@ impl LeaseClient {
 }
 
 impl Lease {
+    /// Call this when the lease is found to be gone. Fails if that is too early.
     #[track_caller]
     fn assert_may_have_expired(&self) {
         let Lease { id, ttl, renewed_at, .. } = self;

@@ -9,6 +9,10 @@
 //!
 //! The events from the watches form the event log, which tells the linearizability checker what the
 //! cluster really committed.
+//!
+//! A test calls `new`, then `run_during` with a closure that injects faults, and then `verify`. The
+//! history clients record the start, end and result of each call in the `Recorder`. A call is
+//! *indeterminate* if it failed in a way that leaves open whether it took effect.
 
 mod bulk;
 mod leases;
@@ -84,6 +88,7 @@ impl Workload {
         // Expiring leases are the last writes.
         leases::wait_until_all_expire(&mut cluster.client(cluster.newest_leader()));
 
+        // A final read at each member adds its end state to the history.
         let first_unused_id = self.history_client_count() as u64;
         for (id, &address) in (first_unused_id..).zip(&self.addresses) {
             HistoryClient::new(id, &[address], self.seed, &self.recorder).read_all_keys();
@@ -122,6 +127,7 @@ impl Workload {
 
         while !stop.is_set() {
             let slowest_watch = self.watches.iter().map(ResumingWatch::last_revision).min();
+            // The client compacts only up to this revision, so that it cancels no watch.
             client.make_random_call(slowest_watch.unwrap());
             // Limit the rate, because several clusters share this machine.
             thread::sleep(Duration::from_millis(2));

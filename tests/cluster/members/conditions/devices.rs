@@ -1,4 +1,12 @@
 //! Conditions for devices and the MQTT bridge.
+//!
+//! A *condition* is a problem that a board reports in `solder status`, identified by a code.
+//! `ConditionFixture::start(code, subject)` starts the members `m0` to `m2`, with `m1` as the
+//! leader, and names the condition that the test is about. `expect_reported` waits until the status
+//! and the metrics of `m0` show that condition, and `expect_cleared` waits until they do not.
+//!
+//! A *device* is a GPIO line or a sensor of a board, controlled through keys under `devices/`. The
+//! bridge connects a board to an MQTT broker.
 
 use std::fs;
 
@@ -43,6 +51,7 @@ fn reports_device_keys_that_are_too_large_to_load() {
 #[test]
 fn reports_a_missing_sensor() {
     let Some(mut fixture) = ConditionFixture::start("device-failed", "m2/temp") else { return };
+    // The sensor reads its value from this file, which does not exist yet.
     let sensor_file = fixture.cluster.dir(2).join("temp");
 
     let device = format!("[devices.temp]\nsensor = '{}'\ninterval = '1s'", sensor_file.display());

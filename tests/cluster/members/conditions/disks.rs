@@ -1,4 +1,13 @@
 //! Conditions for full, slow and hanging disks.
+//!
+//! A *condition* is a problem that a board reports in `solder status`, identified by a code.
+//! `ConditionFixture::start(code, subject)` starts the members `m0` to `m2`, with `m1` as the
+//! leader, and names the condition that the test is about. `expect_reported` waits until the status
+//! and the metrics of `m0` show that condition, and `expect_cleared` waits until they do not.
+//! `run_suggested_command` runs the command that the condition gives as its fix.
+//!
+//! `SmallDisk` is a small file system. `restart_with_full_disk` fills it, and `free` undoes that. A
+//! *spare* voter is one that the cluster could lose without losing its quorum.
 
 use std::fs;
 
@@ -100,6 +109,7 @@ fn reports_a_hanging_disk() {
     fixture.expect_cleared();
 }
 
+/// NOSPACE is etcd's alarm that makes a cluster reject puts.
 #[test]
 fn reports_a_nospace_alarm() {
     let Some(fixture) = ConditionFixture::start("alarm-nospace", "m2") else { return };

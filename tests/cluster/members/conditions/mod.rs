@@ -3,6 +3,9 @@
 //! Most tests here inject a fault into a cluster of three members, expect its condition, repair the
 //! fault, and expect the condition to clear. They read the status at member 0, and most faults
 //! affect member 2, so the condition must travel between the members.
+//!
+//! The code names the kind of problem, such as `disk-full`. The subject is what it affects, such as
+//! `m2` or `cluster`. The members are real server processes named `m0` to `m2`.
 
 mod devices;
 mod disks;
@@ -93,6 +96,7 @@ impl ConditionFixture {
         None
     }
 
+    /// Returns the name and labels of the condition's Prometheus metric.
     fn series(&self, severity: &str) -> String {
         let ConditionFixture { code, subject, .. } = self;
         format!(

@@ -1,4 +1,15 @@
 //! Conditions for offline members, a lost quorum, and the effects of `--force-new-cluster`.
+//!
+//! A *condition* is a problem that a board reports in `solder status`, identified by a code.
+//! `ConditionFixture::start(code, subject)` starts the members `m0` to `m2`, with `m1` as the
+//! leader, and names the condition that the test is about. `expect_reported` waits until the status
+//! and the metrics of `m0` show that condition, and `expect_cleared` waits until they do not.
+//! `run_suggested_command` runs the command that the condition gives as its fix. `restart` restarts
+//! a member with additional flags.
+//!
+//! After `--force-new-cluster`, the *forced* cluster is the member that got the flag, and the *old*
+//! cluster is the other members. They are *split* if both have a quorum, so that both accept
+//! writes.
 
 use test_support::program::skip_on_etcd;
 use test_support::{Cluster, wait};

@@ -1,4 +1,14 @@
 //! Conditions for services.
+//!
+//! A *condition* is a problem that a board reports in `solder status`, identified by a code.
+//! `ConditionFixture::start(code, subject)` starts the members `m0` to `m2`, with `m1` as the
+//! leader, and names the condition that the test is about. `expect_reported` waits until the status
+//! and the metrics of `m0` show that condition, and `expect_cleared` waits until they do not.
+//!
+//! A *service* is a named program, such as `web`, that `solder service add` registers on a board.
+//! Each registration is an *instance*. The board publishes an instance as the key
+//! `services/SERVICE/BOARD`, with a lease that expires if the board dies. It saves its
+//! registrations in `services.toml`. etcd's NOSPACE alarm makes the cluster reject puts.
 
 use std::fs;
 
@@ -72,6 +82,8 @@ fn resolves_only_responding_instances_without_a_quorum() {
     let Some(mut fixture) = ConditionFixture::start("no-quorum", "cluster") else { return };
     let alive = fixture.cluster.address(0);
     let dead = fixture.cluster.address(2);
+    // These keys have no lease. Their addresses are the client ports of members 0 and 2, so killing
+    // member 2 also kills the instance `dead`.
     fixture.cluster.put(0, "services/web/alive", &alive.to_string());
     fixture.cluster.put(0, "services/web/dead", &dead.to_string());
 
